@@ -1,4 +1,4 @@
-# What a person or CI runs on this project. `make` alone prints the list.
+# Tasks for developers and CI. Run `make` with no arguments to list them.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -7,8 +7,8 @@ SHELL := /bin/bash
 .NOTPARALLEL:
 MAKEFLAGS += --no-builtin-rules
 
-# Compiled crates live outside the checkout: RocksDB is compiled once for every clone, every
-# command and every CI run that shares this home.
+# Build output lives outside the checkout, so RocksDB is compiled once and shared by every clone,
+# command and CI run that uses this home directory.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/troupe/target
 
 SEEDS ?= 200
@@ -23,7 +23,7 @@ ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 SIM_TEST := a_cluster_keeps_its_promises_under_random_faults
-# All crates are selected, so that cargo gives their dependencies the same features in every command.
+# Always select all crates, so that dependencies get the same features in every command.
 BUILD := cargo build --locked --workspace --bin troupe
 
 .PHONY: help setup run test check fmt fmt-check lint unit mutants scenarios scenario sim sim-one \
@@ -32,7 +32,7 @@ BUILD := cargo build --locked --workspace --bin troupe
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## install the system packages that the build lacks, or say which ones
+setup: ## install missing system packages, or list them
 	@.ci/setup
 
 run: setup ## build, then start a three-node cluster and print its URLs (ARGS="--processes" …)
@@ -40,9 +40,9 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	$(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-test: setup fmt-check lint unit mutants scenarios ## format check, clippy, all tests, all scenarios
+test: setup fmt-check lint unit mutants scenarios ## check formatting, then run clippy, all tests and all scenarios
 
-check: ## quick look while you edit: does everything compile?
+check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
 
 fmt: ## format all sources
@@ -58,7 +58,7 @@ lint:
 unit:
 	cargo test --locked --workspace
 
-scenarios: ## run every scenario against a fresh cluster each
+scenarios: ## run every scenario, each against a fresh cluster
 	$(BUILD)
 	"$(TROUPE)" scenario run all
 
@@ -66,39 +66,39 @@ scenario: ## run one scenario: make scenario NAME=cas-race
 	$(BUILD)
 	"$(TROUPE)" scenario run "$(NAME)"
 
-# A child process for each core; RUNS=2 runs each seed in two processes and compares what they saw.
+# Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
 sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [FIRST=1 RUNS=2 JSON=out.json]
 	SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" cargo test --locked \
 		--workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-sim-one: ## simulate one seed, one line an event: make sim-one SEED=42
+sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42
 	SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-# Where servers of the bench keep their data, and where its figures go.
+# Directories for the benchmark's server data and results.
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
 BENCH := "$(TROUPE)" bench run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
 
-bench: ## measure beside etcd (half an hour; needs etcd-server), and write docs/benchmarks/RESULTS.md
+bench: ## benchmark against etcd (half an hour; needs etcd-server), and write docs/benchmarks/RESULTS.md
 	$(BUILD)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --rate 4000 $(ARGS)
 	"$(TROUPE)" bench report "$(BENCH_DIR)/bench.json" --out docs/benchmarks
 
-# What the bar for transactions is about, and how commit protocols compare.
+# Workloads for the transaction goal and for comparing commit protocols.
 TXN_LOADS := transfer,transfer-if,one-phase,near-two-phase,async,two-phase,kv-put,kv-get
 
-bench-txn: ## measure transactions beside etcd (a quarter of an hour), and write docs/benchmarks/transactions/
+bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and write docs/benchmarks/transactions/
 	$(BUILD)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --workloads $(TXN_LOADS) --clients 1,64 --value-bytes 256 $(ARGS)
 	"$(TROUPE)" bench report "$(BENCH_DIR)/bench.json" --out docs/benchmarks/transactions
 
-bench-quick: ## a minute of it, only printed (ARGS="--targets troupe" needs no etcd)
+bench-quick: ## benchmark for a minute and print the results (ARGS="--targets troupe" needs no etcd)
 	$(BUILD)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --quick $(ARGS)
 
-crash: ## kill, pause and cut off real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
+crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
 	cargo build --locked --workspace --bins
 	exec "$(CARGO_TARGET_DIR)/debug/nemesis" --events "$(EVENTS)" --seed "$(SEED)" $(ARGS)
 
@@ -106,13 +106,13 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	cargo build --locked --workspace --bins
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
-mutants: ## plant faults one by one: does the simulator find each?
+mutants: ## plant bugs one at a time and check that the simulator finds each
 	cargo test --locked --workspace --features troupe-tests/mutants --test mutants -- --nocapture
 
-golden-update: ## write generated documents and golden files anew; review the diff
+golden-update: ## regenerate the generated documents and golden files; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace
 
-doctor: ## check this machine: ports, file limits, clock, speed of a disk sync
+doctor: ## check this machine: ports, file limits, clock, disk sync latency
 	$(BUILD)
 	"$(TROUPE)" doctor
 

@@ -1,8 +1,8 @@
-//! Compiles `proto/node.proto` with protox, so that nobody needs a protoc.
+//! Compiles `proto/node.proto` with protox, so the build does not need `protoc`.
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(["proto/node.proto"], ["proto"])?;
-    // All byte fields are `Bytes`: slices of the buffer that the frame was received in.
+    // Use `Bytes` for all byte fields, so they are slices of the receive buffer.
     tonic_prost_build::configure()
         .bytes(".")
         .emit_rerun_if_changed(false)

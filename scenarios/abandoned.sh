@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Transactions that nobody ends: an idle one, and one whose node is killed, block nobody for long
+# title: An abandoned transaction does not block others for long, whether it goes idle or its node is killed
 # nodes: 3
 # regions: 8
 # timeout: 2m
@@ -26,16 +26,16 @@ no_lock_is_left() {
     expect '.items == [] and .next_cursor == null'
 }
 
-step "a transaction locks a key, and its client goes away: after its idle time it is rolled back"
+step "a transaction locks a key and its client goes away: the idle timeout rolls it back"
 begin_with_lock 2s idle
-wait_until 20 "it is rolled back" state_is "$TXN" rolled_back
+wait_until 20 "the transaction is rolled back" state_is "$TXN" rolled_back
 put /v1/kv/keys/idle next
 expect_status 200
 post "/v1/txns/$TXN/commit" ''
 expect_status 410
 expect_json .code TXN_EXPIRED
 
-step "another one locks a key, and the node that holds it is killed"
+step "a second transaction locks a key, and its node is killed"
 use_node 3
 begin_with_lock 10m locked
 use_node 1
@@ -46,10 +46,10 @@ expect_status 409
 expect_json .code LOCK_WAIT_TIMEOUT
 kill_node 3
 began=$(now_ms)
-wait_until 60 "its lock ends by its time to live, and the next writer takes the key" takes_write locked
+wait_until 60 "the lock expires and the next write succeeds" takes_write locked
 step "the key was free again after $(($(now_ms) - began)) ms"
 
-step "its client comes back, asks another node for the commit, and hears that there was none"
+step "the client tries to commit through another node and learns that the transaction expired"
 use_node 2
 post "/v1/txns/$TXN/commit" ''
 expect_status 410
@@ -58,10 +58,10 @@ state_is "$TXN" rolled_back
 get /v1/kv/keys/locked
 expect_json .value next
 
-step "node 3 starts again, and says the same of what it had held"
+step "node 3 restarts and reports the same outcome"
 restart_node 3
 wait_ready 60 3
 use_node 3
-wait_until 20 "its old owner knows" state_is "$TXN" rolled_back
-wait_until 60 "no lock is left" no_lock_is_left
+wait_until 20 "node 3 reports the rollback" state_is "$TXN" rolled_back
+wait_until 60 "no locks remain" no_lock_is_left
 step "done"

@@ -16,7 +16,7 @@ no_lock_is_left() {
     expect '.items == [] and .next_cursor == null'
 }
 
-step "six clients move money, in one request or step by step, in every mode; two add all accounts up"
+step "six clients run single-request and interactive transfers in every mode; two sum all accounts"
 touch "$TROUPE_SCRATCH/acknowledged"
 python3 "$CLIENTS" bank "$TROUPE_SCRATCH" "${NODE_URLS[@]}" &
 clients=$!
@@ -29,22 +29,22 @@ for round in 1 2; do
     step "round $round: kill -9 node $victim, which leads the first account, after $count transfers"
     use_node $((victim % 3 + 1))
     kill_node "$victim"
-    wait_until 60 "the clients go on" has_acknowledged $((count + 100))
-    step "node $victim starts again"
+    wait_until 60 "the clients make progress" has_acknowledged $((count + 100))
+    step "restart node $victim"
     restart_node "$victim"
     wait_ready 60 "$victim"
-    wait_until 60 "the clients still go on" has_acknowledged $(($(acknowledged) + 100))
+    wait_until 60 "the clients still make progress" has_acknowledged $(($(acknowledged) + 100))
 done
 
 step "the clients stop"
 touch "$TROUPE_SCRATCH/stop"
-wait "$clients" || fail "a snapshot was wrong, or a client got an answer that it must not get"
+wait "$clients" || fail "a snapshot was inconsistent, or a client got an unexpected response"
 
-step "from each node: the total, every acknowledged transfer, none that was refused"
+step "each node has the right total, every acknowledged transfer, and no rejected ones"
 for node in 1 2 3; do
-    python3 "$CLIENTS" check-bank "$TROUPE_SCRATCH" "$(url "$node")" || fail "node $node is wrong"
+    python3 "$CLIENTS" check-bank "$TROUPE_SCRATCH" "$(url "$node")" || fail "check failed on node $node"
 done
 
-step "locks of clients that died with their nodes are gone after their time to live"
-wait_until 60 "no lock is left" no_lock_is_left
+step "locks left behind by the killed nodes expire"
+wait_until 60 "no locks remain" no_lock_is_left
 step "done"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: A short bench of the running cluster gives figures that make sense, and no write is lost
+# title: A short benchmark of a running cluster gives plausible results and loses no writes
 # nodes: 3
 # regions: 4
 # timeout: 90s
@@ -9,12 +9,12 @@ KEYS=2000
 RATE=100
 result=$TROUPE_SCRATCH/bench.json
 
-step "measure puts, gets and a mix in closed loops, and at $RATE a second"
+step "measure puts, gets and a mix, in closed loops and at $RATE requests per second"
 pids=$(control '[.nodes[].pid | tostring] | join(",")')
 "$TROUPE_BIN" bench run --targets running --url "$BASE" --pids "$pids" --keys "$KEYS" \
     --clients 1,8 --workloads put,get,mixed --value-bytes 256 --repetitions 1 --rate "$RATE" \
     --warm-up 200ms --duration 800ms --verify 1000 --out "$result" >"$TROUPE_SCRATCH/table"
-[ "$(grep -c '^running ' "$TROUPE_SCRATCH/table")" = 9 ] || fail "the table has not nine lines"
+[ "$(grep -c '^running ' "$TROUPE_SCRATCH/table")" = 9 ] || fail "expected nine rows in the table"
 BODY=$(<"$result")
 LAST_REQUEST="troupe bench run"
 
@@ -28,7 +28,7 @@ expect '[.repetitions[0].cells[].latency_us
     | 0 < .p50 and .p50 <= .p95 and .p95 <= .p99 and .p99 <= .p999 and .p999 <= .max] | all'
 expect '[.repetitions[0].cells[] | .client_cpu_us >= 0 and .servers.memory_bytes > 1000000] | all'
 
-step "an open loop keeps its rate; a closed one is as fast as its latency lets it"
+step "an open loop holds its rate; a closed loop is limited by latency"
 expect "[.repetitions[0].cells[] | select(.rate == $RATE) | .ops_per_second >= 0.5 * $RATE
     and .ops_per_second <= 1.5 * $RATE] | length == 3 and all"
 expect '[.repetitions[0].cells[] | select(.rate == null)
@@ -40,7 +40,7 @@ expect '[.repetitions[0].cells[] | select(.workload == "put") | .servers.syncs >
 expect '[.repetitions[0].cells[] | select(.workload == "get" and .clients == 8)
     | .servers.syncs < 0.5] | all'
 
-step "what was acknowledged reads back"
+step "acknowledged writes can be read back"
 expect_json '.repetitions[0].verified' 1000
 expect_json '.repetitions[0].wrong' 0
 post /v1/raw/scan '{"prefix": "bench-", "limit": 1}'
@@ -51,7 +51,7 @@ BODY=$(<"$result")
 expect '[.ceilings[0].cells[] | .errors == 0 and .operations > 1000 and .client_cpu_us > 0]
     | length == 2 and all'
 
-step "a result compared with itself has no difference; a page is made of it"
+step "comparing a result with itself shows no difference, and a report can be generated"
 "$TROUPE_BIN" bench compare "$result" "$result" -o json >"$TROUPE_SCRATCH/compared"
 BODY=$(<"$TROUPE_SCRATCH/compared")
 expect '[.items[].verdict == "noise"] | length > 9 and all'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Four writers on different nodes increment one counter by compare-and-swap; none is lost
+# title: Four writers on different nodes increment one counter by compare-and-swap; no update is lost
 # nodes: 3
 # regions: 1
 # timeout: 180s
@@ -8,7 +8,7 @@ source "$(dirname "$0")/lib.sh"
 WRITERS=4
 INCREMENTS=50
 
-# Increments until it has succeeded often enough. What it believes comes from the last answer.
+# Performs INCREMENTS successful increments, taking the expected value from the last response.
 increment() {
     local seen=0 done_count=0 lost=0
     use_node $((1 + $1 % 3))
@@ -45,15 +45,15 @@ for ((writer = 0; writer < WRITERS; writer++)); do
     lost=$((lost + $(cat "$TROUPE_SCRATCH/lost-$writer")))
 done
 
-step "$((WRITERS * INCREMENTS)) increments succeeded, $lost lost the race and tried again"
+step "$((WRITERS * INCREMENTS)) increments succeeded; $lost attempts lost a race and were retried"
 for node in 1 2 3; do
     use_node "$node"
     get '/v1/raw/keys/counter?consistency=linearizable'
     expect_json .value "$((WRITERS * INCREMENTS))"
 done
-((lost > 0)) || fail "nobody ever lost: the writers did not race"
+((lost > 0)) || fail "no attempt ever failed, so the writers did not race"
 
-step "of four that want to create the same key, one succeeds"
+step "four clients try to create the same key; exactly one succeeds"
 for round in 1 2 3 4 5; do
     : >"$TROUPE_SCRATCH/codes"
     pids=()

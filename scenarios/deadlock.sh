@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Two transactions that wait for each other: one is refused with the cycle, the other commits
+# title: Two transactions deadlock: one fails with an error that shows the cycle, and the other commits
 # nodes: 3
 # regions: 8
 # timeout: 90s
@@ -16,7 +16,7 @@ one_waits() {
     expect '.waits | length == 1'
 }
 
-step "one transaction locks key a, the other, through another node, key z"
+step "one transaction locks key a; a second, on another node, locks key z"
 first=$(begin)
 use_node 2
 second=$(begin)
@@ -25,13 +25,13 @@ expect_status 200
 post "/v1/txns/$second/ops" '{"ops":[{"put":{"key":"z","value":"second"}}]}'
 expect_status 200
 
-step "the first asks for key z, and waits"
+step "the first requests key z and waits"
 use_node 3
 post "/v1/txns/$first/ops?timeout=20s" '{"ops":[{"put":{"key":"z","value":"first"}}]}' &
 waiting=$!
-wait_until 10 "a wait is shown by /v1/deadlocks" one_waits
+wait_until 10 "/v1/deadlocks shows the wait" one_waits
 
-step "the second asks for key a: that is a deadlock, and is refused at once"
+step "the second requests key a and immediately fails with a deadlock"
 use_node 1
 began=$(now_ms)
 post "/v1/txns/$second/ops" '{"ops":[{"put":{"key":"a","value":"second"}}]}'
@@ -39,8 +39,8 @@ expect_status 409
 expect_json .code DEADLOCK
 expect '.context.cycle | length == 2'
 took=$(($(now_ms) - began))
-((took < 5000)) || fail "it took $took ms to find the deadlock"
-step "found after $took ms; it is rolled back, and the first goes on"
+((took < 5000)) || fail "deadlock detection took $took ms"
+step "detected after $took ms; the second is rolled back and the first proceeds"
 wait "$waiting"
 post "/v1/txns/$second/commit" ''
 expect_status 409

@@ -1,6 +1,6 @@
-"""Candidates for the scenario of that name.
+"""Candidates for the election scenario.
 
-    election.py DIR URL…     lets leaders die until five have led
+    election.py DIR URL…     elects five leaders in turn, letting each one die
 """
 
 import sys
@@ -12,12 +12,12 @@ from transactions import Journal, Node
 CANDIDATES = 8
 TERMS = 5
 TTL = 3
-# Seconds after the end of a lease until another candidate must lead.
+# Maximum number of seconds from the expiry of a lease to the next leader.
 LATEST = 5
 
 
 class Election:
-    """When each leader began. It dies at that moment."""
+    """Records when each leader was elected. A leader dies as soon as it wins."""
 
     def __init__(self, journal):
         self.journal = journal
@@ -29,7 +29,7 @@ class Election:
 
     def won(self):
         now = time.monotonic()
-        # Whoever was standing when the time was up has come too late as well.
+        # A win after the deadline does not count, even if the attempt started before it.
         if self.is_over(now):
             return
         if self.terms:
@@ -38,7 +38,7 @@ class Election:
 
 
 def stand(node, election):
-    """Looks, under a lock, whether there is a leader, and becomes it if not."""
+    """Locks the leader key and claims it if there is no leader."""
     status, reply = node.ask("POST", "/v1/txns", {"mode": "pessimistic", "ttl": "5s"})
     if status != 201:
         return

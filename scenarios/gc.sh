@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# title: Old versions and ended values leave the disks behind the safe point; a barrier keeps them
+# title: Old versions and expired values below the safe point are removed, unless a barrier keeps them
 # nodes: 3
 # regions: 4
 # timeout: 180s
 source "$(dirname "$0")/lib.sh"
 
-step "two versions of a key, and a value that ends"
+step "write two versions of a key, and a value with a time to live"
 put /v1/kv/keys/key old
 expect_status 200
 old=$(jq -r .version <<<"$BODY")
@@ -16,7 +16,7 @@ expect_status 200
 get "/v1/kv/keys/key?at=$old"
 expect_json .value old
 is_expired() { get /v1/kv/keys/soon && expect_status 404; }
-wait_until 10 "the value ends" is_expired
+wait_until 10 "the value expires" is_expired
 get /v1/kv/history/key
 expect_json '.versions | length' 2
 
@@ -29,7 +29,7 @@ expect_json .txn_safe_point "$old"
 get "/v1/kv/keys/key?at=$old"
 expect_json .value old
 
-step "without it, reads below the safe point are refused once the Stores know it"
+step "without the barrier, the Stores learn the new safe point and reject reads below it"
 delete /v1/gc/barriers/scenario
 expect_status 200
 post /v1/gc '{"safe_point":"-1ms"}'
@@ -40,21 +40,21 @@ wait_until 20 "the Stores know the safe point" is_refused
 get "/v1/kv/keys/key?at=$safe_point"
 expect_json .value new
 
-step "a round resolves, waits and releases; the Stores collect"
+step "a GC round resolves locks, waits and releases the safe point; the Stores remove old versions"
 is_released() { get /v1/gc && expect_json .gc_safe_point "$safe_point"; }
-wait_until 90 "the GC safe point follows" is_released
+wait_until 90 "the GC safe point catches up" is_released
 get /v1/gc
 expect '.round.number >= 1'
 is_collected() { get /v1/kv/history/key && expect_json '.versions | length' 1; }
-wait_until 30 "the old version is collected" is_collected
+wait_until 30 "the old version is removed" is_collected
 get /v1/kv/keys/key
 expect_json .value new
 
-step "the ended value was deleted, and goes with the next safe point"
+step "the expired value is deleted, and the next safe point removes its history"
 is_swept() { get /v1/kv/history/soon && expect '.versions == null or .versions[0].kind == "delete"'; }
 wait_until 60 "the value is deleted" is_swept
 post /v1/gc '{"safe_point":"-1ms"}'
 expect_status 200
 is_gone() { get /v1/kv/history/soon && expect_status 404; }
-wait_until 90 "nothing is left of it" is_gone
+wait_until 90 "the history is gone" is_gone
 step "done"

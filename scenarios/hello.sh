@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: A value written to one node is read from every node; mistakes get clear answers
+# title: A value written to one node can be read from every node; mistakes get clear errors
 # nodes: 3
 # regions: 4
 # timeout: 60s
@@ -29,7 +29,7 @@ for node in 1 2 3; do
     expect_json .value world
 done
 
-step "any bytes are a key or a value"
+step "keys and values can be arbitrary bytes"
 put '/v1/kv/keys/00ff2f?kenc=hex' 'slash and zero'
 expect_status 200
 post /v1/kv/get '{"keys": [{"hex": "00ff2f"}, "hello", "no such key"]}'
@@ -59,7 +59,7 @@ expect_status 200
 is_expired() { get /v1/kv/keys/soon && expect_status 404; }
 wait_until 10 "the value expires" is_expired
 
-step "a write may depend on the version that was read, or on the value"
+step "a write can be conditional on a version or a value"
 put /v1/kv/keys/hello again -H "If-Match: \"$version\""
 expect_status 200
 put /v1/kv/keys/hello late -H "If-Match: \"$version\""
@@ -74,7 +74,7 @@ expect_status 200
 expect_json .succeeded false
 expect_json '.results[0].value' swapped
 
-step "mistakes are told by code, and change nothing"
+step "invalid requests get an error code and change nothing"
 post /v1/kv/put '{"items": [{"key": "bad"'
 expect_status 400
 expect_json .code BAD_JSON
@@ -95,9 +95,9 @@ get /v1/kv/keys/hello -H 'Host: evil.example'
 expect_status 421
 expect_json .code BAD_HOST
 
-step "the command line speaks to the same cluster"
+step "the CLI sees the same data"
 export TROUPE_URL=$BASE
-[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "troupe kv get printed something else"
+[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "troupe kv get printed the wrong value"
 code=0
 "$TROUPE_BIN" kv get no-such-key 2>/dev/null || code=$?
 [ "$code" = 3 ] || fail "expected exit code 3 for a missing key, got $code"
@@ -105,13 +105,13 @@ code=0
 curl_line=$("$TROUPE_BIN" kv get hello --show-curl)
 [ "$(bash -c "$curl_line" | jq -r .value)" = swapped ] || fail "--show-curl printed: $curl_line"
 
-step "the raw space is another one, and has to be named"
+step "the raw space is separate and must be selected explicitly"
 "$TROUPE_BIN" kv put hello plain --space raw >/dev/null
 get /v1/raw/keys/hello
 expect_json .value plain
-[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "the spaces are not apart"
+[ "$("$TROUPE_BIN" kv get hello)" = swapped ] || fail "the key spaces are not isolated"
 
-step "delete, and it is gone everywhere"
+step "a deleted key is gone on every node"
 delete /v1/kv/keys/hello
 expect_status 200
 for node in 1 2 3; do

@@ -1,11 +1,11 @@
 """A shop whose clerks are killed at random.
 
-    inventory.py open URL…                 puts the first goods on the shelves
+    inventory.py open URL…                 stocks the shelves
     inventory.py clerk NUMBER DIR URL…     takes orders and deliveries until DIR/stop exists
-    inventory.py check DIR URL             stock and orders agree, and each order was taken once
+    inventory.py check DIR URL             checks that stock matches orders, each taken once
 
-An order takes several articles or none. A clerk that starts again goes on with the order that it was killed at: it
-sends the same request under the same Idempotency-Key.
+An order takes all of its items or none. A restarted clerk resumes the interrupted order by sending
+the same request with the same Idempotency-Key.
 """
 
 import json
@@ -21,12 +21,12 @@ OPENING = 40
 
 
 def shelf(article):
-    """Articles begin differently, so that they lie in different Regions."""
+    """Returns an item's key. The first character varies, to spread items across Regions."""
     return f"{chr(0x30 + article * 4)}/stock/{article:02}"
 
 
 def request(clerk, count):
-    """Order `count` of a clerk: the same each time that it is asked for."""
+    """Builds a clerk's order number `count`, deterministically."""
     rng = random.Random(f"{clerk}/{count}")
     if rng.random() < 0.2:
         goods = {rng.randrange(ARTICLES): 20}
@@ -36,7 +36,7 @@ def request(clerk, count):
         conditions = [{"key": shelf(article), "value": {"ge_int": n}} for article, n in goods.items()]
         row, sign = f"order/{clerk}/{count:05}", -1
     steps = [{"add": {"key": shelf(article), "by": sign * n}} for article, n in goods.items()]
-    # `insert` fails if the row is there: an order that was taken twice would show.
+    # `insert` fails if the row exists, which exposes an order that is taken twice.
     steps.append({"insert": {"key": row, "value": {"json": goods}}})
     return row, {"if": conditions, "then": steps}
 
@@ -74,15 +74,15 @@ def check(folder, url):
     rows = insist(nodes, "POST", "/v1/kv/get", {"keys": keys})["items"]
     stock = {article: int(row["value"]) for article, row in enumerate(rows)}
     if stock != expected:
-        sys.exit(f"there is {stock}, and by the orders there should be {expected}")
+        sys.exit(f"the stock is {stock}, but the orders imply {expected}")
     if min(stock.values()) < 0:
-        sys.exit(f"more was sold than there was: {stock}")
+        sys.exit(f"items were oversold: {stock}")
     names = [name for name in os.listdir(folder) if name.startswith("clerk-")]
     answers = dict(line for name in names for line in lines(folder, name))
     taken = {row: "taken" for row, answer in answers.items() if answer == "taken"}
     if taken != found:
         sys.exit(f"clerks and shop disagree on {sorted(taken.items() ^ found.items())[:9]}")
-    print(f"  {len(taken)} orders and deliveries were taken once each, {len(answers) - len(taken)} orders refused")
+    print(f"  {len(taken)} orders and deliveries were taken once each, {len(answers) - len(taken)} orders rejected")
 
 
 def open_shop(*urls):

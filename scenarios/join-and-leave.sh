@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: A fourth node joins and takes snapshots, an old node is drained and removed, and the data stays equal
+# title: A fourth node joins and receives snapshots, an old node is drained and removed; the data is unchanged
 # nodes: 3
 # regions: 8
 # timeout: 5m
@@ -18,14 +18,14 @@ stores_alive() {
     get /v1/stores
     expect "[.items[] | select(.state == \"up\" and .alive)] | length == $1"
 }
-# Replicas that the Placement Driver knows on a Store.
+# Prints the number of replicas on a Store, according to the Placement Driver.
 replicas_on() {
     get "/v1/regions?limit=1000&store=$1"
     expect_status 200
     jq -er '.items | length' <<<"$BODY"
 }
 has_no_replicas() { [ "$(replicas_on "$1")" = 0 ]; }
-# Asks again until it is done: another change may be under way at first.
+# Requests the move unless it is done. Callers retry, since another change may be in progress.
 is_moved() {
     get "/v1/regions/$1"
     expect_status 200
@@ -72,7 +72,7 @@ new_node=$(jq -er ".nodes[] | select(.http | endswith(\":$http\")) | .id" <<<"$B
 new=$(store_of_node "$new_node")
 old_node=$(node_id 3)
 old=$(store_of_node "$old_node")
-step "Store $new came; Store $old shall go"
+step "Store $new has joined and will replace Store $old"
 
 step "move replicas by hand: each is copied to Store $new as a snapshot"
 moved=0
@@ -86,7 +86,7 @@ done
 ((moved > 0)) || fail "no Region has a replica on Store $old"
 [ "$(checksum)" = "$before" ] || fail "the data changed: $BODY"
 
-step "drain Store $old: the rest of its replicas go elsewhere by themselves"
+step "drain Store $old: its remaining replicas move automatically"
 request PATCH "/v1/stores/$old" -H 'Content-Type: application/json' --data-binary '{"state": "leaving"}'
 expect_status 202
 wait_until 120 "Store $old has no replicas" has_no_replicas "$old"
@@ -98,16 +98,16 @@ get "/v1/stores/$old"
 kill "$(node_pid 3)"
 wait_until 30 "node 3 stops" is_gone "$(node_pid 3)"
 
-step "the data is equal, at each remaining node"
+step "the data is unchanged on every remaining node"
 for node in 1 2 4; do
     use_node "$node"
-    wait_until 30 "node $node answers the same checksum" is_same
+    wait_until 30 "node $node returns the same checksum" is_same
 done
 
-step "and stays so when one of the remaining nodes dies"
+step "the data survives the loss of one more node"
 kill_node 2
 use_node 4
-wait_until 30 "the others answer the same checksum" is_same
+wait_until 30 "the surviving nodes return the same checksum" is_same
 put /v1/raw/keys/after-all alive
 expect_status 200
 kill "$joined"

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# title: Under load the leading node is killed twice with kill -9; no acknowledged write is lost
+# title: The leader's node is killed twice with kill -9 under load; no acknowledged write is lost
 # nodes: 3
 # regions: 8
 # timeout: 3m
 source "$(dirname "$0")/lib.sh"
 LOAD="$(dirname "$0")/load.py"
 
-# The cluster must take writes again so many seconds after a node died. The demo's clock elects
-# within two.
+# The cluster must accept writes again within this many seconds of a node dying. With the demo's
+# fast clock, an election takes up to two.
 SERVES_WITHIN=10
 
 acknowledged() { wc -l <"$TROUPE_SCRATCH/acknowledged"; }
 has_acknowledged() { (($(acknowledged) >= $1)); }
 finds_leader() { node_that_leads "$1" raw >"$TROUPE_SCRATCH/leader"; }
-# One key in each part of the key space, so that every Region gets some.
+# Writes one key in each part of the key space, so that every Region is covered.
 takes_writes() {
     local byte
     for byte in 00 10 20 2c 38 44 50 5c 68 74 80 90 a0 b0 c0 d0 e0 f0; do
@@ -22,7 +22,7 @@ takes_writes() {
     done
 }
 
-step "eight writers begin, each on its own keys"
+step "start eight writers, each with its own keys"
 touch "$TROUPE_SCRATCH/acknowledged"
 python3 "$LOAD" write "$TROUPE_SCRATCH" "${NODE_URLS[@]}" &
 load=$!
@@ -35,22 +35,22 @@ for round in 1 2; do
     use_node "$survivor"
     count=$(acknowledged)
 
-    step "round $round: kill -9 node $victim, which leads, after $count acknowledged writes"
+    step "round $round: kill -9 node $victim, the leader, after $count acknowledged writes"
     kill_node "$victim"
     began=$(now_ms)
-    wait_until "$SERVES_WITHIN" "the other nodes take writes to every Region" takes_writes
-    step "all Regions take writes again after $(($(now_ms) - began)) ms"
-    wait_until 30 "the writers go on" has_acknowledged $((count + 500))
+    wait_until "$SERVES_WITHIN" "the other nodes accept writes to every Region" takes_writes
+    step "all Regions accept writes again after $(($(now_ms) - began)) ms"
+    wait_until 30 "the writers make progress" has_acknowledged $((count + 500))
 
-    step "node $victim starts again"
+    step "restart node $victim"
     restart_node "$victim"
     wait_ready 60 "$victim"
-    wait_until 30 "the writers still go on" has_acknowledged $(($(acknowledged) + 500))
+    wait_until 30 "the writers still make progress" has_acknowledged $(($(acknowledged) + 500))
 done
 
 step "the writers stop"
 touch "$TROUPE_SCRATCH/stop"
-wait "$load" || fail "a writer got an answer that it must not get"
+wait "$load" || fail "a writer got an unexpected response"
 
 step "read every acknowledged write back, from each node"
 for node in 1 2 3; do

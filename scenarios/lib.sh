@@ -1,15 +1,15 @@
-# Expectations and helpers for scenarios: source it first. bash, curl and jq; python3 where a script
-# says so.
+# Assertions and helpers for scenarios; source this file first. Requires bash, curl and jq. Some
+# scenarios also need python3.
 #
-#   step TEXT                          says what comes next
-#   use_node N                         sends what follows to node N (1 is the first)
+#   step TEXT                          announces the next step
+#   use_node N                         sends later requests to node N (numbered from 1)
 #   get|put|post|delete PATH [ARGS]    sends a request; sets STATUS and BODY. ARGS go to curl
-#   expect_status CODE                 the last STATUS
-#   expect_json FILTER VALUE           what a jq filter makes of the last BODY
-#   expect EXPRESSION                  a jq expression that must be true of the last BODY
-#   wait_until SECONDS WHAT COMMAND    tries COMMAND until it succeeds, or fails
-#   kill_node N · restart_node N       kill -9, and the same command line anew
-#   wait_ready SECONDS N…              until these nodes serve
+#   expect_status CODE                 checks the last STATUS
+#   expect_json FILTER VALUE           checks the result of a jq filter on the last BODY
+#   expect EXPRESSION                  checks that a jq expression is true of the last BODY
+#   wait_until SECONDS WHAT COMMAND    retries COMMAND until it succeeds; fails on timeout
+#   kill_node N · restart_node N       kills with -9 · restarts with the same command line
+#   wait_ready SECONDS N…              waits until these nodes are ready
 set -Eeuo pipefail
 
 : "${TROUPE_URLS:?run me with: troupe scenario run}"
@@ -22,7 +22,7 @@ LAST_REQUEST=
 
 step() { printf -- '- %s\n' "$*"; }
 
-# Ends the scenario. Shows the last request and answer, and the line of the script.
+# Fails the scenario, printing the script line and the last request and response.
 fail() {
     local frame
     {
@@ -44,7 +44,7 @@ trap 'fail "a command failed: $BASH_COMMAND"' ERR
 url() { printf '%s' "${NODE_URLS[$1 - 1]}"; }
 use_node() { BASE=$(url "$1"); }
 
-# METHOD PATH [curl arguments]. STATUS is 000 if there was no answer.
+# METHOD PATH [curl arguments]. STATUS is 000 if there was no response.
 request() {
     local method=$1 path=$2 answer
     shift 2
@@ -63,26 +63,26 @@ expect_status() {
 }
 expect_json() {
     local actual
-    actual=$(jq -r "$1" <<<"$BODY" 2>&1) || fail "no JSON for $1: $actual"
+    actual=$(jq -r "$1" <<<"$BODY" 2>&1) || fail "cannot evaluate $1: $actual"
     [ "$actual" = "$2" ] || fail "expected $1 to be '$2', got '$actual'"
 }
 expect() {
     jq -e "$1" <<<"$BODY" >/dev/null 2>&1 || fail "expected $1"
 }
 
-# SECONDS WHAT COMMAND…: tries COMMAND in a subshell, so that it may use expectations.
+# SECONDS WHAT COMMAND…: retries COMMAND in a subshell, so it can use the assertions above.
 wait_until() {
     local limit=$1 what=$2 began=$SECONDS output
     shift 2
     until output=$(trap - ERR && "$@" 2>&1); do
         if ((SECONDS - began >= limit)); then
-            fail "not within $limit s: $what; last: $output"
+            fail "timed out after $limit s waiting until $what; last output: $output"
         fi
         sleep 0.1
     done
 }
 
-# Milliseconds of a steady clock.
+# Prints the time on a monotonic clock, in milliseconds.
 now_ms() {
     local uptime
     read -r uptime _ </proc/uptime
@@ -94,14 +94,14 @@ node_pid() { control ".nodes[$1 - 1].pid"; }
 node_id() { control ".nodes[$1 - 1].id"; }
 node_number() { control ".nodes | map(.id == $1) | index(true) // error(\"no node has the id $1\") | . + 1"; }
 
-# A killed process is a zombie at once, while its threads still close files and sockets.
+# A killed process shows as a zombie immediately, while its threads are still closing files and sockets.
 is_running() {
     [ -r "/proc/$1/stat" ] || return 1
     [ "$(awk '{ print $3 }' "/proc/$1/stat" 2>/dev/null)" != Z ] || (($(ls "/proc/$1/task" 2>/dev/null | wc -l) > 1))
 }
 is_gone() { ! is_running "$1"; }
 
-# kill -9, and waits until the process is no more.
+# Kills a node with -9 and waits until the process is gone.
 kill_node() {
     local pid
     pid=$(node_pid "$1")
@@ -109,7 +109,7 @@ kill_node() {
     wait_until 10 "process $pid is gone" is_gone "$pid"
 }
 
-# Starts a node that was killed with the command line that it had.
+# Restarts a killed node with its original command line.
 restart_node() {
     local command pid next="$TROUPE_CONTROL.next"
     is_gone "$(node_pid "$1")" || return 0
@@ -130,7 +130,7 @@ wait_ready() {
     done
 }
 
-# KEY [SPACE]: number (1 is the first) of the node that leads the key's Region. SPACE is kv (the default) or raw.
+# KEY [SPACE]: prints the number (from 1) of the node that leads the key's Region. SPACE is kv (default) or raw.
 node_that_leads() {
     local store id
     get "/v1/regions?space=${2:-kv}&key=$(jq -rn --arg key "$1" '$key | @uri')"
@@ -140,7 +140,7 @@ node_that_leads() {
     node_number "$id"
 }
 
-# Number of the node that leads the Placement Driver.
+# Prints the number of the node that leads the Placement Driver.
 node_that_leads_pd() {
     local id
     get /v1/cluster
@@ -148,7 +148,7 @@ node_that_leads_pd() {
     node_number "$id"
 }
 
-# Rows, bytes and checksum of everything, as one line.
+# Prints the row count, size and checksum of the raw space on one line.
 checksum() {
     post /v1/raw/checksum '{}'
     expect_status 200

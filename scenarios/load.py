@@ -1,7 +1,7 @@
-"""Writers for scenarios that kill nodes: each write is recorded when the cluster acknowledged it.
+"""Writers for scenarios that kill nodes. Each write is recorded once the cluster acknowledges it.
 
-    load.py write DIR URL…    writes until DIR/stop exists; DIR/acknowledged has a line a write
-    load.py verify DIR URL    reads every acknowledged write back, and those of unknown outcome
+    load.py write DIR URL…    writes until DIR/stop exists, one line per write in DIR/acknowledged
+    load.py verify DIR URL    reads back every write that was acknowledged or has an unknown outcome
 """
 
 import base64
@@ -18,7 +18,7 @@ BATCH = 500
 
 
 class Node:
-    """A connection that is made anew after an error."""
+    """A connection that reconnects after an error."""
 
     def __init__(self, url):
         self.address = urllib.parse.urlsplit(url)
@@ -38,12 +38,12 @@ class Node:
 
 
 def key_of(writer, number):
-    """Keys of different writers begin differently, so that they lie in different Regions."""
+    """Returns a key whose first character depends on the writer, to spread keys across Regions."""
     return f"{chr(0x30 + writer * 8)}/load/{writer}/{number:08}"
 
 
 class Journal:
-    """What happened to each write, on disk before the next one begins."""
+    """Records the outcome of each write in a file before the next write starts."""
 
     def __init__(self, folder):
         self.lock = threading.Lock()
@@ -89,7 +89,7 @@ def writer(writer_number, urls, journal, stop, failures):
         if status == 200:
             journal.note(journal.acknowledged, key, value)
         elif status >= 500 or status == 429:
-            # Whatever a 5xx promises, the reader accepts both outcomes, and nothing else.
+            # Ignore the outcome that a 5xx claims: verification accepts applied or not applied.
             journal.note(journal.unknown, key, value)
             at = (at + 1) % len(nodes)
             time.sleep(0.02)
@@ -104,7 +104,7 @@ def lines(folder, name):
 
 
 def verify(folder, url):
-    """Fails unless every acknowledged write is there, and nothing that nobody wrote."""
+    """Fails if an acknowledged write is missing or a key holds a value that was never written."""
     node, lost, ghosts, landed = Node(url), [], [], 0
     acknowledged, unknown = lines(folder, "acknowledged"), lines(folder, "unknown")
     for key, wrote, found in read(node, acknowledged):
@@ -116,8 +116,8 @@ def verify(folder, url):
             ghosts.append(f"{key}: wrote {wrote}, found {found}")
     if lost or ghosts:
         sys.exit("\n".join([f"{len(lost)} lost, {len(ghosts)} wrong:"] + (lost + ghosts)[:20]))
-    print(f"  {len(acknowledged)} acknowledged writes are all there")
-    print(f"  of {len(unknown)} with unknown outcome {landed} took effect")
+    print(f"  all {len(acknowledged)} acknowledged writes are present")
+    print(f"  {landed} of {len(unknown)} writes with an unknown outcome took effect")
 
 
 def read(node, writes):

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# title: A generated client understands all results of transactions; random requests find no answer outside OpenAPI
+# title: A generated client parses every transaction result; responses to random requests conform to OpenAPI
 # nodes: 3
 # regions: 4
 # timeout: 10m
 #
-# FUZZ_SECONDS=600 FUZZ_SEED=7 looks for longer, and with other requests.
+# Set FUZZ_SECONDS=600 FUZZ_SEED=7 to fuzz for longer and with different requests.
 source "$(dirname "$0")/lib.sh"
 HERE="$(cd "$(dirname "$0")" && pwd)/openapi"
 FUZZ_SECONDS=${FUZZ_SECONDS:-60}
 
-# Prints the folder of a virtual environment with the packages of a file. It is kept for the next run.
+# Prints the path of a virtual environment for a requirements file. It is cached between runs.
 virtual_environment() {
     local version folder
     version=$(cat "$1" <(python3 --version) | sha256sum)
@@ -27,18 +27,18 @@ step "install the generator and schemathesis"
 VENV=$(virtual_environment "$HERE/requirements.txt")
 export PATH="$VENV/bin:$PATH"
 
-step "generate a Python client from the document of the node"
+step "generate a Python client from the node's OpenAPI document"
 get /openapi.json
 expect_status 200
 printf '%s' "$BODY" >"$TROUPE_SCRATCH/openapi.json"
 openapi-python-client generate --path "$TROUPE_SCRATCH/openapi.json" --meta none \
     --output-path "$TROUPE_SCRATCH/troupe_client" >"$TROUPE_SCRATCH/generator.log" 2>&1 ||
-    fail "the generator ended with: $(tail -n 30 "$TROUPE_SCRATCH/generator.log")"
-# It knows no lines of JSON, and says so of both imports.
+    fail "the generator failed: $(tail -n 30 "$TROUPE_SCRATCH/generator.log")"
+# The generator does not support NDJSON, so it warns about both import endpoints.
 skipped=$(grep '^WARNING' "$TROUPE_SCRATCH/generator.log" | grep -cv '/import within' || true)
 [ "$skipped" = 0 ] || fail "the generator left something out: $(cat "$TROUPE_SCRATCH/generator.log")"
 
-step "use it for a transaction with all kinds of results"
+step "use the client to run a transaction with every kind of result"
 PYTHONPATH=$TROUPE_SCRATCH python3 "$HERE/client.py" "$BASE"
 
 step "send random requests to all operations for $FUZZ_SECONDS s"
@@ -49,6 +49,6 @@ SCHEMATHESIS_HOOKS=$HERE/hooks.py schemathesis run "$BASE/openapi.json" --no-col
     fail "$(cat schemathesis.log)"
 tail -n 20 schemathesis.log
 
-step "the cluster still serves"
+step "the cluster is still ready"
 wait_ready 60 1 2 3
 step "done"

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# title: Reads in the past: single keys, scans whose cursor stays on its snapshot, and the history of a key
+# title: Historical reads: single keys, scans that stay on one snapshot across pages, and a key's history
 # nodes: 3
 # regions: 8
 # timeout: 90s
 source "$(dirname "$0")/lib.sh"
 
-step "200 rows, and a timestamp of then"
+step "write 200 rows and take a timestamp"
 rows=$(jq -nc '{items: [range(200) | {key: "row/\(1000 + .)", value: "old"}]}')
 post /v1/kv/put "$rows"
 expect_status 200
 get /v1/ts
 then_ts=$(jq -r .ts <<<"$BODY")
 
-step "a scan begins, and between its pages every row is changed and half of them are removed"
+step "start a scan, then update every row and delete half of them"
 get '/v1/kv/scan?prefix=row/&limit=50'
 expect_status 200
 expect '.items | length == 50'
@@ -23,7 +23,7 @@ expect_status 200
 post /v1/kv/delete "$(jq -nc '{keys: [range(0; 200; 2) | "row/\(1000 + .)"]}')"
 expect_status 200
 
-step "its next pages, from other nodes, still show what it began with"
+step "the remaining pages, fetched from other nodes, still show the original snapshot"
 seen=50
 node=1
 while [ "$cursor" != null ]; do
@@ -38,7 +38,7 @@ while [ "$cursor" != null ]; do
 done
 [ "$seen" = 200 ] || fail "the scan saw $seen rows, not 200"
 
-step "now and then, from every node, and from followers"
+step "read current and past values through every node, from leaders and followers"
 for node in 1 2 3; do
     use_node "$node"
     for consistency in leader follower; do
@@ -57,12 +57,12 @@ for node in 1 2 3; do
     expect '[.items[].value] | length == 100 and all(. == "new")'
 done
 
-step "all versions of a key"
+step "list all versions of a key"
 get /v1/kv/history/row/1000
 expect_status 200
 expect '[.versions[].kind] == ["delete", "put", "put"]'
 
-step "a timestamp of the future is refused"
+step "a timestamp in the future is rejected"
 get "/v1/kv/keys/row/1001?at=$((then_ts + (60000 << 18)))"
 expect_status 400
 step "done"

@@ -1,4 +1,4 @@
-"""Users of a session cache, for the scenario of that name.
+"""Users of a session cache, for the sessions scenario.
 
     sessions.py DIR URL…     logs users in, keeps their sessions alive until DIR/stop exists, then falls silent
                              and waits until all sessions are gone
@@ -14,13 +14,13 @@ from transactions import Journal, Node
 
 USERS = 12
 TTL = 6
-# Documented: about two seconds, and after a failover the whole time to live again.
+# The documented expiry delay is about two seconds, plus a full time to live after a failover.
 LATEST = 8
 NAMES = ("profile", "cart", "token")
 
 
 class User(threading.Thread):
-    """One user: a session with a time to live, and keys that share the lease of the login."""
+    """One user: a session with a time to live, and keys attached to the login's lease."""
 
     def __init__(self, number, urls, folder, journal):
         super().__init__(daemon=True)
@@ -50,7 +50,7 @@ class User(threading.Thread):
                 return
 
     def use(self):
-        """Shows a sign of life. A session ends early if it is gone sooner than TTL after an acknowledged one."""
+        """Sends keep-alives and checks that no key expires within TTL of an acknowledged one."""
         began = time.monotonic()
         if self.ask("POST", f"/v1/leases/{self.lease}/keepalive?")[0] == 200:
             self.lease_sure = began
@@ -64,11 +64,11 @@ class User(threading.Thread):
         sure = [self.session_sure] + [self.lease_sure] * len(self.keys)
         for row, since in zip(reply["items"], sure):
             if "missing" in row and now < since + TTL:
-                self.errors.append(f"{row['key']} was gone {now - since:.1f} s after a sign of life")
+                self.errors.append(f"{row['key']} was gone {now - since:.1f} s after a keep-alive")
         self.journal.note("used", self.session)
 
     def fall_silent(self):
-        """Waits until nothing is left."""
+        """Waits until all of the user's keys have expired."""
         silent = time.monotonic()
         while True:
             status, reply = self.ask("POST", "/v1/kv/get?", {"keys": [self.session, *self.keys]})
@@ -77,7 +77,7 @@ class User(threading.Thread):
                 self.journal.note("gone", f"{late:.1f}")
                 return
             if late > TTL + LATEST:
-                self.errors.append(f"{late:.1f} s after the last sign of life: {reply}")
+                self.errors.append(f"{late:.1f} s after the last keep-alive: {reply}")
                 return
             time.sleep(0.1)
 

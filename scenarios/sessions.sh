@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Sessions are kept alive while the leaders behind them are killed; none ends early or outlives its time
+# title: Sessions are kept alive while leaders are killed; none expires early or late
 # nodes: 3
 # regions: 4
 # timeout: 3m
@@ -7,11 +7,11 @@ source "$(dirname "$0")/lib.sh"
 
 uses() { grep -c "^used" "$TROUPE_SCRATCH/sessions" || true; }
 has_used() { (($(uses) >= $1)); }
-# Leases are stored behind the keys of all users.
+# Leases sort after all user keys.
 node_that_leads_leases() { node_that_leads 😀; }
 finds_leader() { "node_that_leads_$1" >"$TROUPE_SCRATCH/leader"; }
 
-step "twelve users log in: a session of 6 s, and three keys that share a lease"
+step "twelve users log in, each with a 6 s session and three keys that share a lease"
 touch "$TROUPE_SCRATCH/sessions"
 python3 "$(dirname "$0")/sessions.py" "$TROUPE_SCRATCH" "${NODE_URLS[@]}" &
 users=$!
@@ -20,7 +20,7 @@ wait_until 30 "sessions are in use" has_used 100
 for what in pd leases; do
     wait_until 30 "some node leads $what" finds_leader "$what"
     victim=$(cat "$TROUPE_SCRATCH/leader")
-    step "kill -9 node $victim, which leads $what; the users go on through the others"
+    step "kill -9 node $victim, which leads $what; the users continue on the other nodes"
     kill_node "$victim"
     use_node $((victim % 3 + 1))
     wait_until 30 "sessions are still in use" has_used $(($(uses) + 200))
@@ -28,8 +28,8 @@ for what in pd leases; do
     wait_ready 60 "$victim"
 done
 
-step "the users fall silent; their sessions and leases end"
+step "the users stop sending keep-alives; their sessions and leases expire"
 touch "$TROUPE_SCRATCH/stop"
-wait "$users" || fail "a session ended early, or outlived its time"
+wait "$users" || fail "a session expired too early or too late"
 slowest=$(awk '$1 == "gone" { if ($2 > most) most = $2 } END { print most }' "$TROUPE_SCRATCH/sessions")
-step "all are gone, the last one $slowest s after its last sign of life"
+step "all sessions expired, the slowest $slowest s after its last keep-alive"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# title: A trace shows where the time of a write went: messages, network, disk syncs, commit
+# title: A trace shows where a write spends its time: messages, network, disk syncs, commit
 # nodes: 3
 # regions: 4
 # timeout: 60s
 source "$(dirname "$0")/lib.sh"
 
-# METHOD PATH [curl arguments]: sends a traced request; prints where its trace is.
+# METHOD PATH [curl arguments]: sends a traced request and prints the URL of its trace.
 traced() {
     local head="$TROUPE_SCRATCH/head"
     request "$@" -H 'Kv-Trace: 1' -D "$head"
@@ -17,14 +17,14 @@ has_all_replicas() {
     expect '[.spans[] | select(.name == "EntriesApplied") | .to.node] | unique | length == 3'
 }
 
-step "write a key with the header Kv-Trace: 1, through a node that does not lead"
+step "write a key with the header Kv-Trace: 1, through a node that is not the leader"
 leader=$(node_that_leads hello)
 use_node $((leader % 3 + 1))
 put /v1/raw/keys/hello first
 url=$(traced PUT /v1/raw/keys/hello --data-binary world)
 wait_until 10 "all three replicas have applied the write" has_all_replicas "$url"
 
-step "the reply's Kv-Trace-Url leads to every step on all nodes, each with its cause"
+step "the trace at Kv-Trace-Url shows every step on every node, and what caused it"
 get "$url"
 expect '.spans[0].kind == "request" and .spans[0].name == "raw_key_put"'
 expect 'all(.spans[1:][]; .parent < .id)'

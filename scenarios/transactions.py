@@ -1,9 +1,9 @@
-"""Clients of transactions for scenarios that kill nodes.
+"""Transactional clients for scenarios that kill nodes.
 
     transactions.py bank DIR URL…         moves money between accounts until DIR/stop exists
-    transactions.py check-bank DIR URL    the total is right and every acknowledged transfer is there
-    transactions.py once DIR URL…         sends each request, under its Idempotency-Key, until it is answered
-    transactions.py check-once DIR URL    each took effect once, and all answers to it were the same
+    transactions.py check-bank DIR URL    checks the total and every acknowledged transfer
+    transactions.py once DIR URL…         retries each request with its Idempotency-Key until it succeeds
+    transactions.py check-once DIR URL    checks that each took effect once, with consistent responses
 """
 
 import http.client
@@ -19,7 +19,7 @@ ACCOUNTS = 24
 OPENING = 100
 TOTAL = ACCOUNTS * OPENING
 WRITERS = 6
-# Seconds until a request must have been answered. The locks of a dead coordinator live up to 20.
+# Seconds allowed for a request, including retries. A dead coordinator's locks last up to 20.
 PATIENCE = 60
 MODES = [
     {},
@@ -30,14 +30,14 @@ MODES = [
 
 
 class Node:
-    """A connection that is made anew after an error."""
+    """A connection that reconnects after an error."""
 
     def __init__(self, url):
         self.address = urllib.parse.urlsplit(url)
         self.connection = None
 
     def ask(self, method, path, body=None, headers=None):
-        """Status and JSON; status 0 if no answer came."""
+        """Returns the status and JSON body. The status is 0 if there was no response."""
         try:
             if self.connection is None:
                 host, port = self.address.hostname, self.address.port
@@ -53,7 +53,7 @@ class Node:
 
 
 class Journal:
-    """Lines on disk before anything else happens."""
+    """A log file that is flushed after every line."""
 
     def __init__(self, folder, name):
         self.lock = threading.Lock()
@@ -71,12 +71,12 @@ def lines(folder, name):
 
 
 def account(number):
-    """Accounts begin differently, so that they lie in different Regions."""
+    """Returns an account's key. The first character varies, to spread accounts across Regions."""
     return f"{chr(0x30 + number * 3)}/account/{number:02}"
 
 
 def insist(nodes, method, path, body=None):
-    """Asks until the answer is 200."""
+    """Retries until the status is 200."""
     status, reply = 0, {}
     for attempt in range(200):
         status, reply = nodes[attempt % len(nodes)].ask(method, path, body)
@@ -87,7 +87,7 @@ def insist(nodes, method, path, body=None):
 
 
 def scan(nodes, prefix):
-    """All rows, page by page."""
+    """Yields every row with the prefix, page by page."""
     cursor = ""
     while cursor is not None:
         page = insist(nodes, "GET", f"/v1/kv/scan?prefix={prefix}&limit=1000{cursor}")
@@ -113,7 +113,7 @@ def in_one_request(node, rng, transfer):
 
 
 def interactively(nodes, rng, transfer):
-    """Begins at one node, goes on through others."""
+    """Runs a transfer as an interactive transaction, sending each step to a random node."""
     source, _, amount, _ = transfer
     settings = {**rng.choice(MODES), "ttl": "5s"}
     status, reply = rng.choice(nodes).ask("POST", "/v1/txns?timeout=5s", settings)
@@ -173,7 +173,7 @@ def auditing(number, urls, journals, stop, failures):
         if found is None:
             time.sleep(0.02)
         elif found != TOTAL:
-            failures.append(f"a snapshot has {found} in all, not {TOTAL}")
+            failures.append(f"a snapshot totals {found}, expected {TOTAL}")
             return
         else:
             journals["audits"].note(found)
@@ -206,23 +206,23 @@ def check_bank(folder, url):
     nodes = [Node(url)]
     found = total(nodes[0])
     if found != TOTAL:
-        sys.exit(f"{found} in all, not {TOTAL}")
+        sys.exit(f"the total is {found}, expected {TOTAL}")
     rows = {row["key"]: row["value"] for row in scan(nodes, "receipt/")}
     acknowledged = lines(folder, "acknowledged")
     lost = [key for key, amount in acknowledged if rows.get(key) != amount]
     ghosts = [line[0] for line in lines(folder, "refused") if line[0] in rows]
     if lost or ghosts:
-        sys.exit(f"{len(lost)} transfers lost, {len(ghosts)} that were refused: {(lost + ghosts)[:9]}")
+        sys.exit(f"{len(lost)} transfers lost, {len(ghosts)} rejected but applied: {(lost + ghosts)[:9]}")
     unknown = [line[0] for line in lines(folder, "unknown")]
     landed = sum(key in rows for key in unknown)
-    print(f"  {len(acknowledged)} acknowledged transfers are there, the total is {found}")
-    print(f"  of {len(unknown)} with unknown outcome {landed} took effect; "
-          f"{len(lines(folder, 'refused'))} were refused, none of them took effect")
-    print(f"  {len(lines(folder, 'audits'))} snapshots read meanwhile had the right total")
+    print(f"  all {len(acknowledged)} acknowledged transfers are present; the total is {found}")
+    print(f"  {landed} of {len(unknown)} with an unknown outcome took effect; "
+          f"{len(lines(folder, 'refused'))} were rejected and had no effect")
+    print(f"  {len(lines(folder, 'audits'))} concurrent snapshots had the right total")
 
 
 def once(folder, *urls):
-    """Each request goes first to one node; without an answer, to the others, until one comes."""
+    """Sends each request to the first node, then retries on random nodes until it succeeds."""
     journal, stop, failures = Journal(folder, "answers"), os.path.join(folder, "stop"), []
     workers = [(sending, (number, urls, journal, stop, failures)) for number in range(WRITERS)]
     together(workers, failures)
@@ -255,7 +255,7 @@ def sending(number, urls, journal, stop, failures):
                 failures.append(f"{key}: {status} {reply}")
                 return
             elif time.monotonic() > give_up:
-                failures.append(f"{key}: no answer after {tries} tries, last {status} {reply}")
+                failures.append(f"{key}: gave up after {tries} attempts; last response: {status} {reply}")
                 return
             else:
                 after = (reply.get("retry") or {}).get("after_ms") or 20
@@ -279,9 +279,9 @@ def check_once(folder, url):
     if found != expected:
         sys.exit(f"the counters are {found}, not {expected}")
     if did < len(answers):
-        sys.exit(f"{len(answers)} requests were answered, {did} took effect")
-    print(f"  {len(answers)} requests were answered, {resent} of them sent again, each took effect once")
-    print(f"  {repeated} answers were those of an earlier try; {did - len(answers)} got no answer and took effect once")
+        sys.exit(f"{len(answers)} requests were acknowledged, but only {did} took effect")
+    print(f"  {len(answers)} requests were acknowledged, {resent} after a retry; each took effect once")
+    print(f"  {repeated} responses were replays; {did - len(answers)} requests got no response but took effect once")
 
 
 if __name__ == "__main__":

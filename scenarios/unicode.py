@@ -1,8 +1,8 @@
-"""Rows for the unicode scenario, and their comparison with what a cluster answers.
+"""Generates the rows for the unicode scenario and compares them with what a cluster returns.
 
-Each named character of Python's unicodedata is a row. Its key is the character itself in UTF-8, whose
-order is that of the code points, so that a block of Unicode is a range of keys. Its value is a JSON
-document about it.
+Each named character in Python's unicodedata is a row. The key is the character in UTF-8, which sorts
+in code point order, so a Unicode block is a key range. The value is a JSON document that describes
+the character.
 """
 
 import base64
@@ -40,7 +40,7 @@ BLOCKS = [
 
 
 def document(char, name):
-    """What is stored about a character, as the exact bytes of a JSON document."""
+    """Returns the exact JSON text that is stored for a character."""
     about = {
         "char": char,
         "code": f"U+{ord(char):04X}",
@@ -56,7 +56,7 @@ def document(char, name):
 
 
 def source():
-    """All named characters with their documents, in the order of their code points."""
+    """Yields every named character with its document, in code point order."""
     for code in range(sys.maxunicode + 1):
         char = chr(code)
         name = unicodedata.name(char, None)
@@ -65,7 +65,7 @@ def source():
 
 
 def write_rows(path):
-    """Writes the rows as NDJSON; prints how many there are and the digest of all."""
+    """Writes the rows as NDJSON and prints their count and digest."""
     digest, rows = hashlib.sha256(), 0
     with open(path, "w", encoding="utf-8") as file:
         for char, value in source():
@@ -91,11 +91,11 @@ def check_export(path, rows, expected):
             add(digest, key, value)
             count += 1
         else:
-            sys.exit("the export has no last line")
+            sys.exit("the export has no summary line")
     if row.get("done") is not True:
         sys.exit(f"the export ended with {row}")
     if row["rows"] != count:
-        sys.exit(f"the export says {row['rows']} rows and has {count}")
+        sys.exit(f"the export reports {row['rows']} rows but contains {count}")
     if (count, digest.hexdigest()) != (int(rows), expected):
         sys.exit(f"{count} rows with digest {digest.hexdigest()}, expected {rows} with {expected}")
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: All named characters of Unicode are imported, read back equal, and survive kill -9 of all nodes
+# title: All named Unicode characters are imported, read back intact, and survive kill -9 of every node
 # nodes: 3
 # regions: 32
 # timeout: 10m
@@ -18,7 +18,7 @@ read -r rows digest < <(python3 "$UNICODE" rows "$TROUPE_SCRATCH/rows.ndjson")
 ((rows > 100000)) || fail "only $rows characters have names here"
 step "$rows rows, $(($(stat -c %s "$TROUPE_SCRATCH/rows.ndjson") >> 20)) MiB"
 
-step "the key space is cut into 32 Regions"
+step "the key space is divided into 32 Regions"
 get '/v1/regions?limit=1000'
 expect '.items | length >= 32'
 
@@ -33,7 +33,7 @@ imported=$(jq -r .checksum <<<"$BODY")
 took=$(($(now_ms) - began))
 step "imported in $took ms ($((rows * 1000 / took)) rows/s)"
 
-step "every node answers the same checksum as the import"
+step "every node returns the same checksum as the import"
 for node in 1 2 3; do
     use_node "$node"
     post /v1/raw/checksum '{}'
@@ -49,15 +49,15 @@ python3 "$UNICODE" blocks "$(url 2)" || fail "a block differs"
 step "export all rows through node 3, and compare with the source"
 compare 3
 
-step "kill -9 all three nodes, and start them again"
+step "kill -9 all three nodes and restart them"
 for node in 1 2 3; do kill -9 "$(node_pid "$node")"; done
 for node in 1 2 3; do wait_until 10 "node $node is gone" is_gone "$(node_pid "$node")"; done
 for node in 1 2 3; do restart_node "$node"; done
 began=$(now_ms)
 wait_ready 60 1 2 3
 has_all() { checksum >"$TROUPE_SCRATCH/checksum"; }
-wait_until 60 "all Regions serve" has_all
-step "they serve again after $(($(now_ms) - began)) ms"
+wait_until 60 "all Regions are available" has_all
+step "available again after $(($(now_ms) - began)) ms"
 
 step "every row is still there"
 for node in 1 2 3; do

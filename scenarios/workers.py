@@ -1,8 +1,8 @@
-"""Workers of a queue, for the scenario of that name.
+"""Workers for the queue scenario.
 
     workers.py fill DIR URL        stores the jobs
-    workers.py work DIR URL…       does jobs until none is left
-    workers.py check DIR URL       each job was done once, and none is left
+    workers.py work DIR URL…       processes jobs until the queue is empty
+    workers.py check DIR URL       checks that each job was done once and the queue is empty
 """
 
 import collections
@@ -16,7 +16,7 @@ JOBS = 300
 
 
 def job(number):
-    """Jobs lie in different Regions."""
+    """Returns the zero-padded name of a job."""
     return f"{number:03}"
 
 
@@ -26,17 +26,17 @@ def fill(nodes):
 
 
 def commit(nodes, path):
-    """A commit may be repeated, through any node, until it is answered."""
+    """Retries a commit until its outcome is known. A commit is safe to repeat on any node."""
     for attempt in range(200):
         status, reply = nodes[attempt % len(nodes)].ask("POST", path + "/commit")
         if status not in (0, 503, 504):
             return status, reply
         time.sleep(0.05)
-    sys.exit(f"no answer to the commit of {path}")
+    sys.exit(f"no response to the commit of {path}")
 
 
 def do_one(nodes, rng, journal):
-    """Takes a job, and stores its result in the same transaction. False: nothing is left to do."""
+    """Takes a job and stores its result in one transaction. Returns False if the queue is empty."""
     node = rng.choice(nodes)
     status, reply = node.ask("POST", "/v1/txns", {"ttl": "2s"})
     if status != 201:
@@ -72,10 +72,10 @@ def check(nodes):
     rows = insist(nodes, "GET", "/v1/kv/scan?prefix=done/&limit=1000")["items"]
     counts = collections.Counter(row["value"] for row in rows)
     if counts != {"1": JOBS}:
-        sys.exit(f"times that jobs were done: {dict(counts)}, of {JOBS} jobs")
+        sys.exit(f"expected {JOBS} jobs done once each; jobs by times done: {dict(counts)}")
     left = insist(nodes, "GET", "/v1/kv/scan?prefix=jobs/")["items"]
     if left:
-        sys.exit(f"jobs that are left: {left}")
+        sys.exit(f"jobs left in the queue: {left}")
 
 
 def main():

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# title: Write skew happens under snapshot isolation, and is refused under serializable
+# title: Snapshot isolation allows write skew; serializable isolation prevents it
 # nodes: 3
 # regions: 8
 # timeout: 60s
@@ -34,18 +34,18 @@ on_call() {
     jq -r '[.items[] | select(.value == "on")] | length' <<<"$BODY"
 }
 
-step "under snapshot isolation both read that two are on call, and both leave"
+step "under snapshot isolation, both doctors see two on call, and both leave"
 both_leave snapshot
 expect_status 200
 [ "$(on_call)" = 0 ] || fail "write skew was expected here"
 
-step "under serializable the second is refused, since what it read has changed"
+step "under serializable isolation, the second commit fails because a key it read has changed"
 both_leave serializable
 expect_status 409
 expect_json .code WRITE_CONFLICT
-[ "$(on_call)" = 1 ] || fail "one must still be on call"
+[ "$(on_call)" = 1 ] || fail "one doctor must still be on call"
 
-step "the same in one request each: the second attempt sees the first, and its condition fails"
+step "as single-request transactions: the second sees the first, so its condition fails"
 post /v1/kv/put '{"items":[{"key":"ann","value":"on"},{"key":"zoe","value":"on"}]}'
 for doctor in ann zoe; do
     other=$([ "$doctor" = ann ] && echo zoe || echo ann)
@@ -55,6 +55,6 @@ for doctor in ann zoe; do
 done
 wait
 succeeded=$(jq -r .succeeded "$TROUPE_SCRATCH/ann" "$TROUPE_SCRATCH/zoe" | sort | tr '\n' ' ')
-[ "$succeeded" = "false true " ] || fail "expected one of two to leave, got $succeeded"
-[ "$(on_call)" = 1 ] || fail "one must still be on call"
+[ "$succeeded" = "false true " ] || fail "expected exactly one doctor to leave, got $succeeded"
+[ "$(on_call)" = 1 ] || fail "one doctor must still be on call"
 step "done"

@@ -1,4 +1,4 @@
-//! Compiles `proto/etcd.proto`, which the bench speaks, with protox, so that nobody needs a protoc.
+//! Compiles `proto/etcd.proto` for the benchmark. Uses protox, so protoc is not required.
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(["proto/etcd.proto"], ["proto"])?;

@@ -1,5 +1,5 @@
-//! What every actor gets from outside: clock, randomness, workers for blocking work, the registry,
-//! the trace ring and (in tests) planted faults. The simulator brings its own of each.
+//! An actor's environment: clock, randomness, workers for blocking work, the registry, the trace
+//! ring and (in tests) fault injection. The simulator supplies its own version of each.
 use crate::registry::Registry;
 use crate::trace::TraceRing;
 use std::future::Future;
@@ -9,40 +9,40 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use troupe_types::{Moment, RegionId, UnixMillis};
 
-/// The time.
+/// A source of monotonic and wall-clock time.
 pub trait Clock: Send + Sync + 'static {
-    /// Monotonic; never goes back.
+    /// Returns the monotonic time, which never goes backwards.
     fn now(&self) -> Moment;
-    /// Wall clock, for expiry and for people.
+    /// Returns the wall-clock time, for expiry and display.
     fn unix(&self) -> UnixMillis;
-    /// The same in microseconds, for traces.
+    /// Returns the wall-clock time in microseconds, for traces.
     fn unix_micros(&self) -> u64 {
         self.unix().get().saturating_mul(1000)
     }
 }
 
-/// A source of random numbers, made by [`Rngs`].
+/// A random number generator, created by [`Rngs`].
 pub trait Rng: Send + 'static {
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn next_u64(&mut self) -> u64;
 
-    /// A number in `[low, high)`. `low` must be below `high`.
+    /// Returns a number in `[low, high)`. Panics if the range is empty.
     fn between(&mut self, low: u64, high: u64) -> u64 {
-        assert!(low < high, "an empty interval has no number");
+        assert!(low < high, "cannot sample an empty range");
         low + self.next_u64() % (high - low)
     }
 }
 
-/// Makes sources of random numbers.
+/// A factory for random number generators.
 pub trait Rngs: Send + Sync + 'static {
-    /// A source for `purpose`. In the simulator, the seed and the purpose decide all its numbers.
+    /// Creates a generator. In the simulator, its output depends only on the seed and `purpose`.
     fn rng(&self, purpose: &str) -> Box<dyn Rng>;
 }
 
 /// A piece of blocking work.
 pub type Job = Box<dyn FnOnce() + Send>;
 
-/// A job that its Store cannot live without: a panic in it ends the process.
+/// Wraps a job that its Store depends on, so that a panic in it terminates the process.
 pub fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> Job {
     use std::panic::{AssertUnwindSafe, catch_unwind};
     Box::new(move || {
@@ -53,44 +53,44 @@ pub fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> Jo
     })
 }
 
-/// Runs blocking work away from the arbiters.
+/// Runs blocking work off the arbiter threads.
 pub trait Worker: Send + Sync + 'static {
     /// Queues `job`. A worker with one thread runs jobs in order.
     fn run(&self, job: Job);
 }
 
-/// Starts what runs beside the cells.
+/// Creates worker threads, tasks and timers.
 pub trait Spawner: Send + Sync + 'static {
-    /// A worker with `threads` threads.
+    /// Creates a worker with `threads` threads.
     fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker>;
 
-    /// Runs `future` on the arbiter of the caller.
+    /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
 
     /// Completes after `duration`.
     fn sleep(&self, duration: std::time::Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
-/// Where tests plant faults.
+/// A point at which tests can inject a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultPoint {
     /// While a Region peer handles a message.
     PeerStep,
-    /// While a Region peer works off its batch.
+    /// While a Region peer flushes its batch.
     PeerFlush,
     /// While a Region peer handles its tick.
     PeerTick,
-    /// While an entry of a Region is applied.
+    /// While a log entry is applied.
     Apply,
 }
 
-/// Planted faults. In production there are none.
+/// A fault injection hook. Production uses [`NoFaults`].
 pub trait Faults: Send + Sync + 'static {
-    /// Called at each fault point: may panic.
+    /// Called at each fault point. May panic.
     fn hit(&self, point: FaultPoint, region: RegionId);
 }
 
-/// No faults.
+/// Never injects a fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoFaults;
 
@@ -98,16 +98,16 @@ impl Faults for NoFaults {
     fn hit(&self, _point: FaultPoint, _region: RegionId) {}
 }
 
-/// Limits and habits of all cells of a node.
+/// Settings shared by all cells on a node.
 #[derive(Clone, Copy, Debug)]
 pub struct CellOptions {
-    /// Messages that may wait in one mailbox before requests are refused.
+    /// Number of queued messages at which a mailbox rejects requests.
     pub mailbox_messages: usize,
-    /// Bytes that may wait in one mailbox before requests are refused.
+    /// Number of queued bytes above which a mailbox rejects requests.
     pub mailbox_bytes: usize,
-    /// Messages handled in a row before the arbiter serves its other actors.
+    /// Number of consecutive messages an actor handles before it yields.
     pub yield_after_messages: u32,
-    /// Inputs that the flight recorder of each actor keeps.
+    /// Number of inputs kept by each actor's flight recorder.
     pub recorder_inputs: usize,
 }
 
@@ -125,28 +125,21 @@ impl Default for CellOptions {
 /// The environment of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
-    /// The time.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
     pub rngs: Arc<dyn Rngs>,
-    /// Workers and tasks.
     pub spawner: Arc<dyn Spawner>,
-    /// All actors of the node.
     pub registry: Arc<Registry>,
-    /// Recent traces of the node.
     pub traces: Arc<TraceRing>,
-    /// Planted faults.
     pub faults: Arc<dyn Faults>,
-    /// Limits and habits of the cells.
     pub cells: CellOptions,
-    /// Ends every actor of the node at once, as a crash of its process would.
+    /// Stops all of the node's actors immediately, as a process crash would.
     pub power: Power,
 }
 
 /// The power switch of a node's actors. Cheap to clone.
 ///
-/// Not a `watch` channel: that wakes those who wait in an order of its own chance, and a crash in the
-/// simulator must look the same each time.
+/// This is not a `watch` channel, because `watch` wakes its waiters in random order and a simulated
+/// crash must be deterministic.
 #[derive(Clone, Debug, Default)]
 pub struct Power(Arc<Switch>);
 
@@ -157,23 +150,23 @@ struct Switch {
 }
 
 impl Power {
-    /// Ends all actors: no further message is handled.
+    /// Stops all actors. No further messages are handled.
     pub fn cut(&self) {
         self.0.is_cut.store(true, Ordering::SeqCst);
         self.0.told.notify_waiters();
     }
 
-    /// Is it still on?
+    /// Returns whether the power is still on.
     #[must_use]
     pub fn is_on(&self) -> bool {
         !self.0.is_cut.load(Ordering::SeqCst)
     }
 
-    /// Completes when it is cut.
+    /// Completes when the power is cut.
     pub fn until_cut(&self) -> impl Future<Output = ()> + use<> {
         let switch = self.0.clone();
         async move {
-            // Listens before it looks: a cut in between is heard.
+            // Register before checking the flag, so a concurrent cut is not missed.
             let told = switch.told.notified();
             if !switch.is_cut.load(Ordering::SeqCst) {
                 told.await;
@@ -183,7 +176,7 @@ impl Power {
 }
 
 impl Env {
-    /// The monotonic time.
+    /// Returns the current monotonic time.
     #[must_use]
     pub fn now(&self) -> Moment {
         self.clock.now()

@@ -1,10 +1,10 @@
-//! The expirer: deletes the keys of leases that are over.
+//! The lease expirer: deletes the keys of expired leases.
 //!
-//! Place: node → leases, one on each node. Restarted after a crash, without limit: what is due is stored.
+//! Place: node → leases, one per node. Always restarted after a crash: pending work is durable.
 //!
-//! The one beside PD's leader works. Once a second it looks at each list of leases for what has become due: a small
-//! read, while nothing has. It never lists all leases. Two at once would do no harm. The rules that it follows are in
-//! `kv_service/txn/leases.rs`.
+//! Only the expirer on the node that leads PD is active, although two running concurrently would be
+//! safe. Once a second it checks each lease list for due entries, which costs one small read if
+//! there are none. It never scans all leases. The rules are in `kv_service/txn/leases.rs`.
 use crate::cell::{Acts, Cx, Mailbox};
 use crate::env::Env;
 use crate::kv_service::KvService;
@@ -18,46 +18,43 @@ use std::time::Duration;
 use troupe_types::Generation;
 use troupe_types::pd::PdRequest;
 
-/// Between two rounds of a list.
+/// Delay between rounds over one list.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Time that PD gets to answer.
+/// Timeout for a PD request.
 const PD_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the expirer is made of.
+/// The lease expirer's dependencies.
 #[derive(Clone)]
 pub struct ExpirerParts {
-    /// Environment.
     pub env: Env,
-    /// PD on this node.
     pub pd: Arc<dyn LocalPd>,
-    /// Reaches all Regions.
     pub service: KvService,
 }
 
-/// Starts the expirer of a node under `parent`, on the arbiter of the caller.
+/// Starts the node's lease expirer under `parent`, on the caller's arbiter.
 #[must_use]
 pub fn start(parts: ExpirerParts, parent: ActorId) -> ChildHandle {
     let env = parts.env.clone();
     supervise(&env, parent, Spec { parts, slot: MailboxSlot::empty() })
 }
 
-/// See the module.
+/// The actor that polls the lease lists.
 pub struct LeaseExpirer {
     parts: ExpirerParts,
 }
 
 impl LeaseExpirer {
-    /// A round of one list; the next one follows it.
+    /// Runs one round over a list, then schedules the next.
     fn tend(&self, mut rounds: LeaseRounds, cx: &mut Cx<'_, Self>) {
         let ExpirerParts { env, pd, service } = self.parts.clone();
         let round = async move {
             env.spawner.sleep(PAUSE).await;
             let time = PdRequest::Timestamps { count: 1 };
-            // Another node's business otherwise.
+            // The request succeeds only if this node leads PD.
             if pd.call(time, env.now().after(PD_PATIENCE)).await.is_ok()
                 && let Err(error) = service.tend_leases(&mut rounds).await
             {
-                tracing::debug!(%error, "leases stay due");
+                tracing::debug!(%error, "cannot expire leases; will retry");
             }
             rounds
         };
@@ -77,7 +74,7 @@ impl Acts for LeaseExpirer {
 
 struct Spec {
     parts: ExpirerParts,
-    /// Nobody sends to it, but an actor whose address nobody holds ends.
+    /// Never sent to, but keeps the actor alive: it stops when its last address is dropped.
     slot: MailboxSlot<LeaseExpirer>,
 }
 
@@ -88,7 +85,7 @@ impl ChildSpec for Spec {
         "leases".to_owned()
     }
 
-    /// Restarted without limit: it holds nothing that must survive.
+    /// Restarts indefinitely, since the actor has no state to lose.
     fn policy(&self) -> Policy {
         let (restarts, window) = (u32::MAX, Duration::from_secs(60));
         Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }

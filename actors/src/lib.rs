@@ -1,28 +1,28 @@
-//! The actors of Troupe and the shell around them.
+//! Troupe's actors and their runtime.
 //!
 //! | module | subject |
 //! |---|---|
 //! | [`cell`] | the shell around every actor: mailbox, traces, deadlines, flush, yield |
 //! | [`supervision`] | fence, drop, restart from disk, quarantine |
-//! | [`env`], [`real_env`] | clock, randomness, workers: traits, and those of a real node |
-//! | [`registry`], [`trace`] | every actor of a node; who sent what to whom |
-//! | [`node`] | what the parts of a node share |
-//! | [`memory`] | what requests may hold in memory |
+//! | [`env`], [`real_env`] | clock, randomness, workers: traits and production implementations |
+//! | [`registry`], [`trace`] | a node's actors; request tracing |
+//! | [`node`] | state and interfaces shared within a node |
+//! | [`memory`] | memory limits for requests |
 //! | [`transport`] | node-to-node network |
-//! | [`snapshot`] | Region snapshots: made, sent, received, cleaned up |
-//! | [`txn_scheduler`] | commands of transactions at the leaders of a Store |
-//! | [`txn_session`] | interactive transactions, each an actor |
-//! | [`deadlock`] | who waits for whom, over all Stores |
-//! | [`pd_client`] | finds PD's leader |
-//! | [`kv_service`] | one function a command, used by every gateway |
-/// Is this fault planted? See `storage/src/mutants.rs`.
+//! | [`snapshot`] | creating, sending, receiving and cleaning up Region snapshots |
+//! | [`txn_scheduler`] | runs transaction commands on a Store's leaders |
+//! | [`txn_session`] | interactive transactions, one actor each |
+//! | [`deadlock`] | cluster-wide deadlock detection |
+//! | [`pd_client`] | locates and calls the PD leader |
+//! | [`kv_service`] | one function per command, used by every gateway |
+/// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
 #[cfg(feature = "mutants")]
 macro_rules! planted {
     ($mutant:ident) => {
         troupe_storage::mutants::is_planted(troupe_storage::mutants::Mutant::$mutant)
     };
 }
-/// No fault is ever planted: a constant.
+/// Always `false` without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 macro_rules! planted {
     ($mutant:ident) => {

@@ -1,17 +1,19 @@
-//! Memory that requests of a node share.
+//! The memory budget shared by a node's requests.
 //!
-//! A request has one share, which counts what it holds at the moment: its body, rows that it reads, its answer. A
-//! share of up to [`SMALL`] bytes always fits, so that large requests do not keep small ones out. Open transactions have
-//! a [`MemoryLimit::strict`], since they stay.
+//! Each request has one share, which counts the memory it currently holds: its body, the rows it
+//! reads and its response. A share of up to [`SMALL`] bytes always fits, so large requests cannot
+//! starve small ones. Open transactions are long-lived, so they use [`MemoryLimit::strict`].
 //!
 //! # Waiting
-//! A request may wait for memory while it holds some. Those that wait never wait for each other: each is refused as
-//! soon as it would not fit beside what all of them hold. So what it waits for is held by requests at work, which end
-//! by themselves. Whoever fits goes first, but after a second a request joins a line, and nobody passes the line. So
-//! small requests do not wait behind a large one, and a large one gets its turn.
+//! A request may wait for memory while holding some. Waiters cannot deadlock: a waiter is rejected
+//! as soon as it would not fit alongside the memory held by the other waiters. It therefore waits
+//! only for running requests, which finish on their own. Any waiter that fits may proceed, but
+//! after a second a waiter joins a queue that other waiters cannot overtake. Small requests are
+//! thus not stuck behind a large one, and the large one still gets its turn.
 //!
-//! Others may hold a lock for a minute. So what waits for locks, also in the queue of a transaction, may hold only a
-//! quarter of the limit together with all that waits. The rest stays for requests that can go on.
+//! A lock may be held for a minute, so a request may wait for a lock, or in a transaction's queue,
+//! only if all waiters together hold at most a quarter of the limit. The rest is left for requests
+//! that can make progress.
 use crate::env::Env;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,26 +27,26 @@ mod tests;
 
 /// A share of up to this size always fits.
 pub const SMALL: u64 = 64 << 10;
-/// Only shares of up to this size may wait for more: others may wait for what the large ones hold.
+/// The largest share that may wait for more memory. Others may be waiting for a larger one.
 const MAY_WAIT: u64 = 1 << 20;
-/// Nobody is cut off for a share that has waited for less.
+/// How long a share waits before slow clients are disconnected to free memory for it.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Requests that wait for a lock if they hold, with all that wait, at most one part in so many of the limit.
+/// A request may wait for a lock only if all waiters hold at most the limit divided by this.
 const WAITING_PART: u64 = 4;
-/// While a share waits for room, it looks this often whether some can be made.
+/// How often a waiting share checks whether memory can be freed.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 type MakeRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
-/// Bytes that shares hold.
+/// Bytes held by shares.
 #[derive(Clone, Copy, Debug, Default)]
 struct Held {
     all: u64,
-    /// Part of it: those of requests that wait.
+    /// The part of `all` held by waiting requests.
     waiting: u64,
 }
 
-/// A limit in bytes for all its shares together.
+/// A limit on the combined size of a set of shares, in bytes.
 pub struct MemoryLimit {
     max: u64,
     /// A share of up to this size always fits.
@@ -54,22 +56,22 @@ pub struct MemoryLimit {
     held: Mutex<Held>,
     requests: AtomicU64,
     make_room: OnceLock<MakeRoom>,
-    /// Requests that have waited for long. Whoever has it is the first, and nobody else gets room.
+    /// The queue of long waiters. The lock holder is at its head and blocks all other waiters.
     line: tokio::sync::Mutex<()>,
-    /// Bytes were returned: for the first of the line, and for the others that wait.
+    /// Signalled when memory is released: one for the head of the queue, one for other waiters.
     returned: [Notify; 2],
-    /// Cloned by each request that waits for room.
+    /// Counts the requests waiting for memory; each holds a clone.
     waiters: Arc<()>,
 }
 
 impl MemoryLimit {
-    /// Nothing is held yet. `setting` names the limit in errors.
+    /// Creates a limit of `max` bytes. `setting` names the limit in errors.
     #[must_use]
     pub fn new(max: u64, setting: &'static str) -> Arc<Self> {
         Self::with(SMALL, max, setting)
     }
 
-    /// The same, but small shares must fit too.
+    /// Like [`MemoryLimit::new`], but without the exemption for small shares.
     #[must_use]
     pub fn strict(max: u64, setting: &'static str) -> Arc<Self> {
         Self::with(0, max, setting)
@@ -89,26 +91,27 @@ impl MemoryLimit {
         })
     }
 
-    /// When something does not fit, `make_room` is called for as long as it returns true.
+    /// Sets the callback that frees memory when a share does not fit. It is called repeatedly until
+    /// the share fits or it returns false.
     pub fn when_full(&self, make_room: impl Fn() -> bool + Send + Sync + 'static) {
-        // The first one stays: a node has one gateway.
+        // The first callback wins; a node has only one gateway.
         let _ = self.make_room.set(Box::new(make_room));
     }
 
-    /// A share for a request. It counts as one until it is dropped.
+    /// Creates a share for a request, which counts as in progress until the share is dropped.
     #[must_use]
     pub fn request(self: &Arc<Self>) -> Arc<MemoryShare> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.new_share(Holder::Request)
     }
 
-    /// A share for something else.
+    /// Creates a share that does not count as a request.
     #[must_use]
     pub fn share(self: &Arc<Self>) -> Arc<MemoryShare> {
         self.new_share(Holder::Other)
     }
 
-    /// A share for work of the node itself, which always fits: that work bounds itself, and must go on.
+    /// Creates a share that always fits, for internal work that limits itself and must not stall.
     #[must_use]
     pub fn own_share(self: &Arc<Self>) -> Arc<MemoryShare> {
         self.new_share(Holder::Node)
@@ -119,13 +122,13 @@ impl MemoryLimit {
         Arc::new(MemoryShare { limit, bytes, waits, holder, revoked: Notify::new() })
     }
 
-    /// Requests in progress.
+    /// Returns the number of requests in progress.
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Bytes that all shares hold.
+    /// Returns the total size of all shares.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.held().all
@@ -141,7 +144,6 @@ impl MemoryLimit {
     }
 }
 
-/// Whom a share is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holder {
     Request,
@@ -149,28 +151,28 @@ enum Holder {
     Other,
 }
 
-/// What one request holds of a [`MemoryLimit`]; returned when it is dropped.
+/// One request's part of a [`MemoryLimit`]. Released on drop.
 pub struct MemoryShare {
     limit: Arc<MemoryLimit>,
     /// Changes only while `limit.held` is locked.
     bytes: AtomicU64,
-    /// How many times its request waits at the moment. Changes only while `limit.held` is locked.
+    /// Number of live [`Waiting`] guards. Changes only while `limit.held` is locked.
     waits: AtomicU64,
     holder: Holder,
     revoked: Notify,
 }
 
 impl MemoryShare {
-    /// Bytes that it holds.
+    /// Returns the current size of the share.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Holds `bytes` in place of what it held.
+    /// Sets the size of the share to `bytes`.
     ///
     /// # Errors
-    /// If there is no room, it keeps what it held; the error says so.
+    /// Fails if the new size does not fit, leaving the share unchanged.
     pub fn resize(&self, bytes: u64) -> Result<(), String> {
         while !self.set(bytes, self.limit.max) {
             if !self.limit.make_room.get().is_some_and(|make_room| make_room()) {
@@ -180,37 +182,35 @@ impl MemoryShare {
         Ok(())
     }
 
-    /// Holds at least `bytes`.
-    ///
-    /// # Errors
-    /// As [`MemoryShare::resize`].
+    /// Grows the share to at least `bytes`. Fails like [`MemoryShare::resize`].
     pub fn grow(&self, bytes: u64) -> Result<(), String> {
         self.resize(bytes.max(self.bytes()))
     }
 
-    /// Holds at least `bytes`, if there is room and nobody waits for it. Cuts nobody off.
+    /// Grows the share to at least `bytes` if that fits and no request is waiting for memory. Never
+    /// disconnects a client.
     #[must_use]
     pub fn try_grow(&self, bytes: u64) -> bool {
         Arc::strong_count(&self.limit.waiters) == 1 && self.fits(bytes)
     }
 
-    /// Holds at least `bytes`, if there is room.
+    /// Grows the share to at least `bytes` if that fits.
     fn fits(&self, bytes: u64) -> bool {
         self.set(bytes.max(self.bytes()), self.limit.max)
     }
 
-    /// Holds `bytes`, whether there is room or not: for what is in memory already, and cannot be refused.
+    /// Sets the size to `bytes` even if it exceeds the limit, for data that is already in memory.
     pub fn hold(&self, bytes: u64) {
         if self.resize(bytes).is_err() {
             self.set(bytes, u64::MAX);
         }
     }
 
-    /// Holds at least `bytes`, and waits for room until `deadline`. Whoever holds much already does not wait, since
-    /// others may wait for that.
+    /// Grows the share to at least `bytes`, waiting for memory until `deadline`. A share that is
+    /// already large does not wait, because other requests may be waiting for its memory.
     ///
     /// # Errors
-    /// There was no room, or other requests that wait hold it.
+    /// Fails if the memory is not available in time, or is held by other waiters.
     pub async fn wait_for(
         self: &Arc<Self>,
         bytes: u64,
@@ -233,7 +233,7 @@ impl MemoryShare {
         let patient_until = env.now().after(PATIENCE);
         while env.now() < patient_until {
             if self.limit.line.try_lock().is_ok() && self.fits(bytes) {
-                // There may be more.
+                // There may be enough for the next waiter too.
                 for_others.notify_one();
                 return Ok(());
             }
@@ -241,17 +241,17 @@ impl MemoryShare {
         }
         let _first = self.limit.line.lock().await;
         while !self.fits(bytes) {
-            // One client at a time: room may come by itself.
+            // Disconnect one client at a time, since memory may be released anyway.
             let _ = self.limit.make_room.get().is_some_and(|make_room| make_room());
             self.look_again(bytes, for_first, env).await?;
         }
         Ok(())
     }
 
-    /// Waits until bytes were returned.
+    /// Waits until memory is released or the poll interval elapses.
     ///
     /// # Errors
-    /// Requests that wait hold too much, so that `bytes` would not fit without the others either.
+    /// Fails if `bytes` would not fit even after every running request has finished.
     async fn look_again(&self, bytes: u64, returned: &Notify, env: &Env) -> Result<(), String> {
         let by_others = self.limit.held().waiting.saturating_sub(self.bytes());
         if by_others.saturating_add(bytes) > self.limit.max {
@@ -265,10 +265,10 @@ impl MemoryShare {
         Ok(())
     }
 
-    /// Its request waits for a lock, until the result is dropped. Small ones always may.
+    /// Marks the request as waiting for a lock until the guard is dropped.
     ///
     /// # Errors
-    /// What waits would hold too much.
+    /// Fails if waiters would hold too much memory. Small shares are exempt.
     pub fn wait_for_lock(self: &Arc<Self>) -> Result<Waiting, String> {
         let (waiting, limit) = (self.begin_to_wait(), &self.limit);
         let is_small = self.bytes() <= SMALL || self.holder == Holder::Node;
@@ -277,11 +277,11 @@ impl MemoryShare {
         }
         let MemoryLimit { max, setting, .. } = &**limit;
         Err(format!(
-            "requests that wait for locks hold a quarter of {max} bytes ({setting}); try again later"
+            "requests waiting for locks hold a quarter of {max} bytes ({setting}); try again later"
         ))
     }
 
-    /// From now on its request waits, until the result is dropped.
+    /// Marks the request as waiting until the guard is dropped.
     fn begin_to_wait(self: &Arc<Self>) -> Waiting {
         let mut held = self.limit.held();
         if self.waits.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -291,24 +291,24 @@ impl MemoryShare {
         Waiting(self.clone())
     }
 
-    /// Takes all bytes back, and tells its holder to stop.
+    /// Releases the whole share and signals its holder to stop.
     pub fn revoke(&self) {
         self.hold(0);
         self.revoked.notify_one();
     }
 
-    /// The part that it holds beyond `before` bytes.
+    /// Returns a guard for the part of the share above `before` bytes.
     #[must_use]
     pub fn beyond(self: &Arc<Self>, before: u64) -> PartOfShare {
         PartOfShare { share: self.clone(), bytes: self.bytes().saturating_sub(before) }
     }
 
-    /// Waits until it is revoked.
+    /// Waits until the share is revoked.
     pub async fn revoked(&self) {
         self.revoked.notified().await;
     }
 
-    /// Holds `bytes` if all shares together hold at most `max` then. Less than before always fits.
+    /// Sets the size to `bytes` if the total stays within `max`. Shrinking always succeeds.
     fn set(&self, bytes: u64, max: u64) -> bool {
         let mut held = self.limit.held();
         let before = self.bytes();
@@ -329,7 +329,7 @@ impl MemoryShare {
     }
 }
 
-/// Bytes of a share for something that may go before the share does. They are returned when this is dropped.
+/// Part of a share, for data that may be freed before the rest. Released on drop.
 #[derive(Debug)]
 pub struct PartOfShare {
     share: Arc<MemoryShare>,
@@ -337,7 +337,7 @@ pub struct PartOfShare {
 }
 
 impl PartOfShare {
-    /// The share holds the bytes on.
+    /// Leaves the bytes in the share instead of releasing them.
     pub fn keep(mut self) {
         self.bytes = 0;
     }
@@ -349,7 +349,7 @@ impl Drop for PartOfShare {
     }
 }
 
-/// A request waits while this lives, and holds what its share counts.
+/// A guard that counts a share as held by a waiting request.
 #[derive(Debug)]
 pub struct Waiting(Arc<MemoryShare>);
 

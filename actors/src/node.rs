@@ -1,4 +1,4 @@
-//! What the parts of a node share: who is where, and how to reach PD and the local Stores.
+//! State and interfaces shared within a node: the cluster directory, PD and the local Stores.
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -11,21 +11,19 @@ use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::{NodeId, RegionError, StoreId, Timestamp};
 
-/// Which nodes exist and which Stores they run, as PD last told.
+/// The cluster's nodes and their Stores, as last reported by PD.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
-    /// By id.
     pub nodes: BTreeMap<NodeId, NodeInfo>,
-    /// Node of each Store.
     pub stores: BTreeMap<StoreId, NodeId>,
-    /// All nodes in the order of PD's list: PD itself runs on the first.
+    /// All nodes in PD's order, which lists the nodes that run PD first.
     pub order: Vec<NodeId>,
-    /// Hash of all that; 0 before PD told anything.
+    /// Hash of the other fields; 0 until PD has sent a list.
     pub version: u64,
 }
 
 impl Directory {
-    /// From PD's list.
+    /// Builds a directory from PD's node list.
     #[must_use]
     pub fn from_list(list: &[(NodeInfo, Vec<StoreId>)]) -> Self {
         let mut directory = Self::default();
@@ -39,7 +37,7 @@ impl Directory {
         directory
     }
 
-    /// As PD's list.
+    /// Converts the directory back to PD's node list.
     #[must_use]
     pub fn to_list(&self) -> Vec<(NodeInfo, Vec<StoreId>)> {
         let stores_of = |id: NodeId| {
@@ -48,30 +46,30 @@ impl Directory {
         self.in_order().map(|node| (node.clone(), stores_of(node.id))).collect()
     }
 
-    /// All nodes, first those on which PD runs.
+    /// Returns all nodes, starting with those that run PD.
     pub fn in_order(&self) -> impl Iterator<Item = &NodeInfo> {
         self.order.iter().filter_map(|id| self.nodes.get(id))
     }
 
-    /// The node that runs `store`.
+    /// Returns the node that runs `store`.
     #[must_use]
     pub fn node_of(&self, store: StoreId) -> Option<&NodeInfo> {
         self.nodes.get(self.stores.get(&store)?)
     }
 }
 
-/// The directory as a node shares it; read without locks.
+/// A node's shared copy of the directory. Reads are lock-free.
 #[derive(Clone, Debug, Default)]
 pub struct SharedDirectory(Arc<ArcSwap<Directory>>);
 
 impl SharedDirectory {
-    /// The directory now.
+    /// Returns the current directory.
     #[must_use]
     pub fn load(&self) -> Arc<Directory> {
         self.0.load_full()
     }
 
-    /// Replaces it, unless PD told nothing.
+    /// Replaces the directory, unless `list` is empty.
     pub fn update(&self, list: &[(NodeInfo, Vec<StoreId>)]) {
         let directory = Directory::from_list(list);
         if !list.is_empty() && *self.0.load_full() != directory {
@@ -80,35 +78,35 @@ impl SharedDirectory {
     }
 }
 
-/// Answers PD requests on this node, if it leads PD.
+/// Serves PD requests while this node leads PD.
 pub trait LocalPd: Send + Sync + 'static {
-    /// Answers `request`, or says who leads.
+    /// Serves `request`, or fails with a leader hint.
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult>;
 
-    /// A timestamp, if there is one without a message.
+    /// Returns a timestamp if one is available without sending a message.
     fn take_timestamp(&self) -> Option<Timestamp> {
         None
     }
 }
 
-/// Finds PD's leader and asks it.
+/// Sends requests to the PD leader, wherever it runs.
 pub trait PdCaller: Send + Sync + 'static {
-    /// Asks PD's leader, wherever it is, until `deadline`.
+    /// Sends `request` to the PD leader, retrying until `deadline`.
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult>;
 }
 
-/// Serves region-scoped requests of Stores on this node.
+/// Serves Region-scoped requests for the Stores on this node.
 pub trait RegionService: Send + Sync + 'static {
-    /// Is the Store on this node?
+    /// Returns whether `store` is on this node.
     fn has_store(&self, store: StoreId) -> bool;
 
-    /// Serves `request`; its traces are the caller's current ones.
+    /// Serves `request` as part of the caller's current traces.
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult>;
 }
 
 /// Serves the interactive transactions that this node owns.
 pub trait SessionService: Send + Sync + 'static {
-    /// Serves `request`. An error means that it surely had no effect.
+    /// Serves `request`. An error guarantees that the request had no effect.
     fn serve(
         &self,
         request: SessionRequest,
@@ -116,9 +114,9 @@ pub trait SessionService: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<SessionResult, RegionError>>;
 }
 
-/// Takes Raft messages that came in for Stores on this node.
+/// Accepts incoming Raft messages for the Stores on this node.
 pub trait RaftInbox: Send + Sync + 'static {
-    /// Hands `messages` to the replicas of `to`; those for unknown replicas may create them.
+    /// Delivers `messages` to the replicas on `to`. A message for an unknown replica may create it.
     fn deliver(
         &self,
         to: StoreId,
@@ -126,12 +124,12 @@ pub trait RaftInbox: Send + Sync + 'static {
         tags: troupe_types::TraceTags,
     );
 
-    /// Hands over a snapshot whose files lie complete and verified in `folder`.
+    /// Delivers a snapshot whose files have been fully received and verified.
     fn deliver_snapshot(&self, to: StoreId, snapshot: crate::transport::OutgoingSnapshot);
 
-    /// A folder of `to` for the files of an incoming snapshot: on the Store's own file system.
+    /// Returns a directory for an incoming snapshot, on the same file system as Store `to`.
     fn snapshot_folder(&self, to: StoreId) -> Option<std::path::PathBuf>;
 
-    /// Messages to `to` did not get through.
+    /// Reports that messages could not be delivered to Store `to`.
     fn report_unreachable(&self, to: StoreId);
 }

@@ -1,4 +1,4 @@
-//! The environment of a real node: system clocks, seeded generators, OS threads.
+//! The production environment: system clocks, seeded generators and OS threads.
 use crate::env::{CellOptions, Clock, Env, Job, NoFaults, Power, Rng, Rngs, Spawner, Worker};
 use crate::registry::Registry;
 use crate::trace::TraceRing;
@@ -12,15 +12,15 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use troupe_types::{Moment, UnixMillis};
 
-/// The clocks of the operating system.
+/// The operating system's clocks.
 ///
-/// The monotonic one counts the time that the machine was suspended, unlike [`std::time::Instant`]. A
-/// leader that wakes must find that its leases, and its window of timestamps, are over: the others have
-/// not slept. A virtual machine that is paused without being told has no clock that counts the pause.
+/// Unlike [`std::time::Instant`], the monotonic clock includes time spent suspended. The other nodes
+/// keep running, so a leader that resumes must see that its leases and timestamp window have
+/// expired. No clock can account for a virtual machine being paused without the guest's knowledge.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
-/// Distance of the first moment from 0, so that "some seconds ago" is never below it.
+/// Added to the monotonic clock so that subtracting a few seconds never goes below zero.
 const OFFSET: Duration = Duration::from_secs(3600);
 
 impl Clock for SystemClock {
@@ -34,25 +34,25 @@ impl Clock for SystemClock {
         UnixMillis(self.unix_micros() / 1000)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the clock that all others ask")]
+    #[expect(clippy::disallowed_methods, reason = "all other code reads the time through this")]
     fn unix_micros(&self) -> u64 {
         crate::trace::micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 }
 
-/// ChaCha8 generators; one seed a process, one stream a purpose.
+/// ChaCha8 generators with one seed per process and one stream per purpose.
 pub struct SeededRngs {
     seed: u64,
 }
 
 impl SeededRngs {
-    /// All numbers follow from `seed`.
+    /// Creates generators whose output is determined by `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// A seed that the operating system made up.
+    /// Creates generators seeded by the operating system.
     #[must_use]
     pub fn from_system() -> Self {
         use std::hash::{BuildHasher, Hasher};
@@ -75,7 +75,7 @@ impl Rngs for SeededRngs {
     }
 }
 
-/// OS threads and the tokio runtime of the arbiters.
+/// A [`Spawner`] backed by OS threads and the arbiter's tokio runtime.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ThreadSpawner;
 
@@ -85,7 +85,7 @@ struct Threads {
 
 impl Worker for Threads {
     fn run(&self, job: Job) {
-        // The threads live as long as the sender; they can only be gone while the process ends.
+        // The threads live as long as the sender, so this can only fail during process exit.
         let _ = self.jobs.send(job);
     }
 }
@@ -98,7 +98,7 @@ impl Spawner for ThreadSpawner {
             let queue = queue.clone();
             let built =
                 std::thread::Builder::new().name(format!("{name}-{i}")).spawn(move || work(&queue));
-            built.expect("invariant: the system starts a thread");
+            built.expect("invariant: the OS can spawn a thread");
         }
         Arc::new(Threads { jobs })
     }
@@ -117,7 +117,7 @@ fn work(queue: &std::sync::Mutex<Receiver<Job>>) {
         let next = queue.lock().map(|jobs| jobs.recv());
         match next {
             Ok(Ok(job)) => {
-                // A panic of one job must not end the thread: its reply channel tells the caller.
+                // Keep the thread alive if a job panics. The caller sees its reply channel close.
                 let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
             }
             Ok(Err(_)) | Err(_) => return,
@@ -125,7 +125,7 @@ fn work(queue: &std::sync::Mutex<Receiver<Job>>) {
     }
 }
 
-/// The environment of a real node.
+/// Creates the production environment.
 #[must_use]
 pub fn real_env(cells: CellOptions, trace_spans: usize) -> Env {
     let rngs = SeededRngs::from_system();

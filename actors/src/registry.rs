@@ -1,5 +1,5 @@
-//! Every actor of a node: who it is, how it is, what it did. Read by the actors page and the
-//! metrics; written by the cells with a few relaxed atomics a message.
+//! The identity, state and statistics of every actor on a node. Cells update it with a few relaxed
+//! atomic operations per message; the actors page and the metrics read it.
 use crate::cell::recorder::Recorder;
 use dashmap::DashMap;
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use troupe_types::{Generation, UnixMillis};
 
-/// Number of an actor in its node's registry. 0 = outside of all actors (a gateway, a test).
+/// An actor's id in its node's registry. 0 means outside any actor, e.g. a gateway or a test.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActorId(pub u64);
 
@@ -17,18 +17,17 @@ impl std::fmt::Display for ActorId {
     }
 }
 
-/// State of an actor.
+/// The lifecycle state of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActorState {
-    /// Its factory runs.
+    /// Being built by its factory.
     Starting,
-    /// It takes messages.
     Running,
-    /// It crashed and waits to be started again.
+    /// Crashed and waiting to restart.
     BackingOff,
-    /// It crashed too often and stays out of service.
+    /// Out of service after too many crashes.
     Quarantined,
-    /// It ended as it should.
+    /// Stopped normally.
     Stopped,
 }
 
@@ -36,7 +35,7 @@ impl ActorState {
     const ALL: [Self; 5] =
         [Self::Starting, Self::Running, Self::BackingOff, Self::Quarantined, Self::Stopped];
 
-    /// Name in replies and metrics.
+    /// Returns the name used in API responses and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -49,40 +48,38 @@ impl ActorState {
     }
 }
 
-/// What the registry knows of one actor. Lives across restarts.
+/// An actor's registry entry, preserved across restarts.
 pub struct ActorEntry {
-    /// Number.
     pub id: ActorId,
     /// Kind, such as `region_peer`.
     pub kind: &'static str,
     /// Name, such as `store-1/region-7`.
     pub name: String,
-    /// Who supervises it.
+    /// The actor's supervisor.
     pub parent: ActorId,
     state: AtomicU8,
     generation: AtomicU64,
     restarts: AtomicU64,
     last_message: RwLock<&'static str>,
-    /// Messages and bytes that wait.
+    /// Messages in the mailbox.
     pub depth: AtomicUsize,
-    /// See `depth`.
+    /// Bytes in the mailbox.
     pub bytes: AtomicUsize,
     /// Messages handled.
     pub handled: AtomicU64,
     /// Droppable messages dropped because the mailbox was full or the actor down.
     pub dropped: AtomicU64,
-    /// Requests refused because the mailbox was full.
+    /// Requests rejected because the mailbox was full.
     pub refused: AtomicU64,
-    /// Longest wait of a message in the mailbox, in microseconds, since last asked.
+    /// Longest time any message has spent in the mailbox, in microseconds.
     pub max_wait_us: AtomicU64,
     /// Time spent in handlers, in microseconds.
     pub busy_us: AtomicU64,
-    /// The last inputs.
     pub recorder: Recorder,
 }
 
 impl ActorEntry {
-    /// State now.
+    /// Returns the current state.
     #[must_use]
     pub fn state(&self) -> ActorState {
         ActorState::ALL[usize::from(self.state.load(Ordering::Relaxed))]
@@ -94,26 +91,26 @@ impl ActorEntry {
         self.state.store(u8::try_from(index).unwrap_or_default(), Ordering::Relaxed);
     }
 
-    /// Life now.
+    /// Returns the generation of the current incarnation.
     #[must_use]
     pub fn generation(&self) -> Generation {
         Generation(self.generation.load(Ordering::Relaxed))
     }
 
-    /// Begins the next life and answers its number.
+    /// Starts a new incarnation with empty mailbox counters and returns its generation.
     pub fn next_generation(&self) -> Generation {
         self.depth.store(0, Ordering::Relaxed);
         self.bytes.store(0, Ordering::Relaxed);
         Generation(self.generation.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Times that it was started again after a crash.
+    /// Returns how many times the actor has been restarted after a crash.
     #[must_use]
     pub fn restarts(&self) -> u64 {
         self.restarts.load(Ordering::Relaxed)
     }
 
-    /// Kind of the last message handled.
+    /// Returns the name of the last message handled.
     #[must_use]
     pub fn last_message(&self) -> &'static str {
         self.last_message.read().map_or("", |name| *name)
@@ -126,29 +123,25 @@ impl ActorEntry {
     }
 }
 
-/// One crash of an actor.
+/// A record of an actor crash.
 #[derive(Clone, Debug)]
 pub struct RestartRecord {
-    /// When.
     pub at: UnixMillis,
-    /// Who.
     pub actor: ActorId,
-    /// Kind of actor.
     pub kind: &'static str,
-    /// Its name.
     pub name: String,
-    /// Life that ended.
+    /// The incarnation that crashed.
     pub generation: Generation,
     /// What the supervisor did: `restart`, `quarantine` or `escalate`.
     pub verdict: &'static str,
-    /// Message of the panic.
+    /// The panic message.
     pub panic: String,
 }
 
-/// Crashes kept for people.
+/// Number of recent crashes kept for diagnosis.
 const RESTARTS_KEPT: usize = 256;
 
-/// All actors of a node.
+/// The actors on a node and their recent crashes.
 #[derive(Default)]
 pub struct Registry {
     next: AtomicU64,
@@ -157,13 +150,13 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Without actors.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds an actor and answers its entry.
+    /// Registers an actor and returns its entry.
     pub fn register(
         &self,
         kind: &'static str,
@@ -194,24 +187,24 @@ impl Registry {
         entry
     }
 
-    /// Forgets an actor that is gone for good.
+    /// Removes an actor that has stopped permanently.
     pub fn remove(&self, id: ActorId) {
         self.actors.remove(&id);
     }
 
-    /// Forgets the quarantined actor called `name`: it starts again under a new number.
+    /// Removes the quarantined actor called `name`, which will restart under a new id.
     pub fn forget_quarantined(&self, name: &str) {
         self.actors
             .retain(|_, entry| entry.name != name || entry.state() != ActorState::Quarantined);
     }
 
-    /// The entry of `id`.
+    /// Returns the entry for `id`.
     #[must_use]
     pub fn get(&self, id: ActorId) -> Option<Arc<ActorEntry>> {
         self.actors.get(&id).map(|entry| entry.value().clone())
     }
 
-    /// All entries, by number.
+    /// Returns all entries, ordered by id.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<ActorEntry>> {
         let mut all: Vec<_> = self.actors.iter().map(|entry| entry.value().clone()).collect();
@@ -219,7 +212,7 @@ impl Registry {
         all
     }
 
-    /// Notes a crash.
+    /// Records a crash.
     pub fn record_restart(&self, record: RestartRecord) {
         if record.verdict == "restart"
             && let Some(entry) = self.get(record.actor)
@@ -234,7 +227,7 @@ impl Registry {
         }
     }
 
-    /// Recent crashes, newest last.
+    /// Returns recent crashes, oldest first.
     #[must_use]
     pub fn restarts(&self) -> Vec<RestartRecord> {
         self.restarts.lock().map(|all| all.iter().cloned().collect()).unwrap_or_default()

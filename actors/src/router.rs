@@ -1,9 +1,8 @@
-//! Where the replicas of a Store are: their present mailboxes, and what others may read of them
-//! without asking.
+//! Maps a Store's Regions to their replicas' current mailboxes and published state.
 //!
-//! A read at the leader needs no message: it looks at the *view* of the replica. The order is fixed:
-//! delegate and lease, then the snapshot of the data, then the same delegate and the lease again,
-//! by a clock read after the snapshot. A leader that slept in between fails the second look.
+//! A read on the leader sends no message; it uses the replica's *view*. The order matters: check
+//! the delegate and the lease, take the engine snapshot, then check both again with a fresh clock
+//! reading. A leader that stalled past its lease in between fails the second check.
 use crate::cell::Mailbox;
 use crate::env::Clock;
 use crate::region_peer::RegionPeer;
@@ -15,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::{Generation, Moment, Peer, RegionId};
 
-/// What others may read of one life of a replica.
+/// The state that one incarnation of a replica publishes for readers.
 #[derive(Debug, Default)]
 pub struct RegionView {
     delegate: ArcSwapOption<Delegate>,
@@ -23,13 +22,13 @@ pub struct RegionView {
 }
 
 impl RegionView {
-    /// What the replica last published; `None` before that and after its end.
+    /// Returns the latest delegate, or `None` if none has been published or the view is closed.
     #[must_use]
     pub fn delegate(&self) -> Option<Arc<Delegate>> {
         self.delegate.load_full()
     }
 
-    /// Publishes a new state. A delegate that may not serve ends the lease first.
+    /// Publishes a delegate. If it may not serve, the lease is revoked first.
     pub fn publish(&self, delegate: Delegate) {
         if !delegate.may_serve {
             self.set_lease(Moment(0));
@@ -37,12 +36,12 @@ impl RegionView {
         self.delegate.store(Some(Arc::new(delegate)));
     }
 
-    /// Sets the end of the lease.
+    /// Sets the lease's expiry time.
     pub fn set_lease(&self, until: Moment) {
         self.lease_until.store(until.0, Ordering::SeqCst);
     }
 
-    /// Ends the lease and withdraws the delegate.
+    /// Revokes the lease and withdraws the delegate.
     pub fn close(&self) {
         self.set_lease(Moment(0));
         self.delegate.store(None);
@@ -52,7 +51,7 @@ impl RegionView {
         now.0 < self.lease_until.load(Ordering::SeqCst)
     }
 
-    /// A snapshot that a linearizable read may use, if the lease covers it; see the module.
+    /// Returns a snapshot for a linearizable read if the lease is valid before and after taking it.
     #[must_use]
     pub fn lease_snapshot(
         &self,
@@ -70,47 +69,42 @@ impl RegionView {
         (is_same_leader && has_lease).then_some(snapshot)
     }
 
-    /// Is the lease valid at `now`?
+    /// Returns whether the replica may serve and holds a valid lease at `now`.
     #[must_use]
     pub fn leads(&self, now: Moment) -> bool {
         self.has_lease(now) && self.delegate().is_some_and(|delegate| delegate.may_serve)
     }
 }
 
-/// One life of a replica.
+/// A handle to one incarnation of a replica.
 #[derive(Clone)]
 pub struct PeerHandle {
-    /// Its Region.
     pub region: RegionId,
-    /// Which replica.
     pub peer: Peer,
-    /// Which life.
     pub generation: Generation,
-    /// Its mailbox.
     pub mailbox: Mailbox<RegionPeer>,
-    /// What others may read of it.
     pub view: Arc<RegionView>,
 }
 
-/// All replicas of a Store that take messages.
+/// The replicas on a Store that currently accept messages.
 #[derive(Default)]
 pub struct Router {
     peers: DashMap<RegionId, PeerHandle>,
 }
 
 impl Router {
-    /// The replica of `region`.
+    /// Returns the replica of `region`.
     #[must_use]
     pub fn get(&self, region: RegionId) -> Option<PeerHandle> {
         self.peers.get(&region).map(|handle| handle.value().clone())
     }
 
-    /// Makes a life reachable.
+    /// Registers an incarnation, replacing any previous one.
     pub fn install(&self, handle: PeerHandle) {
         self.peers.insert(handle.region, handle);
     }
 
-    /// Makes `region` unreachable and closes its view, if it is still that life.
+    /// Removes the replica of `region` and closes its view, if its generation still matches.
     pub fn remove(&self, region: RegionId, generation: Generation) {
         if let Some((_, handle)) =
             self.peers.remove_if(&region, |_, handle| handle.generation == generation)
@@ -119,7 +113,7 @@ impl Router {
         }
     }
 
-    /// All replicas, by Region.
+    /// Returns all replicas, ordered by Region id.
     #[must_use]
     pub fn list(&self) -> Vec<(RegionId, PeerHandle)> {
         let mut all: Vec<_> = self.peers.iter().map(|e| (*e.key(), e.value().clone())).collect();

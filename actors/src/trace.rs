@@ -4,14 +4,14 @@
 //!  tags of a message ─► handled: a span with a new id ─► what the handler sends: the same traces,
 //!  (trace, cause)       (who, what, sent, began, done)   caused by that span
 //! ```
-//! While a cell handles a message, the tags for what it sends are the thread's *current* tags. Messages to
-//! other nodes carry a [`Postmark`]. Work without tags costs one look at an empty list.
+//! While a cell handles a message, everything it sends gets the thread's *current* tags. Messages to
+//! other nodes carry a [`Postmark`]. Untraced work costs only a check for an empty list.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`span`] | spans, and the ring in which a node keeps them |
-//! | [`hop`] | from one node to another |
-//! | [`assemble`] | one trace from the spans of all nodes: order, causes, clocks; pure |
+//! | [`span`] | spans and each node's ring buffer |
+//! | [`hop`] | propagation between nodes |
+//! | [`assemble`] | pure: builds a trace from all nodes' spans, ordering them and correcting clocks |
 pub mod assemble;
 pub mod hop;
 pub mod span;
@@ -28,18 +28,18 @@ use std::future::Future;
 use std::time::Duration;
 use troupe_types::TraceTags;
 
-/// Whole microseconds of `duration`.
+/// Converts `duration` to whole microseconds, saturating on overflow.
 #[must_use]
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Who acts on this thread now, and for which traces.
+/// A thread's trace context: the running actor and its traces.
 #[derive(Clone, Debug, Default)]
 pub struct Current {
-    /// The actor; 0 = outside.
+    /// 0 outside any actor.
     pub actor: ActorId,
-    /// Tags of what it handles.
+    /// Tags of the work being handled.
     pub tags: TraceTags,
 }
 
@@ -47,15 +47,15 @@ thread_local! {
     static CURRENT: RefCell<Current> = RefCell::new(Current::default());
 }
 
-/// What acts on this thread now.
+/// Returns this thread's trace context.
 #[must_use]
 pub fn current() -> Current {
     CURRENT.with(|current| current.borrow().clone())
 }
 
-/// Runs `act` as `current`; what it sends carries these tags.
+/// Runs `act` in the context `current`, so any messages it sends carry those tags.
 pub fn with<T>(current: Current, act: impl FnOnce() -> T) -> T {
-    /// Puts the outer one back, also when `act` panics.
+    /// Restores the outer context, even if `act` panics.
     struct Restore(Option<Current>);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -69,13 +69,13 @@ pub fn with<T>(current: Current, act: impl FnOnce() -> T) -> T {
     act()
 }
 
-/// Runs `act` for these traces, as whoever acts now.
+/// Runs `act` with `tags`, keeping the current actor.
 pub fn with_tags<T>(tags: TraceTags, act: impl FnOnce() -> T) -> T {
     let actor = CURRENT.with(|current| current.borrow().actor);
     with(Current { actor, tags }, act)
 }
 
-/// Polls `future` for these traces, wherever it is polled.
+/// Runs `future` with `tags` set during each poll, on whichever thread polls it.
 pub async fn scoped<F: Future>(tags: TraceTags, future: F) -> F::Output {
     let mut future = std::pin::pin!(future);
     if tags.is_empty() {

@@ -1,43 +1,37 @@
-//! What can be wrong with a configuration.
+//! Configuration errors.
 use std::fmt;
 use std::path::PathBuf;
 
-/// What can be wrong with a configuration.
+/// An error from loading or validating a configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// Which file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The file is not TOML.
+    /// The file is not valid TOML.
     #[error("{path}:{line}: {message}")]
     Syntax {
-        /// Which file.
         path: String,
-        /// Line, from 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// What is wrong there.
         message: String,
     },
-    /// Keys that do not exist: all that a layer has.
+    /// Every unknown key in one layer.
     #[error("{}", lines(.0))]
     UnknownKeys(Vec<UnknownKey>),
-    /// A value of the wrong type, or not in its unit.
+    /// A value has the wrong type or unit.
     #[error("{origin}: {key}: {message}")]
     BadValue {
-        /// Where it stands: file and line, variable, or flag.
+        /// Where the value was set: a file and line, a variable, or a flag.
         origin: String,
-        /// Which key.
         key: String,
-        /// What is wrong.
         message: String,
     },
-    /// Values that do not fit together: all of them.
+    /// Every validation rule that failed.
     #[error("{}", lines(.0))]
     Invalid(Vec<Finding>),
 }
@@ -45,17 +39,17 @@ pub enum ConfigError {
 /// A key that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownKey {
-    /// Where it stands: file and line, variable, or flag.
+    /// Where the key was set: a file and line, a variable, or a flag.
     pub origin: String,
     /// The key as it was written.
     pub key: String,
-    /// The known key that looks most like it.
+    /// The most similar known key.
     pub suggestion: Option<String>,
 }
 
 impl fmt::Display for UnknownKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: there is no key `{}`", self.origin, self.key)?;
+        write!(f, "{}: unknown key `{}`", self.origin, self.key)?;
         match &self.suggestion {
             Some(known) => write!(f, "; did you mean `{known}`?"),
             None => Ok(()),
@@ -63,12 +57,12 @@ impl fmt::Display for UnknownKey {
     }
 }
 
-/// A value that does not fit to others, or is out of range.
+/// A value that is out of range or conflicts with another value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Which key to change.
+    /// The key to change.
     pub key: &'static str,
-    /// What it must be, and why.
+    /// The requirement that the value violates, and the reason for it.
     pub problem: String,
 }
 

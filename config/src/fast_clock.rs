@@ -1,12 +1,12 @@
-//! The profile of the demo and of tests: everything that waits, waits less.
+//! A profile with shorter timeouts and intervals, for the demo and for tests.
 use crate::sections::Config;
 use crate::units::ByteSize;
 use std::time::Duration;
 
 impl Config {
-    /// The same configuration with a faster clock: leaders are replaced within about two seconds,
-    /// and a silent Store is noticed after three. For nodes on one machine, where the network does
-    /// not stall.
+    /// Shortens timeouts and intervals: leaders are replaced within about two seconds, and a silent
+    /// Store is detected after three. Meant for nodes on one machine, where the network does not
+    /// stall.
     #[must_use]
     pub fn fast_clock(mut self) -> Self {
         self.raft.tick = Duration::from_millis(100);

@@ -1,18 +1,18 @@
-//! Reads a configuration file: its values, the line of each, and keys that do not exist.
+//! Parses a configuration file, recording the line of each value and reporting unknown keys.
 use crate::error::{ConfigError, UnknownKey};
 use crate::sections::Config;
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 use toml::{Table, Value};
 
-/// Names less like each other than this (0 to 1) are no suggestion.
+/// Minimum similarity (0 to 1) for a name to be suggested.
 const ALIKE: f64 = 0.75;
 
 /// A file whose keys all exist and whose values have the right types.
 #[derive(Debug)]
 pub(crate) struct ParsedFile {
     pub(crate) values: Table,
-    /// Line of each `section.key`, from 1.
+    /// Line number of each `section.key`, starting at 1.
     pub(crate) lines: BTreeMap<String, usize>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn parse(path: &str, text: &str) -> Result<ParsedFile, ConfigError> {
     Ok(ParsedFile { values, lines })
 }
 
-/// The line of each key, or all keys that do not exist.
+/// Returns the line of each key, or an error listing every unknown key.
 fn known_keys(
     path: &str,
     text: &str,
@@ -57,7 +57,7 @@ fn known_keys(
     if unknown.is_empty() { Ok(lines) } else { Err(ConfigError::UnknownKeys(unknown)) }
 }
 
-/// Names the key that stands on the line of the error, as far as it can be told.
+/// Attributes `error` to the nearest key on or before its line.
 fn wrong_value(
     path: &str,
     text: &str,
@@ -78,14 +78,14 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + text.as_bytes()[..offset.min(text.len())].iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Is `section.key` declared?
+/// Returns whether `section.key` is declared.
 pub(crate) fn is_known(full: &str) -> bool {
     let Some((section, key)) = full.split_once('.') else { return false };
     Config::section(section).is_some_and(|section| section.key(key).is_some())
 }
 
-/// A report with the key that looks most like it. For `section.key` that is a key of any section,
-/// its own section first; for a bare word it may also be a section.
+/// Reports an unknown key and suggests the most similar known one. All sections are searched,
+/// preferring the key's own; a bare word may also match a section name.
 pub(crate) fn unknown_key(origin: String, key: &str) -> UnknownKey {
     let name = key.rsplit('.').next().unwrap_or(key);
     let mut best = (ALIKE, None);
@@ -106,7 +106,7 @@ pub(crate) fn unknown_key(origin: String, key: &str) -> UnknownKey {
     UnknownKey { origin, key: key.to_owned(), suggestion: best.1 }
 }
 
-/// The value at `section.key`.
+/// Returns the value at `section.key`.
 pub(crate) fn value_at<'a>(table: &'a Table, full: &str) -> Option<&'a Value> {
     let (section, key) = full.split_once('.')?;
     table.get(section)?.as_table()?.get(key)

@@ -1,5 +1,5 @@
-//! Layers of a configuration: default < profile < file < environment < flag. The later one counts,
-//! key by key, and it stays known which one that was.
+//! Configuration layers: default < profile < file < environment < flag. Later layers override
+//! earlier ones key by key, and the origin of each value is recorded.
 use crate::error::ConfigError;
 use crate::file::{self, is_known, unknown_key, value_at};
 use crate::sections::Config;
@@ -10,26 +10,22 @@ use std::fmt;
 use std::path::Path;
 use toml::{Table, Value};
 
-/// How variables of the environment begin: `TROUPE__SECTION__KEY`.
+/// Prefix of environment variables, as in `TROUPE__SECTION__KEY`.
 pub const PREFIX: &str = "TROUPE__";
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
+    /// Not set by any layer.
     Default,
-    /// A set of defaults for a purpose, and how it was asked for.
+    /// An alternative set of defaults, named by the option that selected it.
     Profile(String),
-    /// A line of a file.
     File {
-        /// Which file.
         path: String,
-        /// Line, from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
-    /// A variable of the environment.
     Environment(String),
-    /// A flag of the command line.
     Flag(String),
 }
 
@@ -45,7 +41,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A configuration and where each value that was set came from.
+/// A configuration and the origin of each value that was set.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The values in effect.
@@ -58,20 +54,20 @@ pub struct Loaded {
 pub struct Explained {
     /// `section.key`.
     pub key: String,
-    /// As it would stand in a file.
+    /// The value in TOML syntax.
     pub value: String,
-    /// Which layer set it.
+    /// The layer that set the value.
     pub origin: Origin,
 }
 
 impl Loaded {
-    /// Where the value of `section.key` came from.
+    /// Returns where the value of `section.key` came from.
     #[must_use]
     pub fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
-    /// Every key with its value and origin, in the order of the sample file.
+    /// Lists every key with its value and origin, in the order of the sample file.
     #[must_use]
     pub fn explain(&self) -> Vec<Explained> {
         let values = as_table(&self.config);
@@ -87,7 +83,7 @@ impl Loaded {
     }
 }
 
-/// Gathers layers. Call in the order of their weight: file, environment, flags.
+/// Builds a configuration from layers. Add them in increasing precedence: file, environment, flags.
 #[derive(Debug, Default)]
 pub struct Layers {
     values: Table,
@@ -95,14 +91,14 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Defaults alone.
+    /// Starts from the defaults.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Lays what `profile` has other than the defaults on top; call it first. `name` is how it
-    /// was asked for.
+    /// Applies the values in `profile` that differ from the defaults. Call this first. `name` is
+    /// the option that selected the profile.
     pub fn profile(&mut self, name: &str, profile: &Config) {
         let defaults = as_table(&Config::default());
         for (section, values) in as_table(profile) {
@@ -115,10 +111,10 @@ impl Layers {
         }
     }
 
-    /// Lays the text of a file on top; `path` is how it is named in messages.
+    /// Applies the contents of a file. `path` identifies the file in messages.
     ///
     /// # Errors
-    /// Not TOML, keys that do not exist, values of the wrong type.
+    /// Fails on invalid TOML, unknown keys, or values of the wrong type.
     pub fn file(&mut self, path: &str, text: &str) -> Result<(), ConfigError> {
         let parsed = file::parse(path, text)?;
         for (key, line) in parsed.lines {
@@ -130,20 +126,20 @@ impl Layers {
         Ok(())
     }
 
-    /// Reads a file and lays it on top.
+    /// Reads a file and applies its contents.
     ///
     /// # Errors
-    /// It cannot be read, or as for [`Layers::file`].
+    /// Fails if the file cannot be read, or as [`Layers::file`] does.
     pub fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         self.file(&path.display().to_string(), &text)
     }
 
-    /// Lays the variables that begin with [`PREFIX`] on top; others are passed over.
+    /// Applies the variables that start with [`PREFIX`] and ignores the rest.
     ///
     /// # Errors
-    /// Names of keys that do not exist (all of them), or a value that is not what its key takes.
+    /// Fails on an invalid value, or with a list of all unknown keys.
     pub fn environment(
         &mut self,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -161,10 +157,10 @@ impl Layers {
         if unknown.is_empty() { Ok(()) } else { Err(ConfigError::UnknownKeys(unknown)) }
     }
 
-    /// Lays one flag on top: `flag` is its name in messages, `key` what it sets.
+    /// Sets `key` from a command-line flag. `flag` identifies the flag in messages.
     ///
     /// # Errors
-    /// There is no such key, or it does not take this value.
+    /// Fails if the key is unknown or the value is invalid.
     pub fn flag(&mut self, flag: &str, key: &str, text: &str) -> Result<(), ConfigError> {
         if !is_known(key) {
             return Err(ConfigError::UnknownKeys(vec![unknown_key(format!("flag {flag}"), key)]));
@@ -172,7 +168,7 @@ impl Layers {
         self.set_text(key, text, Origin::Flag(flag.to_owned()))
     }
 
-    /// The configuration in effect, not yet [validated](Config::validate).
+    /// Returns the effective configuration, without [validating](Config::validate) it.
     ///
     /// # Errors
     /// None in practice: every value was checked when its layer was added.
@@ -193,7 +189,7 @@ impl Layers {
             key: key.to_owned(),
             message,
         };
-        let info = info_of(key).expect("invariant: callers know the key");
+        let info = info_of(key).expect("invariant: callers pass a known key");
         let value = parse_text(info.kind, text).map_err(bad)?;
         let mut alone = Table::new();
         insert(&mut alone, key, value.clone());
@@ -220,12 +216,12 @@ fn insert(table: &mut Table, key: &str, value: Value) {
     keys.as_table_mut().expect("invariant: sections are tables").insert(name.to_owned(), value);
 }
 
-/// A value as flags and variables give it.
+/// Parses a value from a flag or an environment variable.
 fn parse_text(kind: Kind, text: &str) -> Result<Value, String> {
     match kind {
         Kind::Text | Kind::Duration | Kind::Size => Ok(Value::String(text.to_owned())),
         Kind::Integer => {
-            text.parse().map(Value::Integer).map_err(|_| format!("`{text}` is not a whole number"))
+            text.parse().map(Value::Integer).map_err(|_| format!("`{text}` is not an integer"))
         }
         Kind::Boolean => text
             .parse()
@@ -235,7 +231,7 @@ fn parse_text(kind: Kind, text: &str) -> Result<Value, String> {
         Kind::Map => parts(text)
             .map(|part| match part.split_once('=') {
                 Some((name, value)) => Ok((name.trim().to_owned(), Value::from(value.trim()))),
-                None => Err(format!("`{part}` is not name=value")),
+                None => Err(format!("`{part}` is not of the form name=value")),
             })
             .collect::<Result<Table, String>>()
             .map(Value::Table),
@@ -246,7 +242,7 @@ fn parts(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }
 
-/// The configuration as TOML, every key present.
+/// Converts the configuration to a TOML table that contains every key.
 pub(crate) fn as_table(config: &Config) -> Table {
-    Table::try_from(config).expect("invariant: a configuration is TOML")
+    Table::try_from(config).expect("invariant: a configuration serialises to TOML")
 }

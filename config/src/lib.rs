@@ -1,15 +1,15 @@
-//! The configuration of a node: a typed tree, its layers, its units and its rules.
+//! Node configuration: typed sections, layering, units and validation.
 //!
 //! Every key is declared once, in [`sections`], with its default and its description; the sample
-//! file, the list of known keys and the suggestions for mistyped ones are made from that.
+//! file, the list of known keys and the suggestions for typos are all derived from there.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`sections`] | all keys, by section |
-//! | `table` | the macro that declares a section, and what is known about each key |
+//! | `table` | the macro that declares a section, and key metadata |
 //! | [`units`] | sizes (`64MiB`) and durations (`250ms`) |
 //! | [`layers`] | default < file < environment < flag, and which of them set a key |
-//! | [`validate`](mod@validate) | rules over several keys |
+//! | [`validate`](mod@validate) | range checks and rules that span several keys |
 //! | [`sample`](mod@sample) | the commented sample file |
 //!
 //! ```

@@ -1,17 +1,17 @@
-//! The commented sample file: every key with its description and its default, all commented out,
-//! so that the file as it is changes nothing.
+//! The sample file: every key with its description and default. All keys are commented out, so the
+//! unedited file changes nothing.
 use crate::sections::Config;
 use std::fmt::Write as _;
 
 const OPENING: &str = "\
-# Configuration of a Troupe node. All keys are listed with their defaults: remove the # in front of
-# those that you want to change. Sizes: \"64MiB\" or a number of bytes. Durations: \"250ms\", \"10s\", \"5m\".
+# Configuration of a Troupe node. Every key is listed with its default; uncomment a key to change it.
+# Sizes: \"64MiB\" or a number of bytes. Durations: \"250ms\", \"10s\", \"5m\".
 #
 # Each key can also be set by an environment variable, which overrides this file:
 # TROUPE__RAFT__TICK=500ms sets tick in [raft]. Flags on the command line override both.
 ";
 
-/// The sample file.
+/// Renders the sample file.
 #[must_use]
 pub fn sample() -> String {
     let defaults = crate::layers::as_table(&Config::default());

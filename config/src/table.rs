@@ -1,70 +1,65 @@
-//! How a section is declared, and what is known about each of its keys.
+//! The macro that declares a section, and the metadata it records for each key.
 use crate::sections::LogFormat;
 use crate::units::ByteSize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How the value of a key is written.
+/// The syntax of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A string.
     Text,
-    /// A whole number.
     Integer,
-    /// `true` or `false`.
     Boolean,
     /// A string such as `"250ms"`.
     Duration,
     /// A string such as `"64MiB"`, or a whole number of bytes.
     Size,
-    /// A list of strings; in the environment and in flags: separated by commas.
+    /// A list of strings; comma-separated in environment variables and flags.
     List,
-    /// A table of strings; in the environment and in flags: `name=value` separated by commas.
+    /// A table of strings; comma-separated `name=value` pairs in environment variables and flags.
     Map,
 }
 
-/// One key of the configuration.
+/// Metadata for one configuration key.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyInfo {
-    /// Name of the Rust field; in files `_` is `-`.
+    /// Name of the Rust field. Files use `-` in place of `_`.
     pub field: &'static str,
     /// Meaning, unit and range, line by line.
     pub doc: &'static [&'static str],
-    /// How the value is written.
     pub kind: Kind,
 }
 
 impl KeyInfo {
-    /// The key as it stands in a file, such as `election-ticks`.
+    /// Returns the key as written in a file, such as `election-ticks`.
     #[must_use]
     pub fn name(&self) -> String {
         self.field.replace('_', "-")
     }
 }
 
-/// One section of the configuration.
+/// Metadata for one configuration section.
 #[derive(Clone, Copy, Debug)]
 pub struct SectionInfo {
     /// Name in a file, such as `raft`.
     pub name: &'static str,
-    /// What the section is about, line by line.
+    /// The description, line by line.
     pub doc: &'static [&'static str],
-    /// Its keys, in the order of the sample file.
+    /// In the order of the sample file.
     pub keys: &'static [KeyInfo],
 }
 
 impl SectionInfo {
-    /// The key with this name in a file.
+    /// Looks up a key by the name used in files.
     #[must_use]
     pub fn key(&self, name: &str) -> Option<&'static KeyInfo> {
         self.keys.iter().find(|key| key.name() == name)
     }
 }
 
-/// A type that a key may have.
+/// A type that can be used as a configuration value.
 pub(crate) trait Keyed {
-    /// How its values are written.
     const KIND: Kind;
 }
 

@@ -1,4 +1,4 @@
-//! Layers, suggestions, rules and the sample file.
+//! Tests for layering, suggestions, validation and the sample file.
 use crate::sample::sample;
 use crate::{ByteSize, Config, ConfigError, Layers, Origin};
 use std::collections::BTreeMap;
@@ -88,10 +88,10 @@ fn unknown_keys_are_all_reported_with_line_and_suggestion() {
         "[raft]\ntikc = \"1s\"\n\n[storge]\nblock-cache = 1\n\n[node]\nblock-cache = 1\nzzz = 1";
     let told = load(file, &[]).unwrap_err().to_string();
     let expected = [
-        "troupe.toml:2: there is no key `raft.tikc`; did you mean `raft.tick`?",
-        "troupe.toml:4: there is no key `storge`; did you mean `storage`?",
-        "troupe.toml:8: there is no key `node.block-cache`; did you mean `storage.block-cache`?",
-        "troupe.toml:9: there is no key `node.zzz`",
+        "troupe.toml:2: unknown key `raft.tikc`; did you mean `raft.tick`?",
+        "troupe.toml:4: unknown key `storge`; did you mean `storage`?",
+        "troupe.toml:8: unknown key `node.block-cache`; did you mean `storage.block-cache`?",
+        "troupe.toml:9: unknown key `node.zzz`",
     ];
     let mut lines: Vec<&str> = told.lines().collect();
     lines.sort_unstable();
@@ -103,11 +103,11 @@ fn an_unknown_variable_is_reported_with_a_suggestion() {
     let told = load("", &[("TROUPE__RAFT__TICKS", "1s")]).unwrap_err().to_string();
     assert_eq!(
         told,
-        "environment TROUPE__RAFT__TICKS: there is no key `raft.ticks`; did you mean `raft.tick`?"
+        "environment TROUPE__RAFT__TICKS: unknown key `raft.ticks`; did you mean `raft.tick`?"
     );
 }
 
-/// A file, variables, and how the error begins.
+/// File contents, environment variables, and the expected error prefix.
 type Wrong = (&'static str, &'static [(&'static str, &'static str)], &'static str);
 
 #[test]
@@ -115,7 +115,7 @@ fn a_wrong_value_names_its_key_and_place() {
     let cases: [Wrong; 6] = [
         ("[raft]\ntick = 5", &[], "troupe.toml:2: raft.tick: "),
         ("[raft]\nlease = \"1s\"\ntick = \"fast\"", &[], "troupe.toml:3: raft.tick: `fast` is not"),
-        ("[limits]\nkey = -1", &[], "troupe.toml:2: limits.key: a size is not negative"),
+        ("[limits]\nkey = -1", &[], "troupe.toml:2: limits.key: a size cannot be negative"),
         ("", &[("TROUPE__RAFT__TICK", "5")], "environment TROUPE__RAFT__TICK: raft.tick: `5` is"),
         ("", &[("TROUPE__HTTP__WORKERS", "x")], "environment TROUPE__HTTP__WORKERS: http.workers:"),
         ("", &[("TROUPE__NODE__LABELS", "x")], "environment TROUPE__NODE__LABELS: node.labels: "),
@@ -132,7 +132,7 @@ fn broken_toml_names_its_line() {
     assert!(matches!(error, ConfigError::Syntax { line: 2, .. }), "{error:?}");
 }
 
-/// One change that breaks one rule, and the key that is blamed.
+/// The key that should be reported, and a change that breaks exactly one rule.
 type Broken = (&'static str, fn(&mut Config));
 
 const BROKEN: &[Broken] = &[
@@ -200,7 +200,7 @@ fn each_rule_finds_what_breaks_it_and_nothing_else() {
         let mut config = Config::default();
         breakage(&mut config);
         let Err(ConfigError::Invalid(findings)) = config.validate() else {
-            panic!("nothing found for {key}");
+            panic!("no findings for {key}");
         };
         let keys: Vec<_> = findings.iter().map(|finding| finding.key).collect();
         assert_eq!(keys, [*key]);
@@ -213,7 +213,7 @@ fn all_findings_come_at_once_and_name_known_keys() {
     for (_, breakage) in BROKEN {
         breakage(&mut config);
     }
-    let Err(ConfigError::Invalid(findings)) = config.validate() else { panic!("nothing found") };
+    let Err(ConfigError::Invalid(findings)) = config.validate() else { panic!("no findings") };
     assert!(findings.len() > 20, "{findings:?}");
     let unknown = findings.iter().find(|finding| !crate::file::is_known(finding.key));
     assert_eq!(unknown, None);

@@ -1,10 +1,10 @@
-//! Sizes and durations as people write them.
+//! Human-readable sizes and durations.
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// Units of a size, largest first; the first that divides a size is how it is printed.
+/// Size units, largest first. A size is printed in the first unit that divides it evenly.
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
@@ -13,41 +13,41 @@ const UNITS: [(&str, u64); 5] =
 pub struct ByteSize(pub u64);
 
 impl ByteSize {
-    /// So many times 1024 bytes.
+    /// Returns a size of `count` kibibytes.
     #[must_use]
     pub const fn kib(count: u64) -> Self {
         Self(count << 10)
     }
 
-    /// So many times 1024 KiB.
+    /// Returns a size of `count` mebibytes.
     #[must_use]
     pub const fn mib(count: u64) -> Self {
         Self(count << 20)
     }
 
-    /// The number of bytes.
+    /// Returns the size in bytes.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.0
     }
 
-    /// The number of bytes as a length in memory; the largest one if it is larger than that.
+    /// Returns the size in bytes, saturating at `usize::MAX`.
     #[must_use]
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
-/// Why a text is not a size.
+/// An error from parsing a [`ByteSize`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// No digits in front.
+    /// The text does not start with a number.
     #[error("`{0}` is not a size: write a whole number and a unit, such as 64MiB")]
     NoNumber(String),
-    /// A unit that is none of ours.
+    /// The unit is unknown.
     #[error("`{0}` is not a unit of size: use B, KiB, MiB, GiB or TiB")]
     Unit(String),
-    /// More bytes than a 64-bit number holds.
+    /// The size overflows a `u64`.
     #[error("`{0}` is too large")]
     TooLarge(String),
 }
@@ -111,7 +111,7 @@ impl Visitor<'_> for SizeVisitor {
     }
 
     fn visit_i64<E: serde::de::Error>(self, bytes: i64) -> Result<ByteSize, E> {
-        u64::try_from(bytes).map(ByteSize).map_err(|_| E::custom("a size is not negative"))
+        u64::try_from(bytes).map(ByteSize).map_err(|_| E::custom("a size cannot be negative"))
     }
 }
 
@@ -121,40 +121,34 @@ pub mod duration {
     use serde::de::Error as _;
     use std::time::Duration;
 
-    /// Writes `1m 30s` as `1m30s`.
+    /// Formats a duration without spaces, such as `1m30s`.
     #[must_use]
     pub fn to_text(duration: Duration) -> String {
         humantime::format_duration(duration).to_string().replace(' ', "")
     }
 
-    /// Reads `250ms`, `1m30s` and the like.
+    /// Parses a duration such as `250ms` or `1m30s`.
     ///
     /// # Errors
-    /// A sentence for people, if it is not a duration.
+    /// Returns a user-facing message if `text` is not a duration.
     pub fn from_text(text: &str) -> Result<Duration, String> {
         humantime::parse_duration(text).map_err(|error| {
-            format!("`{text}` is not a duration: {error}; write it like 250ms, 10s or 5m")
+            format!("`{text}` is not a duration: {error}; use a value such as 250ms, 10s or 5m")
         })
     }
 
-    /// For serde.
-    ///
-    /// # Errors
-    /// Those of the format.
+    /// Serialises a duration as a string.
     pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&to_text(*duration))
     }
 
-    /// For serde.
-    ///
-    /// # Errors
-    /// The value is not a string, or not a duration.
+    /// Deserialises a duration from a string.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
         from_text(&String::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
 
-/// An optional text that files write as an empty one, for `#[serde(with = …)]`: TOML has no null.
+/// Represents `None` as an empty string, because TOML has no null. For `#[serde(with = …)]`.
 pub(crate) mod empty_is_none {
     use super::{Deserialize, Deserializer, Serializer};
 

@@ -1,5 +1,5 @@
-//! Rules over values and between them, each with its reason. All are checked; all that fail are
-//! told at once.
+//! Validation rules for single values and combinations of values. Every rule is checked, and all
+//! violations are reported together.
 use crate::error::{ConfigError, Finding};
 use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
@@ -11,10 +11,11 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Room in a Raft entry besides the value: the key, its expiry, and how a command is framed.
+/// Space a Raft entry needs in addition to the value: the key, its expiry and command framing.
 const ENTRY_OVERHEAD: u64 = 64 << 10;
 
-/// Room in a line of an import besides twice the key and the value: names of fields, the expiry, and some long escapes.
+/// Space an import line needs beyond twice the key and value: field names, the expiry and a few
+/// long escapes.
 const LINE_OVERHEAD: u64 = 4 << 10;
 
 struct Findings(Vec<Finding>);
@@ -33,18 +34,18 @@ impl Findings {
         range: RangeInclusive<T>,
     ) {
         let holds = range.contains(&value);
-        let problem = format!("{value:?} is not in {:?} to {:?}", range.start(), range.end());
+        let problem = format!("{value:?} is not between {:?} and {:?}", range.start(), range.end());
         self.require(holds, key, problem);
     }
 
     fn size(&mut self, key: &'static str, value: ByteSize, range: RangeInclusive<ByteSize>) {
         let holds = range.contains(&value);
-        let problem = format!("{value} is not in {} to {}", range.start(), range.end());
+        let problem = format!("{value} is not between {} and {}", range.start(), range.end());
         self.require(holds, key, problem);
     }
 
     fn positive(&mut self, key: &'static str, value: Duration) {
-        self.require(!value.is_zero(), key, "must be longer than zero");
+        self.require(!value.is_zero(), key, "must be greater than zero");
     }
 
     fn at_least_one(&mut self, key: &'static str, count: usize) {
@@ -56,7 +57,7 @@ impl Config {
     /// Checks all rules.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`] with every rule that does not hold.
+    /// Returns [`ConfigError::Invalid`] with every violation.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let mut findings = Findings(Vec::new());
         node(&self.node, &mut findings);
@@ -77,7 +78,7 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
     address("node.http-address", &node.http_address, node.insecure, findings);
     address("node.grpc-address", &node.grpc_address, node.insecure, findings);
     let clash = node.http_address == node.grpc_address && port_of(&node.http_address) != Some(0);
-    findings.require(!clash, "node.grpc-address", "is the same as node.http-address");
+    findings.require(!clash, "node.grpc-address", "must differ from node.http-address");
     advertised("node.advertise-http", &node.advertise_http, &node.http_address, findings);
     advertised("node.advertise-grpc", &node.advertise_grpc, &node.grpc_address, findings);
     findings.require(!node.data.is_empty(), "node.data", "a node needs a data directory");
@@ -88,7 +89,7 @@ fn node(node: &NodeConfig, findings: &mut Findings) {
 
 fn address(key: &'static str, address: &str, insecure: bool, findings: &mut Findings) {
     if port_of(address).is_none() {
-        return findings.require(false, key, format!("`{address}` is not host:port"));
+        return findings.require(false, key, format!("`{address}` is not of the form host:port"));
     }
     let problem = format!(
         "`{address}` can be reached from other machines, without encryption or authentication: \
@@ -104,7 +105,7 @@ fn advertised(
     findings: &mut Findings,
 ) {
     if let Some(address) = advertised {
-        let problem = format!("`{address}` is not host:port");
+        let problem = format!("`{address}` is not of the form host:port");
         findings.require(port_of(address).is_some(), key, problem);
     }
     let reachable = advertised.as_deref().unwrap_or(listened);
@@ -123,7 +124,8 @@ fn port_of(address: &str) -> Option<u16> {
     port.parse().ok()
 }
 
-/// Can only this machine reach it? A name other than `localhost` may mean anything.
+/// Returns whether only this machine can reach `address`. Host names other than `localhost` do not
+/// count, because they could resolve to anything.
 #[must_use]
 pub fn is_loopback(address: &str) -> bool {
     match address.parse::<SocketAddr>() {
@@ -139,10 +141,10 @@ fn is_unspecified(address: &str) -> bool {
 fn cluster(cluster: &ClusterConfig, findings: &mut Findings) {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let valid = (1..=64).contains(&cluster.name.len()) && cluster.name.chars().all(allowed);
-    let problem = format!("`{}` is not 1 to 64 letters, digits, - _ or .", cluster.name);
+    let problem = format!("`{}` must be 1 to 64 letters, digits, `-`, `_` or `.`", cluster.name);
     findings.require(valid, "cluster.name", problem);
     for address in &cluster.join {
-        let problem = format!("`{address}` is not host:port");
+        let problem = format!("`{address}` is not of the form host:port");
         findings.require(port_of(address).is_some(), "cluster.join", problem);
     }
     findings.within("cluster.bootstrap-stores", cluster.bootstrap_stores, 1..=1000);
@@ -151,7 +153,7 @@ fn cluster(cluster: &ClusterConfig, findings: &mut Findings) {
         [("cluster.replicas", cluster.replicas), ("cluster.pd-replicas", cluster.pd_replicas)];
     for (key, count) in counts {
         findings.within(key, count, 1..=7);
-        let problem = format!("{count} is even and survives no more failures than one less");
+        let problem = format!("must be odd: {count} tolerates no more failures than one fewer");
         findings.require(count % 2 == 1, key, problem);
     }
 }
@@ -160,20 +162,20 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     findings.within("raft.tick", raft.tick, Duration::from_millis(10)..=Duration::from_secs(10));
     let beats = raft.heartbeat_ticks >= 1;
     findings.require(beats, "raft.heartbeat-ticks", "must be at least 1");
-    let problem = "must be more than raft.heartbeat-ticks: followers would stand for election \
-                   between two heartbeats of a healthy leader";
+    let problem = "must be greater than raft.heartbeat-ticks, or followers would start elections \
+                   between a healthy leader's heartbeats";
     let patient = raft.election_ticks > raft.heartbeat_ticks;
     findings.require(patient, "raft.election-ticks", problem);
     let longest = raft.election_timeout() * 9 / 10;
     let problem = format!(
-        "must be at most {} (90 % of raft.tick times raft.election-ticks): a leader whose clock \
-         is slow would serve old data after another was elected",
+        "must be at most {} (90% of raft.tick times raft.election-ticks), or a leader with a slow \
+         clock could serve stale data after a new one is elected",
         crate::units::duration::to_text(longest)
     );
     findings.require(raft.lease <= longest, "raft.lease", problem);
     let entry = ByteSize::kib(64)..=ByteSize::mib(64);
     findings.size("raft.max-entry-bytes", raft.max_entry_bytes, entry);
-    let problem = "must be at least raft.max-entry-bytes, or a largest entry could never be sent";
+    let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";
     let fits = raft.max_uncommitted_bytes >= raft.max_entry_bytes;
     findings.require(fits, "raft.max-uncommitted-bytes", problem);
     let problem = "must be at least raft.max-entry-bytes";
@@ -219,7 +221,7 @@ fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Fi
 fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.size("limits.key", limits.key, ByteSize(1)..=ByteSize::kib(64));
     findings.at_least_one("limits.batch-keys", limits.batch_keys);
-    // More would not fit into a message between nodes.
+    // Anything larger would not fit in a message between nodes.
     let largest = ByteSize::mib(64);
     findings.size("limits.read-bytes", limits.read_bytes, limits.value..=largest);
     findings.size("limits.txn-bytes", limits.txn_bytes, ByteSize(1)..=largest);
@@ -227,13 +229,13 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let problem = "must be at least limits.scan-rows-default";
     let fits = limits.scan_rows_max >= limits.scan_rows_default;
     findings.require(fits, "limits.scan-rows-max", problem);
-    let problem = "must be at least limits.batch-bytes, and limits.txn-bytes and a third, since values \
-                   may come as base64: or a largest request could not arrive";
+    let problem = "must be at least limits.batch-bytes and at least 4/3 of limits.txn-bytes (for \
+                   base64), or the largest request could never be received";
     let base64 = limits.txn_bytes.bytes().saturating_add(limits.txn_bytes.bytes() / 3);
     let fits = limits.body >= limits.batch_bytes && limits.body.bytes() >= base64;
     findings.require(fits, "limits.body", problem);
     findings.at_least_one("limits.txn-ops", limits.txn_ops);
-    let problem = "must be at least limits.txn-bytes, or a largest request could never be served";
+    let problem = "must be at least limits.txn-bytes, or the largest request could never be served";
     findings.require(
         limits.txn_session_bytes >= limits.txn_bytes,
         "limits.txn-session-bytes",
@@ -249,7 +251,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let row = limits.key.bytes().saturating_add(limits.value.bytes());
     let least = ByteSize(row.saturating_mul(2).saturating_add(LINE_OVERHEAD));
     let problem = format!(
-        "must be at least {least}, twice limits.key and limits.value and 4KiB: an export may need two characters for a byte"
+        "must be at least {least}, that is 2 * (limits.key + limits.value) + 4KiB: an export may need two characters per byte"
     );
     findings.require(limits.import_line >= least, "limits.import-line", problem);
     findings.positive("limits.deadline-default", limits.deadline_default);
@@ -261,8 +263,8 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let some = limits.body_min_rate.bytes() >= 1;
     findings.require(some, "limits.body-min-rate", "must be at least 1");
     findings.at_least_one("limits.in-flight-requests", limits.in_flight_requests);
-    let problem = "must be at least limits.body, and limits.read-bytes and a third, or a largest request or \
-                   answer would always be refused";
+    let problem = "must be at least limits.body and at least 4/3 of limits.read-bytes, or the \
+                   largest request or response would always be rejected";
     let base64 = limits.read_bytes.bytes().saturating_add(limits.read_bytes.bytes() / 3);
     let fits = limits.in_flight_bytes >= limits.body && limits.in_flight_bytes.bytes() >= base64;
     findings.require(fits, "limits.in-flight-bytes", problem);
@@ -277,7 +279,7 @@ fn actors(actors: &ActorsConfig, findings: &mut Findings) {
     findings.positive("actors.backoff-min", actors.backoff_min);
     let problem = "must be at least actors.backoff-min";
     findings.require(actors.backoff_max >= actors.backoff_min, "actors.backoff-max", problem);
-    let problem = "must be at least 2: one crash is no storm";
+    let problem = "must be at least 2: a single crash is not a storm";
     findings.require(actors.storm_min >= 2, "actors.storm-min", problem);
     findings.positive("actors.storm-window", actors.storm_window);
 }
@@ -286,7 +288,7 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     findings.positive("pd.store-heartbeat", pd.store_heartbeat);
     findings.positive("pd.region-heartbeat", pd.region_heartbeat);
     findings.positive("pd.operator-timeout", pd.operator_timeout);
-    let problem = "must be at least twice pd.store-heartbeat: one lost heartbeat is no silence";
+    let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
     let patient = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(patient, "pd.store-silent-after", problem);
     findings.positive("pd.tso-window", pd.tso_window);
@@ -294,12 +296,12 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
 
 fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findings) {
     let problem = "must be at least 10s, and at least limits.deadline-max: a request that is still running \
-                   needs the records that tell how its transaction ended";
+                   needs the records of its transaction's outcome";
     let least = limits.deadline_max.max(Duration::from_secs(10));
     findings.require(gc.life_time >= least, "gc.life-time", problem);
     findings.positive("gc.interval", gc.interval);
-    let problem = "must be at least three times pd.store-heartbeat: a Store hears of the safe point \
-                   with its heartbeats, and two lost ones must not stop it";
+    let problem = "must be at least three times pd.store-heartbeat: a Store learns the safe point \
+                   through heartbeats and must tolerate losing two";
     let patient = gc.safe_point_trust >= pd.store_heartbeat.saturating_mul(3);
     findings.require(patient, "gc.safe-point-trust", problem);
     findings.positive("gc.compact-interval", gc.compact_interval);
@@ -311,7 +313,7 @@ fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.positive("http.header-timeout", http.header_timeout);
     for host in &http.allowed_hosts {
         let bare = !host.is_empty() && !host.contains(['/', ' ']);
-        let problem = format!("`{host}` is not the name of a host");
+        let problem = format!("`{host}` is not a host name");
         findings.require(bare, "http.allowed-hosts", problem);
     }
 }

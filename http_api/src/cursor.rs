@@ -1,13 +1,13 @@
-//! Cursors: where a listing goes on. Opaque to clients, readable by every node of the cluster.
+//! Pagination cursors. They are opaque to clients, and any node in the cluster can decode them.
 //!
 //! ```text
 //! b64url( version 1 | flags 1 | length of start 4 | read at 8 | start | end | question 8 | mac 8 )
 //! ```
-//! `read at` is the timestamp that all pages of a scan of the transactional space are read at (0: none),
-//! `start` and `end` are what is left of the range (stored keys), `question` a hash of what was
-//! asked first, so that a cursor is not used with other parameters. The `mac` finds changes by
-//! accident or play; it is no protection of secrets, and needs none: a cursor only names keys that
-//! its holder could ask for anyway.
+//! `read at` is the timestamp shared by all pages of a transactional scan (0 if there is none).
+//! `start` and `end` are the stored keys that bound the remaining range. `question` is a hash of
+//! the original parameters, so that the cursor cannot be used with different ones. `mac` detects
+//! corruption and casual tampering. It need not be secure: a cursor only names keys that its holder
+//! could request anyway.
 use crate::error::Problem;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,20 +19,17 @@ const VERSION: u8 = 2;
 const HASH_LEN: usize = 8;
 const HEAD_LEN: usize = 14;
 
-/// What a listing was asked for.
+/// The listing parameters that a cursor is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// The whole range.
     pub range: KeyRange,
-    /// What else decides the rows, a bit each: see [`flags`].
+    /// Other parameters that affect the result, one bit each: see [`flags`].
     pub flags: u8,
 }
 
 /// Bits of [`Question::flags`].
 pub mod flags {
-    /// From the end to the start.
     pub const REVERSE: u8 = 1;
-    /// Without values.
     pub const KEYS_ONLY: u8 = 2;
     /// A listing of Regions.
     pub const REGIONS: u8 = 4;
@@ -40,12 +37,12 @@ pub mod flags {
     pub const LOCKS: u8 = 8;
     /// A scan inside a transaction.
     pub const STEP: u8 = 16;
-    /// Versions of a key; [`super::Place::read_ts`] is the newest of the next page.
+    /// A key's history; [`super::Place::read_ts`] is the newest version of the next page.
     pub const HISTORY: u8 = 32;
-    /// A listing of leases, or of the keys of one.
+    /// A listing of leases, or of the keys attached to a lease.
     pub const LEASES: u8 = 64;
 
-    /// The flags of a scan.
+    /// Returns the flags for a scan.
     #[must_use]
     pub const fn of(reverse: bool, keys_only: bool) -> u8 {
         (if reverse { REVERSE } else { 0 }) | (if keys_only { KEYS_ONLY } else { 0 })
@@ -63,24 +60,24 @@ impl Question {
     }
 }
 
-/// Where a listing goes on.
+/// The position at which a listing resumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// What is left of the range.
+    /// The remaining range.
     pub rest: KeyRange,
-    /// The timestamp that its pages are read at; 0 where each page has a moment of its own.
+    /// The read timestamp of all pages; 0 if each page is read from its own snapshot.
     pub read_ts: Timestamp,
 }
 
 impl Place {
-    /// In a listing whose pages have moments of their own.
+    /// Creates a position in a listing that has no fixed read timestamp.
     #[must_use]
     pub fn new(rest: KeyRange) -> Self {
         Self { rest, read_ts: Timestamp::ZERO }
     }
 }
 
-/// The cursor that goes on at `place`.
+/// Encodes a cursor that resumes at `place`.
 #[must_use]
 pub fn encode(cluster: ClusterId, question: &Question, place: &Place) -> String {
     let Place { rest, read_ts } = place;
@@ -104,28 +101,28 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> u64 {
     value_hash(&keyed)
 }
 
-/// The place that [`encode`] wrote.
+/// Decodes a cursor produced by [`encode`].
 ///
 /// # Errors
-/// `BAD_CURSOR`: changed, of another cluster, or made for another question.
+/// `BAD_CURSOR` if it was modified, or was issued by another cluster or for other parameters.
 pub fn decode(cluster: ClusterId, question: &Question, text: &str) -> Result<Place, Problem> {
-    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| bad("it was not made by this server"))?;
+    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| bad("it is malformed"))?;
     if bytes.len() < HEAD_LEN + 2 * HASH_LEN {
         return Err(bad("it is too short"));
     }
     let (body, mut sum) = bytes.split_at(bytes.len() - HASH_LEN);
     if mac(cluster, body) != sum.get_u64() {
-        return Err(bad("it was changed, or made by another cluster"));
+        return Err(bad("it was modified, or was issued by another cluster"));
     }
     let (body, mut asked) = body.split_at(body.len() - HASH_LEN);
     let (mut head, keys) = body.split_at(HEAD_LEN);
     let (version, flags, start_len) = (head.get_u8(), head.get_u8(), head.get_u32() as usize);
     let read_ts = Timestamp(head.get_u64());
     if version != VERSION || start_len > keys.len() {
-        return Err(bad("it was made by another version"));
+        return Err(bad("it was issued by a different server version"));
     }
     if flags != question.flags || asked.get_u64() != question.hash() {
-        return Err(bad("it belongs to a request with other parameters"));
+        return Err(bad("it belongs to a request with different parameters"));
     }
     let (start, end) = keys.split_at(start_len);
     let rest = KeyRange::new(Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
@@ -135,7 +132,7 @@ pub fn decode(cluster: ClusterId, question: &Question, text: &str) -> Result<Pla
 fn bad(why: &str) -> Problem {
     Problem::new(
         Code::BadCursor,
-        format!("the cursor cannot be used: {why}; begin again without one"),
+        format!("the cursor cannot be used: {why}; start again without a cursor"),
     )
 }
 

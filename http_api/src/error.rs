@@ -1,7 +1,7 @@
-//! Problems: what a client is told when something went wrong (RFC 9457, `application/problem+json`).
+//! Error responses, known as problems (RFC 9457, `application/problem+json`).
 //!
-//! The one place that knows which HTTP status a [`Code`] has. Handlers answer `Err(Problem)`; the
-//! gate adds the request id and renders it.
+//! This is the only module that maps a [`Code`] to an HTTP status. Handlers return `Err(Problem)`;
+//! the gate adds the request id and renders the response.
 use crate::json::txn::refusal;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderValue};
@@ -16,17 +16,13 @@ use troupe_types::{Class, Code};
 
 pub mod retry;
 
-/// A figure or name that belongs to a problem.
+/// A value in a problem's `context`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Fact {
-    /// Text.
     Text(String),
-    /// A count or size.
     Number(u64),
-    /// Several texts.
     List(Vec<String>),
-    /// Anything else.
     Json(serde_json::Value),
 }
 
@@ -60,25 +56,24 @@ impl From<Vec<String>> for Fact {
     }
 }
 
-/// What went wrong with a request.
+/// An error to report to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Stable code.
     pub code: Code,
-    /// For people: what exactly is wrong here.
+    /// Human-readable explanation of this occurrence.
     pub detail: Cow<'static, str>,
-    /// Names and figures, in the order shown.
+    /// Named values, in display order.
     pub context: Vec<(&'static str, Fact)>,
-    /// When to try again, if the server knows better than the default.
+    /// Overrides the default retry delay.
     pub retry_after_ms: Option<u64>,
-    /// The gateway had let the request pass, and the service layer refused it.
+    /// Whether the service layer, rather than the gateway, rejected the request.
     pub is_from_service: bool,
-    /// The same request can never succeed, even if its code usually says otherwise.
+    /// The same request can never succeed, even if the code is normally retryable.
     pub is_final: bool,
 }
 
 impl Problem {
-    /// Without further facts.
+    /// Creates a problem with an empty context.
     pub fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Self {
         let (detail, context) = (detail.into(), Vec::new());
         Self {
@@ -91,14 +86,14 @@ impl Problem {
         }
     }
 
-    /// Adds a fact.
+    /// Adds a value to the context.
     #[must_use]
     pub fn with(mut self, name: &'static str, fact: impl Into<Fact>) -> Self {
         self.context.push((name, fact.into()));
         self
     }
 
-    /// A part of the request is too large: which, the limit and the actual size.
+    /// Reports that the part of the request named by `what` exceeds its limit.
     #[must_use]
     pub fn too_large(what: &'static str, limit: u64, actual: u64) -> Self {
         let (thing, unit) = match what {
@@ -114,20 +109,20 @@ impl Problem {
             .with("actual", actual)
     }
 
-    /// A parameter whose value is not allowed.
+    /// Reports an invalid value for the parameter `name`.
     pub fn bad_parameter(name: &str, detail: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::BadParameter, detail).with("parameter", name)
     }
 
-    /// A bug: an answer that does not fit its question.
+    /// Logs and reports a bug, such as a reply that does not match its request.
     #[must_use]
     pub fn internal(detail: &'static str) -> Self {
         tracing::error!(detail, "internal error in the HTTP gateway");
         Self::new(Code::Internal, detail)
     }
 
-    /// What became of the request: `not_applied`, `unknown`, `applied` if its transaction has committed, or
-    /// `none` if it would change nothing.
+    /// Returns the request's outcome: `not_applied`, `unknown`, `applied` if its transaction has
+    /// committed, or `none` if it is read-only.
     #[must_use]
     pub fn outcome(&self, effect: Effect) -> &'static str {
         let code = self.code;
@@ -135,7 +130,7 @@ impl Problem {
             Effect::ReadOnly => return "none",
             Effect::Steps => true,
             _ if code == Code::TxnCommitted => return "applied",
-            // These speak of an earlier request under the same Idempotency-Key.
+            // These codes describe an earlier request with the same Idempotency-Key.
             Effect::Write => {
                 !matches!(code, Code::IdempotentInProgress | Code::IdempotencyMismatch)
             }
@@ -149,8 +144,9 @@ impl Problem {
         if is_known { "not_applied" } else { "unknown" }
     }
 
-    /// Is it the recorded outcome of the request, which all its sendings get? Other problems may be those of this
-    /// sending alone: an earlier one may have gone to another node, or had other headers or parameters.
+    /// Returns whether this is the request's recorded outcome, which every attempt receives. Other
+    /// problems may apply to this attempt only: an earlier attempt may have reached another node,
+    /// or had different headers or parameters.
     fn is_recorded(&self) -> bool {
         match self.code {
             Code::AlreadyExists
@@ -164,13 +160,13 @@ impl Problem {
         }
     }
 
-    /// The body of the reply.
+    /// Returns the response body, ready to serialise.
     #[must_use]
     pub fn render(&self, request_id: &str, effect: Effect) -> Rendered<'_> {
         Rendered { problem: self, request_id: request_id.to_owned(), effect }
     }
 
-    /// The whole reply.
+    /// Builds the HTTP response.
     #[must_use]
     pub fn response(&self, request_id: &str, effect: Effect) -> HttpResponse {
         let mut reply = HttpResponse::build(status_of(self.code));
@@ -211,7 +207,7 @@ impl From<ServiceError> for Problem {
     fn from(error: ServiceError) -> Self {
         let mut problem = match &error.txn {
             Some(txn) => {
-                // Whether it committed matters more than what was in its way last.
+                // That the outcome is unknown matters more than the last conflict.
                 let is_unknown = error.code == Code::TxnOutcomeUnknown;
                 let detail = if is_unknown { error.detail } else { refusal::detail(txn) };
                 Self { context: refusal::facts(txn), ..Self::new(error.code, detail) }
@@ -230,7 +226,7 @@ impl From<ServiceError> for Problem {
     }
 }
 
-/// A problem as its JSON stands in a reply.
+/// The JSON representation of a problem.
 pub struct Rendered<'a> {
     problem: &'a Problem,
     request_id: String,
@@ -250,7 +246,7 @@ impl Serialize for Rendered<'_> {
         }
         map.serialize_entry("detail", detail)?;
         let how = match (code, self.effect) {
-            // A read of that moment stays impossible; it belongs to no transaction that could begin anew.
+            // A read at that timestamp will never succeed, and there is no transaction to restart.
             (Code::SnapshotGone, Effect::ReadOnly) => How::None,
             _ if self.problem.is_final => How::None,
             _ => how(*code),
@@ -267,7 +263,7 @@ impl Serialize for Rendered<'_> {
     }
 }
 
-/// How to go on, and when.
+/// How and when to retry.
 #[derive(Serialize)]
 struct Retry {
     how: How,
@@ -282,24 +278,23 @@ impl Serialize for Facts<'_> {
     }
 }
 
-/// What a request may change. A keyed write or a commit may have taken effect when it was sent before.
+/// What a request may change. An earlier attempt at a keyed write or commit may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
     ReadOnly,
-    /// It writes each time that it is sent.
+    /// Writes every time it is sent.
     Write,
-    /// The same, and a part of it is written already, or may be.
+    /// Like `Write`, but part of it has already been applied, or may have been.
     PartOfWrite,
-    /// It writes once for its Idempotency-Key.
+    /// Writes at most once per Idempotency-Key.
     KeyedWrite,
-    /// Steps of an interactive transaction, which take effect with its commit.
+    /// Steps of an interactive transaction, which take effect when it commits.
     Steps,
-    /// It commits an interactive transaction.
+    /// Commits an interactive transaction.
     Commit,
 }
 
-/// The HTTP status of a code. Nowhere else is one chosen for an error.
+/// Returns the HTTP status for `code`. Error statuses are chosen nowhere else.
 #[must_use]
 pub fn status_of(code: Code) -> StatusCode {
     match code {
@@ -354,7 +349,7 @@ pub fn status_of(code: Code) -> StatusCode {
     }
 }
 
-/// The problem of an error that actix itself made (a path that does not decode, a broken payload).
+/// Converts an error raised by actix itself, such as an undecodable path or a broken payload.
 #[must_use]
 pub fn problem_of_status(status: StatusCode, detail: String) -> Problem {
     let code = match status {

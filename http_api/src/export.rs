@@ -1,4 +1,4 @@
-//! Export: all rows of a range as lines of JSON, read page by page while the client reads.
+//! Streams a range as JSON lines, reading one page at a time as the client consumes them.
 use crate::error::{Effect, Problem};
 use crate::gate::answer;
 use crate::gate::call::Call;
@@ -15,17 +15,17 @@ use futures::stream;
 use troupe_types::UnixMillis;
 use troupe_types::command::RawChecksum;
 
-/// Rows read at a time: enough to fill a frame, few enough to answer soon.
+/// Rows per page: enough to fill a frame, but few enough to respond quickly.
 const PAGE_ROWS: u64 = 1000;
-/// Bytes read at a time.
+/// Bytes per page.
 const PAGE_BYTES: u64 = 1 << 20;
-/// Memory that a page takes before it is read. Large ones then take more.
+/// Memory reserved before a page is read. A large page reserves more afterwards.
 const ROOM_BYTES: u64 = 384 << 10;
 
-/// The reply. What is wrong with the first page is still a plain problem.
+/// Starts the export and returns the streaming response.
 ///
 /// # Errors
-/// Errors of the first page; the last line has later ones.
+/// Fails if the first page does. Later errors are reported in the last line of the stream.
 pub async fn answer(call: Call, scan: Scan) -> Answer {
     let mut export = Export { call, scan, sum: RawChecksum::default(), state: State::Reading };
     let first = export.next_lines().await?;
@@ -51,7 +51,7 @@ enum State {
     Done,
 }
 
-/// An export under way. It holds the request's admission through its call.
+/// An export in progress. `call` keeps the request counted by admission control.
 struct Export {
     call: Call,
     scan: Scan,
@@ -76,7 +76,7 @@ impl Export {
         self.sum = sum;
         let limit_left = self.scan.limit.is_none_or(|limit| self.sum.rows < limit);
         match page.next {
-            // All pages of the transactional space are of the moment of the first one.
+            // In the transactional space, every page is read at the first page's timestamp.
             Some(place) if limit_left => self.scan.place = place,
             Some(_) | None => {
                 self.state = State::Done;
@@ -92,13 +92,13 @@ impl Export {
                 )?;
             }
         }
-        // Without spare memory, which would not count while a slow client takes them.
+        // Copy to drop spare capacity, which would go unaccounted for while a slow client reads.
         Ok(Bytes::copy_from_slice(&lines))
     }
 
     async fn next_page(&self) -> Result<Page, Problem> {
         if self.sum.rows > 0 {
-            // The first page is refused if there is no memory. Later ones wait, since the client already has a part.
+            // Without memory, the first page fails. Later pages wait, as the response has begun.
             answer::wait_for_room(&self.call, ROOM_BYTES).await?;
         }
         let left = self.scan.limit.map_or(PAGE_ROWS, |limit| limit - self.sum.rows);
@@ -111,7 +111,7 @@ impl Export {
     }
 }
 
-/// How rows are shown.
+/// How rows are rendered.
 #[derive(Clone, Copy)]
 struct Shown {
     enc: Enc,
@@ -130,7 +130,7 @@ impl Shown {
     }
 }
 
-/// How `bytes` are shown in a line, so that an import gets them back.
+/// Chooses an encoding in which `bytes` survive an export and import unchanged.
 fn in_a_line(enc: Enc, bytes: &[u8]) -> Enc {
     match enc {
         Enc::Json if fits_into_a_line(bytes) => Enc::JsonOrAuto,
@@ -140,14 +140,14 @@ fn in_a_line(enc: Enc, bytes: &[u8]) -> Enc {
     }
 }
 
-/// Would an import get the value back if it stood in a line as JSON? Space around JSON is lost, and a line break
-/// ends the line.
+/// Returns whether `value` round-trips as inline JSON. Surrounding whitespace would be lost, and a
+/// line break would end the line.
 fn fits_into_a_line(value: &[u8]) -> bool {
     value.trim_ascii().len() == value.len() && !value.iter().any(|byte| b"\r\n".contains(byte))
 }
 
-/// Is it text with many control characters? In a string each takes six bytes (`\u0001`), which `limits.import-line`
-/// has room for only in small numbers.
+/// Returns whether `bytes` is text with many control characters. Each takes six bytes in a JSON
+/// string (`\u0001`), so too many could push the line over `limits.import-line`.
 fn has_long_escapes(bytes: &[u8]) -> bool {
     const MOST: usize = 256;
     let is_long = |byte: &&u8| **byte < b' ' && !b"\x08\t\n\x0c\r".contains(byte);
@@ -155,13 +155,13 @@ fn has_long_escapes(bytes: &[u8]) -> bool {
 }
 
 fn line<T: serde::Serialize>(lines: &mut Vec<u8>, content: &T) -> Result<(), Problem> {
-    // Serialized apart: a row that fails half-way must not leave half a line.
+    // Serialise into a separate buffer, so that a failure does not leave half a line behind.
     lines.extend_from_slice(&to_json(content)?);
     lines.push(b'\n');
     Ok(())
 }
 
-/// The last line of a stream that broke off.
+/// Renders the last line of a stream that failed.
 #[must_use]
 pub fn error_line(problem: &Problem, request: u64, effect: Effect) -> Bytes {
     #[derive(serde::Serialize)]

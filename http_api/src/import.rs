@@ -1,11 +1,11 @@
-//! Import: lines of JSON into either space, any number of them, in bounded memory.
+//! Imports any number of JSON lines into either key space, using bounded memory.
 //!
 //! ```text
 //! body ─► lines ─► rows ─► batch (512 rows or 1 MiB) ─► at most 8 writes and 8 MiB in flight ─► sum
 //! ```
-//! Rows in front of a bad line are written. The body is read only as fast as batches are acknowledged. A key that is still in flight in an
-//! earlier batch waits for it, so that of two lines with the same key the later one wins. In the
-//! transactional space a batch is a transaction.
+//! Rows before an invalid line are still written. The body is read only as fast as batches are
+//! acknowledged. A batch waits if any of its keys is in flight in an earlier batch, so the last line
+//! for a key wins. In the transactional space, each batch is one transaction.
 use crate::error::Problem;
 use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
@@ -34,34 +34,33 @@ use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Class, Code, UnixMillis};
 
 const BATCH_ROWS: usize = 512;
-/// Bytes of a batch.
+/// A batch is sent once it reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
-/// Batches in flight.
+/// Maximum number of batches in flight.
 pub const IN_FLIGHT: usize = 8;
 
 /// Why an import ended early, and at which line.
 #[derive(Debug)]
 pub struct Stopped {
-    /// What was wrong.
     pub problem: Problem,
-    /// Line, from 1; of a failed write the first of its batch.
+    /// The 1-based line number. For a failed write, the first line of its batch.
     pub line: u64,
-    /// The line was wrong or did not arrive; otherwise a write failed.
+    /// True if the line was invalid or never arrived; false if a write failed.
     is_input: bool,
-    /// Were other rows written, or may they have been?
+    /// Whether any rows were, or may have been, written.
     pub has_written: bool,
 }
 
-/// What an import that came to its end did not write, and whether it was the whole of an export.
+/// The result of an import that ran to completion.
 #[derive(Clone, Copy, Debug)]
 pub struct Finished {
-    /// Rows skipped because their time to live had passed.
+    /// Rows skipped because they had already expired.
     pub expired: u64,
-    /// The rows are those that the closing line of an export sums up.
+    /// Whether the rows matched the count and checksum in an export's closing line.
     pub verified: bool,
 }
 
-/// Cuts a body into lines.
+/// Splits a body into lines.
 struct Lines {
     body: PacedBody,
     buffer: BytesMut,
@@ -71,7 +70,8 @@ struct Lines {
 }
 
 impl Lines {
-    /// The next line without its end; `None` behind the last. Rows of earlier lines still take `rows` bytes.
+    /// Returns the next line without its newline, or `None` at the end of the body. `rows` is the
+    /// number of bytes still held for earlier lines.
     async fn next(&mut self, rows: usize) -> Result<Option<Bytes>, Problem> {
         loop {
             if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
@@ -121,16 +121,16 @@ struct Answered {
     first_line: u64,
 }
 
-/// Rows written, and what went wrong.
+/// The number of rows written, and the error, if any.
 type Written = (u64, Option<ServiceError>);
 
-/// A step that writes `row`, which counts its time to live from `now`.
+/// Returns a step that writes `row`, with its expiry converted to a TTL relative to `now`.
 fn put(row: RawRow, now: UnixMillis) -> TxnOp {
     let left = |end: UnixMillis| end.get().saturating_sub(now.get()).max(1);
     TxnOp::Put { key: row.key, value: row.value, ttl_ms: row.expires_at.map(left) }
 }
 
-/// Does all steps in one transaction. If the node is busy, it tries again until the deadline.
+/// Runs all steps in one transaction, retrying until the deadline if the node is busy.
 async fn commit(service: KvService, options: CallOptions, then: Vec<TxnOp>) -> Written {
     const PAUSE: Duration = Duration::from_millis(100);
     let count = then.len() as u64;
@@ -148,7 +148,7 @@ async fn commit(service: KvService, options: CallOptions, then: Vec<TxnOp>) -> W
     }
 }
 
-/// An import under way.
+/// An import in progress.
 pub struct Import {
     call: Call,
     space: Space,
@@ -158,26 +158,24 @@ pub struct Import {
     in_flight: FuturesUnordered<LocalBoxFuture<'static, Answered>>,
     bytes_in_flight: usize,
     keys_in_flight: HashSet<u64>,
-    /// All rows of the body, also those that were skipped.
+    /// Covers every row in the body, including skipped ones.
     read: RawChecksum,
     expired: u64,
     trailer: Option<Trailer>,
     must_verify: bool,
     has_written: bool,
-    /// What was acknowledged; shared with who tells the progress.
+    /// Covers the acknowledged rows. Shared with the progress reporter.
     pub done: Rc<Cell<RawChecksum>>,
 }
 
 impl Import {
-    /// Reads the first line, so that a body that is no import at all is plainly refused.
-    ///
-    /// # Errors
-    /// Those of the first line.
+    /// Starts an import by reading the first line, so that a body in the wrong format gets an
+    /// ordinary error response.
     pub async fn start(call: Call, space: Space, body: PacedBody) -> Result<Self, Problem> {
         let max = call.state.parts.config.limits.import_line.as_usize();
         let must_verify = call.query.switch("verify")?;
         if space == Space::Txn {
-            // So that the service knows the time by which rows end.
+            // Refreshes the service's cluster time, which expiry is measured against.
             call.service().timestamp(&call.options()).await?;
         }
         let lines = Lines { body, buffer: BytesMut::new(), searched: 0, ended: false, max };
@@ -202,16 +200,16 @@ impl Import {
         Ok(import)
     }
 
-    /// Imports all that is left.
+    /// Imports the remaining lines.
     ///
     /// # Errors
-    /// [`Stopped`], when nothing is in flight any more, so that the count is right.
+    /// Returns [`Stopped`] only once no writes are in flight, so that the row count is accurate.
     pub async fn run(&mut self) -> Result<Finished, Stopped> {
         let mut first = match self.work().await {
             Ok(finished) => return Ok(finished),
             Err(stopped) => stopped,
         };
-        // Batches fail in any order. All lines in front of the one that is reported have been written.
+        // Batches can fail in any order. Report the earliest, so all lines before it are written.
         while !self.in_flight.is_empty() {
             if let Err(other) = self.wait_for_one().await
                 && other.line < first.line
@@ -232,7 +230,7 @@ impl Import {
         Ok(Finished { expired: self.expired, verified: self.check_trailer()? })
     }
 
-    /// Reads up to the end or a bad line, and writes all full batches.
+    /// Reads until the end of the body or an invalid line, sending each batch as it fills.
     async fn read_all(&mut self) -> Result<(), Stopped> {
         while self.read_line().await? {
             if self.batch.rows.len() >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
@@ -242,7 +240,7 @@ impl Import {
         Ok(())
     }
 
-    /// Reads one line into the batch. False at the end.
+    /// Reads one line into the batch. Returns `false` at the end of the body.
     async fn read_line(&mut self) -> Result<bool, Stopped> {
         let read = self.next_line().await?;
         self.line += 1;
@@ -254,7 +252,7 @@ impl Import {
         Ok(true)
     }
 
-    /// Writes in flight go on while the client is waited for.
+    /// Waits for the next line while continuing to drive the writes in flight.
     async fn next_line(&mut self) -> Result<Result<Option<Bytes>, Problem>, Stopped> {
         loop {
             let answered = tokio::select! {
@@ -283,7 +281,7 @@ impl Import {
             return Err(unfinished(line));
         }
         if is_cut(line) {
-            let detail = "the line ends in the middle of a row; the file may be cut off";
+            let detail = "the line ends in the middle of a row; the file may be truncated";
             return Err(Problem::new(Code::BadJson, detail));
         }
         let now = self.now();
@@ -297,7 +295,7 @@ impl Import {
         Ok(())
     }
 
-    /// The time by which rows of the space end.
+    /// Returns the current time on the clock that governs expiry in this key space.
     fn now(&self) -> UnixMillis {
         match self.space {
             Space::Raw => self.call.state.parts.env.clock.unix(),
@@ -316,7 +314,7 @@ impl Import {
         batch.rows.push(row);
     }
 
-    /// Starts to write the batch, once there is room and none of its keys is in flight.
+    /// Starts writing the batch once there is capacity and none of its keys is in flight.
     async fn send(&mut self) -> Result<(), Stopped> {
         let batch = std::mem::take(&mut self.batch);
         if batch.rows.is_empty() {
@@ -325,7 +323,7 @@ impl Import {
         if batch.hashes.iter().any(|hash| self.keys_in_flight.contains(hash)) {
             self.drain().await?;
         }
-        // A batch of one large row may have several times as many bytes as others.
+        // Limit bytes too: one large row can make a batch several times the usual size.
         while self.in_flight.len() >= IN_FLIGHT
             || self.bytes_in_flight > 0
                 && self.bytes_in_flight + batch.bytes > IN_FLIGHT * BATCH_BYTES
@@ -343,8 +341,8 @@ impl Import {
         Ok(())
     }
 
-    /// A share for rows of `bytes` bytes, which have counted with the body so far. They are kept until they are
-    /// written, however often that is tried.
+    /// Moves a batch's `bytes` from the body's memory share to a new one, which is held until the
+    /// batch is written, across any retries.
     fn count_apart(&self, bytes: usize) -> Arc<MemoryShare> {
         self.lines.body.keep(self.lines.buffer.len());
         let memory = self.call.service().memory().share();
@@ -393,7 +391,7 @@ impl Import {
         }
     }
 
-    /// Counts a batch that was answered.
+    /// Records the result of a batch.
     fn note(&mut self, answered: Answered) -> Result<(), Stopped> {
         self.bytes_in_flight -= answered.bytes;
         for hash in &answered.hashes {
@@ -414,14 +412,14 @@ impl Import {
         Err(Stopped { problem, line, is_input: false, has_written: self.has_written })
     }
 
-    /// An export says at its end what it had: the rows of the body must be the same. False if there is no such
-    /// line, as in a file that was written by hand.
+    /// Verifies the rows against the export's closing line. Returns `false` if there is no such
+    /// line, as in a handwritten file.
     fn check_trailer(&self) -> Result<bool, Stopped> {
         let Some(trailer) = &self.trailer else {
             if !self.must_verify {
                 return Ok(false);
             }
-            let detail = "the closing line of the export is missing; the file may be cut off";
+            let detail = "the closing line of the export is missing; the file may be truncated";
             return Err(self.stopped(Problem::new(Code::BadParameter, detail)));
         };
         let RawChecksum { rows, xor, .. } = self.read;
@@ -435,12 +433,12 @@ impl Import {
     }
 }
 
-/// Does the line end before its JSON does?
+/// Returns whether the line is truncated JSON.
 fn is_cut(line: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
 }
 
-/// The problem of a file whose export broke off, as its last line says.
+/// Converts the last line of a failed export into an error.
 fn unfinished(line: &[u8]) -> Problem {
     let last = serde_json::from_slice::<Value>(line).unwrap_or_default();
     let why = last.pointer("/error/detail").and_then(Value::as_str).unwrap_or("no reason given");

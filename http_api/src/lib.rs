@@ -1,25 +1,25 @@
-//! The JSON gateway: requests in, calls of the service layer, JSON out.
+//! The JSON gateway, which translates HTTP requests into calls to the service layer.
 //!
 //! ```text
 //! socket ─► gate (host, admission, panics, headers) ─► route ─► KvService ─► JSON or a problem
 //! ```
 //! | module | subject |
 //! |---|---|
-//! | [`server`] | the server of a node; [`server::app`] for tests |
-//! | [`state`] | what a gateway is made of and what its handlers share |
-//! | [`gate`] | the one middleware; reading bodies; deadline, consistency, trace |
+//! | [`server`] | a node's HTTP server; [`server::app`] for tests |
+//! | [`state`] | the gateway's dependencies and the state shared by handlers |
+//! | [`gate`] | the middleware; reading bodies; deadline, consistency and tracing |
 //! | [`routes`] | operations and their handlers, by resource |
-//! | [`import`], [`export`] | streams of rows |
-//! | [`space`], [`rows`], [`scan`] | rows of both spaces as requests give them, and pages of them |
-//! | [`txn`] | transactions out of what requests say |
-//! | [`json`], [`range`], [`cursor`] | what stands in requests and replies |
-//! | [`pd`] | questions to the Placement Driver |
-//! | [`error`], [`error_pages`] | problems and what people read about them |
-//! | [`openapi`], [`metrics`] | made from the table of operations |
+//! | [`import`], [`export`] | streaming rows in and out |
+//! | [`space`], [`rows`], [`scan`] | row parsing and pagination for both key spaces |
+//! | [`txn`] | building transactions from requests |
+//! | [`json`], [`range`], [`cursor`] | request and response formats |
+//! | [`pd`] | requests to the Placement Driver |
+//! | [`error`], [`error_pages`] | error responses and their documentation |
+//! | [`openapi`], [`metrics`] | generated from the operation table |
 //! | [`trace_view`] | traces as text and as diagrams |
 //!
-//! To add an operation: one entry in a file of [`routes`] and its handler below. Strictness of
-//! parameters, 405 and `Allow`, metrics and the OpenAPI document follow from the entry.
+//! To add an operation, add an entry to a file in [`routes`], with its handler below. Parameter
+//! validation, 405 and `Allow`, metrics and the OpenAPI document are all derived from the entry.
 pub mod cursor;
 pub mod error;
 pub mod error_pages;

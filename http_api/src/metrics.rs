@@ -1,4 +1,4 @@
-//! `/metrics`: figures of the gateway, of all actors by kind, and of other parts of the node.
+//! `/metrics`: metrics for the gateway, for actors by kind, and for the rest of the node.
 use crate::routes;
 use crate::state::HttpState;
 use actix_web::http::StatusCode;
@@ -12,40 +12,37 @@ use troupe_actors::registry::ActorEntry;
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
 const BUCKETS: [f64; 12] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 2.0, 10.0];
-/// Classes of HTTP status, 2xx to 5xx.
+/// HTTP status classes.
 const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 
-/// Kind of a figure.
+/// A Prometheus metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleKind {
-    /// Only grows.
     Counter,
-    /// Goes up and down.
     Gauge,
 }
 
-/// One figure.
+/// One metric value and its labels.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Name; counters end in `_total`.
+    /// Counter names end in `_total`.
     pub name: &'static str,
-    /// Meaning and unit; the same for all samples of one name.
+    /// Meaning and unit. Must match across samples with the same name.
     pub help: &'static str,
-    /// Kind; the same for all samples of one name.
+    /// Must match across samples with the same name.
     pub kind: SampleKind,
-    /// Names and values of labels.
+    /// Label name and value pairs.
     pub labels: Vec<(&'static str, String)>,
-    /// The figure.
     pub value: f64,
 }
 
-/// Figures of one operation, made once so that a request only counts.
+/// An operation's metrics, created up front so that requests need no label lookup.
 struct Route {
     classes: [IntCounter; 4],
     latency: Histogram,
 }
 
-/// Figures of one gateway.
+/// A gateway's request metrics.
 pub struct Metrics {
     registry: Registry,
     routes: Vec<Route>,
@@ -53,10 +50,10 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// With all figures at 0.
+    /// Registers the metrics for every operation.
     ///
     /// # Errors
-    /// Two figures have the same name, which is a bug.
+    /// Fails if two metrics have the same name, which is a bug.
     pub fn new() -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
         let requests = IntCounterVec::new(
@@ -69,7 +66,7 @@ impl Metrics {
         )?;
         let options = HistogramOpts::new(
             "troupe_http_request_seconds",
-            "Time from the head of a request to the head of its reply.",
+            "Time from receiving the request headers to sending the response headers.",
         );
         let latency =
             prometheus::HistogramVec::new(options.buckets(BUCKETS.to_vec()), &["operation"])?;
@@ -83,7 +80,7 @@ impl Metrics {
         Ok(Self { routes: routes::all().into_iter().map(route).collect(), registry, refused })
     }
 
-    /// Counts a reply of the operation with this number.
+    /// Records a response from the operation at `index`.
     pub fn served(&self, index: usize, status: StatusCode, took: Duration) {
         let route = &self.routes[index];
         let class = usize::from(status.as_u16() / 100).saturating_sub(2).min(CLASSES.len() - 1);
@@ -91,12 +88,12 @@ impl Metrics {
         route.latency.observe(took.as_secs_f64());
     }
 
-    /// Counts a reply to a request that no operation was found for.
+    /// Records a response to a request that was not matched to an operation.
     pub fn refused(&self, status: StatusCode) {
         self.refused.with_label_values(&[status.as_str()]).inc();
     }
 
-    /// All figures in Prometheus' text format.
+    /// Renders all metrics in the Prometheus text format.
     #[must_use]
     pub fn render(&self, state: &HttpState) -> String {
         let gathered = prometheus::TextEncoder::new().encode_to_string(&self.registry.gather());
@@ -109,7 +106,7 @@ impl Metrics {
     }
 }
 
-/// Writes samples in Prometheus' text format, those of one name together.
+/// Writes samples in the Prometheus text format, grouped by name.
 fn write_samples(text: &mut String, samples: &[Sample]) {
     let mut by_name: BTreeMap<&str, Vec<&Sample>> = BTreeMap::new();
     for sample in samples {
@@ -138,7 +135,7 @@ fn labels(labels: &[(&'static str, String)]) -> String {
     format!("{{{}}}", labels.iter().map(label).collect::<Vec<_>>().join(","))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "figures for charts")]
+#[expect(clippy::cast_precision_loss, reason = "metrics need not be exact")]
 fn figure(number: u64) -> f64 {
     number as f64
 }
@@ -161,13 +158,13 @@ fn admission(state: &HttpState) -> Vec<Sample> {
         ),
         sample(
             "troupe_http_in_flight_bytes",
-            "Bytes that requests hold: bodies, rows and answers.",
+            "Bytes held by requests: bodies, rows and responses.",
             SampleKind::Gauge,
             admission.memory.bytes(),
         ),
         sample(
             "troupe_http_admission_refused_total",
-            "Requests refused because too many were in progress.",
+            "Requests rejected because too many were in progress.",
             SampleKind::Counter,
             admission.refused(),
         ),
@@ -176,15 +173,15 @@ fn admission(state: &HttpState) -> Vec<Sample> {
 
 type Figure = fn(&ActorEntry) -> u64;
 
-/// Figures of actors, summed over each kind.
+/// Actor metrics, summed by kind.
 const ACTOR_FIGURES: [(&str, &str, SampleKind, Figure); 8] = [
-    ("troupe_actors", "Actors.", SampleKind::Gauge, |_| 1),
+    ("troupe_actors", "Number of actors.", SampleKind::Gauge, |_| 1),
     ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |actor| {
         actor.depth.load(Ordering::Relaxed) as u64
     }),
     (
         "troupe_actor_queued_bytes",
-        "Bytes of the messages waiting in mailboxes.",
+        "Total size of the messages waiting in mailboxes, in bytes.",
         SampleKind::Gauge,
         |actor| actor.bytes.load(Ordering::Relaxed) as u64,
     ),
@@ -194,13 +191,13 @@ const ACTOR_FIGURES: [(&str, &str, SampleKind, Figure); 8] = [
     ("troupe_actor_dropped_total", "Messages dropped.", SampleKind::Counter, |actor| {
         actor.dropped.load(Ordering::Relaxed)
     }),
-    ("troupe_actor_refused_total", "Requests refused as busy.", SampleKind::Counter, |actor| {
+    ("troupe_actor_refused_total", "Requests rejected as busy.", SampleKind::Counter, |actor| {
         actor.refused.load(Ordering::Relaxed)
     }),
     ("troupe_actor_restarts_total", "Restarts.", SampleKind::Counter, ActorEntry::restarts),
     (
         "troupe_actor_busy_microseconds_total",
-        "Time in handlers, in microseconds.",
+        "Time spent in handlers, in microseconds.",
         SampleKind::Counter,
         |actor| actor.busy_us.load(Ordering::Relaxed),
     ),

@@ -1,4 +1,4 @@
-//! The OpenAPI document, made from the table of operations and the types of bodies.
+//! Generates the OpenAPI document from the operation table and the body types.
 mod merge;
 
 use crate::error::status_of;
@@ -21,7 +21,7 @@ use utoipa::openapi::{
 };
 use utoipa::{PartialSchema, ToSchema};
 
-/// Codes that every operation may answer.
+/// Codes that any operation may return.
 pub const COMMON_ERRORS: &[Code] = &[
     Code::BadHost,
     Code::BadParameter,
@@ -30,7 +30,7 @@ pub const COMMON_ERRORS: &[Code] = &[
     Code::ServerBusy,
     Code::Internal,
 ];
-/// Codes that every operation on rows may answer.
+/// Codes that any data operation may return.
 const DATA_ERRORS: &[Code] = &[
     Code::BadConsistency,
     Code::RegionUnavailable,
@@ -38,14 +38,14 @@ const DATA_ERRORS: &[Code] = &[
     Code::NotReady,
     Code::DeadlineExceeded,
 ];
-/// Codes that every operation that writes may answer.
+/// Codes that any write may return.
 const WRITE_ERRORS: &[Code] = &[Code::OutcomeUnknown, Code::DiskFull, Code::RequestTimeout];
 
-/// Whether to trace a request, or under which id.
+/// A flag that enables tracing, or the trace id to use.
 const TRACE: Holds = Holds::Like("^(1|true|0|false|[0-9a-fA-F]{16})?$");
 
-const OUTCOME: &str = "What became of the write. Of a commit, and of a request with an Idempotency-Key, it \
-                       includes earlier sendings.";
+const OUTCOME: &str = "Whether the write took effect. For a commit, or a request with an Idempotency-Key, \
+                       this also covers earlier attempts.";
 
 const ABOUT: &str = "A distributed key-value database. In JSON, a string stands for its UTF-8 bytes; other bytes \
                      are `{\"b64\":…}` or `{\"hex\":…}`. Unknown fields and parameters are errors. Errors are \
@@ -53,7 +53,7 @@ const ABOUT: &str = "A distributed key-value database. In JSON, a string stands 
                      numbers that may exceed 2^53 are decimal strings. Durations look like `250ms`, `30s` or \
                      `5m`.";
 
-/// Builds the document.
+/// Builds the OpenAPI document for this server version.
 #[must_use]
 pub fn document(version: &str) -> OpenApi {
     let mut schemas = Schemas::new();
@@ -84,7 +84,7 @@ pub fn document(version: &str) -> OpenApi {
         .build()
 }
 
-/// A path as the document shows it: without the pattern of a tail.
+/// Converts a route to an OpenAPI path by removing the pattern from its tail segment.
 #[must_use]
 pub fn shown_path(path: &str) -> String {
     path.replace(":.*}", "}")
@@ -133,16 +133,16 @@ fn common_params(data: bool) -> Vec<Param> {
         query(
             "timeout",
             Holds::Duration,
-            "Deadline of the request, e.g. `250ms`. Also as the header Kv-Timeout.",
+            "Request timeout, e.g. `250ms`. Can also be set with the Kv-Timeout header.",
         ),
-        query("trace", TRACE, "`1`: trace this request. Also as the header Kv-Trace."),
-        Param { holds: Holds::Duration, ..header("Kv-Timeout", "As `timeout`.") },
-        Param { holds: TRACE, ..header("Kv-Trace", "As `trace`.") },
+        query("trace", TRACE, "Set to `1` to trace this request, or use the Kv-Trace header."),
+        Param { holds: Holds::Duration, ..header("Kv-Timeout", "Same as `timeout`.") },
+        Param { holds: TRACE, ..header("Kv-Trace", "Same as `trace`.") },
     ];
     if data {
-        let about = "How fresh a read must be. Default: leader. Also as the header Kv-Consistency.";
+        let about = "Read consistency. Default: leader. Can also be set with Kv-Consistency.";
         params.push(query("consistency", Holds::Choice(CONSISTENCIES), about));
-        let twin = header("Kv-Consistency", "As `consistency`.");
+        let twin = header("Kv-Consistency", "Same as `consistency`.");
         params.push(Param { holds: Holds::Choice(CONSISTENCIES), ..twin });
     }
     params
@@ -176,7 +176,7 @@ fn parameter(param: &Param, schemas: &mut Schemas) -> ParameterBuilder {
 fn request_body(operation: &Operation, schemas: &mut Schemas) -> Option<RequestBody> {
     let (media, content) = content(operation.takes, schemas).pop()?;
     let body = RequestBodyBuilder::new().content(media, content);
-    // An empty value is a value, and an import may have no rows.
+    // Other bodies are optional: a value may be empty, and an import may have no rows.
     let is_required =
         if operation.body == BodyKind::Json { Required::True } else { Required::False };
     Some(body.required(Some(is_required)).build())
@@ -201,12 +201,12 @@ fn content(
     }
 }
 
-/// Codes that an operation may answer, by status.
+/// Returns the error codes that `operation` may return, grouped by status.
 pub(crate) fn problems(operation: &Operation) -> BTreeMap<u16, Vec<Code>> {
     let mut codes: Vec<Code> = operation.errors.iter().chain(COMMON_ERRORS).copied().collect();
     codes.extend(DATA_ERRORS.iter().filter(|_| operation.data));
     codes.extend(WRITE_ERRORS.iter().filter(|_| operation.writes));
-    // A key in a path that is spelt in an unusual way leads nowhere.
+    // A key path with an unusual spelling is reported as not found.
     codes.extend(operation.path.ends_with("{key:.*}").then_some(Code::NotFound));
     codes.extend(operation.refuses_idempotency_key().then_some(Code::IdempotencyUnsupported));
     codes.sort_unstable();
@@ -227,7 +227,7 @@ fn problem_response(codes: &[Code]) -> Response {
         .build()
 }
 
-/// The body of a problem, in schemas of others.
+/// Lets other schemas refer to the schema of a problem.
 pub struct ProblemBody;
 
 impl PartialSchema for ProblemBody {
@@ -252,24 +252,24 @@ fn problem_schema() -> RefOr<Schema> {
     let retry = ObjectBuilder::new()
         .property("how", choice(&["same_request", "new_transaction"]))
         .property("after_ms", number_ms)
-        .description(Some("If `retryable`: how to go on, and after what time."));
-    let tikv = string().description(Some("Code of the same error in TiKV, if there is one."));
+        .description(Some("How and when to retry; only if `retryable`."));
+    let tikv = string().description(Some("The equivalent TiKV error code, if there is one."));
     let optional = [("retry", retry), ("tikv_code", tikv)];
     let outcome = choice(&["not_applied", "unknown", "applied", "none"]);
     let fields: [(&str, ObjectBuilder); 9] = [
-        ("type", string().description(Some("Path of the page about this code."))),
+        ("type", string().description(Some("Path of the documentation page for this code."))),
         (
             "title",
-            string().description(Some("What happened, in general; always the same for a code.")),
+            string().description(Some("Summary of the error; always the same for a given code.")),
         ),
         ("status", number.description(Some("HTTP status."))),
         ("code", choice(&codes).description(Some("Stable error code."))),
         ("detail", string().description(Some("What went wrong with this request."))),
-        ("retryable", switch.description(Some("Whether the same work may succeed later."))),
+        ("retryable", switch.description(Some("Whether a retry may succeed."))),
         ("outcome", outcome.description(Some(OUTCOME))),
         (
             "context",
-            ObjectBuilder::new().description(Some("Names and figures that belong to the error.")),
+            ObjectBuilder::new().description(Some("Machine-readable details of the error.")),
         ),
         ("request_id", string().description(Some("Id of the request in the server's logs."))),
     ];

@@ -1,4 +1,4 @@
-//! Questions to the Placement Driver, with the answer that belongs to each.
+//! Typed wrappers for requests to the Placement Driver.
 use crate::error::Problem;
 use crate::gate::call::Call;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use troupe_types::pd::{
 use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::{Code, KeyRange, Moment, RegionId, Timestamp};
 
-/// Regions asked for at a time.
+/// Number of Regions requested at a time.
 pub const PAGE: u32 = 1000;
 
 async fn ask(call: &Call, request: PdRequest) -> Result<PdReply, Problem> {
@@ -23,19 +23,13 @@ fn other() -> Problem {
     Problem::internal("unexpected reply from the Placement Driver")
 }
 
-/// The cluster as PD sees it.
-///
-/// # Errors
-/// Those of PD.
+/// Returns PD's view of the cluster.
 pub async fn cluster(call: &Call) -> Result<ClusterView, Problem> {
     let PdReply::Cluster(view) = ask(call, PdRequest::Cluster).await? else { return Err(other()) };
     Ok(*view)
 }
 
-/// Regions that overlap `range`, in key order.
-///
-/// # Errors
-/// Those of PD.
+/// Returns up to `limit` Regions that overlap `range`, in key order.
 pub async fn regions(
     call: &Call,
     range: KeyRange,
@@ -50,18 +44,15 @@ fn routes(reply: PdReply) -> Result<Vec<RegionRoute>, Problem> {
     Ok(routes)
 }
 
-/// The Region that holds a stored key.
-///
-/// # Errors
-/// Those of PD.
+/// Returns the Region that contains a stored key.
 pub async fn region_by_key(call: &Call, key: Bytes) -> Result<Vec<RegionRoute>, Problem> {
     routes(ask(call, PdRequest::RegionByKey { key }).await?)
 }
 
-/// The Region with this id.
+/// Looks up a Region by id.
 ///
 /// # Errors
-/// `REGION_NOT_FOUND`, those of PD.
+/// `REGION_NOT_FOUND`, or any error from PD.
 pub async fn region(call: &Call, region: RegionId) -> Result<RegionRoute, Problem> {
     let found = routes(ask(call, PdRequest::RegionById { region }).await?)?;
     let missing = || {
@@ -71,10 +62,7 @@ pub async fn region(call: &Call, region: RegionId) -> Result<RegionRoute, Proble
     found.into_iter().next().ok_or_else(missing)
 }
 
-/// How many Regions overlap `range`.
-///
-/// # Errors
-/// Those of PD.
+/// Counts the Regions that overlap `range`.
 pub async fn count_regions(call: &Call, mut range: KeyRange) -> Result<u64, Problem> {
     let (mut count, deadline) = (0, call.deadline());
     loop {
@@ -90,7 +78,7 @@ pub async fn count_regions(call: &Call, mut range: KeyRange) -> Result<u64, Prob
     }
 }
 
-/// Where the page behind this one begins, if there can be one.
+/// Returns the start key of the next page, or `None` if this page must be the last.
 #[must_use]
 pub fn next_start(page: &[RegionRoute], asked: u32) -> Option<Bytes> {
     let full = page.len() >= asked as usize;
@@ -98,10 +86,7 @@ pub fn next_start(page: &[RegionRoute], asked: u32) -> Option<Bytes> {
     end.filter(|end| full && !end.is_empty())
 }
 
-/// Makes an operator.
-///
-/// # Errors
-/// Those of PD.
+/// Creates an operator for `region`.
 pub async fn add_operator(
     call: &Call,
     region: RegionId,
@@ -114,10 +99,7 @@ pub async fn add_operator(
     Ok(view)
 }
 
-/// Running and recent operators, newest first.
-///
-/// # Errors
-/// Those of PD.
+/// Returns running and recent operators, newest first.
 pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
     let PdReply::Operators(views) = ask(call, PdRequest::Operators).await? else {
         return Err(other());
@@ -125,10 +107,7 @@ pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
     Ok(views)
 }
 
-/// The largest of `count` new timestamps.
-///
-/// # Errors
-/// Those of PD.
+/// Allocates `count` timestamps and returns the largest.
 pub async fn timestamps(call: &Call, count: u32) -> Result<Timestamp, Problem> {
     let PdReply::Timestamps { last, .. } = ask(call, PdRequest::Timestamps { count }).await? else {
         return Err(other());
@@ -136,11 +115,8 @@ pub async fn timestamps(call: &Call, count: u32) -> Result<Timestamp, Problem> {
     Ok(last)
 }
 
-/// Safe points and barriers after `request` about them, and how collection is getting on. That is asked
-/// first: an error means that nothing was changed.
-///
-/// # Errors
-/// Those of PD.
+/// Sends a GC request and returns the resulting state and the latest GC round. The round is fetched
+/// first, so that failing to fetch it leaves everything unchanged.
 pub async fn gc(call: &Call, request: PdRequest) -> Result<(GcState, Option<GcRound>), Problem> {
     let PdReply::GcRound(round) = ask(call, PdRequest::GcRound).await? else {
         return Err(other());
@@ -149,10 +125,7 @@ pub async fn gc(call: &Call, request: PdRequest) -> Result<(GcState, Option<GcRo
     Ok((state, round))
 }
 
-/// A command that PD acknowledges without more.
-///
-/// # Errors
-/// Those of PD.
+/// Sends a command whose reply is a plain acknowledgement.
 pub async fn command(call: &Call, request: PdRequest) -> Result<(), Problem> {
     let PdReply::Done = ask(call, request).await? else { return Err(other()) };
     Ok(())

@@ -1,4 +1,4 @@
-//! Ranges of user keys as requests give them.
+//! Parses and validates the user key ranges in requests.
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::bytes::BytesIn;
@@ -6,29 +6,25 @@ use crate::space::Space;
 use troupe_types::key::prefix_end;
 use troupe_types::{Code, Key, KeyRange};
 
-/// `prefix`, or `start` and `end`, or nothing.
+/// A range given by `prefix`, or by `start` and `end`. Unbounded if none is set.
 #[derive(Clone, Debug, Default)]
 pub struct Bounds {
-    /// All keys that begin like this.
     pub prefix: Option<Key>,
-    /// First key inside.
+    /// Inclusive.
     pub start: Option<Key>,
-    /// First key behind.
+    /// Exclusive.
     pub end: Option<Key>,
 }
 
-/// The bounds of a JSON body.
+/// [`Bounds`] as given in a JSON body, before decoding.
 pub struct BoundsIn {
-    /// See [`Bounds`].
     pub prefix: Option<BytesIn>,
-    /// See [`Bounds`].
     pub start: Option<BytesIn>,
-    /// See [`Bounds`].
     pub end: Option<BytesIn>,
 }
 
 impl Bounds {
-    /// From a body.
+    /// Decodes the bounds in a JSON body.
     ///
     /// # Errors
     /// `BAD_ENCODING`.
@@ -37,7 +33,7 @@ impl Bounds {
         Ok(Self { prefix: key(body.prefix)?, start: key(body.start)?, end: key(body.end)? })
     }
 
-    /// From the parameters `prefix`, `start` and `end`.
+    /// Decodes the query parameters `prefix`, `start` and `end`.
     ///
     /// # Errors
     /// `BAD_ENCODING`, `TOO_LARGE`.
@@ -49,7 +45,7 @@ impl Bounds {
         })
     }
 
-    /// The name of a bound that is given as an empty string.
+    /// Returns the name of the first bound that is an empty string, if any.
     #[must_use]
     pub fn empty(&self) -> Option<&'static str> {
         let all = [("prefix", &self.prefix), ("start", &self.start), ("end", &self.end)];
@@ -57,7 +53,7 @@ impl Bounds {
         all.into_iter().find(|(_, key)| empty(key)).map(|(name, _)| name)
     }
 
-    /// The range of stored keys of `space`.
+    /// Converts the bounds to a range of stored keys in `space`.
     ///
     /// # Errors
     /// `BAD_RANGE`, `TOO_LARGE`.
@@ -69,7 +65,7 @@ impl Bounds {
         let end = self.end.as_deref().unwrap_or_default();
         match &self.prefix {
             Some(_) if self.start.is_some() || self.end.is_some() => {
-                Err(Problem::new(Code::BadRange, "give either `prefix`, or `start` and `end`"))
+                Err(Problem::new(Code::BadRange, "specify either `prefix`, or `start` and `end`"))
             }
             Some(prefix) => {
                 let stored = space.key(prefix);
@@ -78,7 +74,7 @@ impl Bounds {
             }
             None if !end.is_empty() && start >= end => Err(Problem::new(
                 Code::BadRange,
-                "`start` must sort before `end`; keys sort by their bytes",
+                "`start` must sort before `end`; keys sort in byte order",
             )),
             None => Ok(space.range(start, end)),
         }

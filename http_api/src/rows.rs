@@ -1,4 +1,4 @@
-//! Keys, values and batches as requests give them, checked against the limits.
+//! Decodes the keys, values and batches in requests and checks them against the limits.
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::bytes::{BytesIn, key_in_words, percent_decode};
@@ -10,21 +10,20 @@ use std::time::Duration;
 use troupe_types::command::RawRow;
 use troupe_types::{Code, Key, UnixMillis};
 
-/// Longest life of a row that ends: 100 years.
+/// The maximum TTL: 100 years.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// A row that was checked.
+/// A decoded and validated row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedRow {
     /// Stored key.
     pub key: Key,
-    /// Value.
     pub value: Bytes,
-    /// It ends so long from now; at least 1.
+    /// Measured from now; at least 1.
     pub ttl_ms: Option<u64>,
 }
 
-/// Checks a row of `space`.
+/// Decodes and validates a row for `space`.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
@@ -36,7 +35,7 @@ pub fn row(call: &Call, space: Space, row: RowIn) -> Result<CheckedRow, Problem>
     })
 }
 
-/// Checks a line of an import into `space`. Times to live count from `now`.
+/// Decodes and validates an imported row. A TTL is measured from `now`.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
@@ -51,7 +50,7 @@ pub fn imported(
         (None, end) => end.map(UnixMillis),
         (Some(ttl), None) => Some(after(ttl_ms(ttl)?)),
         (Some(_), Some(_)) => {
-            let detail = "a row has `ttl` or `expires_at_ms`, not both";
+            let detail = "a row may have `ttl` or `expires_at_ms`, not both";
             return Err(Problem::bad_parameter("ttl", detail));
         }
     };
@@ -69,7 +68,7 @@ pub fn imported(
     })
 }
 
-/// The stored key of a key in a body.
+/// Converts a key from a request body to a stored key.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
@@ -79,7 +78,7 @@ pub fn stored_key(call: &Call, space: Space, key: BytesIn) -> Result<Key, Proble
     Ok(space.key(&key))
 }
 
-/// The stored keys of a batch.
+/// Converts the keys of a batch to stored keys.
 ///
 /// # Errors
 /// As [`stored_key`] and [`check_count`].
@@ -88,7 +87,7 @@ pub fn stored_keys(call: &Call, space: Space, keys: Vec<BytesIn>) -> Result<Vec<
     keys.into_iter().map(|key| stored_key(call, space, key)).collect()
 }
 
-/// The user key at the end of a path that begins with `before`.
+/// Decodes the user key that follows the prefix `before` in the request path.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
@@ -102,13 +101,14 @@ pub fn key_in_path(request: &HttpRequest, call: &Call, before: &str) -> Result<K
     Ok(key)
 }
 
-/// The problem of a user key without value.
+/// Returns the error for a user key that does not exist.
 #[must_use]
 pub fn not_found(key: &Key) -> Problem {
     Problem::new(Code::KeyNotFound, format!("key {} has no value", key_in_words(key)))
 }
 
-/// The problem of a condition that does not hold for a user key; `current` is its `tag` (version or etag) now.
+/// Returns the error for a failed precondition. `tag` is "version" or "etag", and `current` is the
+/// key's current one.
 #[must_use]
 pub fn mismatch(key: &Key, tag: &str, current: Option<String>) -> Problem {
     let key = key_in_words(key);
@@ -122,7 +122,7 @@ pub fn mismatch(key: &Key, tag: &str, current: Option<String>) -> Problem {
     Problem::new(Code::CasMismatch, detail).with("current", current)
 }
 
-/// A value in a body.
+/// Decodes a value from a request body and checks its size.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `TOO_LARGE`.
@@ -132,7 +132,7 @@ pub fn value(call: &Call, value: BytesIn) -> Result<Bytes, Problem> {
     if actual > limit { Err(Problem::too_large("value_bytes", limit, actual)) } else { Ok(value) }
 }
 
-/// How long a row lives, in milliseconds, at least 1.
+/// Parses a TTL as milliseconds; at least 1.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -144,7 +144,7 @@ pub fn ttl_ms(text: &str) -> Result<u64, Problem> {
     Ok(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1))
 }
 
-/// The time to live that a row gets, in milliseconds; `none`: it no longer ends.
+/// Parses a replacement TTL as milliseconds. `none`, meaning no expiry, yields `None`.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -152,16 +152,16 @@ pub fn new_ttl_ms(text: &str) -> Result<Option<u64>, Problem> {
     if text == "none" { Ok(None) } else { ttl_ms(text).map(Some) }
 }
 
-/// When a row that lives for so long from now ends.
+/// Returns the expiry time for a TTL that starts now.
 #[must_use]
 pub fn expiry(call: &Call, ttl_ms: u64) -> UnixMillis {
     UnixMillis(call.state.parts.env.clock.unix().get().saturating_add(ttl_ms))
 }
 
-/// A batch has so many keys?
+/// Checks the number of keys in a batch.
 ///
 /// # Errors
-/// `BAD_PARAMETER` if it has none, `TOO_LARGE`.
+/// `BAD_PARAMETER` if the batch is empty, `TOO_LARGE`.
 pub fn check_count(call: &Call, count: usize) -> Result<(), Problem> {
     let limit = call.state.parts.config.limits.batch_keys;
     match count {
@@ -171,7 +171,7 @@ pub fn check_count(call: &Call, count: usize) -> Result<(), Problem> {
     }
 }
 
-/// Do these rows fit into a batch?
+/// Checks the total size of a batch.
 ///
 /// # Errors
 /// `TOO_LARGE`.

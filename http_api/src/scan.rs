@@ -1,4 +1,4 @@
-//! What scans of both spaces have in common: pages, their cursors, and their rows.
+//! Scan logic shared by both key spaces: pages, cursors and rows.
 use crate::cursor::{self, Place, Question, flags};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -14,47 +14,40 @@ use troupe_types::command::RawRow;
 use troupe_types::txn::TxnRow;
 use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp, UnixMillis};
 
-/// What bodies and queries say besides the range.
+/// Scan parameters other than the range.
 #[derive(Debug)]
 pub struct Asked {
-    /// From the end to the start.
     pub reverse: bool,
-    /// Without values.
     pub keys_only: bool,
-    /// Where to go on.
     pub cursor: Option<String>,
-    /// Rows at most.
+    /// Maximum number of rows.
     pub limit: Option<u64>,
-    /// How bytes are shown.
     pub enc: Enc,
     /// Timestamp to read at; never given for the raw space.
     pub at: Option<When>,
 }
 
-/// A scan under way.
+/// A scan in progress.
 pub struct Scan {
-    /// Of which space.
     pub space: Space,
-    /// What is left of the range, and the timestamp to read at (0: not known before the first page).
+    /// The remaining range and the read timestamp (0 if the first page has yet to choose one).
     pub place: Place,
-    /// What was asked first.
+    /// The original parameters, which cursors are bound to.
     pub question: Question,
-    /// Rows at most, if it was said.
+    /// Maximum number of rows, if the request set one.
     pub limit: Option<u64>,
-    /// How bytes are shown.
     pub enc: Enc,
 }
 
-/// A row of either space.
+/// A row from either key space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// Stored key.
     pub key: Key,
-    /// Value.
     pub value: Bytes,
-    /// When it was committed; 0 in the raw space.
+    /// Commit timestamp; 0 in the raw space.
     pub version: Timestamp,
-    /// When it ends, if ever.
+    /// `None` if the row never expires.
     pub expires_at: Option<UnixMillis>,
 }
 
@@ -79,13 +72,13 @@ impl Footprint for Row {
 }
 
 impl Row {
-    /// As a row of the raw space.
+    /// Converts to a raw row, dropping the version.
     #[must_use]
     pub fn raw(self) -> RawRow {
         RawRow { key: self.key, value: self.value, expires_at: self.expires_at }
     }
 
-    /// As a row of the transactional space.
+    /// Converts to a transactional row.
     #[must_use]
     pub fn txn(self) -> TxnRow {
         let Self { key, value, version, expires_at } = self;
@@ -93,23 +86,23 @@ impl Row {
     }
 }
 
-/// Rows of a scan.
+/// One page of a scan.
 pub struct Page {
     /// In scan order.
     pub rows: Vec<Row>,
     /// Where the next page begins; `None` at the end.
     pub next: Option<Place>,
-    /// Why it ends.
+    /// Why the page ended.
     pub stopped_by: &'static str,
     /// Timestamp of the read; 0 in the raw space.
     pub read_ts: Timestamp,
 }
 
 impl Scan {
-    /// A scan of `space`.
+    /// Starts a scan of `space`, or resumes one from a cursor.
     ///
     /// # Errors
-    /// `BAD_RANGE`, `BAD_CURSOR`, `TOO_LARGE`, `BAD_PARAMETER`; those of the oracle.
+    /// `BAD_RANGE`, `BAD_CURSOR`, `TOO_LARGE`, `BAD_PARAMETER`, or a timestamp oracle error.
     pub async fn new(
         call: &Call,
         space: Space,
@@ -129,22 +122,22 @@ impl Scan {
         Ok(Self { space, place, question, limit: asked.limit, enc: asked.enc })
     }
 
-    /// From the end to the start?
+    /// Returns whether the scan is in descending key order.
     #[must_use]
     pub fn reverse(&self) -> bool {
         self.question.flags & flags::REVERSE != 0
     }
 
-    /// Without values?
+    /// Returns whether values are omitted.
     #[must_use]
     pub fn keys_only(&self) -> bool {
         self.question.flags & flags::KEYS_ONLY != 0
     }
 
-    /// One page for a reply, as long as limits allow.
+    /// Reads the page for a paginated response, within the configured limits.
     ///
     /// # Errors
-    /// `BAD_PARAMETER` if `limit` is not allowed; those of the service layer.
+    /// `BAD_PARAMETER` if `limit` is out of range, or any error from the service layer.
     pub async fn first_page(&self, call: &Call) -> Result<Page, Problem> {
         let limits = &call.state.parts.config.limits;
         let limit = match self.limit {
@@ -154,10 +147,7 @@ impl Scan {
         self.page(call, limit, limits.scan_bytes.bytes()).await
     }
 
-    /// The page that begins at [`Scan::place`].
-    ///
-    /// # Errors
-    /// Those of the service layer.
+    /// Reads the page that starts at [`Scan::place`].
     pub async fn page(&self, call: &Call, limit: u64, max_bytes: u64) -> Result<Page, Problem> {
         let options = ScanOptions {
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
@@ -185,20 +175,20 @@ impl Scan {
         Ok(Page { rows, next, stopped_by: reason(stopped_by), read_ts })
     }
 
-    /// The cursor of a place of this scan.
+    /// Returns a cursor that resumes this scan at `place`.
     #[must_use]
     pub fn cursor(&self, call: &Call, place: &Place) -> String {
         cursor::encode(call.state.parts.cluster, &self.question, place)
     }
 }
 
-/// A cursor keeps its moment; one that is named besides must be the same. So long ago is another moment
-/// each time, and was the cursor's when its scan began.
+/// Checks that `at`, if given, agrees with the cursor's timestamp. An age always passes: it resolves
+/// differently each time, and the cursor records what it meant when the scan began.
 fn check_moment(place: &Place, at: Option<When>) -> Result<(), Problem> {
     if at.is_none_or(|when| moment::is_of(place.read_ts, when)) {
         return Ok(());
     }
-    let detail = "the cursor cannot be used: it belongs to a scan of another `at`";
+    let detail = "the cursor cannot be used: it belongs to a scan with a different `at`";
     Err(Problem::new(Code::BadCursor, detail))
 }
 

@@ -1,4 +1,4 @@
-//! The HTTP server of a node: its own threads, started and stopped as one.
+//! A node's HTTP server, which runs on its own threads and is started and stopped as a unit.
 use crate::gate::gate;
 use crate::routes;
 use crate::state::{HttpParts, HttpState};
@@ -12,16 +12,16 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Seconds that requests in flight have to end when the server stops.
+/// Grace period for in-flight requests at shutdown.
 const STOP_SECONDS: u64 = 10;
-/// A client that was told to go has so long to close its connection.
+/// How long a client has to close its end of a connection that the server is closing.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: u32 = 1024;
-/// Connections of a worker beyond its limit: some to answer probes on, others that were just shut down.
+/// Per-worker headroom above the limit, for probes and for connections that are still closing.
 const EXTRA_CONNECTIONS: usize = 64;
 
-/// A running server. Dropping it leaves the server running: stop it.
+/// A handle to a running server. Dropping it does not stop the server; call `stop`.
 pub struct HttpServer {
     address: SocketAddr,
     handle: ServerHandle,
@@ -30,32 +30,32 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Where it listens.
+    /// Returns the listening address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What its handlers share.
+    /// Returns the state shared by the handlers.
     #[must_use]
     pub fn state(&self) -> &Arc<HttpState> {
         &self.state
     }
 
-    /// Stops to listen and waits until requests in flight have ended (`graceful`), or does not.
+    /// Stops listening. If `graceful`, waits for in-flight requests to finish.
     pub async fn stop(mut self, graceful: bool) {
         self.handle.stop(graceful).await;
         if let Some(thread) = self.thread.take() {
-            // The server has ended: its thread does nothing more but return.
+            // The server has stopped, so its thread is about to exit.
             let _ = thread.join();
         }
     }
 }
 
-/// Starts a server on `listener`, on a thread of its own.
+/// Starts a server on `listener` in a dedicated thread.
 ///
 /// # Errors
-/// The listener or a thread cannot be used.
+/// Fails if the listener is unusable or the thread cannot be spawned.
 pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
     let state = HttpState::new(parts).map_err(io::Error::other)?;
@@ -84,7 +84,7 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<actix_web::
     let connections = state.connections.clone();
     let server = actix_web::HttpServer::new(move || app(state.clone()))
         .on_connect(move |socket, data| {
-            // Without a file descriptor for it the connection works, but is not watched.
+            // With no spare file descriptor, the connection still works but is not tracked.
             if let Some(Ok(connection)) = socket.downcast_ref().map(|s| connections.add(s)) {
                 data.insert(connection);
             }
@@ -101,7 +101,7 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<actix_web::
     Ok(server.run())
 }
 
-/// The application: all routes behind the gate. Tests drive it without a socket.
+/// Builds the application: all routes, wrapped in the gate. Tests drive it without a socket.
 pub fn app(
     state: Arc<HttpState>,
 ) -> App<

@@ -1,18 +1,18 @@
-//! The two spaces of rows: raw, and transactional (`/v1/kv`).
+//! The two key spaces: raw (`/v1/raw`) and transactional (`/v1/kv`).
 use troupe_types::key::{raw_key, raw_range, txn_key, txn_range};
 use troupe_types::{Key, KeyRange};
 
-/// A space of rows. Keys of one never meet those of the other.
+/// A key space. The two spaces share no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Space {
-    /// Single rows without versions.
+    /// Unversioned rows.
     Raw,
-    /// Rows with versions, changed by transactions.
+    /// Versioned rows, written by transactions.
     Txn,
 }
 
 impl Space {
-    /// The stored key of a user key.
+    /// Converts a user key to a stored key.
     #[must_use]
     pub fn key(self, user_key: &[u8]) -> Key {
         match self {
@@ -21,7 +21,7 @@ impl Space {
         }
     }
 
-    /// The stored keys of user keys `[start, end)`; an empty `end` is unbounded.
+    /// Converts the user key range `[start, end)` to stored keys. An empty `end` is unbounded.
     #[must_use]
     pub fn range(self, start: &[u8], end: &[u8]) -> KeyRange {
         match self {
@@ -30,10 +30,10 @@ impl Space {
         }
     }
 
-    /// Names in parameters.
+    /// Valid values of the `space` parameter.
     pub const NAMES: &[&str] = &["kv", "raw"];
 
-    /// The space that a parameter names.
+    /// Parses the value of the `space` parameter.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -43,7 +43,7 @@ impl Space {
         }
     }
 
-    /// As people call it.
+    /// Returns the name used in messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

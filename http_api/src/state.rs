@@ -1,4 +1,4 @@
-//! What all handlers of one node share. Nothing here is global: several nodes live in one process.
+//! State shared by a node's handlers. Nothing is global, because a process can host several nodes.
 use crate::gate::admission::Admission;
 use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
@@ -11,42 +11,32 @@ use troupe_config::Config;
 use troupe_types::ClusterId;
 use troupe_types::pd::NodeInfo;
 
-/// Answers each check by its name: whether it holds, or why not.
+/// Runs the readiness checks and returns the name and result of each.
 pub type ReadyChecks = Arc<dyn Fn() -> Vec<(String, Result<(), String>)> + Send + Sync>;
 
-/// Answers figures of other parts of the node for `/metrics`.
+/// Collects samples from the rest of the node for `/metrics`.
 pub type ExtraMetrics = Arc<dyn Fn() -> Vec<Sample> + Send + Sync>;
 
-/// What the gateway is made of.
+/// The gateway's dependencies.
 #[derive(Clone)]
 pub struct HttpParts {
     /// Clock, randomness, registry, traces.
     pub env: Env,
-    /// Does what requests ask for.
     pub service: KvService,
-    /// Sections `limits`, `http`, `node`, `actors` and `pd` are read.
+    /// The gateway reads the `limits`, `http`, `node`, `actors` and `pd` sections.
     pub config: Arc<Config>,
-    /// This node.
     pub node: NodeInfo,
-    /// Its cluster.
     pub cluster: ClusterId,
-    /// Is the node ready?
     pub ready: ReadyChecks,
-    /// More figures for `/metrics`.
     pub extra_metrics: ExtraMetrics,
 }
 
-/// Shared by all workers of one node's gateway.
+/// State shared by all of a node's HTTP workers.
 pub struct HttpState {
-    /// What it was made of.
     pub parts: HttpParts,
-    /// Figures of the gateway.
     pub metrics: Metrics,
-    /// What is in flight.
     pub admission: Arc<Admission>,
-    /// Connections of the server.
     pub connections: Arc<Connections>,
-    /// Which hosts are ours.
     pub hosts: HostRule,
     /// The document at `/openapi.json`.
     pub openapi: bytes::Bytes,
@@ -58,7 +48,7 @@ impl HttpState {
     /// Builds the shared state.
     ///
     /// # Errors
-    /// Two metrics have the same name, which is a bug.
+    /// Fails if two metrics have the same name, which is a bug.
     pub fn new(parts: HttpParts) -> Result<Arc<Self>, prometheus::Error> {
         let limits = &parts.config.limits;
         let admission =
@@ -77,15 +67,14 @@ impl HttpState {
         }))
     }
 
-    /// A number for a new request: never twice in one process, and not guessable from the one
-    /// before. Never 0.
+    /// Returns a new request id. Ids are non-zero, look random and do not repeat.
     #[must_use]
     pub fn next_request(&self) -> u64 {
         let count = self.requests.fetch_add(1, Ordering::Relaxed);
         mix(self.seed.wrapping_add(count.wrapping_mul(0x9e37_79b9_7f4a_7c15))).max(1)
     }
 
-    /// Is this request one of the sample that is traced?
+    /// Returns whether this request id is sampled for tracing.
     #[must_use]
     pub fn is_sampled(&self, request: u64) -> bool {
         let sample = u64::from(self.parts.config.actors.trace_sample);
@@ -93,7 +82,7 @@ impl HttpState {
     }
 }
 
-/// The finalizer of SplitMix64: a bijection that spreads all bits.
+/// The SplitMix64 finaliser: a bijection that mixes all bits.
 fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

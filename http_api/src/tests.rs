@@ -1,4 +1,4 @@
-//! The whole gateway over a service layer whose Stores and PD live in memory.
+//! Tests of the whole gateway, against a service layer with in-memory Stores and PD.
 mod client;
 mod cluster;
 mod connections;

@@ -1,5 +1,5 @@
-//! PdActor: one on each node; leads PD while its node's replica of the system Region leads. Guide:
-//! `lib.rs`. Decisions: `core/`.
+//! The PD actor. Every node runs one; it leads PD while the node leads the system Region.
+//! See `lib.rs` for an overview and `core/` for the logic.
 use crate::core::{
     BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, RequestId, WriteOutcome,
 };
@@ -14,13 +14,11 @@ use troupe_actors::node::{RegionService, SharedDirectory};
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::{RegionEpoch, StoreId};
 
-/// [`crate::PdHandle`] → PdActor. Ask; expires with an error. Whether it may be repeated is up to
-/// the request; all that change something may.
+/// [`crate::PdHandle`] → PdActor: handle a PD request. Ask; replies with an error on expiry.
+/// Retry safety depends on the request; every request that changes state may be retried.
 #[derive(Debug)]
 pub struct PdCall {
-    /// What.
     pub request: PdRequest,
-    /// Where the answer goes.
     pub reply: ReplyTo<PdResult>,
 }
 
@@ -29,44 +27,42 @@ impl Message for PdCall {
     const DELIVERY: Delivery = Delivery::Ask;
 
     fn expire(self) {
-        let why = "the deadline passed in the queue".to_owned();
+        let why = "the request timed out in the queue".to_owned();
         self.reply.send(Err(PdError::Unavailable { why }));
     }
 }
 
-/// What PD is built from.
+/// Dependencies and settings of a [`PdActor`].
 #[derive(Clone)]
 pub struct PdParts {
-    /// Clock, workers, registry.
     pub env: Env,
     /// This node.
     pub node: NodeInfo,
-    /// Stores of this node: one of them may hold a replica of the system Region.
+    /// This node's Stores. One of them may hold a replica of the system Region.
     pub system_stores: Vec<StoreId>,
     /// Serves requests to local Stores.
     pub regions: Arc<dyn RegionService>,
-    /// The directory of this node; updated while this node leads PD.
+    /// This node's copy of the cluster directory; updated here while the node leads PD.
     pub directory: SharedDirectory,
-    /// Habits.
     pub options: PdOptions,
-    /// Only on the first node of a new cluster. Harmless when the rows are there already.
+    /// Set only on the first node of a new cluster. Ignored if PD's rows already exist.
     pub bootstrap: Option<BootstrapPlan>,
 }
 
-/// The thin actor.
+/// Feeds messages to the [`Core`] and performs its outputs.
 pub struct PdActor {
     parts: PdParts,
     core: Core,
     region: RegionOne,
     waiting: BTreeMap<RequestId, ReplyTo<PdResult>>,
     next_request: RequestId,
-    /// Stores that were asked how their replica is.
+    /// Stores with a status query in flight.
     asked: BTreeSet<StoreId>,
     outputs: Vec<Output>,
 }
 
 impl PdActor {
-    /// A node that follows until it learns otherwise.
+    /// Creates the actor as a follower.
     #[must_use]
     pub fn new(parts: PdParts, oracle: Arc<TsoOracle>) -> Self {
         let core = Core::new(parts.node.clone(), parts.options, parts.bootstrap.clone(), oracle);

@@ -1,4 +1,4 @@
-//! PD as the rest of its node calls it.
+//! The handle through which the rest of the node calls PD.
 use crate::actor::{PdActor, PdCall, PdParts};
 use crate::oracle::TsoOracle;
 use futures::FutureExt;
@@ -31,14 +31,14 @@ impl Shared {
     }
 }
 
-/// PD of this node. Cheap to clone; finds the actor again after a restart.
+/// A handle to this node's PD. Cheap to clone, and remains valid when the actor restarts.
 #[derive(Clone)]
 pub struct PdHandle {
     shared: Arc<Shared>,
     child: Arc<ChildHandle>,
 }
 
-/// Starts PD under `parent` on the arbiter of the caller.
+/// Starts PD under `parent` on the caller's arbiter.
 #[must_use]
 pub fn start(parts: PdParts, parent: ActorId) -> PdHandle {
     let env = parts.env.clone();
@@ -61,7 +61,7 @@ impl ChildSpec for PdSpec {
         "pd".to_owned()
     }
 
-    /// Restarted without limit: all that it holds is rebuilt from rows and reports.
+    /// Allows unlimited restarts, since all state is rebuilt from rows and reports.
     fn policy(&self) -> Policy {
         let (restarts, window) = (u32::MAX, Duration::from_secs(60));
         Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
@@ -94,12 +94,13 @@ fn unknown<T>(why: &str) -> Result<T, PdError> {
 }
 
 impl PdHandle {
-    /// Ends PD on this node.
+    /// Stops PD on this node.
     pub fn stop(&self) {
         self.child.stop();
     }
 
-    /// The last of `count` timestamps, without a message, while this node surely leads and the window reaches.
+    /// Takes `count` timestamps without messaging the actor and returns the last. Returns `None` if
+    /// leadership is unconfirmed or the window is exhausted.
     fn take_timestamps(&self, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_TIMESTAMPS).contains(&count) {
             return None;

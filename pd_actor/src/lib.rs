@@ -1,17 +1,17 @@
 //! The Placement Driver (PD): members, ids, timestamps, Region routes, placement.
 //!
-//! PD's state is rows in the system Region, which its own Raft group replicates like any other
-//! Region. On each node runs one [`PdActor`] under the node's supervisor. The one whose node holds
-//! the leader of the system Region leads PD; the others say who does. Routes, figures and operators
-//! are never stored: a new leader learns them from heartbeats.
+//! PD stores its state as rows in the system Region, which is replicated by Raft like any other
+//! Region. Every node runs one supervised [`PdActor`]. The actor on the node that leads the system
+//! Region leads PD; the others redirect callers to it. Routes, statistics and operators are never
+//! persisted: a new leader rebuilds its view from heartbeats.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | all decisions, pure |
+//! | [`core`] | all logic, as a pure state machine |
 //! | [`actor`] | the thin actor: messages in, effects out |
-//! | [`region_one`] | how the actor reaches the rows |
-//! | [`oracle`] | the window that timestamps are taken from without a message |
-//! | [`handle`] | [`start`], and PD as its node calls it |
+//! | [`region_one`] | reading and writing the rows |
+//! | [`oracle`] | the shared timestamp window, which bypasses the mailbox |
+//! | [`handle`] | [`start`], and the node's handle to PD |
 //!
 //! ```text
 //!  gateway, Store ──► PdHandle ──PdCall──► PdActor ──► Core::step ──► Reply, UpdateDirectory
@@ -25,7 +25,7 @@
 //! |---|---|---|
 //! | [`PdCall`] | [`PdHandle`] → PdActor | Ask |
 //!
-//! Left out so far: placement by labels, balancing by load, hot Regions, merges and safe points.
+//! Not supported: label-aware placement, load balancing, hot Region scheduling and merges.
 pub mod actor;
 pub mod core;
 pub mod handle;

@@ -1,10 +1,10 @@
-//! The timestamp oracle's shared window: taken from by any thread without a lock or a message.
+//! The shared timestamp window. Any thread can take from it without a lock or a message.
 //!
-//! The core of PD's leader decides (see `core/tso.rs`): it persists a bound, raises `limit` to it,
-//! and confirms until when this node surely leads. Everyone else only takes.
+//! The PD leader's core controls the window (see `core/tso.rs`): it persists a bound, raises
+//! `limit` to it, and sets how long leadership is confirmed. Other callers only take timestamps.
 //!
 //! ```text
-//!      given out        free to take          never given before its bound is durable
+//!      issued            available           withheld until a higher bound is durable
 //! ───────────────┬──────────────────────┬─────────────────────────────────────────────►
 //!               next                  limit
 //! ```
@@ -12,44 +12,41 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::ids::TIMESTAMP_LOGICAL_BITS;
 use troupe_types::{Moment, Timestamp, UnixMillis};
 
-/// Timestamps of one millisecond.
+/// Number of timestamps per millisecond.
 pub const PER_MS: u32 = 1 << TIMESTAMP_LOGICAL_BITS;
 
-/// Why no timestamp was given.
+/// Why no timestamp was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeError {
-    /// The persisted window does not reach far enough.
+    /// The persisted window is used up.
     Exhausted,
-    /// It is not sure that this node leads PD.
+    /// This node's PD leadership is not confirmed.
     Revoked,
 }
 
-/// The window. Invariant: `next` and `limit` never shrink.
+/// The window of available timestamps. Invariant: `next` and `limit` never decrease.
 #[derive(Debug, Default)]
 pub struct TsoOracle {
-    /// The smallest timestamp that was never given.
+    /// The lowest timestamp that can still be issued.
     next: AtomicU64,
-    /// First timestamp behind the persisted window.
+    /// Exclusive end of the persisted window.
     limit: AtomicU64,
-    /// Moment until which this node surely leads; 0 = it does not.
+    /// Leadership is confirmed until this moment; 0 means revoked.
     valid_until: AtomicU64,
 }
 
 impl TsoOracle {
-    /// Takes `count` timestamps (1 to [`PER_MS`]) of one millisecond; answers the last.
+    /// Takes `count` timestamps (1 to [`PER_MS`]) within one millisecond and returns the last.
     ///
     /// The order of the checks matters. The timestamps are reserved first, by a compare-and-swap on
-    /// `next`; only then is `now` read and compared with `valid_until`. So an answer proves that at
-    /// some moment *within the call* no other node could have given a timestamp. A thread that
-    /// sleeps before the check fails it (its timestamps are lost, which harms nobody); one that
-    /// sleeps behind it answers late, but its call had begun before any later leader gave its first
-    /// timestamp, so the two calls overlap and may be ordered either way.
+    /// `next`; only then is `now` read and compared with `valid_until`. Success thus proves that at
+    /// some moment *during the call* no other node could have issued a timestamp. A thread that
+    /// stalls before the check fails it, which only wastes its timestamps. A thread that stalls
+    /// after the check returns late, but its call began before any later leader issued a timestamp,
+    /// so the two calls overlap and may be ordered either way.
     ///
-    /// `limit` may be read before `next`: both only grow, and a window that was persisted once
-    /// belongs to this cluster's past for ever, so an old limit is only more careful.
-    ///
-    /// # Errors
-    /// [`TakeError`].
+    /// `limit` may be read before `next`: both only increase and a persisted bound stays valid, so a
+    /// stale limit is merely conservative.
     pub fn take(
         &self,
         count: u32,
@@ -74,8 +71,8 @@ impl TsoOracle {
         Ok(Timestamp(last_of(before.max(clock), count)))
     }
 
-    /// Begins a reign: nothing below `persisted_ms` is given any more, and nothing above until
-    /// [`TsoOracle::raise`] says that a larger bound is durable. Stays revoked.
+    /// Starts a leadership term, leaving the oracle revoked. Timestamps below `persisted_ms` are
+    /// skipped, and higher ones are withheld until [`TsoOracle::raise`] extends the window.
     pub fn begin(&self, persisted_ms: u64) {
         self.revoke();
         let floor = persisted_ms << TIMESTAMP_LOGICAL_BITS;
@@ -83,43 +80,42 @@ impl TsoOracle {
         self.limit.fetch_max(floor, Ordering::SeqCst);
     }
 
-    /// The bound `persisted_ms` is durable.
+    /// Extends the window to `persisted_ms`, which must be durable.
     pub fn raise(&self, persisted_ms: u64) {
         self.limit.fetch_max(persisted_ms << TIMESTAMP_LOGICAL_BITS, Ordering::SeqCst);
     }
 
-    /// Time has gone on to `ms`: no timestamp below it is given any more. Not beyond the persisted
-    /// window.
+    /// Skips all timestamps before `ms`, stopping at the end of the persisted window.
     pub fn pass(&self, ms: u64) {
         let limit = self.limit.load(Ordering::SeqCst);
         self.next.fetch_max((ms << TIMESTAMP_LOGICAL_BITS).min(limit), Ordering::SeqCst);
     }
 
-    /// This node surely leads until `until`.
+    /// Confirms this node's leadership up to `until`.
     pub fn confirm(&self, until: Moment) {
         self.valid_until.store(until.0, Ordering::SeqCst);
     }
 
-    /// This node leads no more. No call that begins behind this one gets a timestamp.
+    /// Revokes the window. No call that starts after this one gets a timestamp.
     pub fn revoke(&self) {
         self.valid_until.store(0, Ordering::SeqCst);
     }
 
-    /// Millisecond of the next timestamp.
+    /// Returns the millisecond of the next timestamp.
     #[must_use]
     pub fn next_ms(&self) -> u64 {
         Timestamp(self.next.load(Ordering::SeqCst)).physical_ms()
     }
 
-    /// The smallest timestamp that was never given: tells whether any was given meanwhile.
+    /// Returns the lowest timestamp that can still be issued. Compare two readings to detect use.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.next.load(Ordering::SeqCst)
     }
 }
 
-/// The last of `count` timestamps from `start` on that share one millisecond: the next millisecond
-/// if they do not fit into what is left of this one.
+/// Returns the last of `count` timestamps from `start`, all within one millisecond. Skips to the
+/// next millisecond if they do not fit in the current one.
 fn last_of(start: u64, count: u32) -> u64 {
     let per_ms = u64::from(PER_MS);
     let left = per_ms - start % per_ms;

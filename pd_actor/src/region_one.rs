@@ -1,4 +1,4 @@
-//! How PD reaches its rows: region-scoped requests to the local replica of the system Region.
+//! Reads and writes PD's rows through the local replica of the system Region.
 use crate::core::WriteOutcome;
 use crate::core::rows::RowChange;
 use bytes::Bytes;
@@ -15,37 +15,36 @@ use troupe_types::{
     WriteReply,
 };
 
-/// Requests in a row that may fail because the Region's shape changed.
+/// Maximum number of consecutive retries after an epoch mismatch.
 const EPOCH_RETRIES: u32 = 3;
 
-/// The system Region as PD addresses it.
+/// PD's client for the system Region.
 #[derive(Clone)]
 pub struct RegionOne {
-    /// Clock and sleep.
     pub env: Env,
     /// Serves requests to local Stores.
     pub regions: Arc<dyn RegionService>,
-    /// Shape as last seen.
+    /// The last known epoch.
     pub epoch: RegionEpoch,
     /// How long a read or write may take.
     pub patience: Duration,
-    /// Wait before the same write is tried again.
+    /// Delay before a write is retried.
     pub pause: Duration,
 }
 
-/// How a replica is.
+/// A replica's view of the system Region's leadership and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Its term if it leads, and whether its lease is valid.
+    /// If the replica is the leader: its term, and whether its lease is valid.
     pub leads: Option<(Term, bool)>,
-    /// The Store that leads, if it is another one.
+    /// The leader's Store, if another replica leads.
     pub leader: Option<StoreId>,
-    /// Shape, if there is a replica.
+    /// `None` if the Store has no working replica.
     pub epoch: Option<RegionEpoch>,
 }
 
 impl RegionOne {
-    /// Sends `body`; follows changes of the Region's shape.
+    /// Sends `body`, retrying with the current epoch after a mismatch.
     async fn ask(&mut self, store: StoreId, body: RegionBody, patience: Duration) -> RegionResult {
         let deadline = self.env.now().after(patience);
         let mut retries = 0;
@@ -62,7 +61,7 @@ impl RegionOne {
         }
     }
 
-    /// Asks the replica on `store` how it is; `None` = no answer.
+    /// Queries the status of the replica on `store`. Returns `None` if there is no usable reply.
     pub async fn status(mut self, store: StoreId, patience: Duration) -> Option<ReplicaStatus> {
         let follower = ReplicaStatus { leads: None, leader: None, epoch: None };
         match self.ask(store, RegionBody::Status, patience).await {
@@ -109,8 +108,8 @@ impl RegionOne {
         (Ok(loaded), self.epoch)
     }
 
-    /// Writes rows if `expect` holds. A refusal without effect is told after a pause, so that the
-    /// core may try again at once.
+    /// Writes `rows` if `expect` holds. Backs off before returning a retryable failure, so that the
+    /// core can retry immediately.
     pub async fn write(
         mut self,
         store: StoreId,

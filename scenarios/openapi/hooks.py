@@ -1,4 +1,4 @@
-"""Lines of JSON, which schemathesis does not know: the schema is that of a line."""
+"""Adds NDJSON support to schemathesis. The schema describes a single line."""
 
 import json
 

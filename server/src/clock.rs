@@ -1,13 +1,13 @@
-//! The real clock, for commands that people wait for. Nodes take theirs from their environment.
+//! The real clock, for CLI commands. Nodes get their clock from their environment.
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-#[expect(clippy::disallowed_methods, reason = "people measure by the real clock")]
+#[expect(clippy::disallowed_methods, reason = "CLI commands measure real time")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Seconds since 1970, by the clock that may be set; negative before that.
-#[expect(clippy::disallowed_methods, reason = "the doctor looks at the machine's own clock")]
+/// Returns wall-clock seconds since the Unix epoch; negative if the clock is set before it.
+#[expect(clippy::disallowed_methods, reason = "`troupe doctor` checks the system clock")]
 pub(crate) fn unix_seconds() -> f64 {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => since.as_secs_f64(),

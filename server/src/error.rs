@@ -1,78 +1,76 @@
-//! Why a command did not do what it was told to do.
+//! The error type of CLI commands.
 use crate::api::Problem;
 use crate::exit::Exit;
 use troupe_config::ConfigError;
 
-/// Why a command did not do what it was told to do. [`CliError::exit`] gives its exit code.
+/// An error from a CLI command. [`CliError::exit`] maps it to an exit code.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The words of the command line make no sense together.
+    /// The arguments are invalid or conflict with each other.
     #[error("{0}")]
     Usage(String),
-    /// The server answered with a problem.
+    /// The server returned a problem.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// No connection, or none that lasted.
+    /// The connection could not be established, or was lost.
     #[error("{what}: {reason}")]
     Transport {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// Why it failed, with all causes.
+        /// The underlying cause.
         reason: String,
-        /// May the request have had an effect?
+        /// Whether the request may have taken effect.
         outcome_unknown: bool,
     },
-    /// The server's answer is not what its API promises.
+    /// The server's response does not conform to the API.
     #[error("cannot parse the server's reply: {0}")]
     BadAnswer(String),
-    /// A comparison that the user asked for does not hold; nothing was written.
+    /// A compare-and-swap condition did not hold; nothing was written.
     #[error("{0}")]
     Compared(String),
-    /// The conditions of a transaction did not hold, and the steps of `else` were done.
-    #[error("the conditions do not hold; the steps of `else` were done")]
+    /// A transaction's conditions did not hold, so its `else` steps ran.
+    #[error("the conditions did not hold, so the `else` steps ran")]
     ElseDone,
-    /// Some of it was done and some not.
+    /// Only part of the operation succeeded.
     #[error("{0}")]
     Partial(String),
-    /// It was not done in time.
+    /// The operation timed out.
     #[error("{0}")]
     TooSlow(String),
-    /// It is still going on, or whether it took effect is not known.
+    /// The operation is still in progress, or its outcome is unknown.
     #[error("{0}")]
     Undecided(String),
-    /// Something that was asked for does not exist.
+    /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// A file, a pipe or a process.
+    /// An operation on a file, pipe or process failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// Why it failed.
         #[source]
         source: std::io::Error,
     },
-    /// The configuration.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// Anything else that went wrong, and was already told on stderr or is told now.
+    /// Any other failure. Details may already have been printed to stderr.
     #[error("{0}")]
     Failed(String),
-    /// A signal ended it.
+    /// A signal stopped the command.
     #[error("stopped by a signal")]
     Signal(Exit),
-    /// Whoever read stdout went away, as `head` does.
-    #[error("nobody reads the output")]
+    /// The reader closed stdout, as `head` does.
+    #[error("the output pipe was closed")]
     NoReader,
 }
 
 impl CliError {
-    /// A failed file operation.
+    /// Wraps an I/O error with a description of the failed operation.
     pub fn io(what: impl Into<String>, source: std::io::Error) -> Self {
         Self::Io { what: what.into(), source }
     }
 
-    /// The exit code for this.
+    /// Returns the exit code for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -96,7 +94,7 @@ impl CliError {
         }
     }
 
-    /// Is there nothing to tell?
+    /// Returns whether to exit without printing the error.
     #[must_use]
     pub fn is_silent(&self) -> bool {
         matches!(self, Self::NoReader)

@@ -1,34 +1,33 @@
-//! Exit codes of `troupe`, and the one place that says which outcome has which.
+//! The exit codes of `troupe`, and how API errors map to them.
 use std::process::ExitCode;
 use troupe_types::Code;
 
-/// How a command ended, as its exit code tells.
+/// The outcome of a command, as an exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// It did what it was told to do.
     Ok = 0,
-    /// It failed, for a reason that has no code of its own.
+    /// A failure with no more specific code.
     Failed = 1,
-    /// The command line or the request is wrong.
+    /// The command line or the request is invalid.
     Usage = 2,
-    /// There is no such key, Store, Region or other thing.
+    /// The key, Store, Region or other object does not exist.
     NotFound = 3,
-    /// The present state forbids it: a precondition, a comparison, a conflict. It had no effect.
+    /// A failed precondition or comparison, or a conflict. The request had no effect.
     Conflict = 4,
-    /// No server, a busy one, or too late; it had no effect and may be tried again.
+    /// The server is unreachable, busy or too slow. The request had no effect and can be retried.
     Unavailable = 5,
-    /// Some of it was done and some not.
+    /// Only part of the operation succeeded.
     Partial = 6,
-    /// Whether a write took effect is not known, or a change is still going on.
+    /// A write may or may not have taken effect, or a change is still in progress.
     OutcomeUnknown = 7,
-    /// The conditions of a transaction did not hold, and the steps of `else` were done.
+    /// A transaction's conditions did not hold, so its `else` steps ran.
     ElseDone = 8,
-    /// The transaction had committed before. It must not be repeated.
+    /// The transaction had already committed and must not be repeated.
     Committed = 9,
-    /// Reading or writing a file failed, or stored data is damaged.
+    /// Reading or writing a file failed, or stored data is corrupt.
     InputOutput = 74,
-    /// The configuration is wrong.
+    /// The configuration is invalid.
     Config = 78,
     /// Stopped by Ctrl-C.
     Interrupted = 130,
@@ -43,8 +42,8 @@ impl From<Exit> for ExitCode {
 }
 
 impl Exit {
-    /// For a problem that the server reported. `code` counts; the status only where a newer server
-    /// has a code that this build does not know.
+    /// Maps a server problem to an exit code. Falls back to `status` if `code` is unknown to this
+    /// build, as it can be with a newer server.
     #[must_use]
     pub fn of_problem(code: &str, status: u16) -> Self {
         match Code::ALL.into_iter().find(|known| known.as_str() == code) {

@@ -1,22 +1,22 @@
-//! The `troupe` binary: a node, a demo cluster, a client of the JSON API, and the operator's tools.
+//! The `troupe` binary: a node, a demo cluster, a JSON API client and administration tools.
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`cli`] | the command line: what there is to say, and nothing of what it does |
-//! | [`api`] | requests to the JSON API: sending them, and printing them as curl lines |
+//! | [`cli`] | argument definitions and help texts only |
+//! | [`api`] | sends JSON API requests, or prints them as curl commands |
 //! | [`kv`] | `troupe kv`: keys and values |
 //! | [`txn`] | `troupe txn`: transactions |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
-//! | [`start`] | `troupe start`: layers of configuration, logs, then [`boot`] |
+//! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
 //! | [`boot`] | runs a node in this process |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
-//! | [`scenario`] | `troupe scenario`: runs the scripts of `scenarios/` against fresh clusters |
-//! | [`bench`] | `troupe bench`: how fast, beside another system in the same run |
-//! | [`doctor`] | `troupe doctor`: is this machine fit for a node? |
+//! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
+//! | [`bench`] | `troupe bench`: benchmarks Troupe side by side with another system |
+//! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
 //! | [`output`] | tables, JSON, progress |
 //! | [`exit`] | exit codes, decided in one place |
 //!
-//! stdout carries data, stderr carries talk.
+//! Data goes to stdout; progress and diagnostics go to stderr.
 pub mod api;
 pub mod bench;
 pub mod boot;
@@ -43,7 +43,7 @@ use clap::{CommandFactory, Parser};
 use cli::{Cli, Command};
 use std::process::ExitCode;
 
-/// Parses the command line and does what it says.
+/// Parses the command line and runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
     let cli = Cli::parse();

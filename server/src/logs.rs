@@ -1,4 +1,4 @@
-//! Logs: to stderr, for people on a terminal and one JSON object a line otherwise.
+//! Logging to stderr: human-readable on a terminal, otherwise one JSON object per line.
 use crate::error::CliError;
 use crate::output::stderr_in_colour;
 use std::io::IsTerminal;
@@ -9,18 +9,18 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use troupe_config::{ConfigError, LogConfig, LogFormat};
 
-/// Sets up logs of this process. The first call counts.
+/// Sets up logging for this process. Only the first call takes effect.
 ///
 /// # Errors
-/// The level is not a filter.
+/// Fails if the log level is not a valid filter.
 pub fn init(config: &LogConfig) -> Result<(), CliError> {
-    // Libraries tell only what matters, unless they are named.
+    // Libraries log only warnings and errors, unless the filter names them.
     let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
     let filter = EnvFilter::try_new(format!("{quiet},{}", config.level)).map_err(|error| {
         ConfigError::BadValue {
             origin: "configuration".to_owned(),
             key: "log.level".to_owned(),
-            message: format!("`{}` is not a filter: {error}", config.level),
+            message: format!("`{}` is not a valid filter: {error}", config.level),
         }
     })?;
     let terminal = std::io::stderr().is_terminal();
@@ -38,13 +38,14 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
         builder.finish().with(WithoutFreeTail).try_init()
     };
     if set.is_err() {
-        tracing::debug!("logs were already set up");
+        tracing::debug!("logging is already set up");
     }
     Ok(())
 }
 
-/// Drops what raft-engine says at nearly every start: that it cuts off the end of its newest file, which was
-/// prepared for later entries. If that would lose entries, the node does not start and says so itself.
+/// Suppresses the warning that raft-engine logs on nearly every start, when it truncates the
+/// preallocated tail of its newest file. If truncation would lose entries, the node fails to start
+/// with an error of its own.
 struct WithoutFreeTail;
 
 const FREE_TAIL: &str = "Truncating log file due to broken batch";
@@ -52,7 +53,7 @@ const FREE_TAIL: &str = "Truncating log file due to broken batch";
 impl<S: Subscriber> Layer<S> for WithoutFreeTail {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let mut found = IsFreeTail(false);
-        // Messages of crates that use `log` have this target.
+        // Events from crates that use `log` have this target.
         if event.metadata().target() == "log" {
             event.record(&mut found);
         }

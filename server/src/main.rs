@@ -1,8 +1,8 @@
-//! The `troupe` program. Everything is in the library, so that tests reach it.
+//! The `troupe` binary. All logic is in the library, where tests can reach it.
 use mimalloc::MiMalloc;
 use std::process::ExitCode;
 
-/// Requests are made on one thread and freed on another, which the C library's allocator is slow at.
+/// Requests are allocated on one thread and freed on another, which is slow with libc's allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

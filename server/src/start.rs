@@ -1,4 +1,4 @@
-//! `troupe start`: gathers the configuration, checks it, sets up logs and runs a node.
+//! `troupe start`: loads and validates the configuration, sets up logging and runs a node.
 use crate::cli::StartArgs;
 use crate::error::CliError;
 use crate::{boot, logs};
@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use troupe_config::{Config, Layers, Loaded};
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a stop signal.
 ///
 /// # Errors
-/// The configuration is wrong, or logs cannot be set up.
+/// Fails if the configuration is invalid or logging cannot be set up.
 pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     let loaded = load(args, std::env::vars())?;
     loaded.config.validate()?;
@@ -24,10 +24,10 @@ pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
     Ok(boot::run(loaded.config))
 }
 
-/// All layers: defaults, the fast clock, file, environment, flags.
+/// Loads all layers: defaults, the fast clock, file, environment, flags.
 ///
 /// # Errors
-/// A layer does not fit.
+/// Fails if a layer is invalid.
 pub fn load(
     args: &StartArgs,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -41,10 +41,10 @@ pub fn load(
     Ok(layers.load()?)
 }
 
-/// The two layers that every command with a configuration has.
+/// Applies the file and environment layers, which all commands that read a configuration share.
 ///
 /// # Errors
-/// The file cannot be read, or a layer does not fit.
+/// Fails if the file cannot be read or a layer is invalid.
 pub fn file_and_environment(
     layers: &mut Layers,
     file: Option<&Path>,
@@ -84,7 +84,7 @@ fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {
     }
     for setting in &args.set {
         let Some((key, value)) = setting.split_once('=') else {
-            return Err(CliError::Usage(format!("--set {setting}: write SECTION.KEY=VALUE")));
+            return Err(CliError::Usage(format!("--set {setting}: expected SECTION.KEY=VALUE")));
         };
         layers.flag(&format!("--set {key}"), key, value)?;
     }

@@ -1,6 +1,6 @@
-//! The `troupe` program as scripts use it: exit codes, stdout and stderr, against a server that
-//! answers what each test tells it to.
-#![allow(clippy::unwrap_used, reason = "a test ends where something fails")]
+//! Tests the `troupe` binary as scripts see it (exit codes, stdout and stderr), against a server
+//! with canned responses.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 #[path = "command_line/nodes.rs"]
 mod nodes;
 
@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::thread::JoinHandle;
 
-/// Answers one connection and gives back what was asked.
+/// Serves one connection and records the request.
 struct Server {
     url: String,
     thread: JoinHandle<String>,
@@ -41,7 +41,7 @@ impl Server {
     }
 }
 
-/// Head and body, the latter as it comes on the wire.
+/// Reads a request's head and body, leaving the body as it was on the wire.
 fn read_request(stream: &mut TcpStream) -> String {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let (mut request, mut length, mut chunked) = (String::new(), 0, false);
@@ -108,7 +108,7 @@ fn a_problem_goes_to_stderr_and_decides_the_exit_code() {
             r#"{"code":"NO_QUORUM","title":"No","status":503,"outcome":"not_applied"}"#,
             5,
         ),
-        // It does not say that the write had no effect.
+        // The problem does not state that the write had no effect.
         ("503 Service Unavailable", r#"{"code":"NO_QUORUM","title":"No","status":503}"#, 7),
         ("504 Gateway Timeout", r#"{"code":"OUTCOME_UNKNOWN","title":"?","status":504}"#, 7),
         ("502 Bad Gateway", "<html>", 7),
@@ -187,7 +187,7 @@ fn import_streams_a_file_and_reports_the_last_line() {
     let body = "{\"done\":true,\"rows\":1,\"bytes\":2,\"checksum\":\"00\",\"verified\":false}\n";
     let server = Server::with("200 OK", body);
     let output = troupe(&["kv", "import", path, "--verify", "--url", &server.url]);
-    assert!(stderr(&output).contains("it may be cut off"), "{output:?}");
+    assert!(stderr(&output).contains("it may be truncated"), "{output:?}");
     assert!(server.asked().starts_with("POST /v1/kv/import?verify=true "));
 }
 
@@ -249,7 +249,7 @@ fn show_curl_sends_nothing() {
     let shown = troupe(&[&words[..], &["--url", &address]].concat());
     assert_eq!(code(&shown), 0);
     assert!(stdout(&shown).starts_with("curl -sS "), "{shown:?}");
-    assert!(listener.accept().is_err(), "it connected");
+    assert!(listener.accept().is_err(), "--show-curl opened a connection");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn completions_are_printed_for_each_shell() {
     }
 }
 
-/// A result of `troupe bench run` with one measurement of so many requests a second.
+/// Returns a `troupe bench run` result with one measurement at the given throughput.
 fn bench_result(ops_per_second: f64) -> String {
     let latency = r#"{"mean":1.0,"p50":1.0,"p95":1.0,"p99":1.0,"p999":1.0,"max":1.0}"#;
     format!(
@@ -409,7 +409,7 @@ fn a_refused_transaction_tells_what_is_in_the_way_and_what_to_do() {
         "WRITE_CONFLICT",
         "was committed at 9",
         "key: \"a\"",
-        "may be tried again in a new transaction",
+        "can be retried in a new transaction",
         "what to do: Begin a new",
     ];
     for part in parts {

@@ -1,5 +1,5 @@
-//! Real nodes start, together and again, and say what keeps them from it.
-#![allow(clippy::unwrap_used, reason = "a test ends where something fails")]
+//! Tests that real nodes start, join and restart, and explain why when they cannot.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use troupe_actors::real_env::SystemClock;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A process of its own; killed when dropped.
+/// A node process, which is killed on drop.
 struct Node {
     child: Child,
     http: SocketAddr,
@@ -53,13 +53,13 @@ impl Node {
                 return;
             }
             let why = answer.and_then(reqwest::blocking::Response::text);
-            assert!(self.child.try_wait().unwrap().is_none(), "it ended: {}", self.logged());
+            assert!(self.child.try_wait().unwrap().is_none(), "the node exited: {}", self.logged());
             assert!(SystemClock.now() < deadline, "not ready: {why:?}");
             thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Waits until it ends by itself: exit code and log.
+    /// Waits for the node to exit and returns its exit code and log.
     fn end(mut self) -> (Option<i32>, String) {
         let status = self.child.wait().unwrap();
         (status.code(), self.logged())
@@ -73,8 +73,8 @@ impl Drop for Node {
     }
 }
 
-/// The second node waited for three replicas of the Placement Driver, as in its own configuration. The cluster had been
-/// founded with one.
+/// Regression: the second node waited for the three PD replicas in its own configuration, although
+/// the cluster had been created with one.
 #[test]
 fn a_joined_node_goes_by_what_the_cluster_was_founded_with() {
     let folder = tempfile::tempdir().unwrap();
@@ -87,7 +87,7 @@ fn a_joined_node_goes_by_what_the_cluster_was_founded_with() {
     second.wait_until_ready();
 }
 
-/// All of these said that the disks could not be opened, and asked about another process. What was wrong appeared nowhere.
+/// Regression: all of these failures blamed another process and never showed the real cause.
 #[test]
 fn a_node_that_cannot_open_its_disk_says_why() {
     let folder = tempfile::tempdir().unwrap();
@@ -121,7 +121,7 @@ fn a_node_that_cannot_open_its_disk_says_why() {
     assert!(log.contains(" bytes had been synced: confirmed entries or votes are lost"), "{log}");
 }
 
-/// raft-engine warned of "Corruption" at every start.
+/// Regression: raft-engine warned about "Corruption" on every start.
 #[test]
 fn a_node_that_starts_again_warns_of_nothing() {
     let folder = tempfile::tempdir().unwrap();

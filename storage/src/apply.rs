@@ -1,17 +1,17 @@
-//! Applying commands: state and command in, changes and reply out. Pure, total and deterministic:
-//! every replica computes the same from the same entry.
+//! Applies commands to the stored state, producing changes and replies. Pure, total and
+//! deterministic: every replica computes the same result from the same entry.
 //!
 //! ```text
 //!   snapshot of the engine ─┐ (taken on the first read only)
 //!   earlier commands ───────┤
 //!                           ▼
 //!   command ──────────▶ ApplyBatch ──▶ reply
-//!                           └────────▶ one WriteBatch for all, with the caller's own rows
+//!                           └────────▶ one shared WriteBatch, including the caller's own rows
 //! ```
-//! Whether the command's epoch and keys fit the Region is the caller's to check.
+//! The caller must check that the command's epoch and keys match the Region.
 //!
-//! Blind writes, the bulk of all commands, read nothing and keep no index of what they wrote. The
-//! first command that reads absorbs the changes in front of it into an overlay.
+//! Most commands are blind writes, which read nothing and do not index what they write. Earlier
+//! changes are absorbed into an overlay only when a command needs to read.
 use crate::engine::{Cf, KvSnapshot, Modify, WriteBatch};
 use crate::error::StorageError;
 use bytes::Bytes;
@@ -21,10 +21,10 @@ use troupe_types::command::{Found, RawChange, RawExpectation, TxnCf, TxnChange};
 use troupe_types::raw_value::{RawValue, value_hash};
 use troupe_types::{Key, KeyRange, UnixMillis, WriteCommand, WriteReply};
 
-/// Gives the state in front of the batch. Called once at most.
+/// Returns the state before the batch. Called at most once.
 pub type Base<'a> = &'a dyn Fn() -> Arc<dyn KvSnapshot>;
 
-/// Commands that are applied together. A later one sees what the earlier ones did.
+/// A batch of commands applied together. Each command sees the effects of earlier ones.
 pub struct ApplyBatch<'a> {
     base: Base<'a>,
     snapshot: Option<Arc<dyn KvSnapshot>>,
@@ -34,30 +34,30 @@ pub struct ApplyBatch<'a> {
     bytes: usize,
 }
 
-/// What the first `absorbed` changes made of the default column family.
+/// The effect of the first `absorbed` changes on the default column family.
 #[derive(Default)]
 struct Overlay {
     absorbed: usize,
-    /// Content of keys; `None` = removed.
+    /// `None` marks a deleted key.
     rows: BTreeMap<Key, Option<Bytes>>,
-    /// Ranges whose keys are gone unless they stand in `rows`.
+    /// Deleted ranges. Entries in `rows` take precedence.
     deleted: Vec<KeyRange>,
 }
 
 impl<'a> ApplyBatch<'a> {
-    /// An empty batch on the state that `base` gives.
+    /// Creates an empty batch on top of the state returned by `base`.
     #[must_use]
     pub fn new(base: Base<'a>) -> Self {
         let (changes, overlay) = (Vec::new(), Overlay::default());
         Self { base, snapshot: None, changes, overlay, first_end: None, bytes: 0 }
     }
 
-    /// Applies `command`. It takes effect whole or not at all.
+    /// Applies `command` atomically.
     ///
     /// # Errors
-    /// Nothing of the command took effect. If the error is
-    /// [deterministic](StorageError::is_deterministic) it is the command's result on every replica;
-    /// otherwise reading failed here alone, which is fatal for the Store.
+    /// A failed command has no effect. A [deterministic](StorageError::is_deterministic) error is
+    /// the command's result on every replica. Any other error is a local read failure, which is
+    /// fatal for the Store.
     pub fn apply(&mut self, command: &WriteCommand) -> Result<WriteReply, StorageError> {
         let earlier = self.changes.len();
         let reply = self.apply_one(command)?;
@@ -68,7 +68,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(reply)
     }
 
-    /// Bytes of the values that all commands so far store or return.
+    /// Returns the total size of the values stored or returned by the commands so far.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -97,7 +97,7 @@ impl<'a> ApplyBatch<'a> {
         }
     }
 
-    /// When the first of the raw values ends that were stored since the last call, if any does.
+    /// Returns the earliest expiry time of the raw values stored since the last call, if any.
     pub fn take_first_end(&mut self) -> Option<UnixMillis> {
         self.first_end.take()
     }
@@ -109,29 +109,29 @@ impl<'a> ApplyBatch<'a> {
         self.changes.extend(modify(key, change));
     }
 
-    /// Sets a row of the caller's own, in the same batch.
+    /// Adds a put of one of the caller's own rows to the batch.
     pub fn put_raw_cf(&mut self, cf: Cf, key: Bytes, value: Bytes) {
         self.changes.push(Modify::Put(cf, key, value));
     }
 
-    /// Removes a row of the caller's own, in the same batch.
+    /// Adds a delete of one of the caller's own rows to the batch.
     pub fn delete_raw_cf(&mut self, cf: Cf, key: Bytes) {
         self.changes.push(Modify::Delete(cf, key));
     }
 
-    /// Changes so far.
+    /// Returns the number of changes so far.
     #[must_use]
     pub fn len(&self) -> usize {
         self.changes.len()
     }
 
-    /// Is there nothing to write?
+    /// Returns whether there is nothing to write.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// What is to be written.
+    /// Returns the accumulated changes, ready to be written to the engine.
     #[must_use]
     pub fn finish(self) -> WriteBatch {
         WriteBatch { changes: self.changes }
@@ -192,7 +192,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(WriteReply::Done)
     }
 
-    /// The stored value of `key` behind all changes so far.
+    /// Returns the stored value of `key`, taking this batch's changes into account.
     fn read(&mut self, key: &Key) -> Result<Option<Bytes>, StorageError> {
         self.overlay.absorb(&self.changes);
         if let Some(row) = self.overlay.rows.get(key) {
@@ -247,7 +247,7 @@ fn modify(key: &Key, change: &RawChange) -> Option<Modify> {
     }
 }
 
-/// A change of a transaction, as engines write it.
+/// Converts a transactional change into an engine change.
 #[must_use]
 pub fn txn_modify(change: &TxnChange) -> Modify {
     let cf = match change.cf {

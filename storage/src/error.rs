@@ -1,94 +1,67 @@
-//! What can go wrong below the Raft group.
+//! Storage errors.
 use rocksdb::ErrorKind;
 use troupe_types::codec::CodecError;
 use troupe_types::raw_value::BadRawValue;
 use troupe_types::{Class, LogIndex};
 
-/// Error of the engine or the log.
+/// An error from the key-value engine or the Raft log.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// RocksDB refused.
     #[error("the key-value engine failed")]
     Engine(#[source] rocksdb::Error),
-    /// Another process has opened the same folder.
+    /// Another process has opened the same directory.
     #[error("another process is using the database")]
     InUse,
-    /// raft-engine refused.
     #[error("the Raft log failed: {}", reason(.0))]
     Log(raft_engine::Error),
-    /// A file operation failed.
     #[error("{what} failed on {path}")]
     Io {
-        /// Which operation.
+        /// The operation that failed.
         what: &'static str,
-        /// Which file.
         path: String,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The row may have to be read from disk, and only memory was asked.
+    /// A memory-only read may need data that is on disk.
     #[error("the rows are not all in memory")]
     NotInMemory,
-    /// The disk is full: the write had no effect and may be tried again.
+    /// The write had no effect and can be retried.
     #[error("no space left on the disk")]
     DiskFull,
-    /// The entry is cut off already; the first one left is given.
+    /// The entry has been truncated from the log.
     #[error("the entry was compacted; the log starts at {first}")]
-    Compacted {
-        /// First index still there.
-        first: LogIndex,
-    },
-    /// The entry is not there yet.
+    Compacted { first: LogIndex },
+    /// The entry has not been appended yet.
     #[error("the log has no entry {index}")]
-    Unavailable {
-        /// Which.
-        index: LogIndex,
-    },
-    /// Stored bytes do not decode.
-    #[error("stored {what} does not decode")]
+    Unavailable { index: LogIndex },
+    #[error("cannot decode the stored {what}")]
     Corrupt {
-        /// What was read.
         what: &'static str,
-        /// Why.
         #[source]
         source: CodecError,
     },
-    /// A stored raw value has no readable trailer. Every replica finds the same bytes.
-    #[error("a stored raw value does not decode")]
+    /// A stored raw value has an invalid trailer. Every replica sees the same bytes.
+    #[error("cannot decode a stored raw value")]
     BadValue(#[from] BadRawValue),
-    /// RocksDB failed outside any call of ours.
+    /// A RocksDB background job failed.
     #[error("the key-value engine reports {errors} background errors")]
     Background {
-        /// How many since it was opened.
+        /// Number of errors since the engine was opened.
         errors: u64,
     },
-    /// A file's checksum is not what its manifest says.
-    #[error("checksum of {path} is {actual:08x}, its manifest says {expected:08x}")]
-    Checksum {
-        /// Which file.
-        path: String,
-        /// From the manifest.
-        expected: u32,
-        /// Of the file.
-        actual: u32,
-    },
-    /// The files belong together in a way that they do not.
+    /// A file's checksum does not match its manifest.
+    #[error("checksum of {path} is {actual:08x}, but its manifest says {expected:08x}")]
+    Checksum { path: String, expected: u32, actual: u32 },
+    /// Parts of the stored state contradict each other.
     #[error("stored state is inconsistent: {detail}")]
-    Inconsistent {
-        /// What.
-        detail: String,
-    },
-    /// An injected failure of a test.
+    Inconsistent { detail: String },
+    /// A failure injected by a test.
     #[error("injected failure: {what}")]
-    Injected {
-        /// Which.
-        what: &'static str,
-    },
+    Injected { what: &'static str },
 }
 
 impl StorageError {
-    /// How a caller reacts.
+    /// Returns how the caller should handle this error.
     #[must_use]
     pub const fn class(&self) -> Class {
         match self {
@@ -109,8 +82,8 @@ impl StorageError {
         }
     }
 
-    /// Does every replica that applies the same entry to the same state get this error? Only then
-    /// may it be answered to a client as the entry's result; any other error ends the process.
+    /// Returns whether every replica gets this error when applying the same entry to the same
+    /// state. Only such errors may be returned as the entry's result; any other aborts the process.
     #[must_use]
     pub const fn is_deterministic(&self) -> bool {
         match self {
@@ -131,15 +104,15 @@ impl StorageError {
         }
     }
 
-    /// An error of RocksDB.
+    /// Classifies a RocksDB error.
     pub(crate) fn engine(source: rocksdb::Error) -> Self {
         match source.kind() {
-            // The binding has no code for a full disk, only these words. RocksDB goes on by itself when there is
-            // room again, but not behind an exceeded quota: the process must start again.
+            // The binding has no error code for a full disk, so match on the text. RocksDB resumes
+            // once space is freed, but not after an exceeded quota, which requires a restart.
             ErrorKind::IOError if source.as_ref().contains("No space left on device") => {
                 Self::DiskFull
             }
-            // Nor one for a lock that is held. Other failures of the lock file have other reasons.
+            // There is no code for a held lock either. Other lock file errors must not match.
             ErrorKind::IOError
                 if source.as_ref().contains("While lock file")
                     && source.as_ref().contains("Resource temporarily unavailable") =>
@@ -151,17 +124,17 @@ impl StorageError {
         }
     }
 
-    /// An error of raft-engine.
+    /// Classifies a raft-engine error.
     pub(crate) fn log(source: raft_engine::Error) -> Self {
         match source {
-            // A new file did not help either.
+            // Rotating to a new file did not help either.
             raft_engine::Error::TryAgain(_) => Self::DiskFull,
             raft_engine::Error::Io(error) if is_disk_full(&error) => Self::DiskFull,
             source => Self::Log(source),
         }
     }
 
-    /// A failed file operation.
+    /// Classifies the error from a file operation.
     pub(crate) fn io(what: &'static str, path: &std::path::Path, source: std::io::Error) -> Self {
         if is_disk_full(&source) {
             return Self::DiskFull;
@@ -170,7 +143,7 @@ impl StorageError {
     }
 }
 
-/// What raft-engine says, without the Rust notation that it prints errors of files in.
+/// Formats a raft-engine error, avoiding the `Debug` notation it uses for I/O errors.
 fn reason(error: &raft_engine::Error) -> String {
     match error {
         raft_engine::Error::Io(source) => source.to_string(),
@@ -178,14 +151,14 @@ fn reason(error: &raft_engine::Error) -> String {
     }
 }
 
-/// An error with all its causes, the outermost first.
+/// Formats an error with its chain of causes, outermost first.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// Did a file operation fail for want of space, on the disk or in a quota?
+/// Returns whether `error` indicates a full disk or an exceeded quota.
 #[must_use]
 pub fn is_disk_full(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{QuotaExceeded, StorageFull};

@@ -1,7 +1,7 @@
-//! Finds raw values whose time to live has passed. Pure.
+//! Finds expired raw values. Pure.
 //!
-//! Who removes them does so by compare-and-swap, so that all replicas decide alike and a value that was
-//! stored meanwhile stays.
+//! The caller removes them with compare-and-swap, so that all replicas agree and a value written in
+//! the meantime is kept.
 use crate::engine::{Cf, KvSnapshot};
 use crate::error::StorageError;
 use bytes::Bytes;
@@ -9,22 +9,18 @@ use std::ops::ControlFlow;
 use troupe_types::raw_value::RawValue;
 use troupe_types::{Key, KeyRange, UnixMillis};
 
-/// What a look at some raw rows found.
+/// The result of a scan for expired values.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Ended {
-    /// Keys of values that have ended.
     pub keys: Vec<Key>,
-    /// When the next of the others ends.
+    /// The earliest expiry time among the other values scanned.
     pub next: Option<UnixMillis>,
-    /// What is left of the range; `None` at its end.
+    /// The part of the range still to scan, if any.
     pub rest: Option<KeyRange>,
 }
 
-/// Looks for values that have ended at `now` in `range`, which lies in the raw space. Finds at most `max_keys`,
-/// and stops behind the row with which it has read `max_bytes`.
-///
-/// # Errors
-/// As [`KvSnapshot::scan`].
+/// Scans `range`, which must be in the raw key space, for values that have expired by `now`. Stops
+/// after finding `max_keys` keys or reading at least `max_bytes`.
 pub fn find_ended(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,

@@ -1,21 +1,21 @@
-//! Rules of the whole process for failures of shared storage.
+//! Process-wide handling of failures in shared storage.
 //!
-//! All Regions of a Store share its engine and its log. When one of those fails, nothing that is
-//! in memory can be trusted, and an acknowledgement may be lost data. So the process ends at once,
-//! before anything unwinds: it leaves a [`PANIC_MARK`], writes one line to the standard error and
-//! aborts. It dies by SIGABRT (a shell shows status 134); a supervisor outside starts it again.
+//! All Regions of a Store share its engine and Raft log. If either fails, in-memory state cannot be
+//! trusted and the node might acknowledge lost writes. The process therefore aborts immediately,
+//! without unwinding, after writing a [`PANIC_MARK`] and one line to stderr. It dies with SIGABRT
+//! (status 134 in a shell) and relies on an external supervisor to restart it.
 //!
-//! | what | who sees to it |
+//! | failure | handling |
 //! |---|---|
 //! | a sync or write of the Raft log fails | [`crate::raft_log::file_system`] calls [`end_process`] |
-//! | any other error of the engine or the log | the caller calls [`fatal`] |
+//! | any other engine or log error | the caller calls [`fatal`] |
 //! | a panic inside storage | [`install_panic_hook`] |
 //! | a panic elsewhere | unwinds to the cell of its actor |
 //!
-//! In a simulator many processes share a thread: there [`stand_in_for_end`] takes the place of the abort.
+//! A simulator runs many processes on one thread and replaces the abort via [`stand_in_for_end`].
 //!
-//! The next start reads the marks, says why the last run ended, and does not serve when
-//! [`may_serve`] says no: a node that dies three times in ten minutes needs a person.
+//! On startup the node reads the marks, reports why the last run aborted, and serves only if
+//! [`may_serve`] allows it. Three aborts in ten minutes require manual intervention.
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -37,23 +37,23 @@ pub use stand_in::{Ended, stand_in_for_end};
 static MARK_FOLDER: OnceLock<PathBuf> = OnceLock::new();
 static DYING: AtomicBool = AtomicBool::new(false);
 
-/// Says where the mark of a fatal end goes: the node's data folder. The first call counts.
+/// Sets the directory for the panic mark: the node's data directory. Later calls are ignored.
 pub fn set_mark_folder(folder: PathBuf) {
     MARK_FOLDER.get_or_init(|| folder);
 }
 
-/// Ends the process because of a storage error that must not be survived.
+/// Aborts the process because of an unrecoverable storage error.
 pub fn fatal(error: &crate::StorageError) -> ! {
     end_process(&crate::error::with_causes(error))
 }
 
-/// Ends the process: mark, one line on the standard error, abort. `reason` must hold no user data.
+/// Writes the panic mark, prints one line to stderr and aborts. `reason` must contain no user data.
 pub fn end_process(reason: &str) -> ! {
     if stand_in::takes_over(reason) {
         std::panic::resume_unwind(Box::new(Ended));
     }
     if DYING.swap(true, Ordering::SeqCst) {
-        // Somebody is dying already, perhaps this thread itself in writing the mark.
+        // An abort is already in progress, possibly on this thread while it was writing the mark.
         std::thread::sleep(std::time::Duration::from_secs(1));
         std::process::abort();
     }
@@ -61,16 +61,15 @@ pub fn end_process(reason: &str) -> ! {
         write_mark(folder, &FatalEnd { at: wall_clock(), reason: reason.to_owned() })
     });
     let mut stderr = std::io::stderr();
-    // The process ends in any case; there is nobody left to tell about a closed standard error.
-    let _ =
-        writeln!(stderr, "fatal: {reason}; the process ends so that no lost write is confirmed");
+    // Ignore errors: the process is about to abort and has nowhere else to report them.
+    let _ = writeln!(stderr, "fatal: {reason}; aborting to avoid acknowledging lost writes");
     if let Some(Err(error)) = marked {
-        let _ = writeln!(stderr, "fatal: the mark cannot be written: {error}");
+        let _ = writeln!(stderr, "fatal: cannot write the panic mark: {error}");
     }
     std::process::abort()
 }
 
-#[expect(clippy::disallowed_methods, reason = "the process dies: no clock can be handed in")]
+#[expect(clippy::disallowed_methods, reason = "no clock can be injected on the abort path")]
 fn wall_clock() -> UnixMillis {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMillis(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX))

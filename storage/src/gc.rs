@@ -1,41 +1,40 @@
-//! Garbage collection of transactional versions: which rows nobody can read any more. Pure.
+//! MVCC garbage collection: decides which versions can no longer be read. Pure.
 //!
-//! Everything is seen from a safe point `S`. Reads and changes below it are refused everywhere before
-//! it moves, and no lock of a transaction that began below it is left. So what remains asks
+//! Everything is relative to a safe point `S`. Before `S` advances, all nodes reject reads and
+//! writes below it, and all locks of earlier transactions are resolved. That leaves these queries:
 //!
-//! | question | rows that answer it |
+//! | query | rows needed |
 //! |---|---|
-//! | what did a key hold at a time ≥ S? | records above S, and the newest put or delete at or below it |
-//! | did anybody commit after a transaction began (≥ S)? | records above S |
-//! | was a transaction that began at s ≥ S rolled back? | its record at s, of its own or standing for it |
-//! | what became of a transaction that began below S? | none: its locks are gone, nobody asks |
+//! | What was a key's value at a time ≥ S? | records above S, and the newest put or delete ≤ S |
+//! | Was there a commit after a transaction began (≥ S)? | records above S |
+//! | Was a transaction that began at s ≥ S rolled back? | the rollback or marked commit at s |
+//! | What was the outcome of a transaction that began below S? | none: it has no locks to resolve |
 //!
-//! and everything else is garbage:
+//! All other rows are garbage:
 //!
 //! ```text
-//!   commit_ts    S ──┬── kept, whatever it is ──────────────────────────────────────────── newest
-//!   put or delete    │ newest at or below S: kept; but a delete, or a put that has expired at S,
-//!                    │ goes together with all that it hides
-//!   put or delete    │ older ones: hidden at every time ≥ S
-//!   lock, rollback   │ below S: change nothing, and protect only against what is refused
+//!   commit_ts    S ──┬── always kept ───────────────────────────────────────────────────── newest
+//!   put or delete    │ newest at or below S: kept, unless it is a delete or a put expired by S,
+//!                    │ which is removed along with everything it shadows
+//!   put or delete    │ older: shadowed at every time ≥ S
+//!   lock, rollback   │ below S: change no value, and guard only against rejected requests
 //! oldest             ┴
 //! ```
-//! A row at exactly S is never garbage by itself: a transaction may begin there, and a rollback may
-//! have left its mark on it.
+//! A row at exactly S is never garbage on its own: a transaction may start at S, and the row may
+//! carry its rollback mark.
 //!
-//! Two ways to use this:
+//! There are two entry points:
 //!
-//! * [`WriteFilter`] sees *some* records of a key, as a compaction meets them, newest first. A record
-//!   is hidden if another one that lives is newer and not above S, and that can be seen from a part.
-//!   It drops only what stands for itself. A delete must not go before what it hides, and a long
-//!   value must go together with its record: such keys it reports.
-//! * [`find`] sees the rows of a key in one view, and answers changes that take effect together. It looks
-//!   at a limited number of records, and says where to go on.
+//! * [`WriteFilter`] sees only the records of a key that are in one compaction, newest first. That
+//!   is enough to tell that a record is shadowed by a newer one at or below S. It drops only
+//!   self-contained records. A delete must outlive the records it shadows, and a long value must be
+//!   removed atomically with its record, so the filter reports such keys for cleanup instead.
+//! * [`find`] sees a key's rows in a single snapshot and returns groups of changes to apply
+//!   atomically. It scans a bounded number of records and reports where to resume.
 //!
-//! So there is no moment, in no snapshot and after no crash, at which a record that can be read lacks
-//! its value. A hint of a lock or rollback record ([`crate::mvcc::record::LastChange`]) may point to a
-//! delete that is gone, or a put that had expired: whoever follows it finds nothing, and nothing is
-//! the answer.
+//! As a result, a readable record always has its value, in any snapshot and after any crash. The
+//! hint on a lock or rollback record ([`crate::mvcc::record::LastChange`]) may point to a delete or
+//! an expired put that has been removed. A reader following it finds no value, which is correct.
 use crate::engine::{Cf, KvSnapshot, Modify};
 use crate::error::StorageError;
 use crate::mvcc::WriteRecord;
@@ -50,13 +49,13 @@ mod waiting;
 
 pub use waiting::Waiting;
 
-/// Bytes of the timestamp behind a key.
+/// Length of a key's timestamp suffix.
 const TS_BYTES: usize = size_of::<u64>();
-/// Bytes of a group of an encoded key, with its marker.
+/// Length of one group of an encoded key, including its marker byte.
 const GROUP: usize = 9;
 
-/// A row of the write column family: the encoded key and the commit timestamp. `None` if it is none
-/// of the transactional space.
+/// Splits a row key of the write column family into the encoded key and the commit timestamp.
+/// Returns `None` if the row is not in the transactional key space.
 fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
     let (key, ts) = row.split_at_checked(row.len().checked_sub(TS_BYTES)?)?;
     let inverted = u64::from_be_bytes(ts.try_into().ok()?);
@@ -69,19 +68,19 @@ fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
     is_encoded.then_some((key, Timestamp(!inverted)))
 }
 
-/// A row of `key` (encoded) with `ts` behind it.
+/// Appends `ts` to the encoded `key`.
 fn join(key: &[u8], ts: Timestamp) -> Bytes {
     [key, &(!ts.get()).to_be_bytes()].concat().into()
 }
 
-/// What a record means for collection at a safe point.
+/// The role of a record in garbage collection at a given safe point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     /// Above the safe point.
     Young,
     /// Lock or rollback.
     NoChange,
-    /// A put that is alive at the safe point.
+    /// A put that has not expired by the safe point.
     Value,
     /// A delete, or a put that has expired by the safe point.
     End,
@@ -105,34 +104,32 @@ fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> Pa
     }
 }
 
-/// Does the record have its value in the default column family?
+/// Returns whether the record's value is stored in the default column family.
 fn has_long_value(record: &WriteRecord) -> bool {
     record.kind == WriteKind::Put && record.short_value.is_none()
 }
 
-/// What becomes of a row in a compaction.
+/// The compaction filter's decision for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It stays.
     Keep,
-    /// It goes.
     Drop,
-    /// It stays until [`find`] has looked at its whole key.
+    /// Keep the row until [`find`] has scanned all versions of its key.
     Clean,
 }
 
-/// What the filter knows of the key that it is at.
+/// What has been seen of the current key so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Seen {
     /// No put or delete at or below the safe point.
     Nothing,
-    /// One: the rest is hidden.
+    /// A put or delete at or below the safe point, which shadows all older records.
     Newest,
-    /// A record that does not decode: the rest of the key stays.
+    /// An undecodable record. All older records of the key are kept.
     Unreadable,
 }
 
-/// Decides on the rows of the write column family that a compaction meets, in key order.
+/// Filters the write column family during a compaction. Rows must be passed in key order.
 #[derive(Clone, Debug)]
 pub struct WriteFilter {
     safe_point: Timestamp,
@@ -142,20 +139,20 @@ pub struct WriteFilter {
 }
 
 impl WriteFilter {
-    /// Collects behind `safe_point`; at 0 nothing.
+    /// Creates a filter for `safe_point`. A safe point of 0 keeps everything.
     #[must_use]
     pub fn new(safe_point: Timestamp) -> Self {
         Self { safe_point, key: Vec::new(), seen: Seen::Nothing, young: 0 }
     }
 
-    /// Records met that may be garbage behind a later safe point, without a further write: those above
-    /// this one, and values that end.
+    /// Returns how many of the records seen may become garbage at a later safe point without any
+    /// further write: records above the current safe point, and values with a TTL.
     #[must_use]
     pub fn young(&self) -> u64 {
         self.young
     }
 
-    /// Decides on the next row. Total: what it does not understand stays.
+    /// Returns the verdict for the next row. Never fails: unrecognised rows are kept.
     pub fn row(&mut self, row: &[u8], value: &[u8]) -> Verdict {
         let Some((key, commit_ts)) = split(row) else { return Verdict::Keep };
         if commit_ts > self.safe_point {
@@ -199,23 +196,23 @@ impl WriteFilter {
     }
 }
 
-/// Garbage among some records.
+/// The garbage found by one call to [`find`].
 #[derive(Debug, Default)]
 pub struct Found {
-    /// Changes in one element must take effect together; elements in order, with cuts anywhere.
+    /// Groups of changes. Apply each group atomically and in order; any prefix of groups is safe.
     pub garbage: Vec<Vec<Modify>>,
-    /// Records looked at.
+    /// Number of records scanned.
     pub records: usize,
-    /// Where to go on, once the garbage is removed; `None` at the end of the range.
+    /// Where to resume once the garbage is removed, or `None` at the end of the range.
     pub rest: Option<KeyRange>,
 }
 
-/// Looks at records in key order, each key's newest first.
+/// The state of a scan over records in key order, newest version first.
 struct Search {
     safe_point: Timestamp,
     key: Vec<u8>,
     seen: Seen,
-    /// Removes the record that ended the key's value. It must stay until all that it hides is gone.
+    /// The removal of the key's delete or expired put, deferred until all it shadows is removed.
     end: Option<Vec<Modify>>,
     found: Found,
 }
@@ -231,7 +228,7 @@ impl Search {
             return;
         }
         let Ok(record) = WriteRecord::decode(value) else {
-            // It may be a value that only the end hides.
+            // This may be a value that only the deferred record shadows, so keep that record too.
             (self.seen, self.end) = (Seen::Unreadable, None);
             return;
         };
@@ -250,13 +247,13 @@ impl Search {
         }
     }
 
-    /// All records of the key were seen.
+    /// Finishes the current key after all its records have been seen.
     fn leave_key(&mut self) {
         self.found.garbage.extend(self.end.take());
         self.seen = Seen::Nothing;
     }
 
-    /// Where to go on if the next record is not looked at any more.
+    /// Stops the scan before `row` and returns where to resume.
     fn stop_at(&mut self, row: &[u8], key: &[u8]) -> Bytes {
         if key != self.key {
             self.leave_key();
@@ -264,13 +261,13 @@ impl Search {
         }
         match self.seen {
             Seen::Unreadable => prefix_end(key),
-            // From the newest on again: what hides the rest must be seen with it.
+            // Restart the key at the safe point, so that the shadowing record is seen again.
             Seen::Nothing | Seen::Newest => join(key, self.safe_point),
         }
     }
 }
 
-/// Removes a record, with its value if that lies elsewhere.
+/// Returns the changes that remove a record and its long value, if any.
 fn removal(key: &[u8], commit_ts: Timestamp, record: &WriteRecord) -> Vec<Modify> {
     let mut together = vec![Modify::Delete(Cf::Write, join(key, commit_ts))];
     if has_long_value(record) {
@@ -279,11 +276,8 @@ fn removal(key: &[u8], commit_ts: Timestamp, record: &WriteRecord) -> Vec<Modify
     together
 }
 
-/// Garbage behind `safe_point` among the first `max_records` (>= 3) records of `range` (of the engine) in
-/// `snapshot`. `range` must not begin within a key's rows, unless at [`Found::rest`].
-///
-/// # Errors
-/// As [`KvSnapshot::scan`].
+/// Finds the garbage at `safe_point` among the first `max_records` (at least 3) records of `range`.
+/// `range` uses engine keys, and must not start within a key's versions except at [`Found::rest`].
 pub fn find(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
@@ -309,21 +303,18 @@ pub fn find(
     Ok(search.found)
 }
 
-/// The encoded key of a row that the filter wants to be [cleaned](Verdict::Clean).
+/// Returns the encoded key of a row that the filter flagged for [cleanup](Verdict::Clean).
 #[must_use]
 pub fn key_of_row(row: &[u8]) -> Option<&[u8]> {
     split(row).map(|(key, _)| key)
 }
 
-/// A row: where, and what.
+/// A row's column family, key and value.
 pub type Row = (Cf, Bytes, Bytes);
 
-/// The rows of `range` (of the engine) in `snapshot` that reads and changes at or above `safe_point`
-/// can see. Replicas collect at their own pace; of the same history they agree in these rows, if
-/// none of them has collected beyond `safe_point`.
-///
-/// # Errors
-/// As [`KvSnapshot::scan`].
+/// Returns the rows of `range` (in engine keys) that are visible to reads and writes at or above
+/// `safe_point`. Replicas collect garbage independently, but those with the same history agree on
+/// these rows as long as none has collected beyond `safe_point`.
 pub fn visible_rows(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,

@@ -1,27 +1,27 @@
-//! Disks of a Store: the key-value engine and the Raft log, each behind a trait, each with a real
-//! implementation and a memory twin that loses what was not synced when it crashes.
+//! A Store's persistent storage: the key-value engine and the Raft log. Each is a trait with an
+//! on-disk implementation and an in-memory one that loses unsynced data in a simulated crash.
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`engine`] | [`engine::KvEngine`]: applied data, one RocksDB a Store |
-//! | [`raft_log`] | [`raft_log::RaftLog`]: entries and hard state of all Regions, one raft-engine a Store |
+//! | [`engine`] | [`engine::KvEngine`]: applied data, one RocksDB per Store |
+//! | [`raft_log`] | [`raft_log::RaftLog`]: entries and hard state of all Regions, one raft-engine per Store |
 //! | [`apply`] | pure: Raft entry + state → write batch + replies |
 //! | [`read`] | pure: read command + snapshot → reply |
 //! | [`mvcc`] | rows of the transactional space: locks, commit records, values, readers |
-//! | [`gc`] | pure: which transactional versions nobody can read any more |
-//! | [`expiry`] | pure: which raw values have ended |
+//! | [`gc`] | pure: finds MVCC versions that can no longer be read |
+//! | [`expiry`] | pure: finds expired raw values |
 //! | [`txn`] | pure: transaction command + snapshot → changes + reply |
-//! | [`region_state`] | what a Store persists about each replica, and under which keys |
-//! | [`space`] | room on a disk |
+//! | [`region_state`] | persistent replica metadata and its keys |
+//! | [`space`] | free disk space |
 //! | [`failure`] | the panic hook and abort rules for storage failures |
-/// Is this fault planted? See `mutants.rs`.
+/// Returns whether the given mutant is planted. See `mutants.rs`.
 #[cfg(feature = "mutants")]
 macro_rules! planted {
     ($mutant:ident) => {
         $crate::mutants::is_planted($crate::mutants::Mutant::$mutant)
     };
 }
-/// No fault is ever planted: a constant.
+/// Always `false` without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 macro_rules! planted {
     ($mutant:ident) => {

@@ -1,55 +1,55 @@
-//! Faults planted on purpose, to see that the simulator finds them. Only in builds with the feature
-//! `mutants`, which none but the suite `tests/tests/mutants.rs` asks for.
+//! Deliberate bugs, used to test that the simulator detects them. Compiled only with the `mutants`
+//! feature, which only `tests/tests/mutants.rs` requires.
 //!
-//! A place that can be faulty asks `planted!(Name)`; without the feature that is the constant `false`.
-//! At most one mutant is planted at a time, and only in the thread that planted it.
+//! Each injection site checks `planted!(Name)`, which is the constant `false` without the feature.
+//! At most one mutant is active at a time, and only on the thread that planted it.
 use std::cell::Cell;
 
-/// A fault.
+/// A deliberate bug that a test can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A replica that took itself for the leader once serves reads whether its lease lasts or not.
+    /// A replica that once considered itself leader serves reads without checking its lease.
     LeaseUnchecked,
-    /// The log writer says that a write is durable when it hands it to its thread.
+    /// The log writer reports a write as durable as soon as it passes the write to its thread.
     AckBeforeSync,
-    /// Answers and votes are sent before what they promise is durable.
+    /// Responses and votes are sent before the state they depend on is durable.
     SendBeforePersist,
-    /// A ReadIndex round has the context of the one before, once that one is over.
+    /// A ReadIndex round reuses the context of the previous, completed round.
     ReadContextReused,
     /// A leader serves reads before an entry of its own term is committed and applied.
     NoopSkipped,
-    /// Commands that were routed by an older shape of their Region are applied.
+    /// Commands routed with a stale Region epoch are applied.
     EpochUnchecked,
-    /// A replica that restarts has forgotten whom it voted for.
+    /// A replica forgets its vote on restart.
     VoteForgotten,
-    /// A replica that crashed starts again while LogWriter and Apply still work for its former life,
-    /// and takes their news for its own.
+    /// A crashed replica restarts while LogWriter and Apply still have work from its previous
+    /// incarnation, and mistakes their replies for its own.
     FenceForgotten,
-    /// A new leader lets commit timestamps be chosen before it knows what was read under the former one.
+    /// A new leader chooses commit timestamps before accounting for reads under the old leader.
     MaxTsNotSynced,
-    /// A prewrite that comes after the rollback of its transaction locks the key all the same.
+    /// A prewrite that arrives after its transaction's rollback still locks the key.
     RollbackUnprotected,
-    /// A transaction commits at the timestamp that it asks for, though a reader was promised that it
-    /// commits later.
+    /// A transaction commits at the requested timestamp even though a reader has pushed its
+    /// `min_commit_ts` higher.
     CommitBelowMin,
-    /// A committed entry decides the fate of every proposal up to its index, whatever their terms.
+    /// A committed entry decides the outcome of every proposal up to its index, regardless of term.
     FateByIndex,
-    /// A leader cuts its log although a replica that is being sent a snapshot will need the entries.
+    /// A leader truncates log entries that a replica receiving a snapshot will need.
     SnapshotsOutrun,
-    /// A replica gives up its old data before it has looked at the files of the snapshot that shall replace it,
-    /// and a file that is missing ends the node.
+    /// A replica discards its old data before verifying the snapshot files, and a missing file
+    /// aborts the node.
     FilesUnchecked,
-    /// A pessimistic transaction gets the lock on a key that it has read although others have committed
-    /// there since.
+    /// A pessimistic transaction locks a key even though it has changed since the transaction
+    /// read it.
     ReadsForgotten,
-    /// A prewrite that is repeated after its transaction has committed fails if others hold the key.
+    /// A prewrite retried after its transaction committed fails if another one holds the key.
     CommitOverlooked,
-    /// A serializable transaction that only reads commits whatever has changed since its first read.
+    /// A read-only serializable transaction commits regardless of changes since its first read.
     ReadersUnvalidated,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All mutants.
     pub const ALL: [Self; 17] = [
         Self::LeaseUnchecked,
         Self::AckBeforeSync,
@@ -75,12 +75,12 @@ thread_local! {
     static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
 }
 
-/// From here on this thread has that fault, or none.
+/// Sets or clears the active mutant for the current thread.
 pub fn plant(mutant: Option<Mutant>) {
     PLANTED.set(mutant);
 }
 
-/// Is it planted in this thread?
+/// Returns whether `mutant` is active on the current thread.
 #[must_use]
 pub fn is_planted(mutant: Mutant) -> bool {
     PLANTED.get() == Some(mutant)

@@ -1,27 +1,27 @@
-//! Multi-version rows of the transactional space.
+//! Multi-version (MVCC) storage for the transactional key space.
 //!
 //! ```text
 //! column family   key in the engine                        value
 //! lock            ordered(key)                             Lock
 //! write           ordered(key) | !commit_ts (8 bytes BE)   WriteRecord, newest first
-//! default         ordered(key) | !start_ts  (8 bytes BE)   values too long for lock and record
+//! default         ordered(key) | !start_ts  (8 bytes BE)   values too long to inline
 //! ```
-//! `ordered` is [`troupe_types::key::encode_ordered`]. Timestamps are inverted, so that a scan meets
+//! `ordered` is [`troupe_types::key::encode_ordered`]. Timestamps are inverted so that a scan sees
 //! the newest version first.
 //!
-//! Invariant: commit records of a key are only ever added on top. A lock commits above the start
-//! timestamp of its transaction, its `for_update_ts` and its `min_commit_ts`, and at least one of them
-//! is no less than each commit that was there when it was taken. Only rollbacks come in below.
+//! Invariant: a new commit record is always the key's newest commit. A lock commits above its
+//! `start_ts` and `for_update_ts` and no earlier than its `min_commit_ts`, which together cover
+//! every commit that existed when it was acquired. Only rollbacks are inserted out of order.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`record`] | [`Lock`] and [`WriteRecord`], and their bytes |
-//! | [`keys`] | keys in the engine |
+//! | [`record`] | [`Lock`], [`WriteRecord`] and their encoding |
+//! | [`keys`] | engine key encoding |
 //! | [`reader`] | lock, records and values of one key |
-//! | [`view`] | what a read at a timestamp makes of a lock; point reads |
-//! | `walk` | the newest change of each key of a range |
-//! | [`scan`] | pages of rows |
-//! | [`locks`], [`history`], [`expired`] | what cleaners and people look for |
+//! | [`view`] | how locks affect a read at a timestamp; point reads |
+//! | `walk` | the newest change to each key in a range |
+//! | [`scan`] | paginated scans |
+//! | [`locks`], [`history`], [`expired`] | queries for cleanup and debugging |
 pub mod expired;
 pub mod history;
 pub mod keys;

@@ -1,8 +1,8 @@
-//! Reading: snapshot and command in, reply out. Pure; whether the command's keys lie inside the
-//! Region, and whether the snapshot is fresh enough, is the caller's to check.
+//! Executes read commands against a snapshot. Pure. The caller must check that the keys are within
+//! the Region and that the snapshot is fresh enough.
 //!
-//! A call works through a bounded number of rows. What it left is answered as `rest`; a page may
-//! be empty and still have a rest, when all it found had expired.
+//! Each call scans a bounded number of rows and returns the remaining range as `rest`. A page can
+//! be empty and still have a `rest` if every row scanned had expired.
 use crate::engine::{Cf, KvSnapshot};
 use crate::error::StorageError;
 use crate::mvcc;
@@ -18,23 +18,20 @@ mod lengths;
 
 pub use lengths::Lengths;
 
-/// A scan that has skipped so many expired rows stops, lest it run for ever.
+/// A scan stops after skipping this many expired rows, to bound its running time.
 pub const MAX_EXPIRED_ROWS_SKIPPED: u32 = 4096;
 
-/// A checksum that has looked at so many bytes stops, so that others get their turn.
+/// A checksum stops after scanning this many bytes, so that other reads are not starved.
 pub const MAX_CHECKSUM_BYTES: usize = 8 << 20;
 
-/// Maximum bytes of values in a reply to point reads, whatever was asked for. No single value is larger: a Raft
-/// entry must hold it.
+/// Maximum total size of the values in a point read's reply, regardless of the requested limit. No
+/// single value is larger, since it must fit in a Raft entry.
 pub const MAX_GET_BYTES: u64 = 64 << 20;
 
 /// Longest trailer of a stored raw value: expiry and flags (see [`troupe_types::raw_value`]).
 const MAX_TRAILER_BYTES: usize = 9;
 
-/// Answers `command` as of `snapshot`. Values that have ended at `now` are not there.
-///
-/// # Errors
-/// Reading failed, or a stored value does not decode.
+/// Executes `command` against `snapshot`. Values that have expired by `now` are treated as absent.
 pub fn read(
     snapshot: &dyn KvSnapshot,
     command: &ReadCommand,
@@ -110,11 +107,8 @@ pub fn read(
     }
 }
 
-/// A `reply` with what `get` finds at the first of `keys`, as long as all of it takes at most `max_bytes`; how long the
-/// first value is if it does not fit.
-///
-/// # Errors
-/// That of `get`.
+/// Calls `get` for each key and builds a `reply` from the leading results that fit in `max_bytes`.
+/// If not even the first value fits, replies with its length instead.
 pub fn first_within<T>(
     max_bytes: u64,
     keys: &[Key],
@@ -137,8 +131,8 @@ pub fn first_within<T>(
     Ok(reply(found))
 }
 
-/// The first row of a page is returned even if it has more than `max_bytes`. But if it is large, the reader only learns
-/// how much memory it needs.
+/// Returns a reply with only the required size if the first row is large and exceeds `max_bytes`.
+/// A small first row is always returned, even if it exceeds the limit.
 pub(crate) fn first_too_long<R: Footprint>(rows: &[R], max_bytes: u64) -> Option<ReadReply> {
     let bytes = rows.first()?.footprint();
     (bytes > max_bytes.max(SMALL_VALUE)).then_some(ReadReply::TooLong(bytes))
@@ -157,14 +151,14 @@ fn raw_get(
     Ok(row.expires_at.is_none_or(|at| at > now).then_some(row))
 }
 
-/// What a scan makes of the rows it meets.
+/// Accumulates the rows of a scan.
 trait Page {
-    /// Takes a row. [`ControlFlow::Break`] if it does not fit any more; it is then met again by the
-    /// call that gets the rest.
+    /// Accepts a row. Returns [`ControlFlow::Break`] if the page is full, in which case the next
+    /// page starts with this row.
     fn take(&mut self, key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, StorageError>;
 }
 
-/// Fills `page`, and says what is left of `range`.
+/// Fills `page` and returns it along with the remainder of `range`.
 fn walk<P: Page>(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
@@ -229,7 +223,7 @@ impl Page for RawPage {
 struct ChecksumPage {
     now: UnixMillis,
     left: u32,
-    /// Bytes of the rows looked at.
+    /// Bytes scanned so far.
     seen: usize,
     sum: RawChecksum,
 }
@@ -259,7 +253,7 @@ impl Page for SystemPage {
     }
 }
 
-/// User value and expiry of a stored raw value, without a copy of the value.
+/// Splits a stored raw value into the user value and its expiry time, without copying the value.
 fn split(stored: &[u8]) -> Result<(&[u8], Option<UnixMillis>), StorageError> {
     let tail = &stored[stored.len().saturating_sub(MAX_TRAILER_BYTES)..];
     let decoded = RawValue::decode(&Bytes::copy_from_slice(tail))?;

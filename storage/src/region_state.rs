@@ -1,10 +1,10 @@
-//! What a Store persists about itself and its replicas, all in [`crate::engine::Cf::Raft`]:
+//! Persistent metadata of a Store and its replicas, all kept in [`crate::engine::Cf::Raft`]:
 //!
 //! ```text
-//! 'I'              StoreIdent        who this Store is (written once, synced)
-//! 'R' region[8]    ReplicaState      birth, life and death of a replica (synced, except birth and member changes)
+//! 'I'              StoreIdent        the Store's identity (written once, synced)
+//! 'R' region[8]    ReplicaState      lifecycle (synced, except on creation and membership changes)
 //! 'A' region[8]    ApplyState        applied index, in the same batch as the data (buffered)
-//! 'E' region[8]    bool              may it hold raw values with a time to live? Yes if the row is missing.
+//! 'E' region[8]    bool              whether raw values may have a TTL; true if the row is missing
 //! ```
 use crate::engine::{Cf, KvEngine, KvSnapshot};
 use crate::error::StorageError;
@@ -20,63 +20,55 @@ use troupe_types::{
 /// Key of the [`StoreIdent`].
 pub const STORE_IDENT_KEY: &[u8] = b"I";
 
-/// Who a Store is.
+/// The identity of a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreIdent {
-    /// Cluster that it belongs to for ever.
+    /// A Store never changes its cluster.
     pub cluster: ClusterId,
-    /// Node that runs it.
     pub node: NodeId,
-    /// Its id.
     pub store: StoreId,
-    /// Random number that tells it from a replaced disk.
+    /// A random number that distinguishes this Store from one on a replacement disk.
     pub identity: u64,
-    /// Were the initial replicas of the bootstrap created?
+    /// Whether the initial bootstrap replicas have been created.
     pub bootstrapped: bool,
 }
 
-/// Birth, life and death of a replica.
+/// The lifecycle state of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
-    /// Created by a message of its leader; knows no key range until its first snapshot.
-    Uninitialised {
-        /// Its id.
-        peer: PeerId,
-    },
-    /// Has data.
+    /// Created by a message from the leader. Has no key range until its first snapshot.
+    Uninitialised { peer: PeerId },
+    /// Initialised with the Region's data.
     Normal {
-        /// Its id.
         peer: PeerId,
-        /// Shape as applied.
+        /// The last applied descriptor.
         region: Region,
     },
-    /// Has accepted a snapshot and replaces its data by it; done again after a crash.
+    /// Replacing its data with an accepted snapshot. The installation is redone after a crash.
     Applying {
-        /// Its id.
         peer: PeerId,
-        /// What the snapshot holds; its files lie in the Store's snapshot folder.
+        /// Describes the snapshot, whose files are under the Store's snapshot directory.
         manifest: SnapshotManifest,
-        /// Name of the folder with its files.
+        /// Name of the directory containing the snapshot's files.
         folder: String,
     },
-    /// Destroyed. Peer ids up to this one never come back.
+    /// Destroyed. Peer ids up to and including `peer` are never recreated.
     Tombstone {
-        /// The last id that it had.
+        /// The replica's last peer id.
         peer: PeerId,
     },
-    /// Out of service: it crashed too often. Keeps its data; neither votes nor serves.
+    /// Out of service after too many crashes. Keeps its data, but does not vote or serve requests.
     Quarantined {
-        /// Its id.
         peer: PeerId,
-        /// Shape as applied.
+        /// The last applied descriptor.
         region: Region,
-        /// What happened, for people.
+        /// A human-readable explanation.
         reason: String,
     },
 }
 
 impl ReplicaState {
-    /// The replica, and how new the shape is that it knows; `None` if it was destroyed.
+    /// Returns the replica's peer id and latest known epoch, or `None` if it was destroyed.
     #[must_use]
     pub fn member(&self) -> Option<(PeerId, RegionEpoch)> {
         match self {
@@ -90,43 +82,40 @@ impl ReplicaState {
     }
 }
 
-/// How far a replica has applied; written in the same batch as the data.
+/// A replica's apply progress, written in the same batch as the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyState {
     /// Last applied entry.
     pub applied: LogIndex,
-    /// Its term.
     pub applied_term: Term,
-    /// The entry that could not be applied, if any. The next life of the replica tries it again.
+    /// The entry that failed to apply, if any. The replica's next incarnation retries it.
     pub halted: Option<Halt>,
 }
 
-/// An entry that panics when it is applied.
+/// An entry that caused a panic when it was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Halt {
-    /// Which entry.
     pub index: LogIndex,
-    /// Its term.
     pub term: Term,
-    /// CRC-32C of its payload.
+    /// CRC-32C of the entry's payload.
     pub crc32c: u32,
-    /// The panic's message.
+    /// The panic message.
     pub message: String,
 }
 
-/// Key of a [`ReplicaState`].
+/// Returns the key of a Region's [`ReplicaState`].
 #[must_use]
 pub fn replica_key(region: RegionId) -> Bytes {
     tagged(b'R', region)
 }
 
-/// Key of an [`ApplyState`].
+/// Returns the key of a Region's [`ApplyState`].
 #[must_use]
 pub fn apply_key(region: RegionId) -> Bytes {
     tagged(b'A', region)
 }
 
-/// Key of the row that [`may_expire`] reads.
+/// Returns the key of the flag that [`may_expire`] reads.
 #[must_use]
 pub fn may_expire_key(region: RegionId) -> Bytes {
     tagged(b'E', region)
@@ -139,18 +128,12 @@ fn tagged(tag: u8, region: RegionId) -> Bytes {
     key.into()
 }
 
-/// Who this Store is; `None` on an empty disk.
-///
-/// # Errors
-/// Reading failed, or the row does not decode.
+/// Returns the Store's identity, or `None` on an empty disk.
 pub fn read_store_ident(engine: &dyn KvEngine) -> Result<Option<StoreIdent>, StorageError> {
     decode("store ident", engine.get(Cf::Raft, STORE_IDENT_KEY)?)
 }
 
-/// State of a replica; `None` if this Store never had one of `region`.
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns the replica's state, or `None` if this Store never had a replica of `region`.
 pub fn read_replica_state(
     engine: &dyn KvEngine,
     region: RegionId,
@@ -158,10 +141,7 @@ pub fn read_replica_state(
     decode("replica state", engine.get(Cf::Raft, &replica_key(region))?)
 }
 
-/// State of a replica when `snapshot` was taken.
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns the replica's state as of `snapshot`.
 pub fn replica_state_in(
     snapshot: &dyn KvSnapshot,
     region: RegionId,
@@ -169,10 +149,7 @@ pub fn replica_state_in(
     decode("replica state", snapshot.get(Cf::Raft, &replica_key(region))?)
 }
 
-/// How far a replica has applied.
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns the replica's current apply state.
 pub fn read_apply_state(
     engine: &dyn KvEngine,
     region: RegionId,
@@ -180,10 +157,7 @@ pub fn read_apply_state(
     decode("apply state", engine.get(Cf::Raft, &apply_key(region))?)
 }
 
-/// How far a replica had applied when `snapshot` was taken.
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns the replica's apply state as of `snapshot`.
 pub fn apply_state_in(
     snapshot: &dyn KvSnapshot,
     region: RegionId,
@@ -191,20 +165,14 @@ pub fn apply_state_in(
     decode("apply state", snapshot.get(Cf::Raft, &apply_key(region))?)
 }
 
-/// May the replica hold raw values with a time to live?
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns whether the replica may contain raw values with a TTL.
 pub fn may_expire(engine: &dyn KvEngine, region: RegionId) -> Result<bool, StorageError> {
-    let stored = decode("note of values that end", engine.get(Cf::Raft, &may_expire_key(region))?)?;
+    let stored = decode("expiry flag", engine.get(Cf::Raft, &may_expire_key(region))?)?;
     Ok(stored.unwrap_or(true))
 }
 
-/// How far a replica's applied entries would survive a power cut now. Its Raft log may be cut up
-/// to that index and no further.
-///
-/// # Errors
-/// As [`read_store_ident`].
+/// Returns the apply state that would survive a power failure right now. The Raft log must not be
+/// truncated beyond its applied index.
 pub fn read_durable_apply_state(
     engine: &dyn KvEngine,
     region: RegionId,

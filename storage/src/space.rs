@@ -1,7 +1,7 @@
-//! Room on a disk.
+//! Disk space queries.
 use std::path::Path;
 
-/// Bytes of the file system of `folder`, and those free, if it tells.
+/// Returns the total and available bytes of the file system containing `folder`, if known.
 #[must_use]
 pub fn space_of(folder: &Path) -> Option<(u64, u64)> {
     let space = rustix::fs::statvfs(folder).ok()?;

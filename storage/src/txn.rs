@@ -1,27 +1,27 @@
-//! Commands of transactions: a command and what is stored in, changes and a reply out. Pure, one file
-//! a command.
+//! Executes transaction commands against the stored state, producing changes and a reply. Pure,
+//! with one file per command.
 //!
 //! ```text
 //!   snapshot of the leader ──┐
-//!   locks held in memory ────┤          ┌─► result       reply or refusal
-//!   largest read timestamp ──┼─► execute┼─► changes      one Raft entry, of this term only
-//!   the command ─────────────┘          ├─► published    locks for readers while that is under way
+//!   locks held in memory ────┤          ┌─► result       reply or rejection
+//!   largest read timestamp ──┼─► execute┼─► changes      one Raft entry, valid in this term only
+//!   the command ─────────────┘          ├─► published    locks that readers see until it is applied
 //!                                       ├─► remembered, forgotten   pessimistic locks in memory
-//!                                       └─► released, waits_for     who can go on, whom to wait for
+//!                                       └─► released, waits_for     unlocked keys, lock to wait for
 //! ```
-//! The caller holds latches on the keys of the command from before the snapshot until the changes are
-//! applied, so that commands on a key run one after the other.
+//! The caller latches the command's keys from before the snapshot is taken until the changes are
+//! applied, which serialises the commands on each key.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `prewrite`, `judge` | phase one: each key is judged, then all are written one way |
-//! | `commit`, `rollback`, `resolve` | how locks end |
-//! | `status`, `secondaries` | what became of a transaction; heartbeats |
-//! | `pessimistic` | locks ahead of the prewrite |
-//! | `lock_first` | the same, passing over keys that others hold |
+//! | `prewrite`, `judge` | phase one: checks each key, then writes all of them in one commit mode |
+//! | `commit`, `rollback`, `resolve` | releasing locks |
+//! | `status`, `secondaries` | determining a transaction's outcome; heartbeats |
+//! | `pessimistic` | locks acquired before the prewrite |
+//! | `lock_first` | pessimistic locking that skips locked keys |
 //! | `flush` | transactions larger than memory |
-//! | `account` | what the records of a key say about a transaction |
-//! | `draft` | what a command has decided so far |
+//! | `account` | a summary of a key's records for one transaction |
+//! | `draft` | a command's pending output |
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
 use crate::mvcc::Lock;
@@ -44,48 +44,48 @@ mod rollback;
 mod secondaries;
 mod status;
 
-/// What a command sees.
+/// The state that a command executes against.
 pub struct TxnContext<'a> {
-    /// Everything applied before the latches were had.
+    /// Includes everything applied before the latches were acquired.
     pub snapshot: &'a dyn KvSnapshot,
-    /// Pessimistic locks that are held in memory only: those of the command's keys, or all of the
-    /// Region for [`TxnCommand::PersistLocks`]. They hide stored locks.
+    /// In-memory pessimistic locks on the command's keys, or in the entire Region for
+    /// [`TxnCommand::PersistLocks`]. They take precedence over stored locks.
     pub memory: &'a BTreeMap<Key, Lock>,
-    /// No read at the leader of this Region, now or before, used a larger timestamp, save reads that
-    /// are blocked by what the caller has published for the command's keys. Known for commands that
-    /// choose a commit timestamp.
+    /// An upper bound on the read timestamps served by this Region's current and past leaders,
+    /// excluding reads blocked by the locks that the caller published for the command's keys. Set
+    /// for commands that choose a commit timestamp.
     pub max_ts: Timestamp,
-    /// Pessimistic locks may be held in memory.
+    /// Whether pessimistic locks may be kept in memory only.
     pub may_remember: bool,
-    /// Transactions that began below it are settled everywhere, and records below it may be collected.
-    /// Known no earlier than the snapshot was taken.
+    /// Transactions that started below this are resolved everywhere, and records below it may have
+    /// been garbage-collected. Must be read after the snapshot is taken.
     pub gc_safe_point: Timestamp,
 }
 
-/// What came of a command.
+/// The output of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Executed {
-    /// Reply or refusal; `None` if it must wait for [`Executed::waits_for`] and run again.
+    /// The reply or rejection, or `None` if the command must rerun after [`Executed::waits_for`].
     pub result: Option<TxnResult>,
-    /// To be replicated before the result is told.
+    /// Must be replicated before the result is returned.
     pub changes: Vec<TxnChange>,
     /// Locks of an asynchronous or one-phase commit: readers at or above their `min_commit_ts` wait
     /// for them until the changes are applied.
     pub published: Vec<LockInfo>,
     /// Pessimistic locks to be held in memory instead of being stored.
     pub remembered: Vec<(Key, Lock)>,
-    /// Keys whose lock in memory ends when the changes are applied.
+    /// Keys whose in-memory lock is dropped once the changes are applied.
     pub forgotten: Vec<Key>,
-    /// Keys whose lock ends when the changes are applied: who waits for one can go on.
+    /// Keys that are unlocked once the changes are applied, so their waiters can proceed.
     pub released: Vec<Key>,
     /// The lock that a pessimistic lock command has to wait for.
     pub waits_for: Option<Box<LockInfo>>,
 }
 
-/// Executes `command`. What is refused changes nothing.
+/// Executes `command`. A rejected command changes nothing.
 ///
 /// # Errors
-/// Reading failed, a stored row does not decode, or the command is one that the scheduler breaks up.
+/// Fails on a read error, an undecodable row, or a command that the scheduler should have split.
 pub fn execute(command: &TxnCommand, context: &TxnContext<'_>) -> Result<Executed, StorageError> {
     let mut draft = Draft::default();
     match decide(command, context, &mut draft) {
@@ -142,7 +142,7 @@ fn decide(
         }
         TxnCommand::PersistLocks { .. } => Ok(pessimistic::persist(context, draft)),
         TxnCommand::ResolveLocks { .. } => {
-            let detail = "locks of a range are resolved key by key".to_owned();
+            let detail = "ResolveLocks must be split into ResolveKeys commands".to_owned();
             Err(StorageError::Inconsistent { detail }.into())
         }
         TxnCommand::Flush { mutations, primary, start_ts, lock_ttl_ms, generation } => {

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Three nodes of etcd on this machine, for comparisons: `troupe bench` runs this, and so may you.
+# Runs a local three-node etcd cluster for comparison. Used by `troupe bench`; also works on its own.
 #
-#   etcd.sh start DIR    starts them on free ports, with data, logs and process ids in DIR; when they
-#                        serve, prints {"endpoints":["127.0.0.1:…"],"pids":[…],"version":"…"}
-#   etcd.sh stop DIR     ends them; the data stays
+#   etcd.sh start DIR    Start the nodes on free ports, with data, logs and process ids in DIR. Once
+#                        healthy, print {"endpoints":["127.0.0.1:…"],"pids":[…],"version":"…"}
+#   etcd.sh stop DIR     Stop the nodes and keep their data
 #
-# All settings are etcd's defaults, but for the room of its database.
+# Uses etcd's default settings, except for the database size quota.
 set -euo pipefail
 
 usage() { sed -n '2,7s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 
 fail() { printf 'etcd.sh: %s\n' "$*" >&2; exit 1; }
 
-# Six ports that are free now.
+# Prints six currently unused ports.
 free_ports() {
     python3 - <<'PYTHON'
 import socket
@@ -57,7 +57,7 @@ start() {
 wait_healthy() {
     local endpoint=$1 pid=$2 log=$3 until=$((SECONDS + 60))
     until curl -fsS -m 5 "http://$endpoint/health" 2>/dev/null | jq -e '.health == "true"' >/dev/null 2>&1; do
-        kill -0 "$pid" 2>/dev/null || fail "a node ended: $(tail -n 5 "$log")"
+        kill -0 "$pid" 2>/dev/null || fail "a node exited: $(tail -n 5 "$log")"
         [ "$SECONDS" -lt "$until" ] || fail "not healthy after 60 s: $(tail -n 5 "$log")"
         sleep 0.1
     done
@@ -65,7 +65,7 @@ wait_healthy() {
 
 is_etcd() { [ "$(readlink "/proc/$1/exe" 2>/dev/null)" = "$(readlink -f "$(command -v etcd)")" ]; }
 
-# The system gives numbers of ended processes to others: only etcd itself is ended.
+# Process ids are reused, so only signal a process that is still etcd.
 stop() {
     local dir=$1 pid round
     [ -f "$dir/pids" ] || return 0

@@ -1,10 +1,10 @@
-//! What the suites in `tests/tests/` share.
+//! Shared code for the test suites in `tests/tests/`.
 pub mod nemesis;
 pub mod replace;
 pub mod sim;
 pub mod tidy;
 pub mod workload;
 
-/// As in the server: simulated clusters allocate a lot.
+/// Uses the server's allocator, because simulated clusters allocate heavily.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

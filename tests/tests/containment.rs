@@ -1,5 +1,5 @@
-//! A panic in one Region stays in that Region. A cluster of real cells on paused time, with panics
-//! planted into the actors of chosen nodes; all times here are virtual.
+//! A panic in one Region stays in that Region. Runs a cluster of real cells on paused time and
+//! injects panics into the actors of chosen nodes. All times are virtual.
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use troupe_types::{
     WriteCommand,
 };
 
-/// Numbers of keys that lie in four different Regions.
+/// This key and the three in `NEIGHBOURS` lie in four different Regions.
 const VICTIM: u32 = 0;
 const NEIGHBOURS: [u32; 3] = [1, 2, 3];
 const SECOND: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ struct Cluster {
     planted: BTreeMap<NodeId, Arc<Planted>>,
 }
 
-/// Runs `test` in a complete cluster of three nodes.
+/// Runs `test` on a bootstrapped three-node cluster.
 fn in_cluster<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(std::rc::Rc<Cluster>) -> F) {
     simulate(async {
         let world = World::new(Plan { slow_job: 0, ..Plan::of_seed(seed) }, false);
@@ -65,7 +65,7 @@ impl Cluster {
         let request = PdRequest::RegionByKey { key: World::key(key) };
         match service.pd(request, deadline).await {
             Ok(PdReply::Routes(routes)) => routes[0].region.id,
-            other => panic!("PD answers {other:?}"),
+            other => panic!("unexpected reply from PD: {other:?}"),
         }
     }
 
@@ -84,7 +84,7 @@ impl Cluster {
         self.world.until(what, within, || std::future::ready(is_so())).await;
     }
 
-    /// Writes through `node` until it is acknowledged; answers how long that took.
+    /// Retries a write through `node` until it is acknowledged. Returns the time taken.
     async fn put(&self, node: NodeId, key: u32) -> Duration {
         let began = Instant::now();
         let service = self.service(node);
@@ -94,7 +94,7 @@ impl Cluster {
             let outcome = service.raw_write(changes, &options).await;
             match outcome.failed.first() {
                 None => return began.elapsed(),
-                // The write that the crash caught: a client that writes the same again may do so.
+                // The crash interrupted this write. Writing the same value again is safe.
                 Some((_, error)) if error.code.class() == Class::Unknown => {}
                 Some((_, error)) => panic!("key {key}: {error}"),
             }
@@ -119,7 +119,7 @@ impl Cluster {
             .world
             .with_life(node, |life| {
                 let handle = life.store.router.get(region).expect("the replica runs");
-                let epoch = handle.view.delegate().expect("it has published").region.epoch;
+                let epoch = handle.view.delegate().expect("a published delegate").region.epoch;
                 (life.stores.clone(), epoch, life.env.now().after(5 * SECOND))
             })
             .expect("the node is up");
@@ -133,7 +133,7 @@ impl Cluster {
     }
 }
 
-/// How long writes to other Regions take while `act` goes on.
+/// Measures the latency of writes to other Regions while `act` runs.
 async fn beside<T>(
     cluster: &std::rc::Rc<Cluster>,
     act: impl Future<Output = T>,
@@ -188,7 +188,7 @@ fn a_panic_pauses_only_its_region_for_less_than_a_second() {
                 let allowed = before + before / 2 + Duration::from_millis(2);
                 assert!(
                     while_down <= allowed,
-                    "{point:?}: p{percent} of the neighbours was {before:?}, is {while_down:?}"
+                    "{point:?}: the neighbours' p{percent} rose from {before:?} to {while_down:?}"
                 );
             }
             let restarts = crashes.entry(leader).or_default();
@@ -220,7 +220,7 @@ fn the_fourth_panic_quarantines_the_replica_until_it_is_released() {
         assert!(took < 10 * SECOND, "two of three replicas serve after {took:?}");
         assert_ne!(cluster.wait_for_leader(region).await, sick);
         for key in NEIGHBOURS {
-            assert!(cluster.put(sick, key).await < SECOND, "neighbours of the quarantined serve");
+            assert!(cluster.put(sick, key).await < SECOND, "other Regions keep serving");
         }
 
         cluster.world.crash(sick, 0);
@@ -245,14 +245,14 @@ fn the_fourth_panic_quarantines_the_replica_until_it_is_released() {
 impl Cluster {
     async fn quarantine(&self, node: NodeId, region: RegionId) {
         self.planted[&node].plan(FaultPoint::PeerTick, region, 4);
-        // Its row is written after the actor has ended.
+        // The replica's state is persisted after the actor has stopped.
         let row =
             || self.world.with_node(node, |node| read_replica_state(&*node.disk.engine, region));
         let is_out = || matches!(row(), Ok(Some(ReplicaState::Quarantined { .. })));
         self.until("the quarantine", 30 * SECOND, is_out).await;
     }
 
-    /// Does PD take the request?
+    /// Requests an operator and returns whether PD accepted it.
     async fn order(&self, region: RegionId, request: OperatorRequest) -> bool {
         let service = self.service(NodeId(1));
         let deadline = service.env().now().after(SECOND);
@@ -264,8 +264,8 @@ impl Cluster {
     }
 }
 
-/// A quarantined replica kept its successor away: messages for the newer one were dropped, and its Region
-/// stayed with two voters.
+/// Regression: a quarantined replica blocked its replacement. Messages for the new replica were
+/// dropped, leaving the Region with two voters.
 #[test]
 fn a_quarantined_replica_makes_way_for_its_successor() {
     in_cluster(17, |cluster| async move {
@@ -274,14 +274,14 @@ fn a_quarantined_replica_makes_way_for_its_successor() {
         let store = StoreId(sick.get());
         let old = cluster.shape(region).and_then(|shape| shape.peer_on(store)).expect("a member");
         cluster.quarantine(sick, region).await;
-        // A new process knows of the old replica by its row alone.
+        // After a restart, only the persisted state of the old replica remains.
         cluster.world.crash(sick, 0);
         cluster.world.start(sick);
 
-        // PD refuses until the replica is reported down; then it also puts a new one in its place.
+        // PD rejects the removal until the replica is reported down, then adds a replacement.
         let began = Instant::now();
         while !cluster.order(region, OperatorRequest::RemovePeer { store }).await {
-            assert!(began.elapsed() < 60 * SECOND, "the replica is not taken for down");
+            assert!(began.elapsed() < 60 * SECOND, "the replica was never reported down");
             tokio::time::sleep(SECOND).await;
         }
         let is_replaced = || {
@@ -305,8 +305,8 @@ fn a_quarantined_replica_makes_way_for_its_successor() {
     });
 }
 
-/// The row of the replica was written by two threads: Apply, which still worked on a member change, took
-/// the replica out of quarantine again.
+/// Regression: two threads wrote the replica's state. Apply, still processing a membership change,
+/// overwrote the quarantine.
 #[test]
 fn a_quarantine_holds_although_a_member_change_is_still_being_applied() {
     in_cluster(18, |cluster| async move {
@@ -330,7 +330,7 @@ fn a_quarantine_holds_although_a_member_change_is_still_being_applied() {
         let command = AdminCommand::ChangePeers { changes: vec![demote] };
         let changed = cluster.serve(leader, region, RegionBody::Admin(command)).await;
         assert!(changed.is_ok(), "{changed:?}");
-        // The next heartbeat tells the others that it is committed.
+        // The next heartbeat tells the followers that the change is committed.
         tokio::time::sleep(SECOND).await;
         cluster.planted[&sick].plan(FaultPoint::PeerTick, region, 1);
         let is_out = || cluster.entry(sick, region).state() == ActorState::Quarantined;
@@ -354,7 +354,7 @@ fn an_entry_that_cannot_be_applied_halts_its_region_alone_until_a_start_applies_
     in_cluster(13, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
         cluster.wait_for_leader(region).await;
-        // Once for the batch, once for the entry alone: on every replica, as a real one would.
+        // Fail the batch and then the single entry, on every replica, as a real bad entry would.
         for planted in cluster.planted.values() {
             planted.plan(FaultPoint::Apply, region, 2);
         }
@@ -385,7 +385,7 @@ fn an_entry_that_cannot_be_applied_halts_its_region_alone_until_a_start_applies_
                 cluster.world.start(id);
             }
         };
-        // Nothing has changed: the entry is tried again, and halts the Region again.
+        // The fault persists, so retrying the entry halts the Region again.
         for planted in cluster.planted.values() {
             planted.plan(FaultPoint::Apply, region, 2);
         }
@@ -398,14 +398,14 @@ fn an_entry_that_cannot_be_applied_halts_its_region_alone_until_a_start_applies_
         tokio::time::sleep(SECOND).await;
         check_halted(&cluster, region).await;
 
-        // As after an upgrade.
+        // Restart without the fault, as if after an upgrade.
         restart_all();
         cluster.put(NodeId(1), VICTIM).await;
         cluster.until("all replicas to apply it", 5 * SECOND, || halts().is_empty()).await;
     });
 }
 
-/// The Region refuses with a clear error, on each replica and through the service; others serve.
+/// Checks that every replica and the service return a clear error, and that other Regions serve.
 async fn check_halted(cluster: &Cluster, region: RegionId) {
     for id in cluster.world.ids() {
         let answer = cluster.serve(id, region, Cluster::write(World::key(VICTIM))).await;
@@ -443,13 +443,13 @@ fn news_for_an_earlier_life_is_ignored() {
         let node = cluster.wait_for_leader(region).await;
         let handle =
             || cluster.world.with_life(node, |life| life.store.router.get(region)).flatten();
-        let old = handle().expect("it runs").generation;
+        let old = handle().expect("the replica is running").generation;
         cluster.planted[&node].plan(FaultPoint::PeerTick, region, 1);
         let is_new = || handle().is_some_and(|handle| handle.generation > old);
-        cluster.until("the next life", 5 * SECOND, is_new).await;
+        cluster.until("the restart", 5 * SECOND, is_new).await;
         let tell = |generation| {
             let told = handle()
-                .expect("it runs")
+                .expect("the replica is running")
                 .mailbox
                 .tell(EntriesPersisted { generation, number: 1 << 40 });
             assert!(told.is_ok());
@@ -459,8 +459,8 @@ fn news_for_an_earlier_life_is_ignored() {
         tokio::time::sleep(2 * SECOND).await;
         assert_eq!(cluster.entry(node, region).restarts(), 1, "the late message did nothing");
 
-        // The same message in the present life is believed, and what it says is impossible.
-        tell(handle().expect("it runs").generation);
+        // With the current generation, the same impossible message is accepted and causes a crash.
+        tell(handle().expect("the replica is running").generation);
         cluster.put(NodeId(1), VICTIM).await;
         let has_crashed = || cluster.entry(node, region).restarts() == 2;
         cluster.until("the crash", 5 * SECOND, has_crashed).await;
@@ -484,7 +484,7 @@ fn a_dead_leader_serves_no_read() {
         while !has_crashed() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(!view.leads(now()), "its lease ended with it");
+        assert!(!view.leads(now()), "the crash revoked the lease");
         assert!(view.delegate().is_none());
     });
 }

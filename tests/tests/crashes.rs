@@ -1,5 +1,5 @@
-//! Real processes that are killed, paused, cut off and robbed of their disks. `make crash EVENTS=300`
-//! does much more of the same, at random.
+//! Kills, pauses and partitions real processes, and makes their disks fail.
+//! `make crash EVENTS=300` runs many more such faults at random.
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,9 +15,9 @@ use troupe_tests::nemesis::run::{RunOptions, run};
 use troupe_tests::nemesis::verdict::check_window;
 use troupe_tests::workload::{Op, Outcome};
 
-/// A write that nobody can serve is given up after that.
+/// Timeout for a single request.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Time for anything that is waited for.
+/// Upper bound on any wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 fn block_on<T>(what: impl Future<Output = T>) -> T {
@@ -33,10 +33,10 @@ async fn three_nodes(folder: &Path) -> (Cluster, std::sync::Arc<Load>) {
     (cluster, load)
 }
 
-/// Number of a node that leads a Region, not counting the system Region.
+/// Returns the index of a node that leads a data Region.
 async fn a_leader(cluster: &Cluster) -> usize {
     let url = format!("{}/v1/regions", cluster.url(0));
-    let text = reqwest::get(url).await.expect("an answer").text().await.expect("a body");
+    let text = reqwest::get(url).await.expect("a response").text().await.expect("a body");
     let regions: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let items = regions["items"].as_array().expect("Regions");
     let leaders = items.iter().filter(|region| region["id"] != 1);
@@ -53,19 +53,19 @@ async fn ask(load: &Load, node: usize, key: u32, op: Op) -> Outcome {
     load.ask(&window, PROBER, node, (key, op), Freshness::Leader, PATIENCE).await
 }
 
-/// Writes key by key through `nodes` until each key took a write.
+/// Writes each probe key through `nodes`, retrying until it succeeds.
 async fn write_all(load: &Load, nodes: [usize; 2]) {
     let deadline = Instant::now() + DEADLINE;
     for key in KEYS..KEYS + PROBES {
         let mut turn = 0;
         while ask(load, nodes[turn % 2], key, Op::Put(load.value())).await != Outcome::Done {
-            assert!(Instant::now() < deadline, "nobody serves key {key}");
+            assert!(Instant::now() < deadline, "no node serves key {key}");
             turn += 1;
         }
     }
 }
 
-/// Reads of all keys at once, under way before the first answer. Their outcomes are in the history.
+/// Reads all probe keys concurrently and returns how many succeeded. The history records each read.
 async fn read_all_at_once(load: &Load, node: usize) -> usize {
     let keys = (KEYS..KEYS + PROBES).map(|key| ask(load, node, key, Op::Get));
     let outcomes = futures::future::join_all(keys).await;
@@ -80,7 +80,7 @@ fn assert_linearizable(load: &Load) {
 
 #[test]
 fn every_kind_of_event_once() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let report = block_on(run(RunOptions {
         seed: 20,
         events: Kind::ROUND.len(),
@@ -89,27 +89,27 @@ fn every_kind_of_event_once() {
         folder: folder.path().join("run"),
     }));
     println!("{report}");
-    // A machine that is busy with other tests may be too slow for a run that counts.
+    // An inconclusive run is acceptable: other tests may be slowing the machine down.
     if report.judgement() == Judgement::Violated {
         panic!("data and logs: {}", folder.keep().display());
     }
     assert_eq!(report.events.len(), Kind::ROUND.len());
     assert_eq!((report.history.lost, report.history.undecided), (0, 0));
-    assert!(report.answered > 1_000, "little was answered");
+    assert!(report.answered > 1_000, "too few requests completed");
     assert!(report.replicas >= 3 * 7, "three replicas of each Region were compared");
 }
 
-/// tikv#964, etcd#20418: a leader that slept longer than its lease answers reads by it.
+/// tikv#964, etcd#20418: a leader paused for longer than its lease still served lease reads.
 #[test]
 fn b1_a_leader_that_slept_serves_no_stale_read() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (cluster, load) = three_nodes(folder.path()).await;
         for _ in 0..2 {
             let sleeper = a_leader(&cluster).await;
             read_all_at_once(&load, sleeper).await;
             cluster.pause(sleeper);
-            // The others lead all Regions after that, and have newer values.
+            // After this, the other nodes lead every Region and hold newer values.
             write_all(&load, others_than(sleeper)).await;
             let reads = read_all_at_once(&load, sleeper);
             let wake_up = async {
@@ -118,17 +118,16 @@ fn b1_a_leader_that_slept_serves_no_stale_read() {
             };
             tokio::join!(reads, wake_up);
             read_all_at_once(&load, sleeper).await;
-            until_serving(&load).await.expect("all are back");
+            until_serving(&load).await.expect("all nodes recover");
         }
         assert_linearizable(&load);
     });
 }
 
-/// The same with a leader that is awake but hears nobody: it may serve until its lease is over, and
-/// nothing after that.
+/// B1 with a partitioned leader instead of a paused one: it may serve only until its lease expires.
 #[test]
 fn b1_a_leader_that_is_cut_off_serves_no_stale_read() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (cluster, load) = three_nodes(folder.path()).await;
         let alone = a_leader(&cluster).await;
@@ -143,50 +142,50 @@ fn b1_a_leader_that_is_cut_off_serves_no_stale_read() {
         };
         tokio::join!(write_all(&load, others_than(alone)), reads);
         cluster.links.heal();
-        until_serving(&load).await.expect("all are back");
+        until_serving(&load).await.expect("all nodes recover");
         assert_linearizable(&load);
     });
 }
 
-/// etcd#15247: a leader that is stuck in fdatasync keeps its lease by heartbeats. Others must take over
-/// while its disk hangs, and it must not answer from what it had.
+/// etcd#15247: a leader stuck in fdatasync keeps its lease through heartbeats. Other nodes must take
+/// over while its disk hangs, and it must not serve stale data.
 #[test]
 fn b26_a_leader_whose_disk_hangs_hands_over() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (cluster, load) = three_nodes(folder.path()).await;
         for _ in 0..2 {
             let stuck = a_leader(&cluster).await;
             cluster.disk(stuck).slow_down(10 * DEADLINE);
-            // Each Region that the stuck node leads finds another leader, or this does not end.
+            // This completes only if every Region led by the stuck node gets a new leader.
             write_all(&load, others_than(stuck)).await;
             let (_, _, met) = cluster.disk(stuck).met();
-            assert!(met > 0, "the disk of node {} was not asked", stuck + 1);
+            assert!(met > 0, "node {} never hit the disk fault", stuck + 1);
             read_all_at_once(&load, stuck).await;
             cluster.disk(stuck).heal();
-            until_serving(&load).await.expect("all are back");
+            until_serving(&load).await.expect("all nodes recover");
         }
         assert_linearizable(&load);
     });
 }
 
-/// tikv#9886 and its kin: a leader with a full disk refused writes for as long as the disk was full,
-/// although the others had room, and gateways went on asking it after it had stepped down.
+/// tikv#9886 and similar: a leader with a full disk kept rejecting writes although its followers
+/// had space, and gateways kept sending it requests after it had stepped down.
 #[test]
 fn b15_a_leader_whose_disk_is_full_hands_over_and_works_again() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (mut cluster, load) = three_nodes(folder.path()).await;
         let full = a_leader(&cluster).await;
         cluster.disk(full).fill();
         write_all(&load, others_than(full)).await;
         let (_, refused, _) = cluster.disk(full).met();
-        assert!(refused > 0, "the disk of node {} was not asked", full + 1);
+        assert!(refused > 0, "node {} never hit the disk fault", full + 1);
         // Long enough for the engine to flush and for the log to be purged.
         let ended = cluster.until_ended(full, Duration::from_secs(15)).await;
-        assert!(ended.is_none(), "a full disk ended the node: {ended:?}");
+        assert!(ended.is_none(), "the node exited on a full disk: {ended:?}");
         cluster.disk(full).heal();
-        until_serving(&load).await.expect("with room again it works");
+        until_serving(&load).await.expect("the node recovers once space is freed");
         assert_linearizable(&load);
     });
 }

@@ -1,6 +1,6 @@
-//! A sync that fails ends the process, and nothing is acknowledged after it (B14: raft-engine panics
-//! in the leader of a write group, while the other writers of the group are told `Ok`). The failure
-//! is real: a preloaded library makes `fdatasync` of a running node answer EIO.
+//! A failed sync aborts the process, and nothing is acknowledged after it (B14: raft-engine panics
+//! in the leader of a write group but returns `Ok` to the group's other writers). The failure is
+//! real: a preloaded library makes `fdatasync` return EIO in a running node.
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -13,13 +13,13 @@ use troupe_actors::real_env::SystemClock;
 use troupe_tests::nemesis::cluster::built_troupe;
 use troupe_tests::nemesis::disk::{FaultyDisk, build_library};
 
-/// Time for anything that is waited for.
+/// Upper bound on any wait.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two looks at what is waited for.
+/// Polling interval while waiting.
 const POLL: Duration = Duration::from_millis(10);
 const WRITERS: usize = 8;
 
-/// A node of its own cluster; ended when dropped.
+/// A single-node cluster, killed on drop.
 struct Node {
     child: Child,
     url: String,
@@ -81,16 +81,16 @@ fn client() -> reqwest::blocking::Client {
     client.expect("a client")
 }
 
-/// Nanoseconds of the clock that the library uses too.
+/// Returns the time in nanoseconds on the clock that the preloaded library uses.
 fn monotonic_ns() -> i64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
-/// A write that was answered: its key, and when it was sent.
+/// An acknowledged write: its key and when it was sent.
 type Acknowledged = (String, i64);
 
-/// Writes until the node is gone.
+/// Writes until the node exits or `stop` is set.
 fn write(url: &str, writer: usize, stop: &AtomicBool) -> Vec<Acknowledged> {
     let client = client();
     let mut acknowledged = Vec::new();
@@ -112,7 +112,7 @@ fn write(url: &str, writer: usize, stop: &AtomicBool) -> Vec<Acknowledged> {
 
 #[test]
 fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let folder = folder.path();
     let disk = FaultyDisk::new(folder.join("disk"));
     let mut node = Node::start(folder, Some(&disk));
@@ -128,7 +128,7 @@ fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
     let deadline = clock.now().after(PATIENCE);
     let last = format!("{}/v1/raw/keys/w0-50", node.url);
     while !reader.get(&last).send().is_ok_and(|answer| answer.status().is_success()) {
-        assert!(clock.now() < deadline, "the writers do not get on");
+        assert!(clock.now() < deadline, "the writers made no progress");
     }
     disk.fail_syncs();
 
@@ -136,25 +136,25 @@ fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
         if let Some(status) = node.child.try_wait().expect("a child") {
             break status;
         }
-        assert!(clock.now() < deadline, "the node outlives a failed sync");
+        assert!(clock.now() < deadline, "the node survived a failed sync");
         thread::sleep(POLL);
     };
     stop.store(true, Ordering::Relaxed);
     let acknowledged: Vec<Acknowledged> =
         writers.into_iter().flat_map(|writer| writer.join().expect("a writer")).collect();
-    assert_eq!(status.signal(), Some(6), "it aborts: {status}");
+    assert_eq!(status.signal(), Some(6), "expected an abort: {status}");
     let failed = disk.first_failed_sync_ns().expect("a sync failed");
     let late: Vec<_> = acknowledged.iter().filter(|(_, sent)| *sent > failed).collect();
     assert!(late.is_empty(), "acknowledged after the failed sync: {late:?}");
     assert!(acknowledged.len() > 50, "too few writes to mean anything");
     let mark = std::fs::read_to_string(folder.join("data/PANIC_MARK")).expect("a mark");
-    assert!(mark.contains("sync"), "the mark says why: {mark}");
+    assert!(mark.contains("sync"), "the mark must name the cause: {mark}");
 
     drop(node);
     let again = Node::start(folder, None);
     for (key, _) in &acknowledged {
         let answer = reader.get(format!("{}/v1/raw/keys/{key}?raw", again.url)).send();
-        let value = answer.expect("an answer").text().expect("a body");
-        assert_eq!(&value, key, "an acknowledged write is lost");
+        let value = answer.expect("a response").text().expect("a body");
+        assert_eq!(&value, key, "an acknowledged write was lost");
     }
 }

@@ -1,5 +1,6 @@
-//! Real nodes on small disks. One fills up: it refuses to store more, goes on serving, and takes writes again when
-//! there is room. Another has too little room to make a snapshot. (A disk whose every write fails: `b15_…` in `crashes.rs`.)
+//! Real nodes on small disks. A full node rejects new data, keeps serving, and accepts writes again
+//! once space is freed. Also covers a leader with no space for a snapshot. For a disk on which every
+//! write fails, see `b15_…` in `crashes.rs`.
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -7,13 +8,13 @@ use troupe_tests::nemesis::cluster::{Cluster, Plan, built_troupe};
 use troupe_tests::nemesis::nodes::Nodes;
 use troupe_tests::nemesis::regions::{Shape, region, region_of};
 
-/// Time for anything that is waited for.
+/// Upper bound on any wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The engine flushes every ten seconds, and the log is purged every two.
 const WHILE_FULL: Duration = Duration::from_secs(15);
 
-/// Starts node 1 with a disk of its own: `$SIZE` in memory, of which something else takes `$BALLAST` until the
-/// file `room` exists.
+/// Starts node 1 on its own tmpfs of `$SIZE`. A ballast file occupies `$BALLAST` of it until the
+/// file `room` appears.
 const START: &str = r#"#!/bin/sh
 # Options of the node follow.
 case "$*" in
@@ -53,9 +54,9 @@ struct Client {
 }
 
 impl Client {
-    /// Stores 256 KiB; answers the status, and the code of an error.
+    /// Writes a 256 KiB value and returns the response's status and body.
     async fn put(&self, n: u32) -> (u16, String) {
-        // Does not compress.
+        // Incompressible data.
         let value: Vec<u8> = (0_u32..64 << 10)
             .flat_map(|i| {
                 i.wrapping_mul(0x9E37_79B9).wrapping_add(n).rotate_left(i % 31).to_le_bytes()
@@ -63,37 +64,37 @@ impl Client {
             .collect();
         let answer =
             self.http.put(format!("{}/v{n}?timeout=5s", self.keys)).body(value).send().await;
-        let answer = answer.expect("an answer");
+        let answer = answer.expect("a response");
         (answer.status().as_u16(), answer.text().await.expect("a body"))
     }
 
     /// Reads never wait for the disk.
     async fn read(&self, n: u32) {
         let read = self.http.get(format!("{}/v{n}?raw", self.keys)).send().await;
-        let read = read.expect("an answer");
+        let read = read.expect("a response");
         assert!(read.status().is_success(), "{read:?}");
         assert_eq!(read.bytes().await.expect("a body").len(), 256 << 10);
     }
 
-    /// A delete may wait for the disk: a compaction can take the last room for seconds. Then its outcome is unknown,
-    /// and it is sent again.
+    /// Deletes a value, retrying while the outcome is unknown. A delete can stall because a
+    /// compaction may hold the last free space for seconds.
     async fn delete(&self, n: u32) {
         let url = format!("{}/v{n}", self.keys);
         let until = Instant::now() + DEADLINE;
         loop {
             let deleted = self.http.delete(format!("{url}?timeout=5s")).send().await;
-            let deleted = deleted.expect("an answer");
+            let deleted = deleted.expect("a response");
             if deleted.status().is_success() {
                 return;
             }
             let body = deleted.text().await.expect("a body");
             assert!(body.contains("OUTCOME_UNKNOWN"), "{body}");
-            assert!(Instant::now() < until, "no delete succeeds: {body}");
+            assert!(Instant::now() < until, "the delete never succeeded: {body}");
         }
     }
 }
 
-/// A node that has stored values until its disk was full, and how many.
+/// Starts a node and writes until its disk is full. Also returns the number of values written.
 async fn fill(folder: &Path) -> (Cluster, Client, u32) {
     let plan = Plan::new(starter(folder, ["400m", "250M", "1MiB"]), folder.to_owned(), 1, 1);
     let cluster = Cluster::found(plan).await;
@@ -105,12 +106,12 @@ async fn fill(folder: &Path) -> (Cluster, Client, u32) {
         if body.contains("DISK_FULL") {
             break;
         }
-        // The disk may fill up between two looks at it: then a write that is in the log waits for room.
+        // If the disk fills between two checks, a write that is already in the log waits for space.
         assert!(status == 200 || body.contains("OUTCOME_UNKNOWN"), "{status}: {body}");
         stored += 1;
-        assert!(stored < 4 * 400, "more is stored than the disk holds");
+        assert!(stored < 4 * 400, "stored more than the disk can hold");
     }
-    assert!(stored > 100, "{stored} values are little for 150 MiB");
+    assert!(stored > 100, "only {stored} values fitted in 150 MiB");
     (cluster, client, stored)
 }
 
@@ -126,18 +127,18 @@ async fn fill_and_free(folder: &Path) {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let ended = cluster.take_end(0);
-    assert!(ended.is_none(), "a full disk ended the node: {ended:?}");
-    std::fs::write(folder.join("room"), "").expect("the sign");
+    assert!(ended.is_none(), "the node exited on a full disk: {ended:?}");
+    std::fs::write(folder.join("room"), "").expect("the signal file is written");
     let until = Instant::now() + DEADLINE;
     while client.put(stored).await.0 != 200 {
-        assert!(Instant::now() < until, "there is room again, and no write is taken");
+        assert!(Instant::now() < until, "writes still fail after space was freed");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let ended = cluster.stop().await;
     assert!(ended.is_empty(), "{ended:?}");
 }
 
-/// Nobody makes room but those who delete.
+/// Frees space only by deleting keys; the ballast stays.
 async fn fill_and_delete(folder: &Path) {
     let (mut cluster, client, stored) = fill(folder).await;
     for n in 0..stored {
@@ -146,7 +147,7 @@ async fn fill_and_delete(folder: &Path) {
     let until = Instant::now() + DEADLINE;
     for n in 0..stored / 2 {
         while client.put(n).await.0 != 200 {
-            assert!(Instant::now() < until, "all is deleted, and value {n} of {stored} is refused");
+            assert!(Instant::now() < until, "value {n} of {stored} is rejected after the deletes");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -154,7 +155,8 @@ async fn fill_and_delete(folder: &Path) {
     assert!(ended.is_empty(), "{ended:?}");
 }
 
-/// Node 1 has room for 150 MiB of values and for merging its files, but not for a snapshot, which leaves 256 MiB free.
+/// Node 1 has space for 150 MiB of values and for compaction, but not for a snapshot, which must
+/// leave 256 MiB free.
 async fn replace_while_the_leader_lacks_room(folder: &Path) {
     let plan = Plan::new(starter(folder, ["600m", "50M", "8MiB"]), folder.to_owned(), 4, 1);
     let mut cluster = Cluster::found(plan).await;
@@ -166,13 +168,13 @@ async fn replace_while_the_leader_lacks_room(folder: &Path) {
     }
     let nodes = Nodes::new(cluster.urls());
     let id = region_of(&nodes, 0, b"v0").await.expect("its Region");
-    // PD may be changing the Region itself: then the request is repeated.
+    // Retry while PD has its own operator running on the Region.
     let change = async |what: &str, body: String| {
         let url = format!("{}/v1/regions/{id}/{what}", cluster.url(0));
         let until = Instant::now() + DEADLINE;
         loop {
             let request = client.http.post(&url).header("Content-Type", "application/json");
-            let answer = request.body(body.clone()).send().await.expect("an answer");
+            let answer = request.body(body.clone()).send().await.expect("a response");
             if answer.status().is_success() {
                 return;
             }
@@ -207,7 +209,7 @@ async fn replace_while_the_leader_lacks_room(folder: &Path) {
 }
 
 fn run(test: impl AsyncFnOnce(&Path)) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let folder = std::fs::canonicalize(folder.path()).expect("its full path");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(test(&folder));
@@ -218,13 +220,13 @@ fn a_node_outlives_a_full_disk_and_takes_writes_again() {
     run(fill_and_free);
 }
 
-/// Found by review: compactions had stopped for want of room, and without them deletes free nothing.
+/// Regression: compactions stopped for lack of space, and without them deletes free nothing.
 #[test]
 fn a_full_disk_has_room_again_when_its_data_is_deleted() {
     run(fill_and_delete);
 }
 
-/// Found by review: the leader refused to make the snapshot, and the move never ended.
+/// Regression: the leader could not create the snapshot, so the move never finished.
 #[test]
 fn a_replica_can_be_replaced_although_the_leader_lacks_room_for_a_snapshot() {
     run(replace_while_the_leader_lacks_room);

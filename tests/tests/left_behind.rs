@@ -1,5 +1,5 @@
-//! After its disk was full, a replica lacks more than the log of its leader still has, and there is no room for a new copy
-//! of its Region. It would stay behind for ever. In a whole simulated cluster, PD replaces it.
+//! After its disk fills, a replica needs entries that its leader has truncated and has no space for
+//! a snapshot, so it would lag forever. These tests check in a simulated cluster that PD replaces it.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[path = "known_bugs/cluster.rs"]
 #[allow(dead_code, reason = "shared with the known bugs")]
@@ -12,7 +12,7 @@ use troupe_tests::sim::world::World;
 use troupe_types::command::RawChange;
 use troupe_types::{NodeId, Peer, RegionId, StoreId};
 
-/// Stores 200 bytes under each of some keys of one Region.
+/// Writes a 200-byte value for each of `numbers`, all in one Region.
 async fn fill(cluster: &Cluster, node: NodeId, numbers: std::ops::Range<u32>) {
     for number in numbers {
         let put = RawChange::Put { value: vec![b'v'; 200].into(), expires_at: None };
@@ -24,7 +24,7 @@ async fn fill(cluster: &Cluster, node: NodeId, numbers: std::ops::Range<u32>) {
     }
 }
 
-/// A replica that needs a snapshot, and has room for three quarters of it.
+/// Leaves a replica needing a snapshot, with space for only three quarters of it.
 async fn leave_behind(cluster: &Cluster) -> (RegionId, Peer) {
     let world = &cluster.world;
     let region = cluster.region_of(KEY).await;
@@ -34,12 +34,12 @@ async fn leave_behind(cluster: &Cluster) -> (RegionId, Peer) {
     let old = *shape.peers.iter().find(|peer| peer.store != StoreId(leader.get())).unwrap();
     let node = NodeId(old.store.get());
     world.with_node(node, |node| node.set_room(Some(0)));
-    // PD hears how large the Region is, and its leader that the disk is full.
+    // Let PD learn the Region's size, and the leader that the disk is full.
     sleep(10 * SECOND).await;
     cluster.cut_off(node);
     fill(cluster, leader, 100..130).await;
     let is_behind = || world.left_behind().is_some_and(|all| all.contains(&(region, old.store)));
-    cluster.until("the log to be cut", 20 * SECOND, is_behind).await;
+    cluster.until("the log to be truncated", 20 * SECOND, is_behind).await;
     let range = shape.range.data_range();
     let bytes = world.with_node(leader, |node| node.disk.engine.approximate_bytes(&range));
     world.with_node(node, |node| node.set_room(Some(bytes / 4 * 3)));
@@ -47,7 +47,7 @@ async fn leave_behind(cluster: &Cluster) -> (RegionId, Peer) {
     (region, old)
 }
 
-/// Waits until the Region has another replica instead of `old`. Returns where its replicas are then.
+/// Waits until `old` has been replaced, and returns the Stores that then hold the Region.
 async fn until_replaced(cluster: &Cluster, region: RegionId, old: Peer) -> Vec<StoreId> {
     let world = &cluster.world;
     let is_replaced = || {
@@ -68,7 +68,7 @@ fn a_replica_without_room_moves_to_a_store_that_has_it() {
     });
 }
 
-/// Three nodes: no other Store can take it.
+/// With three nodes, no other Store can take the replica.
 #[test]
 fn a_replica_without_room_is_built_anew_where_it_was() {
     in_cluster(Plan { has_full_disks: true, ..plan(1_502) }, |cluster| async move {

@@ -1,37 +1,37 @@
-//! Faults planted on purpose, each of which the simulator must find: `make mutants`. A mutant that
-//! survives its seeds shows that a fault, a workload or a checker is missing.
+//! Deliberate bugs that the simulator must catch: `make mutants`. A mutant that survives all its
+//! seeds means that a fault, workload or checker is missing.
 use troupe_actors::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
 use troupe_tests::sim::older_shape;
 use troupe_tests::sim::run::{RunOptions, quiet_panics, run_or_say};
 
-/// Promises that count, as verdicts name them. A run that breaks another one, such as a deadline, did not
-/// catch its mutant.
+/// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
+/// does not count as catching the mutant.
 const PROMISES: [&str; 11] = [
     "is not linearizable",
     "logs match",
-    "one vote a term",
-    "one leader a term",
+    "one vote per term",
+    "one leader per term",
     "replicas are equal",
     "timestamps grow",
-    "older shape",
-    "transactions are as promised",
-    "clients expect what they hear",
-    "replicas catch up while their Regions are written to",
-    "a Store starts again",
+    "entries with an old epoch took effect",
+    "transaction guarantees hold",
+    "clients see no unexpected replies",
+    "replicas catch up under write load",
+    "a Store restarts after any crash",
 ];
 
-/// What a seed decides.
+/// The kind of scenario generated from a seed.
 #[derive(Clone, Copy, Debug)]
 enum World {
-    /// Random faults, many of them of these kinds.
+    /// Random faults, biased towards these kinds.
     Random(&'static [Kind]),
-    /// Regions whose shape changes between entries of their logs.
+    /// Regions whose descriptor changes between log entries.
     OlderShape,
 }
 
-/// Runs a seed with or without a mutant, on a thread of its own; answers what was wrong.
+/// Runs a seed on its own thread, with or without a mutant. Returns the failure, if any.
 fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let running = std::thread::spawn(move || {
         plant(mutant);
@@ -50,7 +50,7 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     running.join().unwrap_or_else(|panic| Some(panic_message(panic.as_ref())))
 }
 
-/// Which of [`PROMISES`] a run breaks.
+/// Returns the run's verdict if it violates one of [`PROMISES`].
 fn broken(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     run(world, mutant, seed)
         .filter(|verdict| PROMISES.iter().any(|promise| verdict.contains(promise)))
@@ -62,12 +62,12 @@ fn short(verdict: &str) -> String {
     line.chars().take(CHARS).collect()
 }
 
-/// One of the first `within` seeds breaks one of [`PROMISES`] with `mutant`, and none without it.
+/// Asserts that one of the first `within` seeds violates [`PROMISES`] with `mutant` but not without.
 fn is_caught(mutant: Mutant, world: World, within: u64) {
     quiet_panics();
     let result = std::panic::catch_unwind(|| try_seeds(mutant, world, within));
     if let Err(panic) = result {
-        // The hook is quiet.
+        // The panic hook is silenced, so print the message here.
         println!("{}", panic_message(panic.as_ref()));
         std::panic::resume_unwind(panic);
     }
@@ -78,14 +78,14 @@ fn try_seeds(mutant: Mutant, world: World, within: u64) {
         let Some(verdict) = broken(world, Some(mutant), seed) else { continue };
         println!("{mutant:?} is caught at seed {seed} of {within}: {}", short(&verdict));
         let without = broken(world, None, seed);
-        assert_eq!(without, None, "seed {seed} breaks a promise without {mutant:?} too");
+        assert_eq!(without, None, "seed {seed} also fails without {mutant:?}");
         return;
     }
     panic!("{mutant:?} survived {within} seeds");
 }
 
-/// A client must read at a leader that was cut off, in the second between its lease and its own
-/// doubt, what another client has overwritten meanwhile. Seen at seed 134.
+/// Needs a read at a partitioned leader, in the second between its lease expiring and its stepping
+/// down, of a key that another client has since overwritten. Caught at seed 134.
 #[test]
 fn lease_unchecked_is_caught() {
     is_caught(
@@ -95,8 +95,7 @@ fn lease_unchecked_is_caught() {
     );
 }
 
-/// Each write is for some milliseconds committed and on too few disks, and slow disks make that
-/// long.
+/// Each write is committed a few milliseconds before enough disks have it. Slow disks widen the gap.
 #[test]
 fn ack_before_sync_is_caught() {
     is_caught(Mutant::AckBeforeSync, World::Random(&[]), 10);
@@ -108,8 +107,8 @@ fn send_before_persist_is_caught() {
     is_caught(Mutant::SendBeforePersist, World::Random(&[]), 10);
 }
 
-/// A late answer to an earlier round must reach a leader that was replaced and does not know: it
-/// hears one node alone. Seen at seed 16.
+/// Needs a delayed response to an earlier round to reach a deposed leader that can receive from only
+/// one node and still believes it leads. Caught at seed 16.
 #[test]
 fn read_context_reused_is_caught() {
     is_caught(
@@ -119,8 +118,7 @@ fn read_context_reused_is_caught() {
     );
 }
 
-/// A read must fall between an election and the first commit of the term. Seen at seeds 4, 7, 13 and
-/// 42.
+/// Needs a read between an election and the term's first commit. Caught at seeds 4, 7, 13 and 42.
 #[test]
 fn noop_skipped_is_caught() {
     is_caught(
@@ -130,20 +128,20 @@ fn noop_skipped_is_caught() {
     );
 }
 
-/// Every seed replays entries of an older shape.
+/// Every seed replays entries with a stale epoch.
 #[test]
 fn epoch_unchecked_is_caught() {
     is_caught(Mutant::EpochUnchecked, World::OlderShape, 3);
 }
 
-/// Every restart in the term of a vote shows on the disk.
+/// The lost vote is visible on disk after any restart in the same term.
 #[test]
 fn vote_forgotten_is_caught() {
     is_caught(Mutant::VoteForgotten, World::Random(&[]), 10);
 }
 
-/// A replica must crash and start while a slow disk still works for its former life. Seen at seeds
-/// 15 and 19.
+/// Needs a replica to crash and restart while a slow disk is still working for its previous
+/// incarnation. Caught at seeds 15 and 19.
 #[test]
 fn fence_forgotten_is_caught() {
     is_caught(
@@ -153,62 +151,63 @@ fn fence_forgotten_is_caught() {
     );
 }
 
-/// A coordinator must take its timestamp, somebody must read at a later one, and then another replica
-/// must lead before the coordinator's prewrite comes and is the first to choose a commit timestamp there.
-/// Slow coordinators (`sim/txn/slow.rs`) provoke it. Seen at seed 5.
+/// Needs this sequence: a coordinator takes its timestamp, a client reads at a later one, the leader
+/// changes, and the coordinator's prewrite is the first to choose a commit timestamp on the new
+/// leader. Slow coordinators (`sim/txn/slow.rs`) provoke it. Caught at seed 5.
 #[test]
 fn max_ts_not_synced_is_caught() {
     is_caught(Mutant::MaxTsNotSynced, World::Random(&[Kind::Transfer, Kind::Heal]), 25);
 }
 
-/// A part of a transaction must come after somebody has found its locks expired and rolled it back.
-/// Seen at seed 4.
+/// Needs part of a transaction to arrive after its locks expired and another client rolled it back.
+/// Caught at seed 4.
 #[test]
 fn rollback_unprotected_is_caught() {
     is_caught(Mutant::RollbackUnprotected, World::Random(&[Kind::Heal, Kind::Weather]), 25);
 }
 
-/// A reader must push a transaction between the timestamp of its commit and the commit. Seen
-/// at seeds 2 and 5.
+/// Needs a reader to push a transaction that has its commit timestamp but has not yet committed.
+/// Caught at seeds 2 and 5.
 #[test]
 fn commit_below_min_is_caught() {
     is_caught(Mutant::CommitBelowMin, World::Random(&[Kind::Heal, Kind::Weather]), 25);
 }
 
-/// A leader must lose its Region with several entries under way, lead again before the next leader has
-/// replaced them all, and commit new entries up to the last old one. Seen at seed 23.
+/// Needs a leader to be deposed with several entries in flight, be re-elected before all of them are
+/// overwritten, and commit new entries up to the last old index. Caught at seed 23.
 #[test]
 fn fate_by_index_is_caught() {
     is_caught(Mutant::FateByIndex, World::Random(&[Kind::Comeback, Kind::Heal]), 100);
 }
 
-/// A transfer must take longer than the time between two cuts of the log, while writes go on. Seen at seed 7.
+/// Needs a snapshot transfer to outlast the log truncation interval under load. Caught at seed 7.
 #[test]
 fn snapshots_outrun_is_caught() {
     is_caught(Mutant::SnapshotsOutrun, World::Random(&[]), 50);
 }
 
-/// A snapshot must lose a file before its replica has installed it. Seen at seed 1.
+/// Needs a snapshot to lose a file before it is installed. Caught at seed 1.
 #[test]
 fn files_unchecked_is_caught() {
     is_caught(Mutant::FilesUnchecked, World::Random(&[Kind::SpoiltSnapshot, Kind::Heal]), 50);
 }
 
-/// A pessimistic transaction must read a list without a lock, and another one append to it before the first
-/// one does. Seen at seed 3.
+/// Needs a pessimistic transaction to read a list without locking it, and another transaction to
+/// append to the list first. Caught at seed 3.
 #[test]
 fn reads_forgotten_is_caught() {
     is_caught(Mutant::ReadsForgotten, World::Random(&[Kind::Heal]), 25);
 }
 
-/// A prewrite must be repeated after its commit, while another transaction holds the key. Seen at seed 1.
+/// Needs a prewrite to be repeated after its commit, while another transaction holds the key.
+/// Caught at seed 1.
 #[test]
 fn commit_overlooked_is_caught() {
     is_caught(Mutant::CommitOverlooked, World::Random(&[Kind::Heal]), 25);
 }
 
-/// An auditor must read a list without a lock and then lock others, while somebody else appends to both.
-/// Seen at seed 3.
+/// Needs an auditor to read one list without a lock and then lock others, while another transaction
+/// appends to both. Caught at seed 3.
 #[test]
 fn readers_unvalidated_is_caught() {
     is_caught(Mutant::ReadersUnvalidated, World::Random(&[Kind::Heal]), 25);

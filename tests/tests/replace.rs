@@ -1,18 +1,18 @@
-//! Four real nodes of which one gets a replica and is killed in the middle of that. `make replace GIB=4` does
-//! the same with a Region of some size, and judges the latency of writes meanwhile.
+//! Runs four real nodes and kills one while it is receiving a replica. `make replace GIB=4` does the
+//! same with a large Region and also checks write latency.
 use std::time::Duration;
 use troupe_tests::nemesis::cluster::built_troupe;
 use troupe_tests::replace::run::{RunOptions, run};
 
 #[test]
 fn a_replica_is_replaced_although_its_receiver_is_killed() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let options = RunOptions {
         gib: 0.02,
         rate: 100,
         normal: Duration::from_secs(1),
         kills: 4,
-        // Two thirds of a second for a snapshot: time enough to be killed meanwhile.
+        // A snapshot then takes two thirds of a second, long enough to kill the receiver midway.
         settings: vec!["snapshot.rate-per-second=30MiB".to_owned()],
         fourth: None,
         troupe: built_troupe(),
@@ -26,5 +26,5 @@ fn a_replica_is_replaced_although_its_receiver_is_killed() {
     }
     assert_eq!(report.killed.len(), 4);
     let failed = report.replacement.iter().map(|part| part.latency.failed);
-    assert_eq!(failed.sum::<usize>(), 0, "no write fails because a replica moves");
+    assert_eq!(failed.sum::<usize>(), 0, "moving a replica must not fail any write");
 }

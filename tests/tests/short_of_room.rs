@@ -1,4 +1,4 @@
-//! Disks of followers that fill up: their Stores look at them, and their leaders act on what they hear.
+//! Followers' disks fill up: their Stores detect it, and leaders act on the reports.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[path = "known_bugs/cluster.rs"]
 #[allow(dead_code, reason = "shared with the known bugs")]
@@ -17,11 +17,11 @@ use troupe_types::{NodeId, RegionError, RegionId, StoreId, WriteCommand};
 
 const DISK: u64 = 1 << 40;
 const RESERVE_BYTES: u64 = 1 << 20;
-/// Longer than an append message.
+/// Larger than the limit for an append message.
 const VALUE_BYTES: usize = 60_000;
 
 thread_local! {
-    /// Bytes that are free on the disks of nodes, where it is not all.
+    /// Free bytes per node. Nodes not listed have an empty disk.
     static FREE: RefCell<BTreeMap<NodeId, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -33,11 +33,11 @@ fn space_of(folder: &Path) -> Option<(u64, u64)> {
     Some((DISK, free))
 }
 
-/// So many bytes are free on the disk of `node`. Returns when its Store has looked, and others have heard of it.
+/// Sets the free space on `node`, then waits for its Store and the other nodes to notice.
 async fn set_free(cluster: &Cluster, node: NodeId, bytes: u64, room: Room) {
     FREE.with_borrow_mut(|free| free.insert(node, bytes));
     let seen = || cluster.world.with_life(node, |life| life.store.space.room()) == Some(room);
-    cluster.until("its Store looks at the disk", 20 * SECOND, seen).await;
+    cluster.until("the Store to check its disk", 20 * SECOND, seen).await;
     sleep(SECOND).await;
 }
 
@@ -55,7 +55,8 @@ async fn write(
     cluster.serve(leader, (region, body), 5 * SECOND).await
 }
 
-/// Tests of leaders made the room of followers up: what their Stores found could have been left out of all messages.
+/// The leader's unit tests fake followers' free space, so they would pass even if no message
+/// carried the measured value.
 #[test]
 fn leaders_spare_the_disks_of_their_followers() {
     for seed in 1_551..=1_554 {
@@ -69,7 +70,7 @@ fn leaders_spare_the_disks_of_their_followers() {
             let write = |change| write(&cluster, (leader, region), change);
             write(put(1)).await.unwrap();
             let far_has = |value| cluster.eye(far, region).applied(KEY) == value;
-            cluster.until("the value is everywhere", SECOND, || far_has(1)).await;
+            cluster.until("the value to replicate", SECOND, || far_has(1)).await;
             cluster.cut_off(far);
             for value in 2..=9 {
                 write(put(value)).await.unwrap();
@@ -78,17 +79,17 @@ fn leaders_spare_the_disks_of_their_followers() {
             set_free(&cluster, near, 0, Room::Exhausted).await;
             set_free(&cluster, far, 0, Room::Exhausted).await;
             let full = RegionError::DiskFull { store: StoreId(near.get()) };
-            assert_eq!(write(put(10)).await, Err(full), "no majority has room");
-            write(RawChange::Delete).await.expect("a delete makes room");
+            assert_eq!(write(put(10)).await, Err(full), "no majority has space");
+            write(RawChange::Delete).await.expect("deletes are still accepted");
             cluster.world.net.heal();
             sleep(5 * SECOND).await;
-            assert!(far_has(1), "it has no room for what it lacks");
+            assert!(far_has(1), "the follower has no space to catch up");
 
             set_free(&cluster, far, RESERVE_BYTES / 2, Room::Short).await;
-            cluster.until("it gets the delete, and all before it", 5 * SECOND, || far_has(0)).await;
-            assert!(write(put(11)).await.is_err(), "there is no room for new values yet");
+            cluster.until("the follower to reach the delete", 5 * SECOND, || far_has(0)).await;
+            assert!(write(put(11)).await.is_err(), "there is no space for new values yet");
             set_free(&cluster, near, DISK, Room::Enough).await;
-            write(put(12)).await.expect("a majority has room");
+            write(put(12)).await.expect("a majority has space");
         });
         FREE.take();
     }

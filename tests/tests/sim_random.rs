@@ -1,14 +1,14 @@
-//! Random faults against a simulated cluster, decided by seeds: `make sim SEEDS=500`, and one seed
-//! with all its events by `make sim-one SEED=42`.
+//! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
+//! of one seed, run `make sim-one SEED=42`.
 use troupe_tests::sim::campaign::{Campaign, serve};
 use troupe_tests::sim::run::{RunOptions, quiet_panics, run, run_or_say};
 
-/// Seeds of an ordinary test run.
+/// Default number of seeds.
 const SEEDS: u64 = 200;
 
 fn number_of(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is a number, not {text}")))
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text}")))
 }
 
 fn cores() -> u64 {
@@ -50,7 +50,7 @@ fn a_cluster_keeps_its_promises_under_random_faults() {
         std::fs::write(path, text).expect("the summary can be written");
     }
     assert!(summary.violations.is_empty(), "see above");
-    assert_eq!(summary.runs, campaign.seeds * campaign.runs, "every seed ran to its end");
+    assert_eq!(summary.runs, campaign.seeds * campaign.runs, "every seed ran to completion");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The repository keeps its own rules. Guide: `tests/src/tidy/mod.rs`.
+//! Checks that the repository follows its own rules. See `tests/src/tidy/mod.rs`.
 use std::process::Command;
 use troupe_tests::tidy::source::{Source, root, sources, top_level_folders};
 use troupe_tests::tidy::{
@@ -27,6 +27,11 @@ fn every_file_says_what_it_is_for() {
 }
 
 #[test]
+fn public_items_are_documented() {
+    check(rules::undocumented_item);
+}
+
+#[test]
 fn cores_are_pure() {
     check(rules::impure_core);
 }
@@ -34,7 +39,7 @@ fn cores_are_pure() {
 #[test]
 fn some_cores_exist() {
     let cores = sources(&root()).into_iter().filter(rules::is_core).count();
-    assert!(cores > 10, "only {cores} files are taken for cores: has their name changed?");
+    assert!(cores > 10, "found only {cores} core files: were they renamed?");
 }
 
 #[test]
@@ -119,7 +124,7 @@ fn the_list_of_messages_is_what_the_sources_say() {
         std::fs::write(&path, &expected).expect("docs/MESSAGES.md can be written");
     }
     let rows = messages::actors(&all).0.values().map(|actor| actor.messages.len()).sum::<usize>();
-    assert!(rows > 30, "only {rows} messages were found: has the shape of their `impl` changed?");
+    assert!(rows > 30, "found only {rows} messages: has the form of their `impl` changed?");
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(found == expected, "docs/MESSAGES.md is stale: run `make golden-update`");
 }

@@ -1,4 +1,4 @@
-//! The trace of a write to three replicas, in a whole simulated cluster.
+//! Traces a write to three replicas in a simulated cluster.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[path = "known_bugs/cluster.rs"]
 #[allow(dead_code, reason = "shared with the known bugs")]
@@ -16,7 +16,7 @@ use troupe_types::{NodeId, TraceTags};
 const TRACE: u64 = 77;
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata/trace_of_a_write.txt");
 
-/// Who leads the Region of the key, and two followers, the second of which is slow.
+/// Returns the leader of the key's Region and its two followers, and slows down the second one.
 async fn roles(cluster: &Cluster) -> [NodeId; 3] {
     let region = cluster.region_of(KEY).await;
     let leader = cluster.wait_for_leader(region).await;
@@ -33,9 +33,9 @@ async fn roles(cluster: &Cluster) -> [NodeId; 3] {
     [leader, quick, slow]
 }
 
-/// The trace of a write through `node`, when all replicas have applied it.
+/// Writes through `node` and returns the trace once all replicas have applied the write.
 async fn trace_of_write(cluster: &Cluster, node: NodeId) -> Trace {
-    // From here on the node knows the route.
+    // Warm the node's route cache.
     cluster.put(node, KEY, 1).await;
     sleep(2 * SECOND).await;
     let service = cluster.service(node);
@@ -47,7 +47,7 @@ async fn trace_of_write(cluster: &Cluster, node: NodeId) -> Trace {
     service.trace(TRACE, cluster.options(node, 5 * SECOND).deadline).await.unwrap()
 }
 
-/// The steps of a trace without times and numbers that differ from run to run.
+/// Renders the steps of a trace, omitting times and ids that vary between runs.
 fn steps(trace: &Trace, [leader, quick, slow]: [NodeId; 3]) -> String {
     let text = to_text(TRACE, trace, false);
     let mut steps = String::new();

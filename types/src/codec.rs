@@ -1,38 +1,32 @@
-//! Bytes of everything that is stored or sent: one format byte, then postcard.
+//! The storage and wire encoding: one format byte followed by postcard.
 //!
-//! Compatibility: enum variants are only ever appended; a struct never changes its fields. What
-//! must change gets a new variant, or a new format byte that [`decode`] tells apart.
+//! For compatibility, enum variants may only be appended and struct fields must never change. Any
+//! other change needs a new variant, or a new format byte that [`decode`] recognises.
 use postcard::ser_flavors::Flavor;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The only format so far.
 const FORMAT: u8 = 1;
 
-/// Bytes that are not what they should be: damaged, or written by a newer build.
+/// A decoding error. The input is corrupt or was written by a newer build.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// The first byte names a format that this build does not know.
     #[error("unknown format {found} (this build reads {FORMAT}); was it written by a newer build?")]
-    UnknownFormat {
-        /// The first byte.
-        found: u8,
-    },
-    /// No bytes at all.
+    UnknownFormat { found: u8 },
     #[error("empty input")]
     Empty,
-    /// The rest does not decode.
+    /// The data after the format byte is invalid.
     #[error("cannot decode {what}")]
     Malformed {
-        /// Type that was expected.
+        /// Name of the expected type.
         what: &'static str,
-        /// What postcard says.
         #[source]
         source: postcard::Error,
     },
 }
 
-/// Takes slices as a whole. The one that postcard has for vectors takes them byte by byte, which builds without
-/// optimisation do: seconds for a large value.
+/// An output buffer that appends whole slices. Postcard's own appends byte by byte, which takes
+/// seconds for a large value in an unoptimised build.
 struct Output(Vec<u8>);
 
 impl Flavor for Output {
@@ -53,24 +47,21 @@ impl Flavor for Output {
     }
 }
 
-/// Encodes `value`.
+/// Encodes `value`, prefixed with the format byte.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let encoded = postcard::serialize_with_flavor(value, Output(vec![FORMAT]));
-    encoded.expect("invariant: a Vec takes any plain value")
+    encoded.expect("invariant: serialising a plain value to a Vec cannot fail")
 }
 
-/// Length of what [`encode`] makes of `value`. Copies nothing.
+/// Returns the length that [`encode`] would produce, without copying any data.
 #[must_use]
 pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
     let bytes = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
     1 + bytes.expect("invariant: any plain value has a size")
 }
 
-/// Decodes what [`encode`] wrote.
-///
-/// # Errors
-/// [`CodecError`]; never panics, whatever the input.
+/// Decodes the output of [`encode`]. Never panics, whatever the input.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),

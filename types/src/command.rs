@@ -1,8 +1,8 @@
-//! What a Raft entry carries, what a read asks for, and what they answer.
+//! Raft entry payloads, read commands and their replies.
 //!
-//! Commands are edge-neutral: the JSON gateway and (later) TiKV's protocol build the same ones.
-//! Keys are stored keys (see [`crate::key`]). Applying a command is total and deterministic: each
-//! replica gets the same reply from the same state, so the wall clock travels in the command.
+//! Commands are protocol-independent: the JSON gateway and, later, TiKV's protocol build the same
+//! ones. Keys are stored keys (see [`crate::key`]). Applying a command is total and deterministic:
+//! every replica must compute the same reply, so the wall-clock time is part of the command.
 use crate::ids::{Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
 use crate::raw_value::value_hash;
@@ -14,31 +14,26 @@ use serde::{Deserialize, Serialize};
 /// Payload of a normal Raft entry. An empty entry (a new leader's no-op) has no payload at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryPayload {
-    /// Writes that were proposed together; each succeeds or fails for itself.
+    /// Writes that were proposed together. Each succeeds or fails independently.
     Writes {
-        /// Epoch the proposer saw. Apply refuses all of them if `version` has changed since.
+        /// The proposer's epoch. Apply rejects all the commands if `version` has changed since.
         epoch: RegionEpoch,
-        /// In order.
+        /// Applied in order.
         commands: Vec<WriteCommand>,
     },
 }
 
-/// New content of one raw key.
+/// A change to one raw key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RawChange {
-    /// Store `value`.
     Put {
-        /// User value.
         value: Bytes,
-        /// When it ends, if ever.
         expires_at: Option<UnixMillis>,
     },
-    /// Remove the key.
     Delete,
-    /// Keep the value and let it end then. Only in [`WriteCommand::RawCompareAndSwap`], which knows whether
-    /// there is a value that has not ended.
+    /// Changes the expiry time and keeps the value. Valid only in
+    /// [`WriteCommand::RawCompareAndSwap`], which reads the current value.
     Touch {
-        /// When it ends, if ever.
         expires_at: Option<UnixMillis>,
     },
 }
@@ -46,11 +41,8 @@ pub enum RawChange {
 /// What a compare-and-swap expects to find. An expired value counts as absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RawExpectation {
-    /// No value.
     Absent,
-    /// Any value.
     Present,
-    /// Exactly this value.
     Equals(Bytes),
     /// A value with this [`value_hash`].
     Hash(u64),
@@ -59,7 +51,7 @@ pub enum RawExpectation {
 }
 
 impl RawExpectation {
-    /// Bytes of the value that it names.
+    /// Returns the length of the expected value, or 0 if there is none.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         match self {
@@ -69,51 +61,50 @@ impl RawExpectation {
     }
 }
 
-/// Longest value that commands may copy while they share a Raft entry: see [`WriteCommand::copies_large_value`].
+/// Maximum length of a value that a command may copy while sharing a Raft entry with other
+/// commands. See [`WriteCommand::copies_large_value`].
 pub const SMALL_VALUE: u64 = 64 << 10;
 
-/// Maximum bytes of a small read. Gateways have them read without memory of their own, and nodes send what they return
-/// before larger answers.
+/// Maximum size of a small read, in bytes. Gateways reserve no memory for small reads, and nodes
+/// send their replies ahead of larger ones.
 pub const SMALL_READ: u64 = 256 << 10;
 
 /// One replicated write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteCommand {
-    /// Blind writes, applied together or not at all.
+    /// Blind writes, applied atomically.
     RawWrite {
-        /// Keys and their new content; a key named twice gets the last.
+        /// If a key appears more than once, the last change wins.
         changes: Vec<(Key, RawChange)>,
     },
-    /// Changes one key if it is as expected.
+    /// Changes one key if its current value matches `expect`.
     RawCompareAndSwap {
-        /// Which key.
         key: Key,
-        /// What must be there.
         expect: RawExpectation,
-        /// What to make of it.
         change: RawChange,
-        /// Clock of the proposer, by which expiry is judged.
+        /// The proposer's clock, used for expiry checks.
         now: UnixMillis,
-        /// Longest value found that may be copied: by [`RawChange::Touch`] into the new row, otherwise into the
-        /// reply. If it is longer, nothing changes. 0: the reply has only its hash.
+        /// Maximum length of an existing value to copy: into the new row for [`RawChange::Touch`],
+        /// otherwise into the reply. If the value is longer, nothing changes. With 0, the reply
+        /// contains only the hash.
         max_copied: u64,
     },
-    /// Removes every key of the range.
+    /// Removes every key in the range.
     RawDeleteRange {
         /// Must lie inside the Region.
         range: KeyRange,
     },
-    /// Changes rows of PD if all of `expect` hold (`None` = absent).
+    /// Changes PD's rows if every row in `expect` matches.
     System {
-        /// Rows that must be as given.
+        /// `None` means that the row must be absent.
         expect: Vec<(Key, Option<Bytes>)>,
-        /// Rows to set, or with `None` to remove.
+        /// `None` deletes the row.
         rows: Vec<(Key, Option<Bytes>)>,
     },
-    /// Rows of the transactional space, as a transaction command decided. Valid only in the term in
-    /// which it was decided: the leader refuses it in any other.
+    /// The changes produced by a transaction command. Valid only in the term in which the command
+    /// ran; the leader rejects them in any other.
     Txn {
-        /// In order; together or not at all.
+        /// Applied atomically and in order.
         changes: Vec<TxnChange>,
         /// See [`crate::txn::TxnCommand::stores_values`].
         stores_values: bool,
@@ -125,29 +116,27 @@ pub enum WriteCommand {
 pub enum TxnCf {
     /// Values that are too long for a lock or a commit record.
     Default,
-    /// Locks.
     Lock,
     /// Commit records.
     Write,
 }
 
-/// One row of the transactional space to set or, without a value, to remove.
+/// A put or delete of one row in the transactional key space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnChange {
-    /// Where.
     pub cf: TxnCf,
-    /// Key in the engine: [encoded](crate::key::encode_ordered), with a timestamp behind it except in
+    /// The [encoded](crate::key::encode_ordered) key, followed by a timestamp except in
     /// [`TxnCf::Lock`].
     pub key: Key,
-    /// What; `None` removes.
+    /// `None` deletes the row.
     pub value: Option<Bytes>,
-    /// Only if the row is there: for a mark on a commit record, which a replica that is behind may have
-    /// collected already. Setting it would bring the record back. [`TxnCf::Write`] only.
+    /// Write only if the row exists. Used to mark a commit record without resurrecting it on a
+    /// lagging replica that has already garbage-collected it. [`TxnCf::Write`] only.
     pub if_present: bool,
 }
 
 impl WriteCommand {
-    /// Rough size in a Raft entry, for limits and batching.
+    /// Estimates the command's size in a Raft entry, for limits and batching.
     #[must_use]
     pub fn approximate_bytes(&self) -> usize {
         const OVERHEAD: usize = 16;
@@ -176,7 +165,7 @@ impl WriteCommand {
         }
     }
 
-    /// Does it store values of clients? A Store that is short of space takes only what does not.
+    /// Returns whether the command stores client values, which a Store low on space rejects.
     #[must_use]
     pub fn stores_values(&self) -> bool {
         let stores = |change: &RawChange| !matches!(change, RawChange::Delete);
@@ -188,14 +177,14 @@ impl WriteCommand {
         }
     }
 
-    /// May it store or return a value that is much larger than the command? Such a command gets a Raft entry of its
-    /// own, since an entry is applied as a whole.
+    /// Returns whether the command may store or return a value much larger than itself. Such a
+    /// command gets its own Raft entry, because an entry is applied as a whole.
     #[must_use]
     pub fn copies_large_value(&self) -> bool {
         matches!(self, Self::RawCompareAndSwap { max_copied, .. } if *max_copied > SMALL_VALUE)
     }
 
-    /// Does every key lie inside `range`?
+    /// Returns whether every key is within `range`.
     #[must_use]
     pub fn is_inside(&self, range: &KeyRange) -> bool {
         match self {
@@ -213,37 +202,34 @@ impl WriteCommand {
     }
 }
 
-/// What a write command answers.
+/// The reply to a [`WriteCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteReply {
-    /// Applied.
     Done,
-    /// Answer of [`WriteCommand::RawCompareAndSwap`].
+    /// Reply to [`WriteCommand::RawCompareAndSwap`].
     Swapped {
-        /// Was the key as expected (and thus changed)?
+        /// Whether the expectation held and the change was applied.
         succeeded: bool,
-        /// What was there before.
+        /// The previous value.
         found: Found,
     },
     /// An expectation of [`WriteCommand::System`] did not hold; nothing was changed.
     Rejected,
 }
 
-/// The value that a compare-and-swap found. An expired one counts as nothing.
+/// The value that a compare-and-swap found. An expired value counts as absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Found {
-    /// No value.
     Nothing,
-    /// A value with this [`value_hash`]; the value was not asked for.
+    /// The [`value_hash`], if the value itself was not requested.
     Hash(u64),
-    /// The value.
     Value(Bytes),
-    /// A value of so many bytes, more than the command may copy. Nothing was changed.
+    /// The length of a value that exceeds `max_copied`. Nothing was changed.
     TooLong(u64),
 }
 
 impl Found {
-    /// The value, if it was asked for and there is one.
+    /// Returns the value, if it exists and was requested.
     #[must_use]
     pub fn value(self) -> Option<Bytes> {
         match self {
@@ -252,7 +238,7 @@ impl Found {
         }
     }
 
-    /// Hash of the value, if there is one.
+    /// Returns the value's hash, if known.
     #[must_use]
     pub fn hash(&self) -> Option<u64> {
         match self {
@@ -266,120 +252,107 @@ impl Found {
 /// One read on a snapshot of one Region. Expired raw values are never returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadCommand {
-    /// Values of raw keys, in the order asked.
+    /// Reads raw keys, in the order given.
     RawGet {
-        /// At least one.
+        /// Must not be empty.
         keys: Vec<Key>,
-        /// The reply ends before the value that would take it beyond this.
+        /// The reply stops before the first value that would exceed this total.
         max_bytes: u64,
     },
-    /// A page of raw rows.
+    /// Reads a page of raw rows.
     RawScan {
         /// Must lie inside the Region.
         range: KeyRange,
         /// Maximum number of rows; at least 1.
         limit: u32,
-        /// Stop after so many bytes of keys and values. The first row may have more, up to [`SMALL_VALUE`]; of a
-        /// larger one only the size is returned ([`ReadReply::TooLong`]).
+        /// Maximum size of keys and values. The first row may exceed it, up to [`SMALL_VALUE`];
+        /// beyond that, only its size is returned ([`ReadReply::TooLong`]).
         max_bytes: u64,
-        /// From the end of the range to its start.
         reverse: bool,
-        /// Leave values out.
         keys_only: bool,
     },
-    /// Count, bytes and order-independent checksum of raw rows.
+    /// Computes the count, size and order-independent checksum of raw rows.
     RawChecksum {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Maximum number of rows to look at in one go.
+        /// Maximum number of rows to scan.
         limit: u32,
     },
-    /// Rows of PD.
+    /// Reads PD's rows.
     SystemScan {
         /// Must lie inside the system Region.
         range: KeyRange,
     },
-    /// Transactional values, in the order asked.
+    /// Reads transactional keys, in the order given.
     TxnGet {
-        /// At least one.
+        /// Must not be empty.
         keys: Vec<Key>,
-        /// Timestamp of the read.
         view: ReadView,
-        /// Leave values out.
         keys_only: bool,
-        /// The reply ends before the value that would take it beyond this.
+        /// The reply stops before the first value that would exceed this total.
         max_bytes: u64,
     },
-    /// A page of transactional rows. A lock in the way ends the page.
+    /// Reads a page of transactional rows, stopping at the first blocking lock.
     TxnScan {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Timestamp of the read.
         view: ReadView,
         /// Maximum number of rows; at least 1.
         limit: u32,
-        /// Stop after so many bytes of keys and values. The first row may have more, up to [`SMALL_VALUE`]; of a
-        /// larger one only the size is returned ([`ReadReply::TooLong`]).
+        /// Maximum size of keys and values. The first row may exceed it, up to [`SMALL_VALUE`];
+        /// beyond that, only its size is returned ([`ReadReply::TooLong`]).
         max_bytes: u64,
-        /// From the end of the range to its start.
         reverse: bool,
-        /// Leave values out.
         keys_only: bool,
     },
-    /// What a transaction larger than memory has flushed and not committed.
+    /// Reads the flushed but uncommitted writes of a larger-than-memory transaction.
     TxnBufferGet {
-        /// At least one.
+        /// Must not be empty.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
     },
-    /// Locks of transactions that began at or below a timestamp.
+    /// Lists the locks of transactions that started at or before `max_ts`.
     ScanLocks {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Up to this one.
         max_ts: Timestamp,
-        /// Maximum number; at least 1.
+        /// Maximum number of locks; at least 1.
         limit: u32,
     },
-    /// All that is stored about a key.
+    /// Reads a key's lock and versions.
     MvccByKey {
-        /// Which key.
         key: Key,
-        /// Versions above it are left out.
+        /// Newer versions are omitted.
         newest: Timestamp,
     },
-    /// The first key of the range that a transaction touched, and all that is stored about it.
+    /// Reads the lock and versions of the first key in the range that a transaction touched.
     MvccByStart {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Which transaction.
         start_ts: Timestamp,
     },
-    /// Keys whose newest value has ended, for the one who removes them.
+    /// Lists keys whose newest value has expired by `now`, so that they can be removed.
     ScanExpired {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Values that ended by then.
         now: UnixMillis,
-        /// Maximum number; at least 1.
+        /// Maximum number of keys; at least 1.
         limit: u32,
-        /// Maximum number of rows to look at.
+        /// Maximum number of rows to scan.
         max_rows: u32,
     },
-    /// As [`ReadCommand::MvccByKey`], for those who have little memory.
+    /// Like [`ReadCommand::MvccByKey`], with a limit on the size of the reply.
     History {
-        /// The versions of this key are read.
         key: Key,
-        /// Versions above it are left out.
+        /// Newer versions are omitted.
         newest: Timestamp,
-        /// If the reply would have more bytes, only their number is returned ([`ReadReply::TooLong`]).
+        /// If the reply would be larger, only its size is returned ([`ReadReply::TooLong`]).
         max_bytes: u64,
     },
 }
 
 impl ReadCommand {
-    /// Does everything asked for lie inside `range`?
+    /// Returns whether all requested keys are within `range`.
     #[must_use]
     pub fn is_inside(&self, range: &KeyRange) -> bool {
         match self {
@@ -397,7 +370,7 @@ impl ReadCommand {
         }
     }
 
-    /// Maximum bytes of the reply, if the command says so.
+    /// Returns the size limit for the reply, if the command has one.
     #[must_use]
     pub fn max_bytes(&self) -> Option<u64> {
         match self {
@@ -416,7 +389,7 @@ impl ReadCommand {
         }
     }
 
-    /// The view of a snapshot read in the transactional space.
+    /// Returns the read view, if this is a transactional get or scan.
     #[must_use]
     pub fn view(&self) -> Option<&ReadView> {
         match self {
@@ -435,25 +408,23 @@ impl ReadCommand {
     }
 }
 
-/// A raw value as read.
+/// A row returned by a raw read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawRow {
     /// Stored key.
     pub key: Key,
     /// User value; empty for `keys_only`.
     pub value: Bytes,
-    /// When it ends, if ever.
     pub expires_at: Option<UnixMillis>,
 }
 
-/// Sum over raw rows. Order does not matter, so sums over parts add up with [`RawChecksum::merge`].
+/// An order-independent checksum of raw rows. Combine partial sums with [`RawChecksum::merge`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RawChecksum {
     /// XOR over rows of XXH3-64 of (user key length as 4 bytes little endian, user key, user value).
     pub xor: u64,
-    /// Rows.
     pub rows: u64,
-    /// Bytes of user keys and user values.
+    /// Total size of the user keys and values.
     pub bytes: u64,
 }
 
@@ -470,7 +441,7 @@ impl RawChecksum {
         self.bytes += (user_key.len() + value.len()) as u64;
     }
 
-    /// Adds another part.
+    /// Adds the checksum of another set of rows.
     pub fn merge(&mut self, other: &Self) {
         self.xor ^= other.xor;
         self.rows += other.rows;
@@ -478,55 +449,56 @@ impl RawChecksum {
     }
 }
 
-/// What a read command answers.
+/// The reply to a [`ReadCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadReply {
-    /// Answer of [`ReadCommand::RawGet`], one for each of the first keys; the others did not fit.
+    /// Reply to [`ReadCommand::RawGet`]: one entry per key, for as many keys as fit.
     Values(Vec<Option<RawRow>>),
-    /// Answer of [`ReadCommand::RawScan`] and [`ReadCommand::SystemScan`].
+    /// Reply to [`ReadCommand::RawScan`] and [`ReadCommand::SystemScan`].
     Rows {
         /// In scan order.
         rows: Vec<RawRow>,
-        /// What is left to scan; `None` at the end.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
     },
-    /// Answer of [`ReadCommand::RawChecksum`].
+    /// Reply to [`ReadCommand::RawChecksum`].
     Checksum {
-        /// Over the rows looked at.
+        /// Covers only the rows scanned.
         sum: RawChecksum,
-        /// What is left to look at; `None` at the end.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
     },
-    /// Answer of [`ReadCommand::TxnGet`], one for each of the first keys (the others did not fit), and of
-    /// [`ReadCommand::TxnBufferGet`], one for each key.
+    /// Reply to [`ReadCommand::TxnBufferGet`] and [`ReadCommand::TxnGet`]: one entry per key. The
+    /// latter returns only as many keys as fit.
     TxnValues(Vec<TxnValue>),
-    /// Answer of [`ReadCommand::TxnScan`].
+    /// Reply to [`ReadCommand::TxnScan`].
     TxnRows {
         /// In scan order.
         rows: Vec<TxnRow>,
-        /// What is left to scan; `None` at the end.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
-        /// The page ended at this lock, which must be resolved before `rest` is read; of a scan with
-        /// [`crate::txn::ReadIsolation::ReadCommitted`], a lock that it has passed.
+        /// The lock that ended the page, which must be resolved before reading `rest`. With
+        /// [`crate::txn::ReadIsolation::ReadCommitted`], a lock that the scan ignored.
         lock: Option<Box<LockInfo>>,
     },
-    /// Answer of [`ReadCommand::ScanLocks`].
+    /// Reply to [`ReadCommand::ScanLocks`].
     Locks {
         /// In key order.
         locks: Vec<LockInfo>,
-        /// What is left to look at; `None` at the end.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
     },
-    /// Answer of [`ReadCommand::MvccByKey`], [`ReadCommand::MvccByStart`] and [`ReadCommand::History`].
+    /// Reply to [`ReadCommand::MvccByKey`], [`ReadCommand::MvccByStart`] and
+    /// [`ReadCommand::History`].
     Mvcc(Option<Box<MvccHistory>>),
-    /// Answer of [`ReadCommand::ScanExpired`].
+    /// Reply to [`ReadCommand::ScanExpired`].
     Expired {
-        /// Keys, and the commit of the value that has ended.
+        /// Each key with the commit timestamp of its expired value.
         keys: Vec<(Key, Timestamp)>,
-        /// What is left to look at; `None` at the end.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
     },
-    /// Answer of reads with `max_bytes` if the first value or row does not fit: the bytes that it needs.
+    /// The first value or row does not fit in `max_bytes`. Holds the number of bytes required.
     TooLong(u64),
 }
 

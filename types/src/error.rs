@@ -1,27 +1,26 @@
-//! Error classes, stable codes, and what a Region answers instead of a reply.
+//! Error classes, stable error codes and Region errors.
 use crate::ids::{RegionId, StoreId};
 use crate::region::{Peer, Region};
 use serde::{Deserialize, Serialize};
 
-/// How a caller reacts.
+/// A category of error that tells the caller how to react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// The same request may succeed later or elsewhere; it had no effect.
     Retry,
-    /// The request conflicts with the present state.
+    /// The request conflicts with the current state.
     Conflict,
-    /// The request itself is wrong.
+    /// The request is invalid.
     BadInput,
-    /// Whether the request had an effect is not known.
+    /// The request may or may not have taken effect.
     Unknown,
     /// A bug or a damaged disk.
     Fatal,
 }
 
-/// Stable codes of the API. Never renamed; `docs/ERRORS.md` has a paragraph for each.
+/// Stable API error codes. They are never renamed, and each is documented in `docs/ERRORS.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[allow(missing_docs, reason = "the meaning of each is its `title`")]
 pub enum Code {
     BadJson,
     UnknownField,
@@ -132,7 +131,7 @@ impl Code {
         Self::OperatorRunning,
     ];
 
-    /// The code as it stands in replies, such as `KEY_NOT_FOUND`.
+    /// Returns the code as it appears in responses, e.g. `KEY_NOT_FOUND`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -190,65 +189,69 @@ impl Code {
         }
     }
 
-    /// One sentence for people: what happened.
+    /// Returns a one-sentence, human-readable summary.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
-            Self::BadJson => "The body is not the JSON that this operation expects",
+            Self::BadJson => "The request body is not valid JSON for this operation",
             Self::UnknownField => "Unknown field or parameter",
             Self::BadEncoding => "A key or value is not encoded correctly",
             Self::BadRange => "The key range is inverted or incomplete",
             Self::BadCursor => "The cursor is not valid for this request",
             Self::BadConsistency => "Unknown consistency level",
-            Self::BadParameter => "The value of a parameter is not allowed",
+            Self::BadParameter => "A parameter has an invalid value",
             Self::BadHost => "The request's Host or Origin is not allowed",
             Self::IdempotencyUnsupported => "This operation does not support Idempotency-Key",
-            Self::ConfirmationNeeded => "This operation needs an explicit confirmation",
-            Self::KeyNotFound => "The key has no value",
+            Self::ConfirmationNeeded => "This operation requires explicit confirmation",
+            Self::KeyNotFound => "The key does not exist",
             Self::RegionNotFound => "There is no Region with this id",
             Self::StoreNotFound => "There is no Store with this id",
-            Self::NotFound => "There is nothing at this path",
-            Self::MethodNotAllowed => "The path exists, but not with this method",
-            Self::OperatorConflict => "This change is not possible now",
+            Self::NotFound => "No resource exists at this path",
+            Self::MethodNotAllowed => "The method is not allowed for this path",
+            Self::OperatorConflict => "This change is not currently possible",
             Self::OperatorRunning => "Another operator is changing the Region",
             Self::StoreNotEmpty => "The Store still holds replicas",
-            Self::CasMismatch => "The precondition does not hold",
-            Self::TooLarge => "The request is larger than a limit",
+            Self::CasMismatch => "The precondition failed",
+            Self::TooLarge => "The request exceeds a size limit",
             Self::NotUtf8 => "A key or value cannot be returned in the requested encoding",
-            Self::ServerBusy => "The node is busy: a limit is reached",
-            Self::RegionUnavailable => "The Region did not serve before the deadline",
+            Self::ServerBusy => "The node is too busy to handle the request",
+            Self::RegionUnavailable => "The Region did not become available before the deadline",
             Self::NoQuorum => "The Region has no reachable majority",
-            Self::DiskFull => "The disk of a Store is full",
+            Self::DiskFull => "A Store's disk is full",
             Self::PdUnavailable => "The Placement Driver has no reachable leader",
             Self::NotReady => "The node is not ready for requests",
-            Self::RequestTimeout => "The body of the request arrived too slowly",
-            Self::Internal => "The server has a bug",
-            Self::ActorCrashed => "The actor that held the request crashed and was restarted",
-            Self::Corruption => "Stored data is damaged",
+            Self::RequestTimeout => "The request body arrived too slowly",
+            Self::Internal => "An internal server error occurred",
+            Self::ActorCrashed => "The actor handling the request crashed and was restarted",
+            Self::Corruption => "Stored data is corrupt",
             Self::NotSupported => "This build does not support the operation",
             Self::DeadlineExceeded => "The deadline passed; the request had no effect",
-            Self::OutcomeUnknown => "It is not known whether the write took effect",
-            Self::SnapshotGone => "Old versions that the read needs may have been collected",
+            Self::OutcomeUnknown => "The write may or may not have taken effect",
+            Self::SnapshotGone => {
+                "Old versions that the read needs may have been garbage-collected"
+            }
             Self::TxnNotFound => "There is no such transaction",
-            Self::LeaseNotFound => "The lease has ended",
-            Self::TxnExpired => "The transaction is over",
+            Self::LeaseNotFound => "The lease has expired or does not exist",
+            Self::TxnExpired => "The transaction is no longer active",
             Self::WriteConflict => "Another transaction changed this key first",
             Self::Deadlock => "Transactions were waiting for each other",
             Self::LockWaitTimeout => "Another transaction holds the lock",
             Self::AlreadyExists => "The key already exists",
-            Self::AssertionFailed => "A key is not as the request asserts",
-            Self::CommitTsExpired => "The transaction must commit later than it tried to",
+            Self::AssertionFailed => "An assertion about a key failed",
+            Self::CommitTsExpired => "The commit timestamp is too old",
             Self::TxnRolledBack => "The transaction was rolled back",
             Self::IdempotentInProgress => "The same request is still running",
-            Self::IdempotencyMismatch => "The Idempotency-Key was used for another request",
+            Self::IdempotencyMismatch => {
+                "The Idempotency-Key was already used for a different request"
+            }
             Self::NotAnInteger => "A value is not a decimal integer",
             Self::DataNotReady => "No replica is as fresh as requested",
-            Self::TxnOutcomeUnknown => "It is not known whether the transaction committed",
-            Self::TxnCommitted => "The transaction has committed",
+            Self::TxnOutcomeUnknown => "The transaction may or may not have committed",
+            Self::TxnCommitted => "The transaction has already committed",
         }
     }
 
-    /// How a caller reacts.
+    /// Returns how the caller should handle this error.
     #[must_use]
     pub const fn class(self) -> Class {
         match self {
@@ -303,7 +306,7 @@ impl Code {
         }
     }
 
-    /// Can the same request succeed later without being changed?
+    /// Returns whether the same request may succeed if retried unchanged.
     #[must_use]
     pub fn is_retryable(self) -> bool {
         self.class() == Class::Retry
@@ -317,138 +320,81 @@ impl Code {
     }
 }
 
-/// What a Region, its store or its node answers instead of a reply. All but
-/// [`RegionError::OutcomeUnknown`] promise that a write had no effect and never will.
+/// An error from a Region, its Store or its node. Every variant except
+/// [`RegionError::OutcomeUnknown`] guarantees that a write had no effect and never will.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum RegionError {
-    /// Another replica leads.
     #[error("this Store does not lead Region {region}{}", elsewhere(leader.as_ref()))]
     NotLeader {
-        /// Which Region.
         region: RegionId,
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<Peer>,
     },
-    /// This store has no such Region.
     #[error("Store {store} has no Region {region}")]
-    RegionNotFound {
-        /// Which Region.
-        region: RegionId,
-        /// Which store was asked.
-        store: StoreId,
-    },
-    /// The Region has another shape by now.
+    RegionNotFound { region: RegionId, store: StoreId },
+    /// The request was routed with a stale epoch.
     #[error("Region {} has changed its range or members", current.id)]
-    EpochNotMatch {
-        /// Its shape now.
-        current: Box<Region>,
-    },
-    /// A key of the request lies outside the Region.
+    EpochNotMatch { current: Box<Region> },
     #[error("a key lies outside Region {region}")]
-    KeyNotInRegion {
-        /// Which Region.
-        region: RegionId,
-    },
-    /// A queue is full, or the disk is behind.
+    KeyNotInRegion { region: RegionId },
+    /// A queue is full, or the disk cannot keep up.
     #[error("{what} is busy; retry after {backoff_ms} ms")]
-    ServerIsBusy {
-        /// Which queue.
-        what: BusyReason,
-        /// When to try again.
-        backoff_ms: u64,
-    },
+    ServerIsBusy { what: BusyReason, backoff_ms: u64 },
     /// The proposal was dropped: another leader's entry took its place. It had no effect.
-    #[error("the proposal was overtaken by another leader")]
+    #[error("the proposal was superseded by another leader's entry")]
     StaleCommand,
-    /// The replica cannot serve this yet (it starts, takes a snapshot, or changes its leader).
+    /// The replica is starting, installing a snapshot or changing leader.
     #[error("Region {region} is not ready: {why}")]
-    NotReady {
-        /// Which Region.
-        region: RegionId,
-        /// Why.
-        why: NotReadyReason,
-    },
-    /// The replica crashed too often, or cannot apply an entry; it serves no more.
+    NotReady { region: RegionId, why: NotReadyReason },
+    /// The replica has stopped serving because it crashed too often or cannot apply an entry.
     #[error("Region {region} is halted on Store {store}")]
-    RegionHalted {
-        /// Which Region.
-        region: RegionId,
-        /// Which store.
-        store: StoreId,
-    },
-    /// The request is larger than a Raft entry may be.
-    #[error("{actual} bytes are more than a Raft entry may hold ({limit})")]
-    EntryTooLarge {
-        /// Size of the request.
-        actual: u64,
-        /// Largest allowed.
-        limit: u64,
-    },
-    /// The reply to a read does not fit into a message between nodes.
-    #[error("the reply takes {actual} bytes; a message between nodes holds {limit}")]
-    ReplyTooLarge {
-        /// Size of the reply.
-        actual: u64,
-        /// Largest allowed.
-        limit: u64,
-    },
-    /// No space left for writes.
+    RegionHalted { region: RegionId, store: StoreId },
+    /// The request exceeds the maximum size of a Raft entry.
+    #[error("{actual} bytes exceeds the Raft entry size limit ({limit})")]
+    EntryTooLarge { actual: u64, limit: u64 },
+    /// The reply to a read exceeds the maximum size of a message between nodes.
+    #[error("the reply is {actual} bytes, but messages between nodes are limited to {limit}")]
+    ReplyTooLarge { actual: u64, limit: u64 },
     #[error("the disk of Store {store} is full")]
-    DiskFull {
-        /// Which store.
-        store: StoreId,
-    },
+    DiskFull { store: StoreId },
     /// The deadline passed before anything was proposed.
     #[error("the deadline passed while the request was queued")]
     DeadlineExceeded,
-    /// The write was proposed and what became of it is not known.
+    /// The write was proposed and may or may not take effect.
     #[error("the outcome is unknown: {why}")]
-    OutcomeUnknown {
-        /// Why it is not known.
-        why: UnknownReason,
-    },
-    /// A change of members or a transfer cannot be made now.
-    #[error("the change was refused: {why}")]
-    ChangeRefused {
-        /// Why.
-        why: String,
-    },
-    /// The message came from another cluster or for another store.
+    OutcomeUnknown { why: UnknownReason },
+    /// A membership change or leader transfer is not possible right now.
+    #[error("the change was rejected: {why}")]
+    ChangeRefused { why: String },
+    /// The message came from another cluster or was addressed to another Store.
     #[error("the request was meant for another cluster or store")]
     WrongRecipient,
-    /// The bytes of a request or of stored data do not decode.
+    /// A request or stored data could not be decoded.
     #[error("cannot decode: {what}")]
-    Malformed {
-        /// What.
-        what: String,
-    },
-    /// The leader is new and does not know yet which timestamps were read before its time: it cannot
-    /// choose a commit timestamp by itself.
+    Malformed { what: String },
+    /// A new leader cannot choose commit timestamps until it has an upper bound on the timestamps
+    /// read under earlier leaders.
     #[error("the leader of Region {region} does not know the largest read timestamp yet")]
-    MaxTimestampNotSynced {
-        /// Which Region.
-        region: RegionId,
-    },
+    MaxTimestampNotSynced { region: RegionId },
 }
 
 fn elsewhere(leader: Option<&Peer>) -> String {
     leader.map_or_else(String::new, |leader| format!("; Store {} does", leader.store))
 }
 
-/// Which queue was full.
+/// The queue that was full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BusyReason {
-    /// Mailbox of an actor.
+    /// An actor's mailbox.
     Mailbox,
-    /// Proposals in flight of one Region.
+    /// A Region's in-flight proposals.
     Proposals,
     /// The forwarding stream to another node.
     Forwarding,
-    /// Read pool.
     ReadPool,
-    /// The whole node's admission.
+    /// Node-wide admission control.
     Node,
-    /// Transactional commands at a Store.
+    /// A Store's transaction commands.
     TxnScheduler,
 }
 
@@ -468,19 +414,18 @@ impl std::fmt::Display for BusyReason {
 /// Why a replica cannot serve yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NotReadyReason {
-    /// It has no data yet.
+    /// The replica has no data yet.
     Uninitialised,
     /// The leader has not yet applied an entry of its own term.
     NewTerm,
-    /// It restarts after a crash.
+    /// The replica is restarting after a crash.
     Restarting,
-    /// It hands leadership over.
+    /// A leader transfer is in progress.
     TransferringLeader,
-    /// The node stops.
     Stopping,
-    /// Its Store has not heard from the Placement Driver which versions are still served.
+    /// The Store has not received the safe point from PD.
     SafePointUnknown,
-    /// Its Store cannot ask the Placement Driver whether it has given the timestamp of the request.
+    /// The Store cannot reach PD to verify that the request's timestamp has been issued.
     TimestampUnchecked,
 }
 
@@ -490,10 +435,10 @@ impl std::fmt::Display for NotReadyReason {
             Self::Uninitialised => "it is waiting for a snapshot",
             Self::NewTerm => "it has a new leader",
             Self::Restarting => "it is restarting after a crash",
-            Self::TransferringLeader => "it is handing over leadership",
+            Self::TransferringLeader => "it is transferring leadership",
             Self::Stopping => "its node is stopping",
             Self::SafePointUnknown => {
-                "its Store has not heard from the Placement Driver which versions are served"
+                "its Store has not received the safe point from the Placement Driver"
             }
             Self::TimestampUnchecked => {
                 "its Store cannot reach the Placement Driver to check the timestamp"
@@ -502,7 +447,7 @@ impl std::fmt::Display for NotReadyReason {
     }
 }
 
-/// Why an outcome is not known.
+/// Why an outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum UnknownReason {
     /// The deadline passed after the proposal.
@@ -515,9 +460,9 @@ pub enum UnknownReason {
     PeerRemoved,
     /// A snapshot replaced the log that held the proposal.
     Snapshot,
-    /// Leadership moved on while a member change was in flight.
+    /// The leader changed while a membership change was in flight.
     LeaderChanged,
-    /// The answer does not fit into a message between nodes.
+    /// The reply exceeds the maximum size of a message between nodes.
     ReplyTooLarge,
 }
 
@@ -525,7 +470,7 @@ impl std::fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Deadline => "the deadline passed after the write was proposed",
-            Self::ConnectionLost => "the connection to the leader's node broke",
+            Self::ConnectionLost => "the connection to the leader's node was lost",
             Self::ActorCrashed => "the replica that held the write crashed",
             Self::PeerRemoved => "the replica was removed while the write was in flight",
             Self::LeaderChanged => "leadership moved while the change was in flight",
@@ -536,7 +481,7 @@ impl std::fmt::Display for UnknownReason {
 }
 
 impl RegionError {
-    /// How a caller reacts.
+    /// Returns how the caller should handle this error.
     #[must_use]
     pub const fn class(&self) -> Class {
         match self {

@@ -1,7 +1,7 @@
-//! What rows and other items take in memory. Limits on the memory of requests count this.
+//! Estimates the memory used by rows and other items, for request memory limits.
 //!
-//! The structures around keys and values count too: thousands of rows that are almost empty still fill the memory.
-//! An item's JSON takes no more than its structures, apart from the encoding of its bytes.
+//! Per-item overhead is included, because thousands of nearly empty rows can still exhaust memory.
+//! An item's JSON form is no larger than its footprint, apart from the encoding of its bytes.
 use crate::command::RawRow;
 use crate::key::{Key, KeyRange};
 use crate::pd::RegionRoute;
@@ -9,12 +9,13 @@ use crate::txn::deadlock::{DeadlockRecord, LockWait, WaitEdge};
 use crate::txn::session::{OneShotOutcome, TxnOpResult};
 use crate::txn::{LockInfo, MvccHistory, MvccVersion, TxnRow};
 
-/// Bytes of an item beside its key and value. A row is a structure of 88 bytes, and its key is an allocation of its own.
+/// Per-item overhead in addition to the key and value. A row is an 88-byte struct, and its key is a
+/// separate allocation.
 pub const ITEM_BYTES: u64 = 128;
 
-/// Something that is held in memory.
+/// A value whose memory use can be estimated.
 pub trait Footprint {
-    /// Bytes that it takes.
+    /// Returns the estimated memory use in bytes.
     fn footprint(&self) -> u64;
 }
 
@@ -42,7 +43,7 @@ impl<A: Footprint, B: Footprint> Footprint for (A, B) {
     }
 }
 
-/// A key or a value, as an item of its own.
+/// Counts a standalone key or value as one item.
 impl Footprint for Key {
     fn footprint(&self) -> u64 {
         self.len() as u64 + ITEM_BYTES

@@ -10,13 +10,13 @@ macro_rules! id {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The bare number, for codecs and display.
+            /// Returns the underlying number.
             #[must_use]
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The number that follows. Ids and indexes never reach the end of `u64`.
+            /// Returns the next value. Ids and indexes never overflow `u64`.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -44,11 +44,11 @@ macro_rules! id {
 }
 
 id! {
-    /// Identifies a cluster: a message of another cluster is dropped and counted. Never 0.
+    /// Identifies a cluster. Messages from other clusters are dropped and counted. Never 0.
     ClusterId
 }
 id! {
-    /// A process of the cluster. A node runs one or more Stores. Never 0.
+    /// A node: one process in the cluster, running one or more Stores. Never 0.
     NodeId
 }
 id! {
@@ -60,7 +60,7 @@ id! {
     RegionId
 }
 id! {
-    /// One replica of one Region. Never used twice in the life of a cluster. Never 0.
+    /// One replica of a Region. Never reused within a cluster, and never 0.
     PeerId
 }
 id! {
@@ -72,28 +72,28 @@ id! {
     Term
 }
 id! {
-    /// Life of an actor: grows by one at every (re)start, so that late messages of an earlier life
-    /// are recognised and dropped.
+    /// An actor's incarnation number. Incremented on every start, so that late messages from an
+    /// earlier incarnation can be recognised and dropped.
     Generation
 }
 id! {
-    /// Hybrid timestamp of the oracle: physical milliseconds since 1970 in the upper 46 bits, a
+    /// A hybrid timestamp from the oracle: Unix time in milliseconds in the upper 46 bits, and a
     /// logical counter in the lower 18.
     Timestamp
 }
 id! {
-    /// Wall-clock milliseconds since 1970, only for expiry of values and for people; never for
-    /// leases or time-outs.
+    /// Wall-clock Unix time in milliseconds. Used only for value expiry and display, never for
+    /// leader leases or timeouts.
     UnixMillis
 }
 
-/// Bits of a [`Timestamp`] that count within one millisecond.
+/// Width of the logical counter in a [`Timestamp`].
 pub const TIMESTAMP_LOGICAL_BITS: u32 = 18;
 
 impl Timestamp {
-    /// None: no transaction, or not known.
+    /// Stands for "no transaction" or "unknown".
     pub const ZERO: Self = Self(0);
-    /// Behind all: reads with it see the newest commit.
+    /// Later than every other timestamp. A read at this timestamp sees the latest commit.
     pub const MAX: Self = Self(u64::MAX);
 
     /// Builds a timestamp. `logical` must be below 2^18.
@@ -103,24 +103,24 @@ impl Timestamp {
         Self((physical_ms << TIMESTAMP_LOGICAL_BITS) | logical)
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the physical part, as Unix time in milliseconds.
     #[must_use]
     pub const fn physical_ms(self) -> u64 {
         self.0 >> TIMESTAMP_LOGICAL_BITS
     }
 
-    /// Counter within the millisecond.
+    /// Returns the logical counter within the millisecond.
     #[must_use]
     pub const fn logical(self) -> u64 {
         self.0 & ((1 << TIMESTAMP_LOGICAL_BITS) - 1)
     }
 }
 
-/// The Region whose rows are PD's own state. It lies outside every user key range.
+/// The Region that stores PD's state. It lies outside every user key range.
 pub const SYSTEM_REGION: RegionId = RegionId(1);
 
-/// Index and term at which every new Region's log starts. Starting above 0 makes the state of a
-/// freshly created replica different from that of an empty disk (as in TiKV).
+/// The index at which a new Region's log starts. As in TiKV, starting above 0 distinguishes a newly
+/// created replica from an empty disk.
 pub const RAFT_INIT_INDEX: LogIndex = LogIndex(5);
 /// See [`RAFT_INIT_INDEX`].
 pub const RAFT_INIT_TERM: Term = Term(5);

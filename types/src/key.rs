@@ -1,6 +1,6 @@
 //! Keys and key ranges.
 //!
-//! Every stored data key starts with one byte that names its space, so that spaces never mix and a
+//! Every stored data key starts with a byte identifying its key space, so spaces never overlap and a
 //! Region boundary is a plain byte string (API V2 of TiKV):
 //!
 //! ```text
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A stored data key, with its mode prefix. Longest user key: see `config` (8 KiB by default).
+/// A stored key, including its prefix. `config` limits user keys to 8 KiB by default.
 pub type Key = Bytes;
 
 /// First byte of PD's rows.
@@ -21,18 +21,18 @@ pub const SYSTEM_PREFIX: u8 = b's';
 pub const RAW_PREFIX: u8 = b'r';
 /// First byte of a transactional key.
 pub const TXN_PREFIX: u8 = b'x';
-/// Bytes in front of the user key: mode and keyspace.
+/// Length of the prefix before the user key: the mode byte and the keyspace.
 pub const PREFIX_LEN: usize = 4;
 
-/// The keyspace of the rows that coordinators of transactions keep. Clients cannot write there.
+/// The keyspace for the transaction coordinators' own rows. Clients cannot write to it.
 pub const COORDINATOR_KEYSPACE: u32 = 0x00FF_FFFE;
-/// There, the small rows that keep leases begin like this.
+/// Prefix of the small rows that store leases, within [`COORDINATOR_KEYSPACE`].
 pub const LEASE_ROWS: &[u8] = b"lease/";
-/// There, the rows that bind keys to leases begin like this.
+/// Prefix of the rows that bind keys to leases, within [`COORDINATOR_KEYSPACE`].
 pub const LEASE_BINDINGS: &[u8] = b"leased/";
 
-/// Does the row bind a key to a lease? As the primary of a transaction it says that this deletes the key, since the
-/// lease is over.
+/// Returns whether `row` binds a key to a lease. A transaction with such a row as its primary is
+/// deleting the key because the lease has ended.
 #[must_use]
 pub fn is_lease_binding(row: &Key) -> bool {
     row.starts_with(&txn_key(COORDINATOR_KEYSPACE, LEASE_BINDINGS))
@@ -41,41 +41,41 @@ pub fn is_lease_binding(row: &Key) -> bool {
 /// Half-open range `[start, end)` of stored keys. An empty `end` means "to the end of all keys".
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// First key inside.
+    /// Inclusive.
     pub start: Key,
-    /// First key behind; empty = unbounded.
+    /// Exclusive; empty means unbounded.
     pub end: Key,
 }
 
 impl KeyRange {
-    /// `[start, end)`; an empty `end` is unbounded.
+    /// Creates the range `[start, end)`. An empty `end` is unbounded.
     #[must_use]
     pub fn new(start: impl Into<Key>, end: impl Into<Key>) -> Self {
         Self { start: start.into(), end: end.into() }
     }
 
-    /// The rows of PD.
+    /// Returns the range of PD's rows.
     #[must_use]
     pub fn system() -> Self {
         Self::new(&b"s"[..], &b"t"[..])
     }
 
-    /// Everything that is not in [`KeyRange::system`] and may belong to a data Region: the raw
-    /// prefix `r` sorts below `s`, the transactional prefix `x` above, so data lies on both sides.
+    /// Returns the entire raw key space. It sorts just before [`KeyRange::system`], and the
+    /// transactional key space sorts after, so user data lies on both sides.
     #[must_use]
     pub fn raw_space() -> Self {
         Self::new(raw_key(0, b""), &b"s"[..])
     }
 
-    /// All keys of the transactional space.
+    /// Returns the entire transactional key space.
     #[must_use]
     pub fn txn_space() -> Self {
         Self::new(txn_key(0, b""), prefix_end(&[TXN_PREFIX]))
     }
 
-    /// The range that the rows of this range take in the engine: transactional rows are stored under
-    /// [memcomparable](encode_ordered) keys, all others under their own. A range that holds data
-    /// lies within one space.
+    /// Returns the corresponding range of engine keys. Transactional rows use
+    /// [memcomparable](encode_ordered) keys; all other keys are stored as is. A data range never
+    /// spans key spaces.
     #[must_use]
     pub fn data_range(&self) -> Self {
         if self.start.first() != Some(&TXN_PREFIX) {
@@ -85,32 +85,32 @@ impl KeyRange {
         Self { start: encode_ordered(&self.start), end }
     }
 
-    /// All keys with `prefix`.
+    /// Returns the range of all keys that start with `prefix`.
     #[must_use]
     pub fn prefix(prefix: &[u8]) -> Self {
         Self { start: Bytes::copy_from_slice(prefix), end: prefix_end(prefix) }
     }
 
-    /// Is `key` inside?
+    /// Returns whether `key` is in the range.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_ref() && (self.end.is_empty() || key < self.end.as_ref())
     }
 
-    /// Is all of `other` inside?
+    /// Returns whether `other` lies entirely within the range.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let end_inside = self.end.is_empty() || (!other.end.is_empty() && other.end <= self.end);
         other.start >= self.start && end_inside
     }
 
-    /// Does no key lie inside?
+    /// Returns whether the range contains no keys.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.end.is_empty() && self.start >= self.end
     }
 
-    /// The part that lies in both, if any.
+    /// Returns the overlap of the two ranges, if any.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Option<Self> {
         let start = self.start.clone().max(other.start.clone());
@@ -130,7 +130,7 @@ impl fmt::Debug for KeyRange {
     }
 }
 
-/// The smallest key that is greater than every key with `prefix`; empty if there is none.
+/// Returns the smallest key greater than every key with `prefix`, or an empty key if there is none.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Key {
     let mut end = prefix.to_vec();
@@ -143,7 +143,7 @@ pub fn prefix_end(prefix: &[u8]) -> Key {
     Bytes::new()
 }
 
-/// The smallest key that is greater than `key`.
+/// Returns the smallest key greater than `key`.
 #[must_use]
 pub fn successor(key: &[u8]) -> Key {
     let mut next = Vec::with_capacity(key.len() + 1);
@@ -152,20 +152,20 @@ pub fn successor(key: &[u8]) -> Key {
     next.into()
 }
 
-/// The stored key of a raw user key. `keyspace` must be below 2^24.
+/// Returns the stored key for a raw user key. `keyspace` must be below 2^24.
 #[must_use]
 pub fn raw_key(keyspace: u32, user_key: &[u8]) -> Key {
     space_key(RAW_PREFIX, keyspace, user_key)
 }
 
-/// The stored key of a transactional user key. `keyspace` must be below 2^24.
+/// Returns the stored key for a transactional user key. `keyspace` must be below 2^24.
 #[must_use]
 pub fn txn_key(keyspace: u32, user_key: &[u8]) -> Key {
     space_key(TXN_PREFIX, keyspace, user_key)
 }
 
-/// The range of one keyspace of the transactional space, limited to user keys `[start, end)`. An
-/// empty user `end` means the end of the keyspace.
+/// Returns the stored range for the transactional user keys `[start, end)` in `keyspace`. An empty
+/// `end` means the end of the keyspace.
 #[must_use]
 pub fn txn_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
     let stored_end =
@@ -173,11 +173,12 @@ pub fn txn_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
     KeyRange::new(txn_key(keyspace, start), stored_end)
 }
 
-/// Bytes of a group of [`encode_ordered`].
+/// Number of key bytes per group in [`encode_ordered`].
 const GROUP: usize = 8;
 
-/// Encodes a key so that what is put behind it (a timestamp) never changes the order of keys: groups
-/// of eight bytes, each followed by a byte `0xff - zeros`, the last group padded with that many zeros.
+/// Encodes a key so that appending a suffix, such as a timestamp, preserves key order. The key is
+/// split into groups of eight bytes, the last padded with zeros. Each group is followed by the
+/// marker byte `0xff - padding`.
 ///
 /// ```text
 /// "a"         61 00 00 00 00 00 00 00 f8
@@ -190,7 +191,7 @@ pub fn encode_ordered(key: &[u8]) -> Key {
     encoded.into()
 }
 
-/// Appends [`encode_ordered`] of `key`.
+/// Like [`encode_ordered`], but appends to `encoded`.
 pub fn encode_ordered_to(key: &[u8], encoded: &mut Vec<u8>) {
     let mut groups = key.chunks_exact(GROUP);
     for group in &mut groups {
@@ -203,14 +204,14 @@ pub fn encode_ordered_to(key: &[u8], encoded: &mut Vec<u8>) {
     encoded.push(u8::MAX - (GROUP - last.len()) as u8);
 }
 
-/// Length of [`encode_ordered`] of a key of `len` bytes.
+/// Returns the length that [`encode_ordered`] produces for a key of `len` bytes.
 #[must_use]
 pub const fn ordered_len(len: usize) -> usize {
     (len / GROUP + 1) * (GROUP + 1)
 }
 
-/// Reads a key that [`encode_ordered`] wrote at the front of `bytes`, and says how many bytes it took.
-/// `None` if there is none.
+/// Decodes an [`encode_ordered`] key from the start of `bytes`. Returns the key and the number of
+/// bytes consumed, or `None` if the encoding is invalid.
 #[must_use]
 pub fn decode_ordered(bytes: &[u8]) -> Option<(Key, usize)> {
     let mut key = Vec::with_capacity(bytes.len());
@@ -229,7 +230,7 @@ pub fn decode_ordered(bytes: &[u8]) -> Option<(Key, usize)> {
 }
 
 fn space_key(mode: u8, keyspace: u32, user_key: &[u8]) -> Key {
-    assert!(keyspace < 1 << 24, "a keyspace id has 24 bits");
+    assert!(keyspace < 1 << 24, "a keyspace id must fit in 24 bits");
     let mut key = Vec::with_capacity(PREFIX_LEN + user_key.len());
     key.push(mode);
     key.extend_from_slice(&keyspace.to_be_bytes()[1..]);
@@ -237,7 +238,7 @@ fn space_key(mode: u8, keyspace: u32, user_key: &[u8]) -> Key {
     key.into()
 }
 
-/// The range of one keyspace of the raw space, limited to user keys `[start, end)`. An empty user
+/// Returns the stored range for the raw user keys `[start, end)` in `keyspace`. An empty
 /// `end` means the end of the keyspace.
 #[must_use]
 pub fn raw_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
@@ -246,17 +247,17 @@ pub fn raw_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
     KeyRange::new(raw_key(keyspace, start), stored_end)
 }
 
-/// The user's part of a stored key. `None` if the key is shorter than a prefix.
+/// Strips the prefix from a stored key. Returns `None` if the key is too short to have one.
 #[must_use]
 pub fn user_key(key: &Key) -> Option<Key> {
     (key.len() >= PREFIX_LEN).then(|| key.slice(PREFIX_LEN..))
 }
 
-/// Cuts the raw space of keyspace 0 into `count` ranges (≥ 1) that spread keys evenly by their
-/// first two bytes. The first range starts at the raw space, the last ends where it ends.
+/// Splits the raw key space into `count` ranges (at least 1), dividing keyspace 0 evenly by the
+/// first two bytes of the user key. Together the ranges cover the entire raw key space.
 ///
-/// UTF-8 text rarely uses bytes above 0xF4, so a deployment that knows its keys passes split keys
-/// of its own.
+/// UTF-8 text does not use bytes above 0xF4, so a deployment that knows its keys should supply its
+/// own split keys.
 #[must_use]
 pub fn even_raw_ranges(count: u32) -> Vec<KeyRange> {
     assert!(count >= 1, "at least one range");

@@ -9,15 +9,15 @@
 //! | [`moment`] | points on a monotonic clock |
 //! | [`key`] | keys, key ranges and the mode prefixes of the spaces |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
-//! | [`command`] | what a Raft entry carries, and what a read asks for |
+//! | [`command`] | Raft entry payloads, read commands and their replies |
 //! | [`raw_value`] | how a raw value and its expiry are stored |
-//! | [`request`] | region-scoped requests and replies, edge-neutral |
+//! | [`request`] | protocol-independent requests to a Region, and their replies |
 //! | [`txn`] | transactions: commands, locks, rows, safe points, interactive transactions |
 //! | [`error`] | error classes, stable codes, region errors |
-//! | [`pd`] | what nodes say to the Placement Driver and what it answers |
-//! | [`raft_message`] | what stores send each other |
-//! | [`trace`] | which traces a message belongs to |
-//! | [`footprint`] | what rows take in memory |
+//! | [`pd`] | Placement Driver requests and replies |
+//! | [`raft_message`] | Raft messages between Stores |
+//! | [`trace`] | trace context carried by messages |
+//! | [`footprint`] | memory use estimates |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
 pub mod codec;
 pub mod command;

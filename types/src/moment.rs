@@ -11,17 +11,17 @@ use std::time::Duration;
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// Later than every moment that a clock shows.
+    /// Later than any moment a clock can return.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The moment `duration` later; stays at [`Moment::NEVER`] at the end.
+    /// Returns the moment `duration` later, saturating at [`Moment::NEVER`].
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 
-    /// Time from `earlier` to this moment, 0 if it lies behind it.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

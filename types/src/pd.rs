@@ -1,6 +1,6 @@
-//! What nodes say to the Placement Driver (PD) and what it answers.
+//! Requests to the Placement Driver (PD) and its replies.
 //!
-//! PD's leader is the node whose replica of the system Region leads; every other node answers
+//! The PD leader is the node that leads the system Region. Every other node replies with
 //! [`PdError::NotLeader`].
 use crate::error::Code;
 use crate::ids::{ClusterId, NodeId, PeerId, RegionId, StoreId, Term, Timestamp};
@@ -9,77 +9,72 @@ use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
-/// A process of the cluster.
+/// A node's identity and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Which node.
     pub id: NodeId,
-    /// `host:port` of its gRPC server, as other nodes reach it.
+    /// The gRPC `host:port` advertised to other nodes.
     pub grpc_address: String,
-    /// `host:port` of its HTTP server, as people reach it.
+    /// The HTTP `host:port` advertised to clients.
     pub http_address: String,
-    /// Version of its build.
+    /// The build version.
     pub version: String,
 }
 
-/// What PD plans with a Store.
+/// The administrative state of a Store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoreState {
-    /// Takes replicas.
+    /// Accepts replicas.
     #[default]
     Up,
-    /// Shall lose all its replicas; takes no new ones.
+    /// Being drained; accepts no new replicas.
     Leaving,
-    /// Gone for good: its id is never used again.
+    /// Permanently removed. Its id is never reused.
     Removed,
 }
 
-/// A Store as PD's rows hold it.
+/// PD's persistent record of a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreInfo {
-    /// Which Store.
     pub id: StoreId,
-    /// Its node.
     pub node: NodeId,
-    /// Random number written into its data directory when it was made: a Store with the same id
-    /// but another identity is a replaced disk, and is refused.
+    /// A random number written to the data directory on creation. The same id with a different
+    /// identity indicates a replaced disk, and is rejected.
     pub identity: u64,
-    /// What PD plans with it.
     pub state: StoreState,
     /// Labels for placement, such as `zone`.
     pub labels: Vec<(String, String)>,
-    /// Were the initial replicas of the bootstrap created on it?
+    /// Whether the Store has created its initial bootstrap replicas.
     pub bootstrapped: bool,
 }
 
-/// Figures of a Store, sent with each heartbeat.
+/// Statistics that a Store sends with each heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreStats {
-    /// Bytes of the file system.
+    /// Size of the file system.
     pub capacity_bytes: u64,
-    /// Bytes free.
     pub available_bytes: u64,
-    /// Replicas.
+    /// Number of replicas.
     pub regions: u64,
-    /// Replicas that lead.
+    /// Number of leader replicas.
     pub leaders: u64,
-    /// Replicas in quarantine or halted.
+    /// Number of quarantined or halted replicas.
     pub halted: u64,
-    /// Writes applied since the start.
+    /// Writes applied since startup.
     pub writes_total: u64,
-    /// Reads served since the start.
+    /// Reads served since startup.
     pub reads_total: u64,
 }
 
-/// Does a snapshot of `bytes` fit on a disk with `free` of `capacity` bytes free? Twice the default
-/// `storage.reserve` must stay free; a configured reserve is not considered. True if the capacity is unknown (0).
+/// Returns whether a snapshot of `bytes` fits on the disk. Twice the default `storage.reserve` must
+/// remain free, regardless of the configured reserve. Returns true if the capacity is unknown (0).
 #[must_use]
 pub fn snapshot_fits(bytes: u64, (capacity, free): (u64, u64)) -> bool {
     capacity == 0 || free >= bytes.saturating_add(kept_free(capacity))
 }
 
-/// Bytes of the largest snapshot that [fits](snapshot_fits); 0 if none does.
+/// Returns the size of the largest snapshot that [fits](snapshot_fits), or 0 if none does.
 #[must_use]
 pub fn largest_snapshot((capacity, free): (u64, u64)) -> u64 {
     if capacity == 0 { u64::MAX } else { free.saturating_sub(kept_free(capacity)) }
@@ -89,276 +84,212 @@ fn kept_free(capacity: u64) -> u64 {
     (capacity / 25).clamp(NEEDED_TO_INSTALL, 1 << 30)
 }
 
-/// Free bytes that the installation of a snapshot needs.
+/// Free space required to install a snapshot, in bytes.
 pub const NEEDED_TO_INSTALL: u64 = 256 << 20;
 
-/// A Store as PD's leader sees it now.
+/// The PD leader's current view of a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreView {
-    /// What is recorded.
     pub info: StoreInfo,
-    /// What it last said.
+    /// From the latest heartbeat.
     pub stats: StoreStats,
-    /// Milliseconds since it last said anything; `None` = not since this PD leader took over.
+    /// Time since the Store last reported, or `None` if it has not reported to this PD leader.
     pub silent_ms: Option<u64>,
 }
 
-/// The cluster as PD's leader sees it now.
+/// The PD leader's current view of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Its name.
     pub name: String,
-    /// Node of PD's leader.
     pub pd_leader: NodeId,
-    /// Are the first Regions made?
+    /// Whether the initial Regions have been created.
     pub bootstrapped: bool,
-    /// Replicas that each data Region shall have.
+    /// Target number of replicas per data Region.
     pub replicas: u32,
-    /// All nodes.
     pub nodes: Vec<NodeInfo>,
     /// All Stores that are not [`StoreState::Removed`].
     pub stores: Vec<StoreView>,
-    /// Number of Regions with the system Region.
+    /// Number of Regions, including the system Region.
     pub regions: u64,
-    /// Replicas that the system Region shall have.
+    /// Target number of replicas for the system Region.
     pub pd_replicas: u32,
 }
 
-/// What the leader of a Region says about it.
+/// A leader's report on its Region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionReport {
-    /// Its shape.
     pub region: Region,
-    /// Who leads (the sender's replica).
+    /// The reporting replica.
     pub leader: Peer,
-    /// In which term.
     pub term: Term,
-    /// Replicas that should be replaced if this lasts: they are silent or halted, or do not get the snapshot that they
-    /// need.
+    /// Replicas that are unresponsive, halted or unable to get a snapshot they need. They should be
+    /// replaced if this persists.
     pub down: Vec<PeerId>,
-    /// Those among them whose Stores have no room for it.
+    /// The replicas in `down` whose Stores have no space for the snapshot.
     pub without_room: Vec<PeerId>,
     /// Replicas that need a snapshot or are far behind.
     pub pending: Vec<PeerId>,
-    /// The leader's disk has too little room to make the snapshot that one of them needs.
+    /// Whether the leader lacks the disk space to generate a snapshot that a replica needs.
     pub lacks_room: bool,
-    /// Rough bytes of data.
+    /// Estimated size of the Region's data.
     pub approximate_bytes: u64,
 }
 
-/// A Region and who leads it.
+/// A Region's descriptor, leader and health, as last reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionRoute {
-    /// Its shape.
     pub region: Region,
-    /// Who leads, as last reported.
     pub leader: Option<Peer>,
-    /// Replicas that are down, as last reported.
+    /// See [`RegionReport::down`].
     pub down: Vec<PeerId>,
-    /// Those among them that need a snapshot for which their Stores have no room, as last reported.
+    /// The replicas in `down` whose Stores have no space for the snapshot they need.
     pub without_room: Vec<PeerId>,
-    /// Replicas that are behind, as last reported.
+    /// Replicas that are lagging.
     pub pending: Vec<PeerId>,
-    /// Rough bytes of data, as last reported.
+    /// Estimated size of the Region's data.
     pub approximate_bytes: u64,
 }
 
-/// Asks for a change of one Region's replicas, made in steps by an operator.
+/// A requested change to a Region's replicas, which an operator carries out in steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperatorRequest {
-    /// Add a replica on `store` (as a learner that is promoted once it caught up).
-    AddPeer {
-        /// Where.
-        store: StoreId,
-    },
+    /// Add a learner on `store` and promote it once it has caught up.
+    AddPeer { store: StoreId },
     /// Remove the replica on `store`.
-    RemovePeer {
-        /// Where.
-        store: StoreId,
-    },
-    /// Add a replica on `to`, then remove the one on `from`. The same Store twice, which only PD itself asks for: the
-    /// old replica goes first.
-    MovePeer {
-        /// Where it leaves.
-        from: StoreId,
-        /// Where it comes to.
-        to: StoreId,
-    },
-    /// Hand leadership to the replica on `store`.
-    TransferLeader {
-        /// Where.
-        store: StoreId,
-    },
+    RemovePeer { store: StoreId },
+    /// Add a replica on `to`, then remove the one on `from`. If both are the same Store, which only
+    /// PD itself requests, the old replica is removed first.
+    MovePeer { from: StoreId, to: StoreId },
+    /// Transfer leadership to the replica on `store`.
+    TransferLeader { store: StoreId },
 }
 
-/// How far an operator is.
+/// The state of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorState {
-    /// Some step is not done.
     Running,
-    /// All steps are done.
     Succeeded,
-    /// It took too long.
     TimedOut,
-    /// The Region changed in another way.
+    /// The Region was changed by something other than this operator.
     Cancelled,
 }
 
-/// An operator as people see it.
+/// A user-facing description of an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorView {
-    /// Which operator; unique in the cluster.
+    /// Unique within the cluster.
     pub id: u64,
-    /// Which Region.
     pub region: RegionId,
-    /// What was asked.
     pub request: OperatorRequest,
-    /// How far it is.
     pub state: OperatorState,
-    /// Steps, in order: what, and whether it is done.
+    /// Each step's description and whether it is done, in order.
     pub steps: Vec<(String, bool)>,
-    /// Milliseconds since it was made.
+    /// Time since the operator was created.
     pub age_ms: u64,
-    /// Why it ended, if it did not succeed.
+    /// Why the operator stopped, if it did not succeed.
     pub reason: Option<String>,
 }
 
-/// What PD tells a Region's leader to do next, with the reply to its report.
+/// The next step for a Region's leader, which PD sends in reply to its report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegionInstruction {
-    /// Propose this.
     Do(crate::request::AdminCommand),
 }
 
-/// A Store as its node tells PD: id, identity, labels.
+/// A Store's id, identity and labels, as registered with PD.
 pub type StoreRegistration = (StoreId, u64, Vec<(String, String)>);
 
-/// Most timestamps of one request. A millisecond has 256 times as many, so that no client can push the oracle ahead
-/// of the clock.
+/// Maximum number of timestamps per request. This is 1/256 of a millisecond's worth, so that a
+/// client cannot push the oracle ahead of the clock.
 pub const MAX_TIMESTAMPS: u32 = 1024;
 
-/// A question or command to PD.
+/// A request to PD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PdRequest {
-    /// A new node asks to be let in. Answered [`PdReply::Joined`]. Repeating it with the same
-    /// identities gives the same ids.
+    /// Adds a new node to the cluster. Returns [`PdReply::Joined`]. A retry with the same
+    /// identities gets the same ids.
     Join {
-        /// Its addresses; `id` is 0.
+        /// The node's addresses; `id` is 0.
         node: NodeInfo,
-        /// Identity of each of its Stores, in the order of its data directories.
+        /// The identity of each Store, in data directory order.
         identities: Vec<u64>,
     },
-    /// A node has started: records its addresses and Stores. Answered [`PdReply::Done`].
-    Register {
-        /// The node.
-        node: NodeInfo,
-        /// Its Stores.
-        stores: Vec<StoreRegistration>,
-    },
-    /// Answered [`PdReply::Ids`]: `count` numbers that were never given before.
+    /// Records a node's addresses and Stores on startup. Returns [`PdReply::Done`].
+    Register { node: NodeInfo, stores: Vec<StoreRegistration> },
+    /// Allocates `count` unique ids. Returns [`PdReply::Ids`].
     AllocateIds {
-        /// How many, 1 to 10,000.
+        /// From 1 to 10,000.
         count: u32,
     },
-    /// Answered [`PdReply::StoreHeartbeat`].
+    /// Returns [`PdReply::StoreHeartbeat`].
     StoreHeartbeat {
-        /// Who.
         store: StoreId,
-        /// Its figures.
         stats: StoreStats,
-        /// Were the replicas of [`StoreInstructions::create`] made durable?
+        /// Whether the replicas in [`StoreInstructions::create`] are durable.
         bootstrapped: bool,
-        /// Replicas that have had no leader for long: are they still members?
+        /// Replicas that have long been without a leader. PD checks whether they are still members.
         orphans: Vec<(RegionId, Peer)>,
-        /// Version of the directory that its node has.
+        /// Version of the node's copy of the cluster directory.
         directory: u64,
     },
-    /// Answered [`PdReply::RegionHeartbeat`].
+    /// Returns [`PdReply::RegionHeartbeat`].
     RegionHeartbeat {
-        /// From the leaders of one Store.
+        /// Reports from the leaders on one Store.
         reports: Vec<RegionReport>,
     },
-    /// Answered [`PdReply::Routes`] with the Region that holds `key`.
+    /// Returns [`PdReply::Routes`] with the Region that contains `key`.
     RegionByKey {
         /// A stored key.
         key: Key,
     },
-    /// Answered [`PdReply::Routes`] with at most one.
-    RegionById {
-        /// Which.
-        region: RegionId,
-    },
-    /// Answered [`PdReply::Routes`]: Regions that overlap `range`, in key order.
+    /// Returns [`PdReply::Routes`] with at most one Region.
+    RegionById { region: RegionId },
+    /// Returns [`PdReply::Routes`] with the Regions that overlap `range`, in key order.
     Regions {
-        /// Which keys.
         range: KeyRange,
-        /// Maximum number, 1 to 1,000.
+        /// Maximum number of Regions, from 1 to 1,000.
         limit: u32,
     },
-    /// Answered [`PdReply::Cluster`].
+    /// Returns [`PdReply::Cluster`].
     Cluster,
-    /// Answered [`PdReply::Timestamps`].
+    /// Returns [`PdReply::Timestamps`].
     Timestamps {
-        /// How many, 1 to [`MAX_TIMESTAMPS`].
+        /// From 1 to [`MAX_TIMESTAMPS`].
         count: u32,
     },
-    /// Answered [`PdReply::Operator`].
-    AddOperator {
-        /// Which Region.
-        region: RegionId,
-        /// What to do with it.
-        request: OperatorRequest,
-    },
-    /// Answered [`PdReply::Operators`], newest first.
+    /// Returns [`PdReply::Operator`].
+    AddOperator { region: RegionId, request: OperatorRequest },
+    /// Returns [`PdReply::Operators`], newest first.
     Operators,
-    /// Drain a Store: it shall lose all its replicas. Answered [`PdReply::Done`].
-    DrainStore {
-        /// Which.
-        store: StoreId,
-    },
-    /// Take a Store back that was to be drained: it gets replicas again. Answered [`PdReply::Done`].
-    UndrainStore {
-        /// Which.
-        store: StoreId,
-    },
-    /// Forget a Store without replicas for good. Answered [`PdReply::Done`].
-    RemoveStore {
-        /// Which.
-        store: StoreId,
-    },
-    /// Safe points and barriers. Answered [`PdReply::Gc`].
+    /// Starts moving all replicas off a Store. Returns [`PdReply::Done`].
+    DrainStore { store: StoreId },
+    /// Cancels a drain, so that the Store accepts replicas again. Returns [`PdReply::Done`].
+    UndrainStore { store: StoreId },
+    /// Permanently removes a Store that has no replicas. Returns [`PdReply::Done`].
+    RemoveStore { store: StoreId },
+    /// Returns [`PdReply::Gc`] with the safe points and barriers.
     GcState,
-    /// Refuse reads and writes below `target`, or below the lowest barrier if that is less; never
-    /// goes back. Answered [`PdReply::Gc`].
-    AdvanceTxnSafePoint {
-        /// New safe point.
-        target: Timestamp,
-    },
-    /// Let versions hidden at `target` be collected; never goes back, nor beyond the transaction safe
-    /// point (refused). Answered [`PdReply::Gc`].
-    AdvanceGcSafePoint {
-        /// New safe point.
-        target: Timestamp,
-    },
-    /// Keep versions for a service. Refused if `ts` is below the transaction safe point. Answered
+    /// Rejects reads and writes below `target` or the lowest barrier, whichever is lower. The safe
+    /// point never moves back. Returns [`PdReply::Gc`].
+    AdvanceTxnSafePoint { target: Timestamp },
+    /// Allows versions shadowed at `target` to be garbage-collected. The safe point never moves
+    /// back, and a target above the transaction safe point is rejected. Returns [`PdReply::Gc`].
+    AdvanceGcSafePoint { target: Timestamp },
+    /// Retains versions for a service. Rejected if `ts` is below the transaction safe point. Returns
     /// [`PdReply::Gc`].
     SetGcBarrier(GcBarrier),
-    /// Keep nothing for a service any more. Answered [`PdReply::Gc`].
-    RemoveGcBarrier {
-        /// Which.
-        service: String,
-    },
-    /// How the collector of old versions is getting on. Answered [`PdReply::GcRound`].
+    /// Removes a service's barrier. Returns [`PdReply::Gc`].
+    RemoveGcBarrier { service: String },
+    /// Returns [`PdReply::GcRound`] with the garbage collector's progress.
     GcRound,
-    /// The collector beside PD's leader tells how it is getting on. Answered [`PdReply::Done`].
+    /// Reports the progress of the collector on the PD leader's node. Returns [`PdReply::Done`].
     ReportGcRound(GcRound),
 }
 
 impl PdRequest {
-    /// Does it change something for a person? Nodes repeat their own reports anyway.
+    /// Returns whether this is a change requested by a user. Nodes resend their own reports anyway.
     #[must_use]
     pub fn is_change(&self) -> bool {
         match self {
@@ -388,107 +319,87 @@ impl PdRequest {
     }
 }
 
-/// A replica that the shape of its Region does not name. What PD knows of a Region may be old: a
-/// replica whose own shape is as new was added since, and must stay.
+/// A replica that is missing from its Region's descriptor. PD's copy may be stale: a replica whose
+/// own descriptor is at least as new was added later and must be kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expulsion {
-    /// Whose.
     pub region: RegionId,
-    /// The replica.
     pub peer: Peer,
-    /// Of the shape without it.
+    /// The epoch of the descriptor that lacks the replica.
     pub epoch: RegionEpoch,
 }
 
-/// What a Store shall do, told with the reply to its heartbeat.
+/// Instructions that PD sends in reply to a Store heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreInstructions {
-    /// Initial Regions to create here, until the Store says `bootstrapped`.
+    /// Initial Regions to create. Resent until the Store reports `bootstrapped`.
     pub create: Vec<Region>,
-    /// Orphans that are no longer members: destroy those whose own shape is older.
+    /// Orphans that are no longer members. Destroy each one only if its own descriptor is older.
     pub destroy: Vec<Expulsion>,
-    /// Addresses of all nodes and the Stores they run; empty if the Store's node has this version.
+    /// All nodes and their Stores. Empty if the node's copy is up to date.
     pub directory: Vec<(NodeInfo, Vec<StoreId>)>,
 }
 
-/// Answer of PD.
+/// The reply to a [`PdRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PdReply {
-    /// Nothing to tell.
     Done,
     /// Ids for a new node and its Stores.
     Joined {
-        /// Which cluster this is.
         cluster: ClusterId,
-        /// Id of the node.
         node: NodeId,
-        /// Ids of its Stores, in the order asked.
+        /// In the same order as the identities in the request.
         stores: Vec<StoreId>,
         /// Addresses of all nodes and the Stores they run.
         directory: Vec<(NodeInfo, Vec<StoreId>)>,
     },
-    /// `first`, `first + 1`, …
+    /// `count` consecutive ids, starting at `first`.
     Ids {
-        /// The first.
         first: u64,
-        /// How many.
         count: u32,
     },
-    /// See [`StoreInstructions`].
     StoreHeartbeat(StoreInstructions),
-    /// Steps to take.
+    /// The next operator steps, by Region.
     RegionHeartbeat(Vec<(RegionId, RegionInstruction)>),
     /// Regions and their leaders.
     Routes(Vec<RegionRoute>),
-    /// The cluster.
     Cluster(Box<ClusterView>),
-    /// The last of `count` timestamps that follow each other in the logical part.
+    /// `count` timestamps with consecutive logical parts, ending at `last`.
     Timestamps {
-        /// The largest.
         last: Timestamp,
-        /// How many.
         count: u32,
     },
-    /// The operator that was made.
+    /// The newly created operator.
     Operator(OperatorView),
     /// Running and recent operators.
     Operators(Vec<OperatorView>),
     /// Safe points and barriers.
     Gc(GcState),
-    /// The newest round of collection, if one has begun since PD's leader leads.
+    /// The latest garbage collection round, if one has started under the current PD leader.
     GcRound(Option<GcRound>),
 }
 
-/// Refusal of PD.
+/// An error from PD.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum PdError {
-    /// Another node leads PD.
     #[error("this node does not lead the Placement Driver")]
     NotLeader {
         /// gRPC address of the leader's node, if known.
         leader: Option<String>,
     },
-    /// PD cannot answer now (no majority, or a write of its own did not finish in time).
+    /// PD has no quorum, or one of its own writes timed out.
     #[error("the Placement Driver is not available: {why}")]
-    Unavailable {
-        /// Why.
-        why: String,
-    },
-    /// The request was refused.
+    Unavailable { why: String },
     #[error("{detail}")]
     Refused {
-        /// Stable code.
         code: Code,
-        /// For people.
+        /// A human-readable explanation.
         detail: String,
     },
-    /// The request was taken and not answered: what it changes may have been changed, or may still be.
+    /// PD accepted the request but did not reply. It may have taken effect, or may still do so.
     #[error("the Placement Driver received the request but did not reply: {why}")]
-    Unknown {
-        /// Why it did not.
-        why: String,
-    },
+    Unknown { why: String },
 }
 
-/// Answer or refusal of PD.
+/// The result of a [`PdRequest`].
 pub type PdResult = Result<PdReply, PdError>;

@@ -1,74 +1,70 @@
-//! What stores send each other about Raft groups.
+//! Raft messages and snapshot metadata exchanged between Stores.
 use crate::ids::{ClusterId, LogIndex, RegionId, Term};
 use crate::region::{Peer, Region, RegionEpoch};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// How much room the disk of a Store has for writes.
+/// The kinds of write that a Store has disk space for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Room {
-    /// For everything.
+    /// All writes.
     Enough,
-    /// For everything but values of clients.
+    /// Everything except client values.
     Short,
-    /// For votes, deletes and member changes.
+    /// Only votes, deletes and membership changes.
     Exhausted,
 }
 
-/// What the disk of a Store has room for.
+/// A Store's capacity for writes and snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskRoom {
-    /// For writes.
     pub writes: Room,
-    /// Bytes of the largest snapshot that it takes.
+    /// Size of the largest snapshot that the Store accepts, in bytes.
     pub snapshot: u64,
 }
 
 impl DiskRoom {
-    /// Of a disk that is not known to lack any.
+    /// The capacity assumed for a disk that is not known to be low on space.
     pub const PLENTY: Self = Self { writes: Room::Enough, snapshot: u64::MAX };
 }
 
-/// One Raft message with what its receiver needs to find, create or refuse the replica.
-/// Delivery class: Droppable (Raft sends again).
+/// A Raft message with the metadata that the receiver needs to find or create the replica, or to
+/// reject the message. Delivery class: Droppable (Raft retransmits).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftEnvelope {
-    /// Dropped and counted if it is not the receiver's.
+    /// A message from another cluster is dropped and counted.
     pub cluster: ClusterId,
-    /// Which Region.
     pub region: RegionId,
-    /// Who sends.
     pub from: Peer,
-    /// Who shall get it; dropped if the store has another peer id for the Region.
+    /// The message is dropped if the Store's replica of the Region has a different peer id.
     pub to: Peer,
-    /// Shape of the Region at the sender.
+    /// The sender's epoch.
     pub epoch: RegionEpoch,
-    /// The sender cannot apply an entry: it votes and stores the log, but must not lead. Or it is in quarantine and
-    /// does nothing; then its Store sends this, without a message.
+    /// The sender cannot apply an entry: it votes and stores the log, but must not lead. Also set
+    /// for a quarantined replica, whose Store then sends the envelope without a message.
     pub is_halted: bool,
-    /// Room on the disk of the sender's Store.
+    /// Disk capacity of the sender's Store.
     pub room: DiskRoom,
-    /// `eraftpb::Message`, protobuf.
+    /// A protobuf-encoded `eraftpb::Message`.
     pub message: Bytes,
-    /// The receiver was removed: destroy yourself unless your shape is newer than `epoch`.
+    /// The receiver was removed and must destroy itself, unless its epoch is newer than `epoch`.
     pub is_tombstone: bool,
 }
 
-/// Describes the files of a Region snapshot; travels as the data of Raft's snapshot message.
+/// Describes the files of a Region snapshot. Sent as the data of Raft's snapshot message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotManifest {
-    /// The Region's shape at `index`.
+    /// The Region's descriptor at `index`.
     pub region: Region,
-    /// Last applied index inside.
+    /// The last applied index included in the snapshot.
     pub index: LogIndex,
-    /// Its term.
     pub term: Term,
     /// Files, in the order sent.
     pub files: Vec<SnapshotFile>,
 }
 
 impl SnapshotManifest {
-    /// Of all files.
+    /// Returns the total size of the files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
@@ -80,10 +76,9 @@ impl SnapshotManifest {
 pub struct SnapshotFile {
     /// Column family.
     pub cf: String,
-    /// Length in bytes.
     pub bytes: u64,
     /// CRC-32C over the whole file.
     pub crc32c: u32,
-    /// Keys inside.
+    /// Number of keys in the file.
     pub keys: u64,
 }

@@ -1,10 +1,10 @@
-//! How a raw value is stored: API V2 of TiKV.
+//! The storage format of raw values, following TiKV's API V2.
 //!
 //! ```text
 //! user value | expiry (u64 big endian, Unix ms; only with flag 1) | flags (1 byte: 1 = has expiry)
 //! ```
-//! The flags stand at the end so that the value is a prefix of what is stored, and a read without
-//! expiry is one slice.
+//! The flags come last so that the user value is a prefix of the stored bytes and can be read by
+//! slicing.
 use crate::ids::UnixMillis;
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,19 +14,17 @@ const EXPIRY_LEN: usize = 8;
 /// A decoded raw value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawValue {
-    /// What the user stored.
     pub value: Bytes,
-    /// When it ends, if ever.
     pub expires_at: Option<UnixMillis>,
 }
 
 /// A stored raw value that this build cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a stored raw value has no readable trailer")]
+#[error("a stored raw value has an invalid trailer")]
 pub struct BadRawValue;
 
 impl RawValue {
-    /// Bytes to store.
+    /// Encodes the value for storage.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.value.len() + EXPIRY_LEN + 1);
@@ -41,7 +39,7 @@ impl RawValue {
         out.freeze()
     }
 
-    /// Reads stored bytes without copying the value.
+    /// Decodes stored bytes without copying the value.
     ///
     /// # Errors
     /// [`BadRawValue`] if the trailer is missing or has unknown flags.
@@ -61,7 +59,7 @@ impl RawValue {
         }
     }
 
-    /// When a stored value ends, without a look at the value.
+    /// Returns the expiry time of a stored value, reading only its trailer.
     #[must_use]
     pub fn end_of(stored: &[u8]) -> Option<UnixMillis> {
         let (&flags, body) = stored.split_last()?;
@@ -69,14 +67,14 @@ impl RawValue {
         Some(UnixMillis(u64::from_be_bytes(*end)))
     }
 
-    /// Has it ended at `now`?
+    /// Returns whether the value has expired by `now`.
     #[must_use]
     pub fn is_expired(&self, now: UnixMillis) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
     }
 }
 
-/// Hash of a user value (XXH3, 64 bits), shown as ETag in the raw space.
+/// Returns the 64-bit XXH3 hash of a user value, used as the ETag in the raw key space.
 #[must_use]
 pub fn value_hash(value: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(value)

@@ -1,5 +1,4 @@
-//! Region-scoped requests and replies: what a gateway sends to the leader of one Region, on this
-//! node or on another.
+//! Requests that a gateway sends to a Region's leader, local or remote, and their replies.
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
@@ -15,182 +14,160 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// At the leader: by its lease, or by ReadIndex when the lease is not sure. Linearizable as long
-    /// as monotonic clocks of different machines run at the same rate within 10 %.
+    /// Reads at the leader under its lease, falling back to ReadIndex. Linearizable as long as the
+    /// machines' monotonic clock rates differ by at most 10%.
     #[default]
     Leader,
-    /// At the leader, always by ReadIndex: linearizable without any clock.
+    /// Reads at the leader, always using ReadIndex. Linearizable without relying on clocks.
     Linearizable,
-    /// At the replica asked, by an index that the leader confirms. Linearizable.
+    /// Reads at any replica, using an index confirmed by the leader. Linearizable.
     Follower,
 }
 
-/// Which Region, and the shape that the sender believes it has.
+/// A Region and the epoch that the sender used to route the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionTarget {
-    /// Which Region.
     pub region: RegionId,
-    /// Shape the sender routed by.
     pub epoch: RegionEpoch,
 }
 
-/// One request to one Region on one store.
+/// A request to one Region on one Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionRequest {
-    /// Which store is asked.
     pub store: StoreId,
-    /// Which Region of it.
     pub target: RegionTarget,
-    /// What to do.
     pub body: RegionBody,
 }
 
-/// What to do with a Region.
+/// The operation in a [`RegionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegionBody {
-    /// Read on a snapshot.
-    Read {
-        /// What.
-        command: ReadCommand,
-        /// How fresh.
-        consistency: Consistency,
-    },
-    /// Replicate and apply.
+    /// Reads from a snapshot.
+    Read { command: ReadCommand, consistency: Consistency },
+    /// Replicates and applies a write.
     Write(WriteCommand),
-    /// Change the Raft group.
+    /// Changes the Raft group.
     Admin(AdminCommand),
-    /// Describe the replica.
+    /// Describes the replica.
     Status,
-    /// The index that a read at any replica must have applied to be linearizable. Leader only.
+    /// Returns the index that a replica must apply before serving a linearizable read. Leader only.
     ReadIndex,
-    /// Read at this replica once it has applied `index` (see [`Consistency::Follower`]). Answered
+    /// Reads at this replica once it has applied `index` (see [`Consistency::Follower`]). Returns
     /// [`RegionReply::ReadAt`].
     ReadAt {
-        /// What.
         command: ReadCommand,
         /// From [`RegionBody::ReadIndex`].
         index: LogIndex,
     },
-    /// Take a quarantined replica back into service.
+    /// Puts a quarantined replica back into service.
     Release,
-    /// Execute a command of a transaction. Answered [`RegionReply::Txn`].
+    /// Executes a transaction command. Returns [`RegionReply::Txn`].
     Txn(Box<TxnCommand>),
-    /// As [`RegionBody::ReadIndex`], for a snapshot read of the transactional space at another replica:
-    /// the leader also takes note of the read's timestamp, so that no later commit lands below it.
-    /// Answered [`RegionReply::ReadIndex`] or [`RegionReply::ReadBlocked`].
+    /// Like [`RegionBody::ReadIndex`], for a transactional snapshot read at another replica. The
+    /// leader also records the read timestamp, so that no later commit lands below it. Returns
+    /// [`RegionReply::ReadIndex`] or [`RegionReply::ReadBlocked`].
     SnapshotReadIndex {
-        /// What will be read; keys as ranges of one.
+        /// The ranges to be read. A point read is a single-key range.
         ranges: Vec<KeyRange>,
-        /// Timestamp of the read.
         view: Box<ReadView>,
     },
-    /// To the leader of the system Region: who waits for whom. Answered [`RegionReply::Detected`].
+    /// Calls the deadlock detector at the system Region's leader. Returns [`RegionReply::Detected`].
     Detect(DetectRequest),
-    /// To a Store itself, whatever the Region: interactive transactions that its node owns. Answered
+    /// Operates on the interactive transactions of the Store's node, ignoring the Region. Returns
     /// [`RegionReply::Session`].
     Session(Box<SessionRequest>),
-    /// To the leader: locks of transactions that began below `safe_point`, once no command that is under
-    /// way can add one. Refused by a Store that has not heard of that safe point. Answered
-    /// [`RegionReply::Read`] with locks.
+    /// Lists the locks of transactions that started below `safe_point`, once no in-flight command
+    /// can add another. Leader only; rejected if the Store has not yet learned that safe point.
+    /// Returns [`RegionReply::Read`].
     LastLocks {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// A transaction safe point of PD.
+        /// A transaction safe point from PD.
         safe_point: Timestamp,
-        /// Maximum number; at least 1.
+        /// Maximum number of locks; at least 1.
         limit: u32,
     },
-    /// To a Store itself: commands that wait for locks there. Answered [`RegionReply::Session`] with
+    /// Lists the commands waiting for locks on the Store. Returns [`RegionReply::Session`] with
     /// `Waits`.
     LockWaits,
 }
 
-/// Change of a Raft group.
+/// A change to a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminCommand {
-    /// Change members by joint consensus (one change alone goes the simple way). Answered when the
+    /// Changes membership, using joint consensus if there is more than one change. Replies once the
     /// configuration is no longer joint.
     ChangePeers {
-        /// What to change, each peer at most once.
+        /// Each peer may appear at most once.
         changes: Vec<PeerChange>,
     },
-    /// Hand leadership to a voter. Answered when the hand-over was started.
-    TransferLeader {
-        /// Who shall lead.
-        to: Peer,
-    },
+    /// Transfers leadership to a voter. Replies once the transfer has started.
+    TransferLeader { to: Peer },
 }
 
-/// One step of a member change.
+/// One step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerChange {
-    /// Add a voter, or make a learner one.
+    /// Adds a voter or promotes a learner.
     AddVoter(Peer),
-    /// Add a learner, or make a voter one.
+    /// Adds a learner or demotes a voter.
     AddLearner(Peer),
-    /// Remove a replica.
     Remove(Peer),
 }
 
-/// What a replica says about itself.
+/// A replica's report of its own state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Shape as applied.
+    /// The last applied descriptor.
     pub region: Region,
-    /// The replica asked.
+    /// The reporting replica.
     pub peer: Peer,
-    /// Who leads, as far as it knows.
+    /// The leader, as far as this replica knows.
     pub leader: Option<Peer>,
-    /// Its term.
     pub term: Term,
     /// First index still in the log.
     pub first_index: LogIndex,
     /// Last index in the log.
     pub last_index: LogIndex,
-    /// Known to be committed.
+    /// Highest index known to be committed.
     pub committed: LogIndex,
-    /// Applied to the engine.
+    /// Highest index applied to the engine.
     pub applied: LogIndex,
-    /// For a leader: what each replica is known to hold.
+    /// On a leader, the highest index known to be replicated to each peer.
     pub matched: Vec<(Peer, LogIndex)>,
-    /// Was the lease valid when asked?
+    /// Whether the leader lease was valid at the time of the request.
     pub lease_valid: bool,
 }
 
-/// What a Region answers.
+/// The reply to a [`RegionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegionReply {
-    /// To a read.
     Read(ReadReply),
-    /// To a write.
     Write(WriteReply),
-    /// To an admin command: the Region's shape after it.
+    /// The Region's descriptor after the admin command.
     Admin(Region),
-    /// To a status query.
     Status(Box<PeerStatus>),
-    /// To [`RegionBody::ReadIndex`].
     ReadIndex(LogIndex),
-    /// To [`RegionBody::Release`].
+    /// Reply to [`RegionBody::Release`].
     Released,
-    /// To [`RegionBody::ReadAt`].
+    /// Reply to [`RegionBody::ReadAt`].
     ReadAt {
-        /// What was read.
         reply: ReadReply,
-        /// The entry that the replica had applied when it read: perhaps later than was asked for, and
-        /// then perhaps later than what the leader itself has applied.
+        /// The replica's applied index at the time of the read. It may exceed the requested index,
+        /// and even the leader's applied index.
         applied: LogIndex,
     },
-    /// To [`RegionBody::Txn`]: reply or refusal of the command.
+    /// The result of a [`RegionBody::Txn`] command.
     Txn(TxnAnswer),
-    /// To [`RegionBody::SnapshotReadIndex`]: a lock that is not yet stored must be resolved first.
+    /// Reply to [`RegionBody::SnapshotReadIndex`]: a lock that is not yet stored blocks the read.
     ReadBlocked(Box<LockInfo>),
-    /// To [`RegionBody::Detect`].
+    /// Reply to [`RegionBody::Detect`].
     Detected(DetectReply),
-    /// To [`RegionBody::Session`] and [`RegionBody::LockWaits`].
+    /// Reply to [`RegionBody::Session`] and [`RegionBody::LockWaits`].
     Session(Box<SessionResult>),
-    /// To a read of the transactional space below the safe point, or too far ahead of the oracle.
+    /// A transactional read was below the safe point or too far ahead of the oracle.
     ReadRefused(Box<crate::txn::TxnError>),
 }
 
-/// Reply or refusal of one Region.
+/// The result of a [`RegionRequest`].
 pub type RegionResult = Result<RegionReply, RegionError>;

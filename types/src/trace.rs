@@ -1,60 +1,60 @@
-//! Which traces a message belongs to, and what caused it.
+//! Trace context: the traces that a message belongs to and the spans that caused it.
 use serde::{Deserialize, Serialize};
 
-/// One trace, the span that caused the message, and how many more messages may follow.
+/// Links a message to a trace and to the span that caused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceTag {
-    /// Which trace; never 0.
+    /// The trace id; never 0.
     pub id: u64,
     /// The span that sent the message; 0 at the start of a trace.
     pub cause: u64,
-    /// Messages that may still follow. Bounds a trace whatever its messages cause.
+    /// Remaining hop budget, which keeps the trace bounded.
     pub hops_left: u8,
 }
 
-/// Hops that a new trace may make: enough for a write to its commit on all replicas and back.
+/// Hop budget of a new trace: enough to follow a write to its commit on all replicas and back.
 pub const TRACE_HOPS: u8 = 24;
 
-/// Maximum number of tags of one message; further ones are left out.
+/// Maximum number of tags per message. Further tags are dropped.
 pub const MAX_TAGS: usize = 16;
 
-/// The traces of one message. Empty, and free to carry, for nearly all messages. Work that serves several
-/// messages has a tag for each of their causes, also if they belong to the same trace.
+/// A message's trace tags. Almost always empty, in which case they cost nothing. Work that serves
+/// several messages has one tag per cause, even if the causes are in the same trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TraceTags(Vec<TraceTag>);
 
 impl TraceTags {
-    /// No trace.
+    /// The tags of an untraced message.
     pub const NONE: Self = Self(Vec::new());
 
-    /// The start of a trace. `id` must not be 0.
+    /// Starts a new trace. `id` must not be 0.
     #[must_use]
     pub fn start(id: u64) -> Self {
-        assert!(id != 0, "0 is no trace");
+        assert!(id != 0, "a trace id must not be 0");
         Self(vec![TraceTag { id, cause: 0, hops_left: TRACE_HOPS }])
     }
 
-    /// Is there none?
+    /// Returns whether the message is untraced.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All tags.
+    /// Returns the tags as a slice.
     #[must_use]
     pub fn tags(&self) -> &[TraceTag] {
         &self.0
     }
 
-    /// What a message sent under these tags carries: one hop less each.
+    /// Returns the tags for an outgoing message, each with one hop fewer. Drops exhausted tags.
     #[must_use]
     pub fn next_hop(&self) -> Self {
         let left = self.0.iter().filter(|tag| tag.hops_left > 0);
         Self(left.map(|tag| TraceTag { hops_left: tag.hops_left - 1, ..*tag }).collect())
     }
 
-    /// Adds the tags of another message of the same batch.
+    /// Adds the tags of another message in the same batch.
     pub fn merge(&mut self, other: &Self) {
         for tag in &other.0 {
             let same = |own: &&mut TraceTag| (own.id, own.cause) == (tag.id, tag.cause);
@@ -66,7 +66,7 @@ impl TraceTags {
         }
     }
 
-    /// The same traces, for what the span `cause` sends.
+    /// Returns tags for the same traces, attributed to the span `cause`.
     #[must_use]
     pub fn caused_by(&self, cause: u64) -> Self {
         let mut all = Self::NONE;
@@ -76,8 +76,8 @@ impl TraceTags {
         all
     }
 
-    /// The tags of a message that belongs to the traces of `wanted` alone, although more of them act now.
-    /// A trace that does not act now keeps the cause that it has in `wanted`.
+    /// Restricts these active tags to the traces in `wanted`. A wanted trace that is not active
+    /// keeps its cause from `wanted`.
     #[must_use]
     pub fn only(&self, wanted: &Self) -> Self {
         let has = |tags: &Self, id: u64| tags.0.iter().any(|tag| tag.id == id);

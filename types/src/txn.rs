@@ -1,5 +1,5 @@
-//! Transactions: the commands that the leader of a Region executes for a transaction, and what they
-//! answer. Edge-neutral: the JSON gateway and TiKV's protocol build the same ones.
+//! Transaction commands, which a Region's leader executes, and their replies. They are
+//! protocol-independent: the JSON gateway and TiKV's protocol build the same ones.
 //!
 //! The protocol is Percolator's two-phase commit (Peng, Dabek: "Large-scale Incremental Processing
 //! Using Distributed Transactions and Notifications", 2010, section 2.2) with TiKV's additions:
@@ -7,12 +7,12 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | this one | mutations, locks as others see them, rows, history |
+//! | this one | mutations, lock descriptions, rows, history |
 //! | [`command`] | the commands and their replies |
-//! | [`error`] | why a command was refused |
-//! | [`deadlock`] | who waits for whom |
+//! | [`error`] | why a command was rejected |
+//! | [`deadlock`] | lock waits and deadlock detection |
 //! | [`gc`] | safe points |
-//! | [`session`] | operations, conditions and whole transactions, as gateways pass them in |
+//! | [`session`] | operations, conditions and whole transactions submitted by gateways |
 //!
 //! Keys are stored keys (`x`, keyspace, user key; see [`crate::key`]), never encoded.
 use crate::ids::{Timestamp, UnixMillis};
@@ -34,67 +34,57 @@ pub use error::{TxnError, TxnResult};
 /// What a transaction does to a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MutationOp {
-    /// Store a value.
     Put {
-        /// User value.
         value: Bytes,
-        /// When it ends, if ever; judged by the physical part of the timestamp that reads it.
+        /// Compared with the physical part of the read timestamp.
         expires_at: Option<UnixMillis>,
     },
-    /// Store a value, if the key has none.
+    /// Store a value only if the key does not exist.
     Insert {
-        /// User value.
         value: Bytes,
         /// As in [`MutationOp::Put`].
         expires_at: Option<UnixMillis>,
     },
-    /// Remove the value.
     Delete,
-    /// Change nothing, but let nobody else change the key meanwhile.
+    /// Lock the key without changing it.
     Lock,
-    /// Only check, at prewrite, that the key has no value. Leaves no lock.
+    /// Check at prewrite that the key does not exist. Leaves no lock.
     CheckNotExists,
 }
 
-/// What the sender believes about a key's value before the transaction.
+/// The sender's assertion about whether a key existed before the transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Assertion {
-    /// Nothing.
     #[default]
     None,
-    /// It has a value.
     Exist,
-    /// It has none.
     NotExist,
 }
 
-/// One key of a prewrite.
+/// The change to one key in a prewrite.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mutation {
-    /// Which key.
     pub key: Key,
-    /// What to do.
     pub op: MutationOp,
-    /// What must hold before.
     pub assertion: Assertion,
-    /// What a pessimistic transaction knows about its lock on the key.
+    /// Whether the transaction expects to hold a pessimistic lock on the key.
     pub pessimistic: PessimisticAction,
 }
 
 /// How a prewrite treats a key with regard to pessimistic locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PessimisticAction {
-    /// The transaction holds no pessimistic lock on it: check for newer commits, unless it is a
-    /// pessimistic transaction, which has none on keys that cannot conflict.
+    /// No pessimistic lock is held. An optimistic transaction checks for newer commits. A
+    /// pessimistic one does not, because it uses this for keys that cannot conflict.
     #[default]
     Skip,
-    /// It must hold one. If the lock is lost, it is made anew when nobody committed since.
+    /// A pessimistic lock must be held. A lost lock is reacquired if there has been no commit since.
     Check,
-    /// It holds none; check for commits newer than the start timestamp.
+    /// No pessimistic lock is held; check for commits after the start timestamp.
     CheckConflict,
 }
 
-/// Kind of a lock.
+/// The kind of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockKind {
@@ -104,111 +94,105 @@ pub enum LockKind {
     Delete,
     /// Nothing will change.
     Lock,
-    /// Held by a pessimistic transaction before its prewrite. Readers do not see it.
+    /// Held by a pessimistic transaction before its prewrite. Readers ignore it.
     Pessimistic,
 }
 
-/// A lock as others see it: all that is needed to find out what became of its transaction.
+/// Describes a lock, with everything needed to determine its transaction's outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockInfo {
-    /// Locked key.
     pub key: Key,
-    /// The key whose lock or commit record decides the transaction.
+    /// The key whose lock or commit record determines the transaction's outcome.
     pub primary: Key,
-    /// Start timestamp: the transaction's identity.
+    /// Identifies the transaction.
     pub start_ts: Timestamp,
-    /// Kind.
     pub kind: LockKind,
-    /// The transaction is alive for so long after the physical part of its start timestamp. 0 = it
-    /// may be resolved at once.
+    /// Time to live, measured from the physical part of `start_ts`. 0 means that the lock may be
+    /// resolved immediately.
     pub ttl_ms: u64,
-    /// Keys of the transaction, as far as known.
+    /// Number of keys in the transaction, as far as known.
     pub txn_size: u64,
     /// Timestamp up to which a pessimistic lock saw commits; 0 for an optimistic transaction.
     pub for_update_ts: Timestamp,
-    /// It will not commit below this.
+    /// The transaction will not commit below this timestamp.
     pub min_commit_ts: Timestamp,
-    /// It commits asynchronously: it is committed once all its locks are there.
+    /// Whether the transaction counts as committed as soon as all its locks exist.
     pub use_async_commit: bool,
-    /// On the primary of an asynchronous commit: all other keys.
+    /// The transaction's other keys. Set only on the primary of an async commit.
     pub secondaries: Vec<Key>,
 }
 
-/// Is a transaction past its time at `now`, by the oracle's clock? The one rule for those who ask about
-/// a lock and those who decide: with two, they would send each other in circles.
+/// Returns whether a transaction's TTL has elapsed at the oracle timestamp `now`. Both the sender
+/// and the executor of a status check must use this rule; if they disagreed, they would loop.
 ///
-/// At [`Timestamp::MAX`] every transaction is past its time. Garbage collection asks at that time, so no
-/// time to live, however long, outlasts the life time of versions.
+/// Every transaction has expired at [`Timestamp::MAX`]. Garbage collection checks with that
+/// timestamp, so no TTL can outlast the retention period for versions.
 #[must_use]
 pub const fn has_expired(start_ts: Timestamp, ttl_ms: u64, now: Timestamp) -> bool {
     let ends_at = start_ts.physical_ms().saturating_add(ttl_ms);
     ttl_ms == 0 || now.get() == Timestamp::MAX.get() || ends_at < now.physical_ms()
 }
 
-/// How locks and commits are seen by a read.
+/// How a read treats locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadIsolation {
-    /// Snapshot: a lock that may commit below the read's timestamp blocks it.
+    /// The read is blocked by any lock that may commit below its timestamp.
     #[default]
     Snapshot,
-    /// Read committed: no lock is waited for. A scan returns the first one that a snapshot read would
-    /// have to wait for: it may hide a commit.
+    /// The read never waits for a lock. A scan returns the first lock that would block a snapshot
+    /// read, since it may hide a commit.
     ReadCommitted,
 }
 
-/// How a read looks at the transactional space.
+/// The timestamp and lock handling of a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadView {
-    /// Commits up to this one are seen. [`Timestamp::MAX`]: the newest commit of a single key,
-    /// linearizable, without a snapshot that a second read could share. It has no time by which a value
-    /// could have ended: the reader judges that by [`TxnRow::expires_at`].
+    /// Commits up to this timestamp are visible. [`Timestamp::MAX`] reads the latest commit of a
+    /// single key: it is linearizable, but gives no snapshot for other reads to share. Such a read
+    /// has no clock, so the caller must check [`TxnRow::expires_at`].
     pub ts: Timestamp,
-    /// How locks are treated.
     pub isolation: ReadIsolation,
-    /// Locks of these transactions are passed by: they will not commit at or below `ts`.
+    /// Locks of these transactions are ignored, because they will not commit at or below `ts`.
     pub bypass: Vec<Timestamp>,
     /// Locks of these transactions count as committed at or below `ts`.
     pub access: Vec<Timestamp>,
 }
 
 impl ReadView {
-    /// A snapshot read at `ts`.
+    /// Creates the view for a snapshot read at `ts`.
     #[must_use]
     pub fn at(ts: Timestamp) -> Self {
         Self { ts, isolation: ReadIsolation::Snapshot, bypass: Vec::new(), access: Vec::new() }
     }
 
-    /// The clock by which expiry is judged.
+    /// Returns the time used for expiry checks.
     #[must_use]
     pub fn expiry_clock(&self) -> UnixMillis {
         UnixMillis(if self.ts == Timestamp::MAX { 0 } else { self.ts.physical_ms() })
     }
 }
 
-/// A transactional row as read.
+/// A row returned by a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnRow {
     /// Stored key.
     pub key: Key,
-    /// User value; empty if only keys were asked for.
+    /// User value; empty for `keys_only`.
     pub value: Bytes,
-    /// When it was committed.
     pub commit_ts: Timestamp,
-    /// When it ends, if ever.
     pub expires_at: Option<UnixMillis>,
 }
 
-/// What a point read found.
+/// The result of a point read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnValue {
-    /// The row, if there is one.
     Row(Option<TxnRow>),
     /// A lock must be resolved first.
     Locked(Box<LockInfo>),
 }
 
-/// Kind of a commit record.
+/// The kind of a commit record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WriteKind {
@@ -225,29 +209,25 @@ pub enum WriteKind {
 /// One commit record of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MvccVersion {
-    /// Kind.
     pub kind: WriteKind,
-    /// When the transaction began.
     pub start_ts: Timestamp,
-    /// When it committed; for a rollback the start timestamp.
+    /// For a rollback, this is the start timestamp.
     pub commit_ts: Timestamp,
-    /// The value, for a put; `None` too if garbage collection has taken it.
+    /// The value of a put, unless it has been garbage-collected.
     pub value: Option<Bytes>,
-    /// When the value ends, if ever.
     pub expires_at: Option<UnixMillis>,
-    /// A rollback that must not be collapsed, or a commit that stands for one as well.
+    /// Marks a rollback that must not be collapsed, or a commit that also records a rollback.
     pub protects_rollback: bool,
 }
 
-/// All that is stored about a key.
+/// A key's stored lock and versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MvccHistory {
     /// Stored key.
     pub key: Key,
-    /// Its lock.
     pub lock: Option<LockInfo>,
     /// Newest first.
     pub versions: Vec<MvccVersion>,
-    /// Older versions were left out: there are too many, or their values are too large.
+    /// Whether older versions were omitted because the history is too large.
     pub is_cut: bool,
 }

@@ -1,4 +1,5 @@
-//! Messages of Apply, and the thin actor. Guide: `mod.rs`. Decisions: `core.rs`, `executor.rs`.
+//! The Apply actor and its messages. See `mod.rs` for an overview; the logic is in `core.rs` and
+//! `executor.rs`.
 use super::core::{ApplyCore, Input, Output};
 use super::executor::{Adopted, Done, Executor, Task, Waiter};
 use super::install::{InstallError, Installation, install, replace};
@@ -17,14 +18,11 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::{StorageError, failure};
 use troupe_types::{Generation, KeyRange, PeerId, RegionEpoch, RegionId};
 
-/// RegionPeer → Apply: apply these, in order. Answered by `EntriesApplied`.
+/// RegionPeer → Apply: apply these entries in order. The reply is `EntriesApplied`.
 #[derive(Debug)]
 pub struct ApplyCommitted {
-    /// Which Region.
     pub region: RegionId,
-    /// Which life of its peer.
     pub generation: Generation,
-    /// Entries and who waits for them.
     pub entries: Vec<CommittedEntry<Waiter>>,
 }
 
@@ -41,13 +39,11 @@ impl Message for ApplyCommitted {
     }
 }
 
-/// RegionPeer → Apply: replace the Region's data. Answered by `SnapshotInstalled` or `SnapshotUnusable`.
-/// Also sent by the supervisor of a replica that starts with an unfinished installation.
+/// RegionPeer → Apply: replace the Region's data. The reply is `SnapshotInstalled` or
+/// `SnapshotUnusable`. Also sent by a replica's supervisor to resume an unfinished installation.
 #[derive(Debug)]
 pub struct InstallSnapshot {
-    /// Which life of the peer.
     pub generation: Generation,
-    /// What.
     pub installation: Installation,
 }
 
@@ -59,11 +55,9 @@ impl Message for InstallSnapshot {
 /// RegionPeer, Store → Apply: the replica left its group; remove its data.
 #[derive(Debug)]
 pub struct DestroyData {
-    /// Which Region.
     pub region: RegionId,
-    /// Which replica.
     pub peer: PeerId,
-    /// Told when it is durable.
+    /// Notified once the removal is durable.
     pub reply: ReplyTo<()>,
 }
 
@@ -72,14 +66,13 @@ impl Message for DestroyData {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Store → Apply: take a replica out of service, or back into it.
+/// Store → Apply: quarantine a replica, or release it.
 #[derive(Debug)]
 pub struct SetQuarantine {
-    /// Which Region.
     pub region: RegionId,
-    /// Why it leaves service; `None` if it returns.
+    /// The reason for the quarantine, or `None` to release the replica.
     pub reason: Option<String>,
-    /// Told when it is durable: which replica it is, if the Store has one.
+    /// Once the change is durable, receives the replica's id and epoch, if the Store has a replica.
     pub reply: ReplyTo<Option<(PeerId, RegionEpoch)>>,
 }
 
@@ -88,7 +81,7 @@ impl Message for SetQuarantine {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// A RegionPeer that starts → Apply: go on from this state.
+/// Starting RegionPeer → Apply: resume from this state.
 #[derive(Debug)]
 pub struct AdoptRegion(pub Adopted);
 
@@ -97,12 +90,10 @@ impl Message for AdoptRegion {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Supervisor → Apply: answer when nothing of the Region is queued or under way.
+/// Supervisor → Apply: reply once the Region has no work queued or in progress.
 #[derive(Debug)]
 pub struct FenceApply {
-    /// Which Region.
     pub region: RegionId,
-    /// Who waits.
     pub reply: ReplyTo<()>,
 }
 
@@ -111,7 +102,7 @@ impl Message for FenceApply {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Apply thread → Apply: the round is over.
+/// Apply thread → Apply: the round has finished.
 struct RoundDone(Vec<Done>);
 
 impl Message for RoundDone {
@@ -119,7 +110,7 @@ impl Message for RoundDone {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Installer thread → Apply: the installation ended, or found the disk full.
+/// Installer thread → Apply: the installation finished, or the disk is full.
 struct InstallEnded {
     job: Install,
     result: Result<(), InstallError>,
@@ -141,11 +132,11 @@ impl Message for RemovalEnded {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Pause before a job that found the disk full is tried again.
+/// Delay before retrying a job that failed because the disk was full.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_TOKEN: u64 = 1;
 
-/// What runs beside the rounds.
+/// Long-running work that executes concurrently with the apply rounds.
 enum Job {
     Install(Install),
     Remove(Removal),
@@ -154,36 +145,33 @@ enum Job {
 /// A queued or running removal.
 struct Removal {
     order: DestroyData,
-    /// See [`remove`].
+    /// The replica's data range, kept across retries; see [`remove`].
     range: Option<KeyRange>,
 }
 
-/// A queued or running installation. Protects its folder from the clean-up.
+/// A queued or running installation. Protects its directory from cleanup.
 struct Install {
     generation: Generation,
     installation: Installation,
-    /// Its files were read and are as their manifest says.
+    /// Whether the files have been verified against the manifest.
     is_checked: bool,
     _hold: Hold,
 }
 
-/// What Apply needs.
+/// Dependencies of [`Apply`].
 pub struct ApplyParts {
-    /// Applies entries.
     pub executor: Executor,
-    /// Where snapshots are installed.
     pub engine: Arc<dyn KvEngine>,
-    /// Runs the executor; one thread.
+    /// Runs the executor. Must be single-threaded.
     pub thread: Arc<dyn Worker>,
-    /// Installs snapshots, and removes the data of replicas.
+    /// Installs snapshots and removes replica data.
     pub installer: Arc<dyn Worker>,
-    /// Where the replicas are.
     pub router: Arc<Router>,
-    /// Snapshots that wait or are being installed.
+    /// Directories of snapshots that are queued or being installed.
     pub snapshots_in_use: FoldersInUse,
 }
 
-/// See `mod.rs`.
+/// The actor that applies the committed entries of all Regions on a Store.
 pub struct Apply {
     core: ApplyCore<Task, Job, ReplyTo<()>>,
     executor: Arc<Mutex<Executor>>,
@@ -192,14 +180,14 @@ pub struct Apply {
     installer: Arc<dyn Worker>,
     router: Arc<Router>,
     snapshots_in_use: FoldersInUse,
-    /// Jobs that wait for room on the disk.
+    /// Jobs waiting for free disk space.
     interrupted: Vec<Job>,
     traces: RoundTraces,
     me: Mailbox<Self>,
 }
 
 impl Apply {
-    /// Nothing to do yet.
+    /// Creates an idle actor.
     #[must_use]
     pub fn new(me: &Mailbox<Self>, parts: ApplyParts) -> Self {
         let ApplyParts { executor, engine, thread, installer, router, snapshots_in_use } = parts;
@@ -261,22 +249,22 @@ impl Apply {
         };
         tracing::warn!(
             %region,
-            "disk full: the installation or removal of a replica is retried every second"
+            "disk full: retrying the snapshot installation or replica removal every second"
         );
         self.interrupted.push(job);
         cx.wake_after(RETRY, RETRY_TOKEN);
     }
 
-    /// Tries again to install what found the disk full, unless the replica leaves.
+    /// Retries an installation interrupted by a full disk, unless the replica is being removed.
     fn resume(&mut self, job: Install) {
         let region = job.installation.region();
         if !self.core.queued_jobs(region).any(|job| matches!(job, Job::Remove(_))) {
             self.install(job);
             return;
         }
-        tracing::info!(%region, "a snapshot is given up: its replica leaves");
-        // First its files, since to remove the old data takes some room, too. After a crash in between the
-        // replica does not start.
+        tracing::info!(%region, "snapshot abandoned: the replica is being removed");
+        // Delete the snapshot files first, because removing the old data also needs free space.
+        // After a crash in between, the replica does not start.
         self.installer.run(Box::new(move || folders::remove(&job.installation.folder)));
         self.step(Input::JobDone(region, None));
     }
@@ -290,7 +278,7 @@ impl Apply {
                 .map(|write| write.queued_at(queued));
             let done = match executor.lock() {
                 Ok(mut executor) => executor.run(tasks),
-                Err(_) => failure::end_process("a panic left the apply executor half done"),
+                Err(_) => failure::end_process("a panic left the apply executor inconsistent"),
             };
             let tags = trace::tags_of(write.as_ref());
             drop(write);
@@ -338,7 +326,7 @@ impl Acts for Apply {
     }
 
     fn wake(&mut self, token: u64, _cx: &mut Cx<'_, Self>) {
-        assert!(token == RETRY_TOKEN, "one timer");
+        assert!(token == RETRY_TOKEN, "unknown timer");
         for job in std::mem::take(&mut self.interrupted) {
             match job {
                 Job::Install(job) => self.resume(job),

@@ -1,36 +1,36 @@
-//! What is applied together, what runs beside it, and which fences hold. Pure.
+//! The pure core of Apply: batches tasks into rounds, schedules jobs and tracks fences.
 //!
-//! Tasks of all Regions share rounds, one round at a time. A job runs beside the rounds, for minutes
-//! perhaps. The tasks and jobs of one Region keep their order: a job begins when no earlier task of its
-//! Region is queued or under way, and later ones wait until it is over.
+//! Tasks from all Regions share a round, and one round runs at a time. A job runs concurrently with
+//! the rounds and may take minutes. Work within a Region stays in order: a job starts only after
+//! the Region's earlier tasks have finished, and later tasks wait for the job.
 use std::collections::BTreeSet;
 use troupe_types::RegionId;
 
-/// What happens. `T` is a task, `J` a job, `F` who waits for a fence.
+/// An input to the core. `T` is a task, `J` a job and `F` a fence waiter.
 #[derive(Debug)]
 pub enum Input<T, J, F> {
-    /// Do this in a round.
+    /// Queues a task for a round.
     Task(RegionId, T),
-    /// Do this beside the rounds.
+    /// Queues a job to run concurrently with the rounds.
     Job(RegionId, J),
-    /// Say when nothing of a Region is queued or under way any more.
+    /// Requests `Fenced` once the Region has no work queued or in progress.
     Fence(RegionId, F),
-    /// The round under way is over.
+    /// The current round has finished.
     Done,
-    /// The Region's job is over. The task, if any, runs before everything else queued for the Region.
+    /// The Region's job has finished. The task, if any, goes to the front of the Region's queue.
     JobDone(RegionId, Option<T>),
     /// End of a mailbox batch.
     Flush,
 }
 
-/// What is wanted.
+/// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
 pub enum Output<T, J, F> {
-    /// Do all of these, in order, then say `Done`.
+    /// Run these tasks in order, then report `Done`.
     Run(Vec<T>),
-    /// Do this beside the rounds, then say `JobDone`.
+    /// Run this job concurrently with the rounds, then report `JobDone`.
     RunJob(J),
-    /// The fence holds.
+    /// The fenced Region has no work left.
     Fenced(F),
 }
 
@@ -40,13 +40,13 @@ enum Work<T, J> {
     Job(J),
 }
 
-/// See the module.
+/// Schedules tasks and jobs, preserving their order within each Region.
 #[derive(Debug)]
 pub struct ApplyCore<T, J, F> {
     queued: Vec<(RegionId, Work<T, J>)>,
-    /// Regions of the round under way; `None` = idle.
+    /// Regions in the current round; `None` when idle.
     under_way: Option<Vec<RegionId>>,
-    /// Regions whose job is under way.
+    /// Regions with a running job.
     jobs: BTreeSet<RegionId>,
     fences: Vec<(RegionId, F)>,
 }
@@ -58,7 +58,7 @@ impl<T, J, F> Default for ApplyCore<T, J, F> {
 }
 
 impl<T, J, F> ApplyCore<T, J, F> {
-    /// Takes `input`.
+    /// Processes `input` and appends the resulting actions to `out`.
     pub fn step(&mut self, input: Input<T, J, F>, out: &mut Vec<Output<T, J, F>>) {
         match input {
             Input::Task(region, task) => self.queued.push((region, Work::Task(task))),
@@ -77,7 +77,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
         self.check_fences(out);
     }
 
-    /// Jobs of `region` that are queued.
+    /// Returns the jobs queued for `region`.
     pub fn queued_jobs(&self, region: RegionId) -> impl Iterator<Item = &J> {
         self.queued.iter().filter_map(move |(other, work)| match work {
             Work::Job(job) if *other == region => Some(job),
@@ -85,7 +85,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
         })
     }
 
-    /// Starts everything that may run now. Jobs, too, begin only between two rounds.
+    /// Starts all runnable work. Like tasks, jobs start only between rounds.
     fn start(&mut self, out: &mut Vec<Output<T, J, F>>) {
         if self.under_way.is_some() || self.queued.is_empty() {
             return;

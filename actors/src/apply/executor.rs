@@ -1,10 +1,10 @@
-//! Does what Apply decided, on the apply thread: entries into one write batch, then the write, then
-//! the replies. Nothing is answered or published before the write has returned.
+//! Executes Apply's tasks on the apply thread: builds one write batch from the entries, writes it,
+//! then replies. No result is sent or published until the write has returned.
 //!
-//! A panic while applying an entry: the batch is thrown away, the entries are applied one by one, and
-//! the one that panics again marks its Region as halted, durably. The Region applies no more in this life
-//! of its replica; the others go on. An entry that does not decode panics, too: a newer build may have
-//! written it, whose replicas apply it, and a replica that skipped it would serve other data than they do.
+//! If applying an entry panics, the batch is discarded and the entries are retried one at a time.
+//! An entry that panics again durably marks its Region as halted. That incarnation of the replica
+//! applies no more entries; other Regions continue. An entry that cannot be decoded also panics:
+//! a newer build may have written and applied it, so skipping it would make the replicas diverge.
 use super::ExpirySchedule;
 use crate::cell::ReplyTo;
 use crate::env::{FaultPoint, Faults};
@@ -32,36 +32,28 @@ use troupe_types::{
     UnixMillis, codec,
 };
 
-/// Entries share a write batch until its values and those of its replies take so many bytes. A small entry may
-/// write a large value that it has read.
+/// A write batch takes no more entries once its values and reply values reach this many bytes.
+/// Even a small entry may read a large value and write it back.
 const MOST_BATCH_BYTES: usize = 32 << 20;
 
-/// Who waits for a write.
+/// The reply channel of a pending write.
 pub type Waiter = ReplyTo<RegionResult>;
 
-/// A piece of work.
+/// A unit of work for the apply thread.
 #[derive(Debug)]
 pub enum Task {
-    /// A peer starts (again) from this state.
+    /// A peer starts or restarts from this state.
     Adopt(Adopted),
     /// Apply entries, in order.
-    Entries {
-        /// Which Region.
-        region: RegionId,
-        /// Which life of its peer.
-        generation: Generation,
-        /// Entries and who waits for them.
-        entries: Vec<CommittedEntry<Waiter>>,
-    },
-    /// The data of the Region's replica was removed: entries that still come have no effect.
+    Entries { region: RegionId, generation: Generation, entries: Vec<CommittedEntry<Waiter>> },
+    /// The replica's data was removed; ignore any entries that arrive later.
     Forget(RegionId),
-    /// Take a replica out of service, or back into it.
+    /// Quarantine a replica, or release it.
     SetQuarantine {
-        /// Which Region.
         region: RegionId,
-        /// Why it leaves service; `None` if it returns.
+        /// The reason for the quarantine, or `None` to release the replica.
         reason: Option<String>,
-        /// Told when it is durable: which replica it is, if the Store has one.
+        /// Once the change is durable, receives the replica's id and epoch, if there is a replica.
         reply: ReplyTo<Option<(PeerId, RegionEpoch)>>,
     },
 }
@@ -69,43 +61,34 @@ pub enum Task {
 /// State that a peer starts from.
 #[derive(Clone, Debug)]
 pub struct Adopted {
-    /// Which life of the peer.
     pub generation: Generation,
-    /// Shape as applied.
+    /// The Region descriptor as of `applied`.
     pub region: Region,
-    /// Last applied entry.
     pub applied: LogIndex,
-    /// Its term.
     pub applied_term: Term,
-    /// The entry that it cannot apply.
+    /// The entry that halted the replica, if any.
     pub halted: Option<Halt>,
 }
 
-/// What a round did for a Region's peer.
+/// The result of a round for one Region's peer.
 #[derive(Debug)]
 pub struct Done {
-    /// Which Region.
     pub region: RegionId,
-    /// Which life of its peer.
     pub generation: Generation,
-    /// What became of its entries.
     pub outcome: ApplyOutcome,
 }
 
-/// What Apply lets others know without a message: counters, and when raw values end.
+/// State that Apply shares without messages: counters and the expiry schedule of raw values.
 #[derive(Debug, Default)]
 pub struct ApplyFigures {
-    /// Commands applied.
     pub commands: AtomicU64,
-    /// Entries applied.
     pub entries: AtomicU64,
-    /// Write batches.
+    /// Number of write batches.
     pub batches: AtomicU64,
-    /// When raw values expire.
     pub expiry: ExpirySchedule,
 }
 
-/// See the module.
+/// Applies committed entries to the engine and tracks each Region's applied state.
 pub struct Executor {
     engine: Arc<dyn KvEngine>,
     faults: Arc<dyn Faults>,
@@ -114,26 +97,26 @@ pub struct Executor {
     regions: BTreeMap<RegionId, Adopted>,
 }
 
-/// What applying some entries of a Region came to. Several of one Region may share a write batch, and
-/// each says how far it came itself: raft-rs must hear of a member change with the index that made it.
+/// The result of applying a run of one Region's entries. Several runs may share a write batch, but
+/// each reports its own applied index: raft-rs must get a membership change together with its index.
 struct Round {
     entries: Vec<Applied>,
     applied: LogIndex,
     applied_term: Term,
-    /// When the first of the raw values ends that were stored.
+    /// The earliest expiry time among the raw values written.
     first_end: Option<UnixMillis>,
 }
 
-/// What applying an entry came to.
+/// The result of applying one entry.
 struct Applied {
     commands: usize,
-    /// Results of the commands, if somebody waits for them.
+    /// One result per command; empty if the entry has no waiters.
     results: Vec<RegionResult>,
     conf_change: Option<AppliedConfChange>,
 }
 
 impl Executor {
-    /// Applies to `engine`.
+    /// Creates an executor that writes to `engine` and has adopted no Regions.
     #[must_use]
     pub fn new(
         engine: Arc<dyn KvEngine>,
@@ -144,7 +127,7 @@ impl Executor {
         Self { engine, faults, store, figures, regions: BTreeMap::new() }
     }
 
-    /// Does all of `tasks`, in order. Entries that follow each other share a write batch.
+    /// Runs `tasks` in order. Consecutive entries share a write batch.
     pub fn run(&mut self, tasks: Vec<Task>) -> Vec<Done> {
         let mut done = Vec::new();
         let mut together = Vec::new();
@@ -198,13 +181,13 @@ impl Executor {
         }
     }
 
-    /// Applies entries of `work` into one batch, as many as may share it, at least one. Answers how many. Pure but
-    /// for reads of the engine.
+    /// Applies as many entries of `work` as fit in one batch (at least one) and returns the count.
+    /// Reads from the engine but does not write to it.
     fn attempt(&mut self, work: &[EntriesOfRegion]) -> (WriteBatch, Vec<Option<Round>>, usize) {
         let engine = self.engine.clone();
         let base = move || engine.snapshot();
         let mut batch = ApplyBatch::new(&base);
-        // In front of all entries: one of them may store a value that ends.
+        // Must precede the entries, since any of them may store an expiring value.
         for (region, ..) in work {
             if self.figures.expiry.take_none_expire(*region) {
                 let row = codec::encode(&false);
@@ -255,7 +238,7 @@ impl Executor {
         }
     }
 
-    /// Answers the askers and says what became of each Region.
+    /// Replies to the waiters and appends each Region's outcome to `done`.
     fn finish(&self, work: Vec<EntriesOfRegion>, rounds: Vec<Option<Round>>, done: &mut Vec<Done>) {
         for ((region, generation, entries), round) in work.into_iter().zip(rounds) {
             let Some(state) = self.regions.get(&region) else { continue };
@@ -268,7 +251,7 @@ impl Executor {
             for (committed, one) in entries.into_iter().zip(round.entries) {
                 self.figures.commands.fetch_add(one.commands as u64, Ordering::Relaxed);
                 conf_changes.extend(one.conf_change);
-                // Without a result (a halted Region) the slot is dropped: the outcome is unknown.
+                // A halted Region has no results. Dropping a waiter signals an unknown outcome.
                 for (waiter, result) in committed.waiters.into_iter().zip(one.results) {
                     waiter.send(result);
                 }
@@ -334,8 +317,8 @@ impl Executor {
         done.push(Done { region, generation, outcome });
     }
 
-    /// Returns the replica of the Region, if the Store has one. One that never had data gets no such row: it
-    /// stays out of service until the node starts again.
+    /// Returns the Region's replica, if the Store has one. A replica that never had data gets no
+    /// quarantine row: it stays out of service until the node restarts.
     fn set_quarantine(
         &mut self,
         region: RegionId,
@@ -380,7 +363,7 @@ impl Executor {
 
 type EntriesOfRegion = (RegionId, Generation, Vec<CommittedEntry<Waiter>>);
 
-/// Leaves the first `count` entries in `work`, and returns the others.
+/// Keeps the first `count` entries in `work` and returns the rest.
 fn split_off(work: &mut Vec<EntriesOfRegion>, mut count: usize) -> Vec<EntriesOfRegion> {
     let Some(at) = work.iter().position(|(_, _, entries)| {
         let is_split = entries.len() > count;
@@ -419,7 +402,7 @@ fn apply_entry(
             let (mut commands, mut results) = (0, Vec::with_capacity(waiters.len()));
             normal(state, &entry.data, batch, |result| {
                 commands += 1;
-                // Replicas that nobody waits for keep no results.
+                // Keep results only if there are waiters.
                 results.extend((!waiters.is_empty()).then_some(result));
             });
             Applied { commands, results, conf_change: None }
@@ -474,7 +457,7 @@ fn members(
     let mut change = ConfChangeV2::default();
     if !entry.data.is_empty() {
         let merged = change.merge_from_bytes(&entry.data);
-        assert!(merged.is_ok(), "a member change that does not decode: {merged:?}");
+        assert!(merged.is_ok(), "cannot decode the membership change: {merged:?}");
     }
     let changes: Vec<PeerChange> = if change.context.is_empty() {
         Vec::new()

@@ -1,38 +1,38 @@
-//! When each Region of a Store is next looked through for raw values that have expired.
+//! Schedules the scans for expired raw values in each Region of a Store.
 //!
-//! Apply notes expiring values → the Store looks → the result is noted → Apply records "none" with its next write.
+//! Apply notes each expiring value, and the Store scans the Region when one is due. If the scan
+//! finds that no remaining value expires, Apply records that with its next write.
 //!
-//! So the Store looks only at Regions that have such values, and only when there is something to find. A look reads
-//! all raw rows of its Region. The Region then rests for [`PAUSE`], or for ten times as long as the look took if
-//! that is longer, whatever is stored meanwhile: values that live for a second would otherwise cause one look after
-//! the other.
+//! The Store therefore scans a Region only when there is something to remove. A scan reads all of
+//! the Region's raw rows, so the next one waits for [`PAUSE`] or ten times the scan's duration,
+//! whichever is longer, regardless of new writes. Otherwise values with a one-second TTL would
+//! cause back-to-back scans.
 //!
-//! The record is a row of the engine (see [`troupe_storage::region_state::may_expire`]): without it, each start
-//! would look through all raw rows.
+//! The record is a row in the engine (see [`troupe_storage::region_state::may_expire`]). Without
+//! it, every restart would scan all raw rows.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::{RegionId, UnixMillis};
 
-/// How long a value is kept after it has expired, so that a node whose clock is behind does not miss one that it
-/// still shows.
+/// How long an expired value is kept, so that a node with a slow clock can still read it.
 pub const GRACE: Duration = Duration::from_secs(60);
-/// Least time between two looks at one Region.
+/// Minimum interval between two scans of a Region.
 pub const PAUSE: Duration = Duration::from_secs(60);
-/// The same, as a multiple of the time that a look takes.
+/// Minimum interval between two scans, as a multiple of the last scan's duration.
 const REST: u32 = 10;
 
-/// What a look at a Region found.
+/// The result of scanning a Region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LookResult {
     /// The next value expires at this time.
     NextExpiry(UnixMillis),
     NoneExpire,
-    /// The look was cut short.
+    /// The scan stopped early.
     Incomplete,
 }
 
-/// See the module. Shared between threads.
+/// Tracks when each Region is due for a scan. Shared between threads.
 #[derive(Debug, Default)]
 pub struct ExpirySchedule(Mutex<Known>);
 
@@ -45,10 +45,10 @@ struct Known {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Due {
-    /// When the first value can be removed, if there is any.
+    /// The earliest time at which a value can be removed, if any.
     first: Option<UnixMillis>,
     rests_until: UnixMillis,
-    /// A look found that no value expires. Cleared once Apply records that, or stores a value that does expire.
+    /// A scan found no expiring values. Cleared when Apply records that or stores such a value.
     none_to_record: bool,
 }
 
@@ -59,25 +59,25 @@ impl Due {
 }
 
 impl ExpirySchedule {
-    /// `region` holds a value that expires at `expires_at`.
+    /// Records that `region` holds a value that expires at `expires_at`.
     pub fn note(&self, region: RegionId, expires_at: UnixMillis) {
         self.known().wants(region, later(expires_at, GRACE));
     }
 
-    /// Nothing is known of what `region` holds: it must be looked at.
+    /// Schedules a scan of `region` because its contents are unknown.
     pub fn note_unknown(&self, region: RegionId) {
         self.known().wants(region, UnixMillis(0));
     }
 
-    /// `region` is gone.
+    /// Removes `region` from the schedule.
     pub fn forget(&self, region: RegionId) {
         let mut known = self.known();
         known.update(region, |due| due.first = None);
         known.regions.remove(&region);
     }
 
-    /// Takes the Region that has been due for longest at `now`. Whoever takes it looks at its rows from now
-    /// on, and notes what is left.
+    /// Takes the most overdue Region at `now`. The caller must scan the rows as of this call or
+    /// later, and report what remains.
     pub fn take_due(&self, now: UnixMillis) -> Option<RegionId> {
         let mut known = self.known();
         let (at, region) = known.by_time.first().copied()?;
@@ -88,7 +88,7 @@ impl ExpirySchedule {
         Some(region)
     }
 
-    /// The look at `region` is over at `now`; it `took` this long.
+    /// Records that a scan of `region` finished at `now` after running for `took`.
     pub fn finish_look(
         &self,
         region: RegionId,
@@ -108,8 +108,8 @@ impl ExpirySchedule {
         }
     }
 
-    /// Must Apply record that no value in `region` expires? `true` once. Apply asks between two writes, when it
-    /// has noted all expiring values that are stored.
+    /// Returns `true`, once, if Apply must record that no value in `region` expires. Apply calls
+    /// this between writes, when it has noted every expiring value stored so far.
     pub fn take_none_expire(&self, region: RegionId) -> bool {
         let mut known = self.known();
         known.regions.get_mut(&region).is_some_and(|due| std::mem::take(&mut due.none_to_record))
@@ -142,7 +142,7 @@ impl Known {
     }
 }
 
-/// `time` and `by`; stays at the end of time.
+/// Returns `time + by`, saturating on overflow.
 pub(crate) fn later(time: UnixMillis, by: Duration) -> UnixMillis {
     UnixMillis(time.get().saturating_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)))
 }

@@ -1,28 +1,28 @@
-//! Installs a snapshot: replaces the data of one Region. Runs on a thread of its own, for minutes if the
-//! Region is large. Later work of that Region waits for it; all other Regions go on (see [`super::core`]).
+//! Installs a snapshot, replacing one Region's data. Runs on a dedicated thread and can take
+//! minutes for a large Region. Only that Region's later work waits (see [`super::core`]).
 //!
-//! | step | what a crash after it leaves |
+//! | step | state after a crash following this step |
 //! |---|---|
-//! | 1. check the files, and that the disk has room | the old data; the leader sends another snapshot |
-//! | 2. write the row `Applying`, synced: the old data is void | the replica's next life begins with step 1 |
-//! | 3. replace the Region's rows in the engine | as after 2 |
-//! | 4. write the rows `Normal` and applied index in one batch, synced | the new data; the log begins anew |
-//! | 5. remove the files | as after 4 |
+//! | 1. check the files and the free disk space | the old data; the leader sends another snapshot |
+//! | 2. sync the `Applying` row, invalidating the old data | the next incarnation starts at step 1 |
+//! | 3. replace the Region's rows in the engine | same as 2 |
+//! | 4. sync the `Normal` row and applied index in one batch | the new data; the log is reset |
+//! | 5. remove the files | same as 4 |
 //!
-//! A failure before step 2 costs only the snapshot: the replica restarts with its old data. After step 2
-//! there is no way back. If the disk is full, the installation waits for room, unless the replica is removed
-//! meanwhile. It waits between two attempts and not in a write to the engine, which would return only when there
-//! is room. If files are damaged or missing, the replica restarts, tries once more, and is then
-//! quarantined; the row stays, so that a start of the node or a release tries again. Any other failure of
-//! the engine ends the process, as everywhere.
+//! A failure before step 2 loses only the snapshot: the replica restarts with its old data. Step 2
+//! is the point of no return. If the disk is full, the installation waits for free space, unless
+//! the replica is removed in the meantime. It waits between attempts, never inside an engine write,
+//! which would block until space is freed. If files are damaged or missing, the replica restarts,
+//! tries once more and is then quarantined. The row remains, so restarting the node or releasing
+//! the replica triggers another attempt. As elsewhere, any other engine failure aborts the process.
 //!
-//! | at the same time | why it is right |
+//! | concurrent event | why it is safe |
 //! |---|---|
-//! | entries of the Region | none are committed before the log begins anew, which waits for step 4 |
-//! | the replica crashes | its next life is built when [`super::FenceApply`] is answered, after step 4 |
-//! | the replica is removed | `DestroyData` is queued and runs after step 4, or when the disk is found full |
-//! | reads at this replica | refused if the row is `Applying` in their own view; older views keep their rows |
-//! | the node stops | nobody waits: the same as a crash |
+//! | the Region receives entries | none commit until the log is reset, which waits for step 4 |
+//! | the replica crashes | it restarts only when [`super::FenceApply`] completes, after step 4 |
+//! | the replica is removed | `DestroyData` is queued and runs after step 4, or once the disk is full |
+//! | the replica serves a read | rejected if its view has the `Applying` row; older views keep their rows |
+//! | the node stops | shutdown does not wait, so this is equivalent to a crash |
 use super::executor::Adopted;
 use crate::snapshot::folders;
 use std::path::{Path, PathBuf};
@@ -39,29 +39,24 @@ use troupe_types::{Generation, PeerId, RegionId, codec};
 /// A snapshot to install.
 #[derive(Clone, Debug)]
 pub struct Installation {
-    /// The replica.
     pub peer: PeerId,
-    /// What the snapshot holds.
     pub manifest: SnapshotManifest,
-    /// The folder with its files `0`, `1`, ….
+    /// The directory holding the snapshot files `0`, `1`, ….
     pub folder: PathBuf,
 }
 
 /// Why a snapshot was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// It can never be installed.
+    /// The failure is permanent.
     #[error("the snapshot cannot be used: {0}")]
     Unusable(String),
-    /// It may be half installed: try again when the disk has room.
+    /// The snapshot may be partly installed; retry once the disk has free space.
     #[error("the disk is full")]
     DiskFull,
 }
 
-/// Installs a snapshot; see the module. Ends the process if the engine fails.
-///
-/// # Errors
-/// See [`InstallError`].
+/// Installs a snapshot (steps 1 to 5 in the module docs). Aborts the process if the engine fails.
 pub fn install(engine: &dyn KvEngine, task: &Installation) -> Result<(), InstallError> {
     let files = task.files();
     let is_promised = task.is_promised(engine);
@@ -76,10 +71,8 @@ pub fn install(engine: &dyn KvEngine, task: &Installation) -> Result<(), Install
     replace(engine, task)
 }
 
-/// Steps 2 to 5, for files that this process has checked: goes on with an installation that found the disk full.
-///
-/// # Errors
-/// See [`InstallError`].
+/// Runs steps 2 to 5 on files that this process has already verified. Used to resume an
+/// installation interrupted by a full disk.
 pub fn replace(engine: &dyn KvEngine, task: &Installation) -> Result<(), InstallError> {
     let (files, range) = (task.files(), task.manifest.region.range.data_range());
     let installed = promise(engine, task)
@@ -93,7 +86,7 @@ pub fn replace(engine: &dyn KvEngine, task: &Installation) -> Result<(), Install
     Ok(())
 }
 
-/// Step 2. A flush tells that the disk is full, where a write would wait: so one comes before each write.
+/// Step 2. Flushes before writing, because on a full disk a flush fails but a write would block.
 fn promise(engine: &dyn KvEngine, task: &Installation) -> Result<(), StorageError> {
     engine.make_durable()?;
     if task.is_promised(engine) {
@@ -102,19 +95,19 @@ fn promise(engine: &dyn KvEngine, task: &Installation) -> Result<(), StorageErro
     engine.write(WriteBatch { changes: vec![task.promise()] }, Durability::Buffered)?;
     engine.make_durable()?;
     let (region, index) = (task.region(), task.manifest.index);
-    // `make crash` finds this moment by this line.
-    tracing::info!(%region, %index, "a snapshot takes the place of the old data");
+    // `make crash` watches for this log line.
+    tracing::info!(%region, %index, "replacing the old data with a snapshot");
     Ok(())
 }
 
-/// The files are linked into the engine, not copied: a reserve is all the room that they need.
+/// Step 1. The files are linked into the engine, not copied, so only a reserve must be free.
 fn check(files: &[ExportedFile], folder: &Path, is_promised: bool) -> Result<(), String> {
     verify_files(files).map_err(|error| describe(&error))?;
-    // After the promise a full disk is waited for instead.
+    // After step 2, wait for free space instead of failing.
     if is_promised || folders::has_room_to_install(folder) {
         Ok(())
     } else {
-        Err("the disk has no room for it".to_owned())
+        Err("not enough free disk space".to_owned())
     }
 }
 
@@ -135,11 +128,8 @@ fn describe(error: &StorageError) -> String {
 }
 
 impl Installation {
-    /// The unfinished installation of the replica of `region`, if any. Its files lie in a folder of
+    /// Returns the unfinished installation for `region`, if any. Its files are in a subdirectory of
     /// `parent`.
-    ///
-    /// # Errors
-    /// The engine failed.
     pub fn unfinished(
         engine: &dyn KvEngine,
         region: RegionId,
@@ -159,13 +149,13 @@ impl Installation {
         })
     }
 
-    /// Which Region.
+    /// Returns the id of the snapshot's Region.
     #[must_use]
     pub fn region(&self) -> RegionId {
         self.manifest.region.id
     }
 
-    /// State of the replica after the installation.
+    /// Returns the replica's state after the installation.
     pub(super) fn adopted(&self, generation: Generation) -> Adopted {
         let SnapshotManifest { region, index, term, .. } = &self.manifest;
         Adopted {

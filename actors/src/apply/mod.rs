@@ -1,29 +1,29 @@
-//! Apply: committed entries of all Regions of one Store into its engine.
+//! Apply: writes the committed entries of all Regions on a Store to its engine.
 //!
 //! ```text
-//! RegionPeer ─ ApplyCommitted ──► Apply ─ all that waits ─► apply thread
+//! RegionPeer ─ ApplyCommitted ──► Apply ─ queued entries ─► apply thread
 //!     ▲                                       one WriteBatch with the applied indexes
-//!     │                                            │ replies straight to the askers
+//!     │                                            │ replies directly to the writers
 //!     ├── EntriesApplied ◄─────── Apply ◄─ RoundDone
 //!     │
-//! RegionPeer ─ InstallSnapshot ─► Apply ─ one by one ─► installing thread
-//!     ▲                                                    │ minutes, while others are applied
+//! RegionPeer ─ InstallSnapshot ─► Apply ─ one by one ─► installer thread
+//!     ▲                                                    │ takes minutes; other Regions continue
 //!     └── SnapshotInstalled ◄──── Apply ◄─ InstallEnded
 //! ```
-//! The same thread removes the data of replicas that have left their group.
+//! The installer thread also removes the data of replicas that have left their group.
 //!
-//! Decisions are split: [`core`] says what is applied together and what waits for a job of its Region,
-//! [`executor`] applies, [`install`] installs, [`removal`] removes. Applying one entry is pure (`troupe_storage::apply`); a
-//! panic in it is deterministic and would hit every replica, so it halts the Region (see [`executor`])
-//! and nothing else.
+//! [`core`] decides which tasks share a round and which wait for a job of their Region.
+//! [`executor`] applies entries, [`install`] installs snapshots and [`removal`] removes data.
+//! Applying an entry is pure (`troupe_storage::apply`), so a panic there is deterministic and would
+//! hit every replica. It therefore halts only the affected Region (see [`executor`]).
 //!
-//! Supervised by its Store as essential.
+//! The Store supervises Apply as an essential actor.
 //!
 //! | message | from → to | delivery |
 //! |---|---|---|
 //! | [`ApplyCommitted`], [`InstallSnapshot`], [`DestroyData`] | RegionPeer → Apply | Must |
-//! | [`DestroyData`], [`SetQuarantine`] | Store → Apply, for a replica that does not run | Must |
-//! | [`AdoptRegion`] | a RegionPeer that starts → Apply | Must |
+//! | [`DestroyData`], [`SetQuarantine`] | Store → Apply, for a replica that is not running | Must |
+//! | [`AdoptRegion`] | starting RegionPeer → Apply | Must |
 //! | [`FenceApply`] | supervisor of a RegionPeer → Apply | Must |
 //! | `RoundDone`, `InstallEnded`, `RemovalEnded` | the two threads → Apply | Must |
 mod actor;

@@ -1,5 +1,5 @@
-//! Removes the data of a replica that has left its group. Runs on the thread that installs snapshots, since it
-//! waits for the disk; only work of the same Region waits for it.
+//! Removes the data of a replica that has left its group. This blocks on the disk, so it runs on
+//! the installer thread and delays only that Region's work.
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{
@@ -7,9 +7,11 @@ use troupe_storage::region_state::{
 };
 use troupe_types::{KeyRange, PeerId, RegionId, codec};
 
-/// Removes the data of `peer`, the replica of `region`, and leaves a tombstone, durably: the Raft log is
-/// forgotten next, and a replica without its log must not come back. May be repeated, with the same `range`: it is
-/// that of the data, once known. The tombstone does not name it, and the files of the range may still be there.
+/// Removes the data of replica `peer` of `region` and writes a tombstone. Both are made durable,
+/// because the Raft log is deleted next and a replica must never come back without its log.
+///
+/// Sets `range` to the replica's data range once it is known. Pass the same `range` to every retry:
+/// the tombstone does not record the range, and its files may still exist.
 ///
 /// # Errors
 /// [`StorageError::DiskFull`]: try again later. Anything else is fatal for the Store.
@@ -19,7 +21,7 @@ pub fn remove(
     peer: PeerId,
     range: &mut Option<KeyRange>,
 ) -> Result<(), StorageError> {
-    // A flush tells that the disk is full, where a write would wait.
+    // On a full disk a flush fails, whereas a write would block.
     engine.make_durable()?;
     match read_replica_state(engine, region)? {
         Some(ReplicaState::Normal { region, .. } | ReplicaState::Quarantined { region, .. }) => {

@@ -1,5 +1,4 @@
-//! The executor of Apply over the memory engine; what it runs together and what beside it in the modules
-//! below.
+//! Tests of Apply's executor on the in-memory engine. Submodules cover scheduling and snapshots.
 use super::executor::{Adopted, ApplyFigures, Done, Executor, Task};
 use super::expiry::LookResult;
 use super::removal::remove;
@@ -30,7 +29,7 @@ pub(crate) mod failing;
 mod install;
 mod rounds;
 
-/// Panics while applying to one Region, as often as told.
+/// Injects a given number of panics while one Region's entries are applied.
 #[derive(Default)]
 struct Poison {
     region: AtomicU64,
@@ -48,7 +47,7 @@ impl Faults for Poison {
     }
 }
 
-/// An executor with the Regions 7 (`a` to `n`) and 8 (`n` to the end) at index 5.
+/// An executor with Regions 7 (`a` to `n`) and 8 (`n` onwards), both at index 5.
 struct Bench {
     engine: Arc<MemoryEngine>,
     poison: Arc<Poison>,
@@ -118,7 +117,7 @@ impl Bench {
         bench
     }
 
-    /// An executor without Regions.
+    /// Creates an executor with no Regions.
     fn on(engine: Arc<MemoryEngine>) -> Self {
         let poison = Arc::new(Poison::default());
         let figures = Arc::new(ApplyFigures::default());
@@ -137,7 +136,7 @@ impl Bench {
         assert!(self.executor.run(vec![Task::Adopt(adopted)]).is_empty());
     }
 
-    /// The row of the replica of Region 7.
+    /// Writes the replica state row of Region 7.
     fn set_replica(&self, state: &ReplicaState) {
         let put = Modify::Put(Cf::Raft, replica_key(RegionId(7)), codec::encode(state).into());
         self.engine.write(WriteBatch { changes: vec![put] }, Durability::Synced).unwrap();
@@ -229,8 +228,8 @@ fn an_entry_of_another_shape_has_no_effect() {
     assert_eq!((bench.applied(7), bench.rows(Cf::Default)), (LogIndex(6), 0));
 }
 
-/// An entry of a newer build counted as applied without effect: beside replicas of that build, which
-/// did apply it, this one went on to serve other data.
+/// Regression: an entry written by a newer build was applied as a no-op, so this replica diverged
+/// from the replicas running that build.
 #[test]
 fn an_entry_that_does_not_decode_halts_its_region_for_good() {
     let mut bench = Bench::new();
@@ -267,9 +266,9 @@ fn a_member_change_updates_the_row_in_the_same_batch() {
     assert_eq!(bench.engine.buffered_batches(), 1);
 }
 
-/// Found by the simulator (a Region stayed in its joint configuration for ever): tasks of one Region that
-/// shared a batch all named its last index, the first of them without the member change that made it,
-/// and raft-rs leaves a joint configuration only if it hears of both together.
+/// Found by the simulator: a Region was stuck in a joint configuration. Its tasks in one batch all
+/// reported the batch's last index, the first without the membership change at that index. raft-rs
+/// leaves a joint configuration only if it gets both together.
 #[test]
 fn tasks_that_share_a_batch_each_name_the_index_they_came_to() {
     let mut bench = Bench::new();
@@ -283,8 +282,8 @@ fn tasks_that_share_a_batch_each_name_the_index_they_came_to() {
     assert_eq!(bench.engine.buffered_batches(), 1);
 }
 
-/// B25: the entry that cannot be applied halts its Region, durably; the neighbour goes on, and what
-/// stood in front of it is applied.
+/// B25: an entry that cannot be applied durably halts its Region. Earlier entries are applied, and
+/// other Regions continue.
 #[test]
 fn a_poison_entry_halts_its_region_alone() {
     let mut bench = Bench::new();
@@ -356,7 +355,7 @@ fn the_store_hears_when_raw_values_end() {
     bench.adopt(seventh());
     let figures = bench.figures.clone();
     let due = |now| figures.expiry.take_due(UnixMillis(now));
-    assert_eq!(due(1), Some(RegionId(7)), "nobody knows what it holds");
+    assert_eq!(due(1), Some(RegionId(7)), "its contents are unknown");
     assert_eq!(due(1000), None);
 
     let ending = |key: &str, end: Option<u64>| {
@@ -377,11 +376,11 @@ fn the_store_hears_when_raw_values_end() {
     assert_eq!((due(due_at - 1), due(due_at), due(due_at)), (None, Some(RegionId(7)), None));
 }
 
-/// After each start of a node all raw values were read, also if none of them had a time to live.
+/// Regression: every node restart read all raw values, even if none had a TTL.
 #[test]
 fn the_next_life_knows_whether_raw_values_end() {
     let mut bench = Bench::new();
-    // What is known at the start of the next process.
+    // Checks what a restarted process would know.
     let is_unknown = |bench: &Bench| {
         let mut next = Bench::on(bench.engine.clone());
         next.adopt(seventh());
@@ -393,7 +392,7 @@ fn the_next_life_knows_whether_raw_values_end() {
         bench.executor.run(vec![task(7, vec![alone(entry(index, vec![command]))])]);
     };
     run(&mut bench, 6, None);
-    assert!(is_unknown(&bench), "nobody has looked");
+    assert!(is_unknown(&bench), "not scanned yet");
     let expiry = &bench.figures.expiry;
     assert!(expiry.take_due(UnixMillis(1)).is_some());
     expiry.finish_look(RegionId(7), UnixMillis(1), Duration::ZERO, LookResult::NoneExpire);
@@ -403,7 +402,7 @@ fn the_next_life_knows_whether_raw_values_end() {
     assert!(is_unknown(&bench));
 }
 
-/// A quarantined replica was not adopted by the process that removes it.
+/// The process that removes a quarantined replica may never have adopted it.
 #[test]
 fn a_quarantined_replica_is_destroyed_with_its_data() {
     let mut bench = Bench::new();
@@ -422,8 +421,8 @@ fn a_quarantined_replica_is_destroyed_with_its_data() {
     assert!(!bench.has("b") && bench.has("x"));
 }
 
-/// The row of a replica was written from a shape that was read while a member change was being applied:
-/// the change was lost, or the quarantine.
+/// Regression: the replica's row was written from a descriptor read while a membership change was
+/// being applied, losing either the change or the quarantine.
 #[test]
 fn a_quarantine_keeps_the_members_that_were_applied_before_it() {
     let mut bench = Bench::new();
@@ -451,7 +450,7 @@ fn a_quarantine_keeps_the_members_that_were_applied_before_it() {
     assert_eq!(found.try_recv(), Ok(Some((peer, shape.epoch))));
     assert_eq!(row(&bench), Some(ReplicaState::Normal { peer, region: shape }));
 
-    // One that crashed while it was destroyed must not keep its successor away.
+    // A replica that crashed while being destroyed must not block its successor.
     bench.set_replica(&ReplicaState::Tombstone { peer });
     let (enter, mut found) = set(Some("again".to_owned()));
     bench.executor.run(vec![enter]);
@@ -459,8 +458,8 @@ fn a_quarantine_keeps_the_members_that_were_applied_before_it() {
     assert_eq!(row(&bench), Some(ReplicaState::Tombstone { peer }));
 }
 
-/// Found by review: a thousand small entries that set the time to live of one large value were applied in one batch of
-/// gigabytes, on every replica, and again at each start.
+/// Regression: a thousand small entries that each set the TTL of one large value produced a single
+/// multi-gigabyte batch, on every replica and again on every restart.
 #[test]
 fn entries_that_copy_large_values_do_not_share_one_batch() {
     const VALUE: usize = 4 << 20;

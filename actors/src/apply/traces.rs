@@ -1,23 +1,23 @@
-//! Which traces the entries of a round belong to, by Region.
+//! Tracks, per Region, the traces that a round's entries belong to.
 use crate::trace;
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::{RegionId, TraceTags};
 
-/// Of the round under way, and of the next one.
+/// Trace tags of the current round and the next.
 #[derive(Default)]
 pub(super) struct RoundTraces {
-    /// One for each message with entries, in order.
+    /// One item per message that carried entries, in arrival order.
     queued: Vec<(RegionId, TraceTags)>,
     under_way: BTreeMap<RegionId, VecDeque<TraceTags>>,
 }
 
 impl RoundTraces {
-    /// The message that is handled now brought entries of `region`.
+    /// Records that the current message carries entries for `region`.
     pub(super) fn add(&mut self, region: RegionId) {
         self.queued.push((region, trace::current().tags));
     }
 
-    /// A round begins with all that is queued. Returns its traces.
+    /// Starts a round with everything queued and returns its traces.
     pub(super) fn begin_round(&mut self) -> TraceTags {
         let mut all = TraceTags::NONE;
         self.queued.iter().for_each(|(_, tags)| all.merge(tags));
@@ -29,8 +29,8 @@ impl RoundTraces {
         all
     }
 
-    /// Tags for the next answer to the peer of `region` about the finished round. Answers are matched with messages in
-    /// order.
+    /// Returns the tags for the next reply to `region`'s peer about the finished round. Replies are
+    /// matched to messages in order.
     pub(super) fn next_answer_tags(&mut self, region: RegionId) -> TraceTags {
         let Some(own) = self.under_way.get_mut(&region) else { return TraceTags::NONE };
         let tags = if own.len() > 1 { own.pop_front() } else { own.front().cloned() };

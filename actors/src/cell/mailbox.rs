@@ -1,5 +1,4 @@
-//! Mailboxes with admission control, and ports: typed places to send to without knowing who is
-//! behind.
+//! Mailboxes with admission control, and ports: typed senders that hide the receiver.
 use super::{Acts, Cell, Delivery, Message, On};
 use crate::registry::{ActorEntry, ActorId, ActorState};
 use crate::trace;
@@ -9,20 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use troupe_types::{Generation, Moment, TraceTags};
 
-/// What travels with each message.
+/// Metadata attached to every message.
 #[derive(Clone, Debug)]
 pub struct Header {
-    /// Who sent it.
     pub from: ActorId,
-    /// When.
     pub sent: Moment,
-    /// When it is no longer worth handling.
+    /// The message is not handled after this time.
     pub deadline: Moment,
-    /// Traces that it belongs to.
     pub tags: TraceTags,
 }
 
-/// A message in its envelope, as actix sees it.
+/// A message and its header, as delivered by actix.
 pub struct Traced<M> {
     pub(super) message: M,
     pub(super) header: Header,
@@ -32,34 +28,26 @@ impl<M: Message> actix::Message for Traced<M> {
     type Result = ();
 }
 
-/// Why a message was not taken.
+/// The reason a mailbox rejected a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Too many messages or bytes wait.
+    /// The mailbox has reached its message or byte limit.
     #[error("the mailbox of {kind} is full ({depth} messages)")]
-    Full {
-        /// Kind of actor.
-        kind: &'static str,
-        /// Messages that wait.
-        depth: usize,
-    },
-    /// The actor is not there (it restarts, is in quarantine, or has stopped).
+    Full { kind: &'static str, depth: usize },
+    /// The actor is restarting, quarantined or stopped.
     #[error("the actor {kind} is down")]
-    Down {
-        /// Kind of actor.
-        kind: &'static str,
-    },
+    Down { kind: &'static str },
 }
 
 struct Inner<A: Acts> {
     addr: Addr<Cell<A>>,
     entry: Arc<ActorEntry>,
-    /// The life behind `addr`; `entry` goes on to the next one.
+    /// The incarnation that `addr` points to. `entry` is shared by all incarnations.
     generation: Generation,
     env: crate::env::Env,
 }
 
-/// Address of one life of an actor. Cheap to clone.
+/// The address of one incarnation of an actor. Cheap to clone.
 pub struct Mailbox<A: Acts>(Arc<Inner<A>>);
 
 impl<A: Acts> Clone for Mailbox<A> {
@@ -74,22 +62,23 @@ impl<A: Acts> Mailbox<A> {
         Self(Arc::new(Inner { addr, entry, generation, env }))
     }
 
-    /// The registry's entry of the actor.
+    /// Returns the actor's registry entry.
     #[must_use]
     pub fn entry(&self) -> &Arc<ActorEntry> {
         &self.0.entry
     }
 
-    /// The environment of the actor.
+    /// Returns the actor's environment.
     #[must_use]
     pub fn env(&self) -> &crate::env::Env {
         &self.0.env
     }
 
-    /// Sends without deadline.
+    /// Sends a message with no deadline.
     ///
     /// # Errors
-    /// [`Refused`] and the message: full (droppable messages and requests), or down.
+    /// Returns the message if the actor is down, or if the mailbox is full and the delivery class
+    /// is not [`Delivery::Must`].
     pub fn tell<M: Message>(&self, message: M) -> Result<(), (Refused, M)>
     where
         A: On<M>,
@@ -97,10 +86,7 @@ impl<A: Acts> Mailbox<A> {
         self.tell_by(message, Moment::NEVER)
     }
 
-    /// Sends a message that is not handled after `deadline`.
-    ///
-    /// # Errors
-    /// As [`Mailbox::tell`].
+    /// Like [`Mailbox::tell`], but the message is not handled after `deadline`.
     pub fn tell_by<M: Message>(&self, message: M, deadline: Moment) -> Result<(), (Refused, M)>
     where
         A: On<M>,
@@ -124,7 +110,7 @@ impl<A: Acts> Mailbox<A> {
         Ok(())
     }
 
-    /// This mailbox as a place to send `M`.
+    /// Returns a port that sends to this mailbox.
     #[must_use]
     pub fn port<M: Message>(&self) -> Port<M>
     where
@@ -135,7 +121,7 @@ impl<A: Acts> Mailbox<A> {
     }
 }
 
-/// Does the life `generation` still run?
+/// Checks that incarnation `generation` is still running.
 fn check_alive(entry: &ActorEntry, generation: Generation) -> Result<(), Refused> {
     let runs = match entry.state() {
         ActorState::Running | ActorState::Starting => entry.generation() == generation,
@@ -172,7 +158,7 @@ fn admit<M: Message>(
 
 type Deliver<M> = dyn Fn(M, Moment) -> Result<(), (Refused, M)> + Send + Sync;
 
-/// A place to send `M`: a mailbox, a router that looks the mailbox up, or a test's probe.
+/// A destination for `M`: a mailbox, a router that looks one up, or a test probe.
 pub struct Port<M>(Arc<Deliver<M>>);
 
 impl<M> Clone for Port<M> {
@@ -188,30 +174,24 @@ impl<M> fmt::Debug for Port<M> {
 }
 
 impl<M: Message> Port<M> {
-    /// A port that hands each message to `deliver`.
+    /// Creates a port that passes each message to `deliver`.
     pub fn from_fn(
         deliver: impl Fn(M, Moment) -> Result<(), (Refused, M)> + Send + Sync + 'static,
     ) -> Self {
         Self(Arc::new(deliver))
     }
 
-    /// Sends without deadline.
-    ///
-    /// # Errors
-    /// As [`Mailbox::tell`].
+    /// Sends a message with no deadline. Fails like [`Mailbox::tell`].
     pub fn tell(&self, message: M) -> Result<(), (Refused, M)> {
         (self.0)(message, Moment::NEVER)
     }
 
-    /// Sends a message that is not handled after `deadline`.
-    ///
-    /// # Errors
-    /// As [`Mailbox::tell`].
+    /// Like [`Port::tell`], but the message is not handled after `deadline`.
     pub fn tell_by(&self, message: M, deadline: Moment) -> Result<(), (Refused, M)> {
         (self.0)(message, deadline)
     }
 
-    /// Sends what may be lost: a refusal was counted by the mailbox, and the sender repeats itself.
+    /// Sends a best-effort message. The mailbox counts rejections; re-sending is up to the sender.
     pub fn cast(&self, message: M) {
         let _ = self.tell(message);
     }

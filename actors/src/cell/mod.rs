@@ -1,20 +1,20 @@
-//! The cell: the one shell around every actor.
+//! The cell: the generic shell around every actor.
 //!
-//! An actor's own type implements [`Acts`] (what it is) and [`On`] for each message it takes. The
-//! [`Cell`] around it is the only thing that actix sees, and so the single place for
+//! An actor implements [`Acts`], plus [`On`] for each message it accepts. actix only sees the
+//! [`Cell`] that wraps it, so everything that actors have in common is implemented here:
 //!
 //! | file | what every actor gets |
 //! |---|---|
-//! | [`mailbox`] | depth and bytes with admission control, delivery classes, ports |
-//! | [`shell`] | handling with traces, deadlines, recording, end-of-batch flush, the yield rule |
-//! | [`recorder`] | the last inputs, for the report of a crash |
+//! | [`mailbox`] | admission control by depth and bytes, delivery classes, ports |
+//! | [`shell`] | tracing, deadlines, recording, end-of-batch flush, yielding |
+//! | [`recorder`] | a record of recent inputs, for crash reports |
 //!
 //! ```text
 //! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► On::on ─┐
 //!                                                            ▲                   │ first of a batch
-//!                                                            └── Acts::flush ◄───┘ (behind all queued)
+//!                                                            └── Acts::flush ◄───┘ (after all queued)
 //! ```
-//! Rules of delivery stand in `docs/SEMANTICS.md`. A panic in a cell ends that cell alone; see
+//! `docs/SEMANTICS.md` defines the delivery rules. A panic stops only the cell it occurs in; see
 //! [`crate::supervision`].
 pub mod mailbox;
 pub mod recorder;
@@ -28,11 +28,11 @@ use tokio::sync::oneshot;
 /// How a message is delivered when the receiver is busy or down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Always queued. What may be in flight is bounded by the credits of the requests behind it.
+    /// Always queued. The number in flight is bounded by the credits of the originating requests.
     Must,
-    /// Dropped and counted when the mailbox is full: the sender sends again by itself.
+    /// Dropped and counted when the mailbox is full; the sender re-sends on its own.
     Droppable,
-    /// A request: refused when the mailbox is full, and dropped unseen once its deadline passed.
+    /// A request: rejected when the mailbox is full, and not handled once its deadline has passed.
     Ask,
 }
 
@@ -40,25 +40,25 @@ pub enum Delivery {
 pub trait Message: Send + 'static {
     /// Name in traces, metrics and recordings.
     const NAME: &'static str;
-    /// How it is delivered.
+    /// Delivery class.
     const DELIVERY: Delivery;
 
-    /// Bytes it holds, for the mailbox's limit.
+    /// Returns the size to count against the mailbox's byte limit.
     fn bytes(&self) -> usize {
         0
     }
 
-    /// What it is about, for traces, if its name does not say.
+    /// Returns a short description for traces, where the name alone is not enough.
     fn about(&self) -> &'static str {
         ""
     }
 
-    /// Two numbers for the flight recorder, such as an index and a term.
+    /// Returns two numbers for the flight recorder, such as an index and a term.
     fn detail(&self) -> [u64; 2] {
         [0, 0]
     }
 
-    /// Called instead of the handler when the deadline passed in the mailbox.
+    /// Called instead of the handler if the deadline passed while the message was queued.
     fn expire(self)
     where
         Self: Sized,
@@ -66,28 +66,28 @@ pub trait Message: Send + 'static {
     }
 }
 
-/// What an actor is.
+/// An actor's kind and lifecycle hooks.
 pub trait Acts: Sized + Unpin + 'static {
-    /// Kind, in the registry and the metrics.
+    /// Label in the registry and in metrics.
     const KIND: &'static str;
 
     /// Called once, before the first message.
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {}
 
-    /// Called once behind each batch of messages: send on what the batch produced.
+    /// Called after each batch of messages, to send the batch's output.
     fn flush(&mut self, _cx: &mut Cx<'_, Self>) {}
 
-    /// Called when a time asked for with [`Cx::wake_after`] has come.
+    /// Called when a timer set with [`Cx::wake_after`] fires.
     fn wake(&mut self, _token: u64, _cx: &mut Cx<'_, Self>) {}
 }
 
-/// An actor that takes `M`.
+/// An actor that handles messages of type `M`.
 pub trait On<M: Message>: Acts {
-    /// Translate, step the core, perform its outputs.
+    /// Converts the message to an input, steps the core and performs its outputs.
     fn on(&mut self, message: M, cx: &mut Cx<'_, Self>);
 }
 
-/// Where the answer to a request goes. Dropping it tells the asker that the actor is gone.
+/// The reply slot of a request. Dropping it signals to the caller that the actor is gone.
 pub struct ReplyTo<T>(Sink<T>);
 
 enum Sink<T> {
@@ -95,7 +95,7 @@ enum Sink<T> {
     Call(Call<T>),
 }
 
-/// Called once: with the answer, or with `None` when the slot is dropped.
+/// A callback that runs exactly once: with the reply, or with `None` if the slot is dropped.
 struct Call<T>(Option<Box<dyn FnOnce(Option<T>) + Send>>);
 
 impl<T> Drop for Call<T> {
@@ -113,21 +113,21 @@ impl<T> std::fmt::Debug for ReplyTo<T> {
 }
 
 impl<T> ReplyTo<T> {
-    /// A reply slot and the end that waits for it.
+    /// Creates a reply slot and its receiver.
     #[must_use]
     pub fn channel() -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         (Self(Sink::Channel(sender)), receiver)
     }
 
-    /// A reply slot that calls `then` where the answer is given, with `None` if the slot is dropped.
-    /// `then` must neither block nor panic: it runs on the thread of whoever answers.
+    /// Creates a reply slot that calls `then` with the reply, or with `None` if it is dropped.
+    /// `then` runs on the replying thread, so it must not block or panic.
     #[must_use]
     pub fn calling(then: impl FnOnce(Option<T>) + Send + 'static) -> Self {
         Self(Sink::Call(Call(Some(Box::new(then)))))
     }
 
-    /// Answers. An asker that went away is no error.
+    /// Sends the reply. Does nothing if the caller is no longer waiting.
     pub fn send(self, answer: T) {
         match self.0 {
             Sink::Channel(sender) => {
@@ -141,7 +141,7 @@ impl<T> ReplyTo<T> {
         }
     }
 
-    /// Has the asker gone away?
+    /// Returns whether the receiver has been dropped.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         match &self.0 {

@@ -1,35 +1,33 @@
-//! Flight recorder: the last inputs of an actor, for the report of a crash.
+//! The flight recorder: keeps an actor's most recent inputs for crash reports.
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use troupe_types::{Generation, Moment};
 
-/// One input.
+/// An input that the actor handled.
 #[derive(Clone, Copy, Debug)]
 pub struct Recorded {
-    /// When it was handled.
     pub at: Moment,
-    /// In which life.
     pub generation: Generation,
-    /// Kind of message, `flush` or `wake`.
+    /// The message name, `flush` or `wake`.
     pub input: &'static str,
-    /// What the message says of itself, see [`super::Message::detail`].
+    /// See [`super::Message::detail`].
     pub detail: [u64; 2],
 }
 
-/// Ring of the last inputs.
+/// A ring buffer of recent inputs.
 pub struct Recorder {
     capacity: usize,
     inputs: Mutex<VecDeque<Recorded>>,
 }
 
 impl Recorder {
-    /// Keeps `capacity` inputs; 0 keeps none.
+    /// Creates a recorder that keeps `capacity` inputs; 0 disables it.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { capacity, inputs: Mutex::new(VecDeque::new()) }
     }
 
-    /// Adds an input.
+    /// Records an input, evicting the oldest if the buffer is full.
     pub fn push(&self, recorded: Recorded) {
         if self.capacity == 0 {
             return;
@@ -42,13 +40,13 @@ impl Recorder {
         }
     }
 
-    /// One line an input, oldest first.
+    /// Returns one line per input, oldest first.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let inputs = self.inputs.lock().map(|all| all.iter().copied().collect::<Vec<_>>());
         let line = |r: Recorded| {
             let [a, b] = r.detail;
-            format!("{:>14} ns  life {}  {} {a} {b}", r.at.0, r.generation, r.input)
+            format!("{:>14} ns  generation {}  {} {a} {b}", r.at.0, r.generation, r.input)
         };
         inputs.unwrap_or_default().into_iter().map(line).collect()
     }

@@ -1,5 +1,5 @@
-//! The actix actor around an actor: handles messages with traces, deadlines and recording, flushes
-//! behind each batch, and yields so that a hot actor cannot starve its arbiter.
+//! The actix actor that wraps each of our actors. It adds tracing, deadlines and recording, flushes
+//! after each batch, and yields so that a hot actor cannot starve its arbiter.
 use super::mailbox::{Header, Traced};
 use super::recorder::Recorded;
 use super::{Acts, Mailbox, Message, On};
@@ -13,33 +13,33 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_types::{Generation, Moment, TraceTags};
 
-/// Most messages between two flushes: bounds the latency that a full mailbox adds to a batch.
+/// Maximum number of messages between flushes. Bounds the latency that a full mailbox adds.
 const MAX_BATCH: u32 = 512;
 
-/// What the shell knows besides the actor itself.
+/// The cell's own state.
 struct Frame {
     env: Env,
     entry: Arc<ActorEntry>,
     generation: Generation,
-    /// Of the message being handled.
+    /// Deadline of the message being handled.
     deadline: Moment,
-    /// A flush is on its way.
+    /// Whether a flush is scheduled.
     is_dirty: bool,
     /// Messages since the last flush.
     batch: u32,
-    /// Messages since the arbiter last served others.
+    /// Messages since the cell last yielded.
     streak: u32,
     /// Tags of all messages since the last flush.
     batch_tags: TraceTags,
 }
 
-/// The one actix actor.
+/// The generic actix actor that runs an `A`.
 pub struct Cell<A: Acts> {
     actor: A,
     frame: Frame,
 }
 
-/// What an actor may do while it handles a message.
+/// The context passed to an actor's handlers.
 pub struct Cx<'a, A: Acts> {
     ctx: &'a mut Context<Cell<A>>,
     frame: &'a mut Frame,
@@ -85,7 +85,7 @@ impl<A: Acts> Cell<A> {
         self.enter(tags, ctx, |actor, cx| actor.flush(cx));
     }
 
-    /// After any input: plan the flush, and let others have the arbiter now and then.
+    /// Schedules a flush, and periodically yields to the other actors on the arbiter.
     fn after_input(&mut self, ctx: &mut Context<Self>) {
         self.frame.batch += 1;
         self.frame.streak += 1;
@@ -101,7 +101,7 @@ impl<A: Acts> Cell<A> {
         }
     }
 
-    /// The handling of `message`, if it belongs to a trace.
+    /// Opens a span for handling `message`, if it is traced.
     fn span<M: Message>(&self, message: &M, header: &Header) -> Option<OpenSpan> {
         let Frame { env, entry, .. } = &self.frame;
         let mut open =
@@ -153,7 +153,7 @@ impl<A: On<M>, M: Message> Handler<Traced<M>> for Cell<A> {
     }
 }
 
-/// Cell → itself, behind all that was queued.
+/// Cell → itself: flush after the messages already queued.
 struct FlushBatch;
 
 impl actix::Message for FlushBatch {
@@ -171,44 +171,44 @@ impl<A: Acts> Handler<FlushBatch> for Cell<A> {
 }
 
 impl<A: Acts> Cx<'_, A> {
-    /// The environment.
+    /// Returns the node's environment.
     #[must_use]
     pub fn env(&self) -> &Env {
         &self.frame.env
     }
 
-    /// The time.
+    /// Returns the current monotonic time.
     #[must_use]
     pub fn now(&self) -> Moment {
         self.frame.env.now()
     }
 
-    /// When the sender of the message being handled stops waiting for its effect.
+    /// Returns the deadline of the current message, after which its sender stops waiting.
     #[must_use]
     pub fn deadline(&self) -> Moment {
         self.frame.deadline
     }
 
-    /// This life.
+    /// Returns the generation of this incarnation.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.frame.generation
     }
 
-    /// What the registry knows of this actor.
+    /// Returns this actor's registry entry.
     #[must_use]
     pub fn entry(&self) -> &Arc<ActorEntry> {
         &self.frame.entry
     }
 
-    /// Number of this actor.
+    /// Returns this actor's registry id.
     #[must_use]
     pub fn id(&self) -> ActorId {
         self.frame.entry.id
     }
 
-    /// Address of this life. Hold it weakly: an actor that holds its own mailbox never ends by
-    /// itself, so give it away only to what ends with it.
+    /// Returns the address of this incarnation. An actor that holds its own mailbox never stops on
+    /// its own, so pass it only to things that are dropped with the actor.
     #[must_use]
     pub fn mailbox(&self) -> Mailbox<A> {
         Mailbox::new(self.ctx.address(), self.frame.entry.clone(), self.frame.env.clone())
@@ -226,8 +226,8 @@ impl<A: Acts> Cx<'_, A> {
         }));
     }
 
-    /// Runs `future` beside this actor and hands its result to `then` as a new input. A crash or
-    /// stop of the actor drops the result, not the future.
+    /// Runs `future` concurrently with this actor's handlers and passes its result to `then` as a
+    /// new input. A crash or stop cancels it.
     pub fn spawn<T: 'static>(
         &mut self,
         future: impl Future<Output = T> + 'static,
@@ -242,7 +242,7 @@ impl<A: Acts> Cx<'_, A> {
         }));
     }
 
-    /// Ends this actor after the present message.
+    /// Stops this actor after the current message.
     pub fn stop(&mut self) {
         use actix::ActorContext;
         self.ctx.stop();

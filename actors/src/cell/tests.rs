@@ -1,4 +1,4 @@
-//! The shell around actors, on one thread with paused time.
+//! Tests of the cell, on a single thread with a paused clock.
 use super::{Acts, Cx, Delivery, Mailbox, Message, On, Port, Refused, ReplyTo};
 use crate::env::{CellOptions, Clock, Env};
 use crate::real_env::real_env;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use troupe_types::trace::TRACE_HOPS;
 use troupe_types::{Moment, TraceTags, UnixMillis};
 
-/// Tokio's clock, which tests move.
+/// Tokio's clock, which tests can advance.
 struct PausedClock(tokio::time::Instant);
 
 impl Clock for PausedClock {
@@ -24,7 +24,7 @@ impl Clock for PausedClock {
     }
 }
 
-/// Runs `test` in an actor system whose time stands still while anything can run.
+/// Runs `test` in an actor system whose clock advances only when all tasks are idle.
 pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce(Env) -> F) {
     run_with(CellOptions::default(), test);
 }
@@ -41,7 +41,7 @@ pub(crate) fn run_with<F: Future<Output = ()>>(cells: CellOptions, test: impl Fn
     });
 }
 
-/// Waits until `holds`, at most for a minute of the paused clock.
+/// Waits until `holds` returns true, for up to a minute of virtual time.
 pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     for _ in 0..60_000 {
         if holds() {
@@ -49,10 +49,10 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("in a minute it did not come to this: {what}");
+    panic!("timed out after a minute waiting for: {what}");
 }
 
-/// What happened, in order.
+/// An ordered log of events.
 #[derive(Clone, Default)]
 pub(crate) struct Seen(Arc<Mutex<Vec<String>>>);
 
@@ -70,7 +70,7 @@ impl Seen {
     }
 }
 
-/// Does what it is told, and notes everything.
+/// An actor that follows [`Say`] commands and logs every event.
 pub(crate) struct Probe {
     pub(crate) seen: Seen,
     pub(crate) relay: Option<Port<Say>>,
@@ -176,7 +176,7 @@ impl On<Question> for Probe {
     }
 }
 
-/// A running probe that has nothing left to do.
+/// Starts a probe and waits until it is idle.
 async fn idle(env: &Env, name: &str, seen: &Seen) -> Mailbox<Probe> {
     let probe = Probe::new(seen);
     let mailbox = start_essential(env, ActorId(0), name.to_owned(), |_| probe);
@@ -227,7 +227,7 @@ fn a_full_mailbox_takes_what_must_arrive_and_nothing_else() {
         until("the last message", || seen.has("d")).await;
         assert_eq!(entry.depth.load(std::sync::atomic::Ordering::SeqCst), 0);
         assert_eq!(entry.bytes.load(std::sync::atomic::Ordering::SeqCst), 0);
-        assert!(probe.tell(Poke).is_ok(), "there is room again");
+        assert!(probe.tell(Poke).is_ok(), "the mailbox has drained");
         until("the poke", || seen.has("poke")).await;
     });
 }
@@ -239,8 +239,8 @@ fn a_mailbox_is_full_by_bytes_too() {
         let seen = Seen::default();
         let probe = idle(&env, "probe", &seen).await;
         assert!(probe.tell(Say("0123456789")).is_ok());
-        assert!(probe.tell(Poke).is_ok(), "it holds no bytes");
-        assert!(probe.tell(Say("0123456789")).is_ok(), "it must arrive");
+        assert!(probe.tell(Poke).is_ok(), "a poke has zero size");
+        assert!(probe.tell(Say("0123456789")).is_ok(), "a Must message is always queued");
         assert!(probe.tell(Poke).is_err());
     });
 }
@@ -281,7 +281,7 @@ fn traces_ride_along_with_one_hop_less_and_leave_spans() {
         assert_eq!((&*spans[1].name, spans[1].bytes), ("Say", 7));
         assert_eq!(spans[0].causes.tags()[0].cause, 0);
         assert_eq!(spans[1].causes.tags()[0].cause, spans[0].id);
-        // What is sent outside of a trace leaves nothing.
+        // An untraced message records no span.
         assert!(b.tell(Say("plain")).is_ok());
         until("the plain message", || seen_b.has("plain")).await;
         assert_eq!(env.traces.all().len(), 2);
@@ -349,7 +349,7 @@ fn the_recorder_keeps_the_last_inputs() {
         assert!(probe.tell(Poke).is_ok());
         until("the flush", || seen.has("flush")).await;
         let lines = probe.entry().recorder.lines();
-        let kinds: Vec<_> = lines.iter().map(|line| line.contains("life 1")).collect();
+        let kinds: Vec<_> = lines.iter().map(|line| line.contains("generation 1")).collect();
         assert_eq!(kinds, [true; 3], "{lines:?}");
         for (line, kind) in lines.iter().zip(["Say", "Poke", "flush"]) {
             assert!(line.contains(kind), "{lines:?}");

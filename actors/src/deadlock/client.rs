@@ -1,4 +1,4 @@
-//! Finds the detector of deadlocks: the Store that leads the system Region.
+//! Locates the deadlock detector, which runs on the Store that leads the system Region.
 use crate::env::Env;
 use crate::node::{RegionService, SharedDirectory};
 use crate::store::inbox::WeakStores;
@@ -10,9 +10,10 @@ use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::{Moment, RegionEpoch, RegionError, SYSTEM_REGION, StoreId};
 
-/// Asks the detector of deadlocks, wherever it is.
+/// Sends requests to the deadlock detector, wherever it runs.
 pub trait DetectorCaller: Send + Sync + 'static {
-    /// Its answer; `None` if it was not found before `deadline`. Whoever waits tells it again.
+    /// Returns the detector's reply, or `None` if it could not be reached before `deadline`.
+    /// Ongoing waits are reported again later.
     fn detect(
         &self,
         request: DetectRequest,
@@ -20,7 +21,7 @@ pub trait DetectorCaller: Send + Sync + 'static {
     ) -> BoxFuture<'static, Option<DetectReply>>;
 }
 
-/// See the module. Cheap to clone.
+/// A [`DetectorCaller`] that searches the Stores and caches the leader. Cheap to clone.
 #[derive(Clone)]
 pub struct DetectorClient(Arc<Inner>);
 
@@ -32,15 +33,14 @@ struct Inner {
     leader: Mutex<Option<StoreId>>,
 }
 
-/// What one Store said.
 enum Said {
     Answer(DetectReply),
-    /// Another one leads, as far as it knows.
+    /// Try another Store. Carries the leader hint, if there is one.
     Elsewhere(Option<StoreId>),
 }
 
 impl DetectorClient {
-    /// Asks Stores of this node through `local`, others through `transport`.
+    /// Creates a client that reaches local Stores through `local` and others through `transport`.
     #[must_use]
     pub fn new(
         env: Env,
@@ -64,7 +64,7 @@ impl DetectorCaller for DetectorClient {
 }
 
 impl Inner {
-    /// The remembered leader first, then each Store once; a Store that names another is believed.
+    /// Tries the cached leader, then each other Store once, following leader hints.
     async fn search(&self, request: DetectRequest, deadline: Moment) -> Option<DetectReply> {
         let mut left: Vec<StoreId> = self.directory.load().stores.keys().rev().copied().collect();
         left.extend(self.remembered());

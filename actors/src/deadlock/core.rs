@@ -1,13 +1,13 @@
-//! The graph of who waits for whom. Pure.
+//! The wait-for graph. Pure.
 //!
-//! Each reported wait is checked: if the holder already waits, directly or through others, for the waiter, the
-//! wait would close a cycle. It is refused, and its transaction is the victim. When a lock changes hands, only
-//! one of its waiters is reported at once; cycles through the others are found with the next full report,
-//! within a second. Ranks (`ranks.rs`) spare most searches, and those of a second share a budget, so that long
-//! chains of waits do not keep the thread busy.
+//! A reported wait would close a cycle if the holder is already waiting, directly or transitively,
+//! for the waiter. Such a wait is rejected, and its transaction is the victim. When a lock changes
+//! hands, only one of its waiters is reported immediately; cycles through the others are found by
+//! the next full report, within a second. Ranks (`ranks.rs`) avoid most searches, and the rest
+//! share a per-second budget, so long wait chains cannot monopolise the thread.
 //!
-//! Messages may arrive out of order, so ended waits are remembered (`ended.rs`) and older reports of them
-//! ignored.
+//! Messages may arrive out of order, so the detector remembers ended waits (`ended.rs`) and ignores
+//! stale reports of them.
 use super::ended::EndedWaits;
 use super::ranks::Ranks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,30 +17,31 @@ use troupe_types::txn::deadlock::{
 };
 use troupe_types::{Key, Moment, StoreId, Timestamp, UnixMillis};
 
-/// Deadlocks that are remembered.
+/// Number of recent deadlocks to keep.
 pub const RECENT: usize = 64;
-/// Waits of a deadlock that are reported: the first ones of a longer cycle.
+/// Maximum number of edges reported per deadlock. Longer cycles are truncated.
 pub const MAX_CYCLE: usize = 16;
-/// Transactions looked at to check one wait when the budget of its second is spent. Most deadlocks are
-/// shorter, so nobody can hide those of others behind long chains.
+/// Transactions visited per search once the per-second budget is spent. Most cycles are shorter
+/// than this, so one client's long chains cannot hide another client's deadlocks.
 const SHORT_SEARCH: usize = 32;
-/// Bytes of a wait beside its key.
+/// Size of a wait in bytes, excluding its key.
 const OVERHEAD: usize = 128;
 
-/// Limits of a detector.
+/// Time and memory limits of a [`Detector`].
 #[derive(Clone, Copy, Debug)]
 pub struct DetectorOptions {
-    /// A wait that was not reported again for so long is forgotten; so is the end of one.
+    /// How long a wait, or the end of a wait, is remembered after it was last reported.
     pub forget_after: Duration,
-    /// Bytes of all waits. More are not noted, and their deadlocks end by the time-outs of waits.
+    /// Maximum total size of all waits. Further waits are not tracked, and any deadlocks among them
+    /// are broken by wait timeouts.
     pub max_bytes: usize,
-    /// Ends of waits that are remembered. The oldest make way: at worst a wait that has ended is taken
-    /// for a deadlock.
+    /// Maximum number of ended waits to remember. The oldest are evicted first; at worst, this
+    /// causes a false deadlock.
     pub max_ended: usize,
-    /// Transactions looked at to check one wait.
+    /// Maximum number of transactions visited per search.
     pub max_steps: usize,
-    /// The same for all waits of a second. After that only short cycles are found, and longer ones when
-    /// their waits are reported again.
+    /// Budget of visits per second, across all searches. Once it is spent, only short cycles are
+    /// found; longer ones are found when their waits are reported again.
     pub steps_a_second: usize,
 }
 
@@ -65,14 +66,14 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    /// Did the same Store send this report after `other`?
+    /// Returns whether the same Store sent this report after `other`.
     fn is_newer_than(&self, other: &Self) -> bool {
         self.store == other.store && self.number > other.number
     }
 }
 
-/// Those who wait for one key. They all wait for the same holder, so that one report is enough when the
-/// lock on a busy row passes on.
+/// The waiters for one key. They share a holder, so a single report is enough when the lock on a
+/// hot row changes hands.
 #[derive(Debug)]
 struct Queue {
     holder: Timestamp,
@@ -80,20 +81,19 @@ struct Queue {
     waiters: BTreeMap<Timestamp, Stamp>,
 }
 
-/// See the module.
+/// Maintains the wait-for graph and finds cycles in it.
 #[derive(Debug, Default)]
 pub struct Detector {
     options: DetectorOptions,
     queues: BTreeMap<Key, Queue>,
-    /// For which keys each transaction waits.
     keys_by_waiter: BTreeMap<Timestamp, BTreeSet<Key>>,
-    /// Size of all waits.
+    /// Total size of all waits.
     bytes: usize,
     ended: EndedWaits,
     recent: VecDeque<DeadlockRecord>,
     last_sweep: Moment,
     ranks: Ranks,
-    /// Steps of searches since `second`.
+    /// Search steps taken since `second`.
     steps: usize,
     second: Moment,
 }
@@ -103,13 +103,13 @@ fn size(key: &Key) -> usize {
 }
 
 impl Detector {
-    /// Nobody waits.
+    /// Creates a detector with an empty graph.
     #[must_use]
     pub fn new(options: DetectorOptions) -> Self {
         Self { options, ..Self::default() }
     }
 
-    /// Answers `request` at `now`; `at` is the wall clock for the record.
+    /// Handles `request`. `at` is the wall-clock time to record with any deadlock.
     pub fn step(&mut self, now: Moment, at: UnixMillis, request: DetectRequest) -> DetectReply {
         self.sweep(now);
         if now.since(self.second) >= Duration::from_secs(1) {
@@ -141,7 +141,7 @@ impl Detector {
         }
     }
 
-    /// Notes a wait, or returns the cycle that it would close.
+    /// Adds a wait to the graph, or returns the cycle it would close.
     fn on_waiting(&mut self, mut edge: WaitEdge, stamp: Stamp) -> Option<Vec<WaitEdge>> {
         if edge.waiter == edge.holder || self.is_outdated(&edge, &stamp) {
             return None;
@@ -168,21 +168,21 @@ impl Detector {
 
     fn on_ended(&mut self, waiter: Timestamp, key: &Key, stamp: &Stamp) {
         self.ended.add(waiter, key, stamp, &self.options);
-        // If another Store reported it, the Region is led there by now, and the transaction waits again.
+        // If another Store reported the wait, the leader has moved and the transaction waits there.
         let known = self.last_report(waiter, key);
         if known.is_some_and(|known| known.store == stamp.store && !known.is_newer_than(stamp)) {
             self.remove(waiter, key);
         }
     }
 
-    /// Has a newer report of this wait, or of its end, arrived?
+    /// Returns whether a newer report of this wait, or of its end, has already arrived.
     fn is_outdated(&self, edge: &WaitEdge, stamp: &Stamp) -> bool {
         let known = self.last_report(edge.waiter, &edge.key);
         known.is_some_and(|known| known.is_newer_than(stamp))
             || self.ended.is_over(edge.waiter, &edge.key, stamp)
     }
 
-    /// Notes the holder that `edge` names, unless a newer report named another. Returns the holder.
+    /// Updates the key's holder from `edge`, unless a newer report set it. Returns the holder.
     fn update_holder(&mut self, edge: &WaitEdge, stamp: Stamp) -> Timestamp {
         let Some(queue) = self.queues.get_mut(&edge.key) else { return edge.holder };
         if !queue.holder_report.is_newer_than(&stamp) {
@@ -226,7 +226,7 @@ impl Detector {
         }
     }
 
-    /// For whom `waiter` waits.
+    /// Returns the unexpired outgoing edges of `waiter`.
     fn waits_of(&self, now: Moment, waiter: Timestamp) -> impl Iterator<Item = WaitEdge> {
         self.keys_by_waiter.get(&waiter).into_iter().flatten().filter_map(move |key| {
             let queue = self.queues.get(key)?;
@@ -235,8 +235,8 @@ impl Detector {
         })
     }
 
-    /// The shortest chain of waits from `from` to `to`, found by looking at `most` transactions. If there is
-    /// none, `seen` are those that `from` waits for.
+    /// Finds the shortest wait chain from `from` to `to`, visiting at most `most` transactions. If
+    /// there is none, `seen` holds the transactions reached from `from`.
     fn path(
         &mut self,
         now: Moment,
@@ -268,7 +268,7 @@ impl Detector {
         now.since(stamp.at) < self.options.forget_after
     }
 
-    /// Forgets what was not reported again, now and then.
+    /// Periodically removes waits that are no longer being reported.
     fn sweep(&mut self, now: Moment) {
         if now.since(self.last_sweep) < self.options.forget_after {
             return;
@@ -297,7 +297,7 @@ impl Detector {
     }
 }
 
-/// The chain from `from` to `to`, where `reached` holds for each the edge that led to it.
+/// Rebuilds the chain from `from` to `to`. `reached` maps each transaction to its incoming edge.
 fn walk_back(
     reached: &BTreeMap<Timestamp, WaitEdge>,
     from: Timestamp,

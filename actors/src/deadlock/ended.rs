@@ -1,30 +1,29 @@
-//! Waits that have ended lately. Pure.
+//! Recently ended waits. Pure.
 //!
-//! There may be thousands a second. They are kept apart from the graph of waits, and take the same little room
-//! whatever their keys.
+//! Thousands of waits may end each second, so they are stored outside the wait-for graph, in small
+//! entries whose size does not depend on the key.
 use super::core::{DetectorOptions, Stamp};
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::{Key, Moment, StoreId, Timestamp};
 
-/// Which Store reported the end, and which wait: waiter and checksum of the key. If two keys share a checksum,
-/// one report may be ignored; the next comes within a second.
+/// The reporting Store, the waiter and the key's checksum. A checksum collision may cause one report
+/// to be ignored, but the next arrives within a second.
 type Wait = (StoreId, Timestamp, u32);
 
 fn wait_of(waiter: Timestamp, key: &Key, stamp: &Stamp) -> Wait {
     (stamp.store, waiter, crc32c::crc32c(key))
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct EndedWaits {
-    /// The number of the newest report of each.
+    /// The latest report number for each wait.
     newest: BTreeMap<Wait, u64>,
     /// All reports, in order of arrival.
     reports: VecDeque<(Moment, Wait, u64)>,
 }
 
 impl EndedWaits {
-    /// A wait has ended. Forgets what is too old, or too much.
+    /// Records the end of a wait, and evicts entries that have expired or exceed the limit.
     pub(super) fn add(
         &mut self,
         waiter: Timestamp,
@@ -46,7 +45,7 @@ impl EndedWaits {
         }
     }
 
-    /// Has the wait ended since the report with this `stamp`?
+    /// Returns whether the wait ended after the report identified by `stamp`.
     pub(super) fn is_over(&self, waiter: Timestamp, key: &Key, stamp: &Stamp) -> bool {
         let newest = self.newest.get(&wait_of(waiter, key, stamp));
         newest.is_some_and(|newest| *newest > stamp.number)

@@ -1,15 +1,15 @@
-//! The graph of waits on a Store that leads the system Region.
+//! Hosts the wait-for graph on the Store that leads the system Region.
 use super::core::{Detector, DetectorOptions};
 use std::sync::{Mutex, PoisonError};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::{Moment, Term, UnixMillis};
 
-/// See the module. Waits noted in an earlier term are forgotten: this Store may have missed their ends.
+/// A detector that is reset in each new term, because the Store may have missed waits ending.
 #[derive(Debug, Default)]
 pub struct DetectorHost(Mutex<(Term, Detector)>);
 
 impl DetectorHost {
-    /// Answers `request` as leader of the system Region in `term`.
+    /// Handles `request` as leader of the system Region in `term`.
     pub fn answer(
         &self,
         term: Term,

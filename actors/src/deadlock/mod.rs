@@ -1,23 +1,23 @@
-//! Detection of deadlocks between transactions, over all Stores.
+//! Cluster-wide deadlock detection.
 //!
-//! The Store that leads the system Region hosts the graph of who waits for whom; schedulers of all
-//! Stores tell it. Its leader changes like any other: a new one starts with an empty graph, and hears
-//! of the waits that there are within a second, since schedulers tell each of them again.
+//! The Store that leads the system Region hosts the wait-for graph, and every Store's scheduler
+//! reports to it. A new leader starts with an empty graph and rebuilds it within a second, because
+//! schedulers periodically re-send all their waits.
 //!
 //! ```text
 //!  TxnScheduler ─ Report(a → b, …) ─► DetectorClient ─► Store that leads the system Region: DetectorHost
-//!               ◄─ Deadlocks(cycle, …), if b waits for … waits for a already
+//!               ◄─ Deadlocks(cycle, …), if b is already waiting (transitively) for a
 //! ```
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: the graph, cycles, expiry, the last deadlocks |
-//! | `ended.rs` | pure: waits that have ended lately |
-//! | `ranks.rs` | pure: ranks of transactions, which spare searches |
-//! | [`host`] | the graph of one Store, for the term in which it leads |
-//! | [`client`] | finds the host |
+//! | [`core`] | pure: the graph, cycles, expiry, recent deadlocks |
+//! | `ended.rs` | pure: recently ended waits |
+//! | `ranks.rs` | pure: transaction ranks, which avoid most searches |
+//! | [`host`] | a Store's graph for its current term as leader |
+//! | [`client`] | locates the host |
 //!
-//! Not an actor: the host answers each question from memory in microseconds, and holds nothing that
-//! must survive.
+//! The host is not an actor: it serves each request from memory in microseconds and has no durable
+//! state.
 pub mod client;
 pub mod core;
 mod ended;

@@ -1,16 +1,16 @@
-//! Ranks of transactions, so that nearly every wait is known to close no cycle. Pure.
+//! Transaction ranks, which let nearly every wait skip the cycle search. Pure.
 //!
-//! Each transaction should have a lower rank than those it waits for. No cycle can go up all the way round: so only
-//! a wait that does not go up has to be searched for a cycle, and if there is none, whatever the search has reached
-//! is raised above the waiter. Waits that end and begin again, as those in a long chain do every second, cost a
-//! look at two ranks.
+//! Each transaction should rank below the transactions it waits for. Ranks cannot increase all the
+//! way round a cycle, so only an edge that does not go up needs a search. If the search finds no
+//! cycle, every transaction it reached is raised above the waiter. A wait that ends and restarts,
+//! as waits in a long chain do every second, then costs only two rank lookups.
 //!
-//! Ranks may be forgotten, or be wrong for a moment: a cycle then has another wait that does not go up, and is found
-//! when that is reported again.
+//! Ranks may be evicted or briefly wrong. Any cycle still has some edge that does not go up, and is
+//! found when that edge is reported again.
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::{Moment, Timestamp};
 
-/// Ranks that are remembered.
+/// Maximum number of ranks to keep.
 const MOST: usize = 100_000;
 
 #[derive(Debug)]
@@ -19,12 +19,11 @@ struct Rank {
     last_used: Moment,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Ranks(BTreeMap<Timestamp, Rank>);
 
 impl Ranks {
-    /// Does the wait of `waiter` for `holder` go up? A transaction without a rank gets one that fits.
+    /// Returns whether `waiter` ranks below `holder`. Missing ranks are assigned so that it does.
     pub(super) fn goes_up(&mut self, now: Moment, waiter: Timestamp, holder: Timestamp) -> bool {
         if self.0.len() >= MOST {
             self.0.clear();
@@ -40,7 +39,7 @@ impl Ranks {
         low < high
     }
 
-    /// Raises `holder`, and all that it waits for directly or through others, above `waiter`.
+    /// Raises `holder`, and every transaction it transitively waits for, above `waiter`.
     pub(super) fn raise(
         &mut self,
         waiter: Timestamp,

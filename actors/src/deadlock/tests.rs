@@ -1,4 +1,4 @@
-//! The graph of waits.
+//! Tests of the wait-for graph.
 use super::core::{Detector, DetectorOptions, MAX_CYCLE, RECENT};
 use super::host::DetectorHost;
 use std::time::Duration;
@@ -41,11 +41,11 @@ fn edges(list: &[(u64, u64)]) -> Vec<WaitEdge> {
     list.iter().map(|(waiter, holder)| edge(*waiter, *holder)).collect()
 }
 
-/// Tells of a wait; the cycle that it would close.
+/// Reports a wait and returns the cycle it would close, if any.
 fn wait(detector: &mut Detector, now: Moment, waiter: u64, holder: u64) -> Option<Vec<WaitEdge>> {
     match detector.step(now, WALL, wait_of(waiter, holder)) {
         DetectReply::Deadlocks(mut cycles) => cycles.pop(),
-        DetectReply::Waits { .. } => panic!("not asked for"),
+        DetectReply::Waits { .. } => panic!("unexpected list of waits"),
     }
 }
 
@@ -58,7 +58,7 @@ fn list(detector: &mut Detector, now: Moment) -> (Vec<WaitEdge>, usize) {
 
 #[test]
 fn a_cycle_is_found_when_it_closes_and_is_not_noted() {
-    // (waits noted before, the last wait, the cycle)
+    // (existing waits, new wait, expected cycle)
     type Case = (&'static [(u64, u64)], (u64, u64), Option<&'static [(u64, u64)]>);
     let table: [Case; 7] = [
         (&[], (1, 2), None),
@@ -90,10 +90,10 @@ fn a_wait_that_is_over_closes_no_cycle() {
     assert_eq!(wait(&mut detector, at(0), 2, 1), None);
 }
 
-/// The end of a wait arrives before its begin: the edge would stay, and close a circle that is none.
+/// If the end of a wait overtakes its start, the edge must not linger and close a false cycle.
 #[test]
 fn messages_about_a_wait_may_overtake_each_other() {
-    // (messages in the order of arrival: is it a begin, of which Store, its number; is it a wait now)
+    // (messages in arrival order as (is a start, Store, report number), still waiting afterwards)
     type Case = (&'static [(bool, u64, u64)], bool);
     let table: [Case; 7] = [
         (&[(true, 1, 1)], true),
@@ -102,7 +102,7 @@ fn messages_about_a_wait_may_overtake_each_other() {
         (&[(true, 1, 1), (false, 1, 2), (true, 1, 1)], false),
         (&[(true, 1, 1), (true, 1, 3), (false, 1, 2)], true),
         (&[(false, 1, 2), (true, 1, 3)], true),
-        // The Region is led by another Store, where the transaction waits again.
+        // The leader has moved to another Store, and the transaction now waits there.
         (&[(true, 1, 10), (true, 2, 1), (false, 1, 11)], true),
     ];
     for (messages, is_wait) in table {
@@ -116,8 +116,8 @@ fn messages_about_a_wait_may_overtake_each_other() {
     }
 }
 
-/// 3 and 4 wait for `a`, and 2 for `b`, which 3 has locked. Then 2 gets the lock on `a`, and that is reported
-/// for 4 only.
+/// 3 and 4 wait for `a`, and 2 waits for `b`, which 3 has locked. Then 2 acquires `a`, but only 4's
+/// wait is reported again.
 #[test]
 fn a_lock_that_changes_hands_may_close_a_cycle() {
     let mut detector = Detector::new(DetectorOptions::default());
@@ -141,7 +141,7 @@ fn a_lock_that_changes_hands_may_close_a_cycle() {
     };
     assert!(tell(1, &[(3, 1, "a"), (4, 1, "a"), (2, 3, "b")]).is_empty());
     assert!(tell(3, &[(4, 2, "a")]).is_empty());
-    // Sent before that.
+    // This report was delayed.
     assert_eq!(tell(2, &[(3, 1, "a")]), [[3, 2]]);
     assert!(tell(4, &[(2, 3, "b"), (4, 2, "a")]).is_empty());
 }
@@ -177,7 +177,7 @@ fn waits_are_bounded_by_bytes() {
     assert_eq!(list(&mut detector, at(0)).0, edges(&[(1, 11), (2, 12)]));
     assert!(
         wait(&mut detector, at(0), 12, 2).is_some(),
-        "cycles of those that are noted are found"
+        "cycles among tracked waits are still found"
     );
     detector.step(at(0), WALL, end_of(1, 11));
     wait(&mut detector, at(0), 3, 13);
@@ -188,7 +188,7 @@ fn waits_are_bounded_by_bytes() {
     assert_eq!(list(&mut detector, at(0)).0, edges(&[(3, 13)]));
 }
 
-/// Transactions that wait for one row after the other.
+/// The transactions wait for a series of rows, one at a time.
 #[test]
 fn waits_that_have_ended_leave_room_for_others() {
     let mut detector = Detector::new(DetectorOptions::default());
@@ -209,15 +209,14 @@ fn the_oldest_ends_of_waits_are_forgotten_first() {
     for waiter in 1..=3 {
         assert_eq!(detector.step(at(0), WALL, report(ended(waiter, 9), 1, 5)), no_deadlock());
     }
-    // Their begins come late.
+    // The start reports arrive late.
     for waiter in 1..=3 {
         wait(&mut detector, at(0), waiter, 9);
     }
     assert_eq!(list(&mut detector, at(0)).0, edges(&[(1, 9)]));
 }
 
-/// A long chain, and every transaction at its end: the search visits each once. The record of the deadlock
-/// is short.
+/// The search visits each transaction of a long chain once, and the reported cycle is truncated.
 #[test]
 fn a_long_chain_is_searched_once() {
     let mut detector = Detector::new(DetectorOptions::default());
@@ -228,11 +227,11 @@ fn a_long_chain_is_searched_once() {
     assert_eq!(cycle.map(|cycle| cycle.len()), Some(MAX_CYCLE));
 }
 
-/// One client with 2,048 transactions, each of which waits for the next, kept the thread busy: the whole chain was
-/// searched for each of them, every second.
+/// Regression test: a chain of 2,048 transactions from one client kept the thread busy, because the
+/// whole chain was searched for each transaction every second.
 #[test]
 fn a_chain_whose_waits_begin_again_is_not_searched_again() {
-    // The first second takes 8,631 steps. Without ranks, each would take a million.
+    // The first second takes 8,631 steps. Without ranks, every second would take a million.
     let options = DetectorOptions { steps_a_second: 20_000, ..DetectorOptions::default() };
     let mut detector = Detector::new(options);
     for second in 0..3 {

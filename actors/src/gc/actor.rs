@@ -1,4 +1,4 @@
-//! GcActor: one on each node; works while its node leads PD. Guide: `mod.rs`. Decisions: `core.rs`.
+//! The GC actor. Each node runs one, active while the node leads PD. The logic is in `core.rs`.
 use super::core::{GcCore, GcOptions, Input, Output};
 use crate::cell::{Acts, Cx, Mailbox};
 use crate::env::Env;
@@ -15,27 +15,23 @@ use troupe_types::pd::PdRequest;
 use troupe_types::txn::gc::{GcPhase, GcRound};
 use troupe_types::{Generation, TraceTags};
 
-/// Time that PD gets to answer.
+/// Timeout for a PD request.
 const PD_PATIENCE: Duration = Duration::from_secs(5);
-/// Time of one step of a walk over the transactional space.
+/// Timeout for one step of a scan over the transactional space.
 const STEP_PATIENCE: Duration = Duration::from_secs(20);
-/// The only timer.
+/// Token of the actor's only timer.
 const WAKE: u64 = 0;
 
-/// What the collector is made of.
+/// The GC actor's dependencies.
 #[derive(Clone)]
 pub struct GcParts {
-    /// Environment.
     pub env: Env,
-    /// PD on this node.
     pub pd: Arc<dyn LocalPd>,
-    /// Reaches all Regions.
     pub service: KvService,
-    /// Habits.
     pub options: GcOptions,
 }
 
-/// The collector as its node sees it. Cheap to clone.
+/// A handle to a node's GC actor. Cheap to clone.
 #[derive(Clone)]
 pub struct GcHandle {
     child: Arc<ChildHandle>,
@@ -43,19 +39,19 @@ pub struct GcHandle {
 }
 
 impl GcHandle {
-    /// Its newest round, if this node has led PD.
+    /// Returns the latest round, which is empty unless this node has led PD.
     #[must_use]
     pub fn round(&self) -> Arc<GcRound> {
         self.round.load_full()
     }
 
-    /// Ends it.
+    /// Stops the actor.
     pub fn stop(&self) {
         self.child.stop();
     }
 }
 
-/// Starts the collector of a node under `parent`, on the arbiter of the caller.
+/// Starts the node's GC actor under `parent`, on the caller's arbiter.
 #[must_use]
 pub fn start(parts: GcParts, parent: ActorId) -> GcHandle {
     let round = Arc::new(ArcSwap::from_pointee(GcRound::default()));
@@ -64,7 +60,7 @@ pub fn start(parts: GcParts, parent: ActorId) -> GcHandle {
     GcHandle { child: Arc::new(supervise(&env, parent, spec)), round }
 }
 
-/// See `mod.rs`.
+/// Drives a [`GcCore`] and performs its outputs.
 pub struct GcActor {
     core: GcCore,
     parts: GcParts,
@@ -79,7 +75,7 @@ impl GcActor {
             self.perform(output, cx);
         }
         if let Some(next) = self.core.next_wake() {
-            // A moment later rather than a moment too early.
+            // Add a margin so the timer never fires early.
             cx.wake_after(next.since(cx.now()) + Duration::from_millis(1), WAKE);
         }
     }
@@ -118,17 +114,17 @@ impl GcActor {
         let before = self.round.load();
         match &round.last_error {
             Some(why) if round.phase == GcPhase::Idle => {
-                tracing::info!(round = round.number, why, "collection stopped");
+                tracing::info!(round = round.number, why, "GC round failed");
             }
             _ if round.finished_at != before.finished_at => {
                 let (number, safe_point) = (round.number, round.safe_point);
                 let (locks, values) = (round.locks_resolved, round.values_removed);
-                tracing::debug!(round = number, %safe_point, locks, values, "collection is through");
+                tracing::debug!(round = number, %safe_point, locks, values, "GC round finished");
             }
             Some(_) | None => {}
         }
         self.round.store(Arc::new(round.clone()));
-        // Whoever leads PD by then shows it; if nobody here does, nobody asks.
+        // Ignore the result: the report is only needed while this node still leads PD.
         let told = self.parts.pd.call(PdRequest::ReportGcRound(round), cx.now().after(PD_PATIENCE));
         cx.spawn(told, |_, _, _| {});
     }
@@ -149,7 +145,7 @@ impl Acts for GcActor {
 struct Spec {
     parts: GcParts,
     round: Arc<ArcSwap<GcRound>>,
-    /// Nobody sends to it, but an actor whose address nobody holds ends.
+    /// Never sent to, but keeps the actor alive: it stops when its last address is dropped.
     slot: MailboxSlot<GcActor>,
 }
 
@@ -160,7 +156,7 @@ impl ChildSpec for Spec {
         "gc".to_owned()
     }
 
-    /// Restarted without limit: it holds nothing that must survive.
+    /// Restarts indefinitely, since the actor has no state to lose.
     fn policy(&self) -> Policy {
         let (restarts, window) = (u32::MAX, Duration::from_secs(60));
         Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }

@@ -1,87 +1,87 @@
-//! The steps of a round of collection. Pure: at most one question is under way, and its answer, or the
-//! time, is the next input.
+//! The state machine of a GC round. Pure. At most one request is in flight, and the next input is
+//! either its response or a timer.
 use crate::kv_service::txn::Walked;
 use std::time::Duration;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::txn::gc::{GcPhase, GcRound, GcState};
 use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis};
 
-/// Habits of the collector.
+/// Garbage collection settings.
 #[derive(Clone, Copy, Debug)]
 pub struct GcOptions {
-    /// Time from the end of a round to the begin of the next.
+    /// Time from the end of one round to the start of the next.
     pub interval: Duration,
-    /// How long versions that a newer one hides stay.
+    /// How long superseded versions are retained.
     pub life_time: Duration,
-    /// How long a Store trusts what it heard of the safe point. No Store may trust it for longer.
+    /// Upper bound on how long any Store relies on its cached safe point.
     pub trust: Duration,
-    /// So many steps of the walk that removes ended values, each of some thousand records, in a round.
+    /// Steps per round of the sweep for expired values. Each step scans a few thousand records.
     pub sweep_steps: u32,
 }
 
 impl GcOptions {
-    /// From the moment when a safe point is durable: until no Store trusts an older answer. Clocks of
-    /// machines run within 10 % of each other.
+    /// Returns how long after a safe point becomes durable a Store may still rely on an older one.
+    /// Assumes that clock rates differ by at most 10%.
     fn wait(&self) -> Duration {
         self.trust + self.trust / 4
     }
 }
 
-/// What happens to the collector.
+/// An input to [`GcCore`].
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time went on.
+    /// The timer fired.
     Wake,
-    /// To [`Output::Ask`].
+    /// The response to [`Output::Ask`].
     Answered(PdResult),
-    /// To [`Output::Resolve`] or [`Output::Sweep`]: how far the walk is, or why it failed.
+    /// The progress or failure of an [`Output::Resolve`] or [`Output::Sweep`].
     Walked(Result<Walked, String>),
 }
 
-/// What the collector does.
+/// An action requested by [`GcCore`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Ask the PD of this node. Answered by [`Input::Answered`].
+    /// Send a request to the local PD. Completes with [`Input::Answered`].
     Ask(PdRequest),
-    /// End transactions from before the safe point in the first part of the range. Answered by
+    /// Resolve locks older than the safe point in the first part of the range. Completes with
     /// [`Input::Walked`].
     Resolve(KeyRange, Timestamp),
-    /// Remove ended values in the first part of the range. Answered by [`Input::Walked`].
+    /// Remove expired values in the first part of the range. Completes with [`Input::Walked`].
     Sweep(KeyRange),
-    /// The round got on, or came to its end.
+    /// The round progressed or finished.
     Report(GcRound),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    /// Until then.
+    /// Waiting until the next round is due.
     Idle(Moment),
-    /// It asks for the time.
+    /// Fetching a timestamp.
     Timing,
-    /// It moves the transaction safe point.
+    /// Advancing the transaction safe point.
     Moving,
-    /// Until then.
+    /// Waiting until the Stores' cached safe points have expired.
     Waiting(Moment),
-    /// What is left.
+    /// Resolving locks in the remaining range.
     Resolving(KeyRange),
-    /// It moves the GC safe point.
+    /// Advancing the GC safe point.
     Releasing,
-    /// How many steps are left in this round.
+    /// Removing expired values, with this many steps left in the round.
     Sweeping(u32),
 }
 
-/// See the module.
+/// Runs GC rounds, one step at a time.
 #[derive(Debug)]
 pub struct GcCore {
     options: GcOptions,
     state: State,
     round: GcRound,
-    /// Where the walk over values goes on, in this round or a later one.
+    /// Where the sweep resumes, in this round or a later one.
     unswept: KeyRange,
 }
 
 impl GcCore {
-    /// The first round begins after an interval.
+    /// Creates a core whose first round starts one interval from `now`.
     #[must_use]
     pub fn new(options: GcOptions, now: Moment) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl GcCore {
         }
     }
 
-    /// When it wants to be woken.
+    /// Returns when the next [`Input::Wake`] is due.
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
         match self.state {
@@ -105,13 +105,13 @@ impl GcCore {
         }
     }
 
-    /// The newest round.
+    /// Returns the latest round.
     #[must_use]
     pub fn round(&self) -> &GcRound {
         &self.round
     }
 
-    /// Takes one input.
+    /// Handles one input.
     pub fn step(&mut self, now: Moment, unix: UnixMillis, input: Input, out: &mut Vec<Output>) {
         let clock = (now, unix);
         match (self.state.clone(), input) {
@@ -144,21 +144,21 @@ impl GcCore {
             }
             (State::Resolving(_), Input::Walked(Err(why))) => self.fail(clock, why, out),
             (State::Sweeping(_), Input::Walked(Err(why))) => {
-                // What cannot be looked at does not keep the rest from being looked at next time.
+                // Start over next time, so an unreadable range does not block the rest.
                 self.unswept = KeyRange::txn_space();
                 self.fail(clock, why, out);
             }
-            // Woken early, or late: the state says when it is time.
+            // Spurious wake-up: the state holds the real deadline.
             (_, Input::Wake) => {}
             (state, Input::Answered(_) | Input::Walked(_)) => {
-                unreachable!("no question is open while it is {state:?}")
+                unreachable!("no request is in flight in state {state:?}")
             }
         }
     }
 
     fn on_answer(&mut self, clock: (Moment, UnixMillis), answer: PdResult, out: &mut Vec<Output>) {
         match (self.state.clone(), answer) {
-            // Another node's business.
+            // Another node leads PD and runs GC.
             (State::Timing, Err(PdError::NotLeader { .. })) => {
                 self.state = State::Idle(clock.0.after(self.options.interval));
             }
@@ -168,7 +168,9 @@ impl GcCore {
             (State::Releasing, Ok(PdReply::Gc(_))) => {
                 self.sweep(self.options.sweep_steps, clock, out);
             }
-            (_, Ok(other)) => self.fail(clock, format!("PD answers {other:?}"), out),
+            (_, Ok(other)) => {
+                self.fail(clock, format!("unexpected response from PD: {other:?}"), out)
+            }
         }
     }
 
@@ -187,11 +189,11 @@ impl GcCore {
         out.push(Output::Ask(PdRequest::AdvanceTxnSafePoint { target }));
     }
 
-    /// The transaction safe point is durable; it may be further than was asked for, or not as far.
+    /// Continues once the transaction safe point is durable. It may be above or below the target.
     fn on_moved(&mut self, clock: (Moment, UnixMillis), state: &GcState, out: &mut Vec<Output>) {
         self.round.safe_point = state.txn_safe_point;
         if state.txn_safe_point == state.gc_safe_point {
-            // A barrier holds it back, or the cluster is younger than its versions live.
+            // A barrier is holding it back, or the cluster is younger than the retention period.
             return self.sweep(self.options.sweep_steps, clock, out);
         }
         let until = clock.0.after(self.options.wait());

@@ -1,41 +1,41 @@
-//! The collector of old versions of the transactional space: moves the safe points of a cluster.
+//! Garbage collection of old versions in the transactional space: advances the safe points.
 //!
-//! Place: node → gc, one on each node. Restarted after a crash, without limit: a round that was cut
-//! short is begun anew, and safe points are PD's.
+//! Place: node → gc, one per node. Always restarted after a crash: PD stores the safe points, and
+//! an interrupted round simply starts again.
 //!
-//! Each node has a collector, and the one beside PD's leader works: it asks *its own* PD alone, which
-//! refuses unless it leads. So at most one works, and it ends when the lead is lost, by the first step
-//! that needs PD. Two at once would do no harm either: safe points never go back, and each waits by
-//! itself for the safe point that it moved.
+//! Each actor talks only to its *local* PD, which rejects requests unless it is the leader. So at
+//! most one actor is active, and after a leader change it stops at the first step that needs PD.
+//! Two concurrent rounds would also be safe: safe points never move backwards, and each round does
+//! its own wait after advancing the safe point.
 //!
 //! ```text
-//! every interval, beside PD's leader:
+//! every interval, on the node that leads PD:
 //!
-//!   now − life time, or the lowest barrier ─► AdvanceTxnSafePoint(S) ─► durable in PD
-//!   wait until no Store trusts an older answer of PD           (store/safe_point.rs)
-//!   each Region: end the transactions that began below S       (RegionBody::LastLocks)
-//!   AdvanceGcSafePoint(S) ─► Stores hear of it and collect     (store/collector.rs)
-//!   delete values that have ended, by transactions, some of the space each round
+//!   now − lifetime, or the lowest barrier ─► AdvanceTxnSafePoint(S) ─► durable in PD
+//!   wait until every Store's cached safe point has expired     (store/safe_point.rs)
+//!   in each Region, resolve transactions that began below S    (RegionBody::LastLocks)
+//!   AdvanceGcSafePoint(S) ─► Stores remove old versions        (store/collector.rs)
+//!   delete expired values transactionally, covering part of the key space each round
 //! ```
 //! A failure ends the round; the next one begins with a later S.
 //!
-//! Transactions that began below S can take no lock any more, so those that have not committed are
-//! rolled back: a transaction must end within the life time of versions.
+//! Transactions that began below S can no longer take locks, so any that have not committed are
+//! rolled back. A transaction must therefore finish within the GC lifetime.
 //!
-//! Takes no messages: timers, and answers to what it asked. It tells PD beside it how it is getting on,
-//! and `/v1/gc` shows that.
+//! The actor accepts no messages; it is driven by timers and responses. It reports its progress to
+//! the local PD, for display at `/v1/gc`.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`core`] | pure: the steps of a round |
 //! | [`actor`] | the shell |
 //!
-//! | to change | look at |
+//! | to change | see |
 //! |---|---|
-//! | what is garbage | `storage/src/gc.rs` |
-//! | what a Store refuses below the safe point | `store/safe_point.rs` |
-//! | when a Store collects | `store/collector.rs` |
-//! | how locks are ended, values removed | `kv_service/txn/collect.rs` |
+//! | what counts as garbage | `storage/src/gc.rs` |
+//! | what a Store rejects below the safe point | `store/safe_point.rs` |
+//! | when a Store runs GC | `store/collector.rs` |
+//! | how locks are resolved and values removed | `kv_service/txn/collect.rs` |
 //! | barriers | `pd_actor/src/core/gc.rs` |
 pub mod actor;
 pub mod core;
@@ -43,7 +43,7 @@ pub mod core;
 pub use actor::{GcActor, GcHandle, GcParts, start};
 pub use core::GcOptions;
 
-/// Records that one step of the walk for ended values looks through at most.
+/// Maximum number of records scanned per step of the sweep for expired values.
 pub const SWEEP_ROWS: u32 = crate::kv_service::txn::ROWS_AT_ONCE;
 
 #[cfg(test)]

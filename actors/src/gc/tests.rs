@@ -1,4 +1,4 @@
-//! The steps of a round, and what becomes of one that fails.
+//! Tests of GC rounds and their recovery from failures.
 use super::core::{GcCore, GcOptions, Input, Output};
 use crate::kv_service::txn::Walked;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LIFE: Duration = Duration::from_secs(600);
-/// When the first timestamp is given, in milliseconds.
+/// Physical time at the start of a test, in milliseconds.
 const BEGIN_MS: u64 = 1_000_000;
 
-/// A collector, and what PD would answer it.
+/// A GC core and a fake PD.
 struct World {
     core: GcCore,
     now: Moment,
     pd: GcState,
     leads: bool,
-    /// Bound by barriers.
+    /// The lowest barrier.
     barrier: Timestamp,
 }
 
@@ -41,7 +41,7 @@ impl World {
         BEGIN_MS + u64::try_from(since.as_millis()).unwrap()
     }
 
-    /// Gives an input; answers what it does, without reports.
+    /// Steps the core and returns its outputs, excluding reports.
     fn step(&mut self, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         self.core.step(self.now, UnixMillis(self.millis()), input, &mut out);
@@ -54,7 +54,7 @@ impl World {
         self.step(Input::Wake)
     }
 
-    /// Answers as PD would.
+    /// Responds to `request` as PD would.
     fn answer(&mut self, request: PdRequest) -> Vec<Output> {
         let result = match request {
             _ if !self.leads => Err(PdError::NotLeader { leader: None }),
@@ -68,16 +68,16 @@ impl World {
                 Ok(PdReply::Gc(self.pd.clone()))
             }
             PdRequest::AdvanceGcSafePoint { target } => {
-                assert!(target <= self.pd.txn_safe_point, "nothing served is collected");
+                assert!(target <= self.pd.txn_safe_point, "readable versions must be kept");
                 self.pd.gc_safe_point = self.pd.gc_safe_point.max(target);
                 Ok(PdReply::Gc(self.pd.clone()))
             }
-            other => panic!("not a question of a collector: {other:?}"),
+            other => panic!("unexpected request: {other:?}"),
         };
         self.step(Input::Answered(result))
     }
 
-    /// Wakes it after `wait` and answers PD's part until it does something else.
+    /// Wakes the core after `wait`, serves its PD requests and returns the next outputs.
     fn run(&mut self, wait: Duration) -> Vec<Output> {
         let mut out = self.after(wait);
         while let [Output::Ask(request)] = &out[..] {
@@ -102,17 +102,17 @@ fn rest_from(key: &str) -> KeyRange {
 #[test]
 fn a_round_moves_waits_resolves_and_releases() {
     let mut world = World::new(0);
-    assert_eq!(world.after(59 * SECOND), [], "it is not time yet");
-    assert_eq!(world.run(SECOND), [], "it waits");
+    assert_eq!(world.after(59 * SECOND), [], "the round is not due yet");
+    assert_eq!(world.run(SECOND), [], "the round is waiting");
     let safe_point = Timestamp::compose(BEGIN_MS + 60_000 - 600_000, 0);
     assert_eq!(world.pd.txn_safe_point, safe_point);
     assert_eq!(world.core.round().phase, GcPhase::Waiting);
-    assert_eq!(world.after(74 * SECOND), [], "a Store may trust what it heard before");
+    assert_eq!(world.after(74 * SECOND), [], "a Store may still use the old safe point");
     let all = KeyRange::txn_space();
     assert_eq!(world.after(SECOND), [Output::Resolve(all, safe_point)]);
     let rest = rest_from("m");
     assert_eq!(world.walked(256, Some(rest.clone())), [Output::Resolve(rest, safe_point)]);
-    assert_eq!(world.pd.gc_safe_point, Timestamp::ZERO, "locks may be left");
+    assert_eq!(world.pd.gc_safe_point, Timestamp::ZERO, "locks may remain");
     assert_eq!(world.walked(1, None), []);
     assert_eq!(world.pd.gc_safe_point, safe_point);
     let round = world.core.round().clone();
@@ -129,7 +129,7 @@ fn only_the_collector_beside_the_leader_of_pd_works() {
     let mut world = World::new(1);
     world.leads = false;
     assert_eq!(world.run(60 * SECOND), []);
-    assert_eq!(world.core.round().number, 0, "that is no round that failed");
+    assert_eq!(world.core.round().number, 0, "this does not count as a failed round");
     assert_eq!(world.pd, GcState::default());
     world.leads = true;
     world.run(60 * SECOND);
@@ -141,18 +141,18 @@ fn a_lead_lost_in_any_phase_ends_the_round_and_no_safe_point_goes_back() {
     for phase in [GcPhase::Moving, GcPhase::Resolving, GcPhase::Releasing] {
         let mut world = World::new(0);
         let mut out = world.after(60 * SECOND);
-        let Output::Ask(time) = out.remove(0) else { panic!("it asks for the time") };
+        let Output::Ask(time) = out.remove(0) else { panic!("expected a timestamp request") };
         let mut out = world.answer(time);
         if phase != GcPhase::Moving {
-            let Output::Ask(moves) = out.remove(0) else { panic!("it moves the safe point") };
+            let Output::Ask(moves) = out.remove(0) else { panic!("expected a PD request") };
             world.answer(moves);
-            assert_eq!(world.after(75 * SECOND).len(), 1, "it resolves");
+            assert_eq!(world.after(75 * SECOND).len(), 1, "lock resolution starts");
         }
         let before = world.pd.clone();
         world.leads = false;
         match phase {
             GcPhase::Moving => {
-                let Output::Ask(moves) = out.remove(0) else { panic!("it moves the safe point") };
+                let Output::Ask(moves) = out.remove(0) else { panic!("expected a PD request") };
                 assert_eq!(world.answer(moves), []);
             }
             GcPhase::Resolving => {
@@ -163,14 +163,14 @@ fn a_lead_lost_in_any_phase_ends_the_round_and_no_safe_point_goes_back() {
         assert_eq!(world.core.round().phase, GcPhase::Idle, "{phase:?}");
         assert!(world.core.round().last_error.is_some(), "{phase:?}");
         assert_eq!(world.pd, before, "{phase:?}");
-        // Elsewhere a collector has gone on meanwhile; then the lead comes back.
+        // Another node advances the safe points, then this node regains leadership.
         let elsewhere = Timestamp::compose(BEGIN_MS, 0);
         world.pd =
             GcState { txn_safe_point: elsewhere, gc_safe_point: elsewhere, ..GcState::default() };
         world.leads = true;
         assert_eq!(world.run(60 * SECOND), [], "there is nothing to do");
         assert_eq!(world.pd.gc_safe_point, elsewhere);
-        assert_eq!(world.core.round().last_error, None, "a round came to its end");
+        assert_eq!(world.core.round().last_error, None, "a round has completed");
     }
 }
 
@@ -224,10 +224,10 @@ fn the_walk_over_values_goes_on_where_the_last_round_stopped() {
     world.barrier = Timestamp::ZERO;
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(KeyRange::txn_space())]);
     assert_eq!(world.walked(3, Some(rest_from("f"))), [Output::Sweep(rest_from("f"))]);
-    assert_eq!(world.walked(4, Some(rest_from("m"))), [], "enough in this round");
+    assert_eq!(world.walked(4, Some(rest_from("m"))), [], "the round has no steps left");
     assert_eq!(world.core.round().values_removed, 7);
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(rest_from("m"))]);
-    assert_eq!(world.walked(0, None), [], "once through is enough in a round");
+    assert_eq!(world.walked(0, None), [], "at most one pass per round");
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(KeyRange::txn_space())]);
     assert_eq!(world.step(Input::Walked(Err("busy".to_owned()))), []);
     assert_eq!(world.core.round().last_error.as_deref(), Some("busy"));

@@ -1,4 +1,4 @@
-//! Status of a replica, questions to PD.
+//! Administrative requests to single replicas and to PD.
 use super::api::{CallOptions, Inner, KvService, ServiceError};
 use super::ask::Failure;
 use super::core::{Causes, Reaction, on_region_error, on_transport_error};
@@ -7,10 +7,8 @@ use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, 
 use troupe_types::{Code, Moment, RegionEpoch, RegionId, StoreId};
 
 impl KvService {
-    /// What the replica of `region` on `store` says about itself.
-    ///
-    /// # Errors
-    /// [`ServiceError`]; it is asked once, since another replica's word would be no answer.
+    /// Returns the status of the replica of `region` on `store`. Makes a single attempt, because no
+    /// other replica can reply in its place.
     pub async fn status(
         &self,
         region: RegionId,
@@ -23,10 +21,7 @@ impl KvService {
         }
     }
 
-    /// Takes the quarantined replica of `region` on `store` back into service.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns the quarantined replica of `region` on `store` to service.
     pub async fn release(
         &self,
         region: RegionId,
@@ -39,7 +34,7 @@ impl KvService {
         }
     }
 
-    /// Asks PD's leader.
+    /// Sends `request` to the PD leader.
     ///
     /// # Errors
     /// [`ServiceError`] with PD's own code, `PD_UNAVAILABLE`, or `OUTCOME_UNKNOWN`.
@@ -75,7 +70,7 @@ impl Inner {
             let detail = format!("there is no Store {store}");
             return Err(ServiceError::new(Code::StoreNotFound, detail, &causes));
         }
-        // A replica is also asked when PD does not know its Region: that is when people ask.
+        // Query the replica even if PD does not know its Region: that is when it matters most.
         let shape = self.route_by_id(region, o.deadline, &mut causes).await.ok().flatten();
         let epoch = shape.map_or(RegionEpoch::default(), |shape| shape.epoch);
         let is_write = super::ask::is_write(&body);

@@ -1,4 +1,4 @@
-//! What gateways pass in and get.
+//! The types that gateways exchange with the service layer.
 use super::core::{Causes, RegionCache};
 use crate::env::{Env, Rng};
 use crate::memory::{MemoryLimit, MemoryShare, PartOfShare};
@@ -11,47 +11,44 @@ use troupe_types::request::Consistency;
 use troupe_types::txn::TxnError;
 use troupe_types::{Class, Code, Key, KeyRange, Moment, RegionId, StoreId, TraceTags};
 
-/// Traces that a node collects from the others at the same time: each may take some ten MiB.
+/// Maximum number of traces that a node fetches concurrently. Each may take tens of MiB.
 const TRACES_AT_ONCE: usize = 2;
 
 /// The service layer. Cheap to clone.
 #[derive(Clone)]
 pub struct KvService(pub(super) Arc<Inner>);
 
-/// What the service layer needs.
+/// Dependencies and limits of a [`KvService`].
 pub struct ServiceParts {
-    /// The environment.
     pub env: Env,
-    /// Stores of this node.
+    /// The Stores on this node.
     pub local: Arc<dyn RegionService>,
-    /// Other nodes.
     pub transport: Arc<dyn Transport>,
-    /// PD, wherever it leads.
+    /// Calls the PD leader, on whichever node it runs.
     pub pd: Arc<dyn PdCaller>,
-    /// All nodes.
     pub directory: SharedDirectory,
-    /// Most bytes of a value.
+    /// Maximum size of a value.
     pub value_bytes: u64,
-    /// Most bytes of the rows that one request may read, scans that answer page by page excepted.
+    /// Maximum total size of the rows that one request may read. Does not apply to paged scans.
     pub read_bytes: u64,
-    /// Most bytes that all requests may hold together: their bodies, the rows that they read, and their answers.
+    /// Memory limit shared by all requests. Covers request bodies, rows read and responses.
     pub in_flight_bytes: u64,
 }
 
 pub(super) struct Inner {
     pub(super) parts: ServiceParts,
-    /// Read for each request, written when a route changes. A lock instead of a copy for each change,
-    /// since after a crash thousands of leaders change at once.
+    /// Read by every request, written when a route changes. Uses a lock rather than copy-on-write
+    /// because a crash changes thousands of leaders at the same time.
     pub(super) cache: RwLock<RegionCache>,
     pub(super) jitter: Mutex<Box<dyn Rng>>,
     pub(super) memory: Arc<MemoryLimit>,
-    /// One permit for each trace that may be collected at the same time.
+    /// Limits concurrent trace fetches.
     pub(super) traces: Semaphore,
     pub(super) txn: super::txn::Shared,
 }
 
 impl KvService {
-    /// Knows no route yet.
+    /// Creates a service with an empty route cache.
     #[must_use]
     pub fn new(parts: ServiceParts) -> Self {
         let jitter = Mutex::new(parts.env.rngs.rng("kv_service"));
@@ -61,53 +58,51 @@ impl KvService {
         Self(Arc::new(Inner { parts, cache, jitter, memory, traces, txn }))
     }
 
-    /// What all requests may hold in memory.
+    /// Returns the memory limit shared by all requests.
     #[must_use]
     pub fn memory(&self) -> &Arc<MemoryLimit> {
         &self.0.memory
     }
 
-    /// The environment.
+    /// Returns the environment that the service runs in.
     #[must_use]
     pub fn env(&self) -> &Env {
         &self.0.parts.env
     }
 }
 
-/// How a request is to be served.
+/// Per-request options.
 #[derive(Clone, Debug)]
 pub struct CallOptions {
-    /// When the caller gives up.
     pub deadline: Moment,
     /// How fresh reads must be.
     pub consistency: Consistency,
     /// Traces that the request belongs to.
     pub tags: TraceTags,
-    /// What the request holds in memory.
+    /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
 }
 
-/// Why a request failed. What it may have done follows from the class of `code`: only
-/// [`Class::Unknown`] leaves that open, every other code promises that a write had no effect.
+/// The error of a failed request. If the class of `code` is [`Class::Unknown`], a write may have
+/// taken effect; every other class guarantees that it did not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {detail}", code.as_str())]
 pub struct ServiceError {
-    /// Stable code.
     pub code: Code,
-    /// For people: what happened here.
+    /// Human-readable description.
     pub detail: String,
-    /// Errors that were met on the way, newest last.
+    /// Errors from individual attempts, newest last.
     pub causes: Vec<String>,
-    /// When it makes sense to try again.
+    /// Suggested delay before a retry.
     pub retry_after_ms: Option<u64>,
-    /// The Region asked last.
+    /// The last Region contacted.
     pub region: Option<RegionId>,
-    /// What a Region said of a transaction, if that was it.
+    /// The underlying transaction error, if a Region returned one.
     pub txn: Option<Box<TxnError>>,
 }
 
 impl ServiceError {
-    /// An error with `code` after `causes`.
+    /// Creates an error that carries the history in `causes`.
     pub(super) fn new(code: Code, detail: impl Into<String>, causes: &Causes) -> Self {
         let retry_after_ms = match code.class() {
             Class::Retry => causes.retry_after_ms(),
@@ -123,77 +118,75 @@ impl ServiceError {
         }
     }
 
-    /// What a Region said of a transaction.
+    /// Wraps a transaction error returned by a Region.
     pub(super) fn of_txn(error: TxnError, causes: &Causes) -> Self {
         let detail = error.to_string();
         Self { txn: Some(Box::new(error.clone())), ..Self::new(error.code(), detail, causes) }
     }
 
-    /// A reply of a kind that was not asked for.
+    /// Creates the error for a reply that does not match its request.
     pub(super) fn unexpected(what: &impl std::fmt::Debug) -> Self {
         let reply: String = format!("{what:?}").chars().take(80).collect();
         Self::new(Code::Internal, format!("unexpected reply: {reply}"), &Causes::default())
     }
 }
 
-/// Which replica answered.
+/// The replica that served a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServedBy {
-    /// Its Store.
     pub store: StoreId,
-    /// Its Region.
     pub region: RegionId,
 }
 
-/// What became of a batch of blind writes. Atomic only within what happens to fall into one command.
+/// The outcome of a batch of blind writes. Only changes that happen to share a command are atomic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteOutcome {
-    /// Changes that were written; one that a later change of the same key replaced counts too.
+    /// Number of changes written, including any superseded by a later change to the same key.
     pub written: u64,
-    /// Keys that were not written, or whose outcome is not known, in key order.
+    /// Keys that were not written or whose outcome is unknown, in key order.
     pub failed: Vec<(Key, ServiceError)>,
-    /// Who answered, if it was one Region.
+    /// Set if a single Region served the batch.
     pub served_by: Option<ServedBy>,
 }
 
-/// How to scan.
+/// Limits and direction of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanOptions {
     /// Maximum number of rows; at least 1.
     pub limit: u32,
-    /// Stop after so many bytes of keys and values; the first row is always returned.
+    /// Maximum total size of keys and values. The first row is always returned.
     pub max_bytes: u64,
-    /// From the end of the range to its start.
+    /// Scan in descending key order.
     pub reverse: bool,
-    /// Leave values out.
+    /// Omit values.
     pub keys_only: bool,
 }
 
-/// Rows of a scan.
+/// One page of a scan.
 #[derive(Debug)]
 pub struct ScanPage {
     /// In scan order.
     pub rows: Vec<RawRow>,
-    /// What is left to scan; `None` at the end.
+    /// The range left to scan; `None` on the last page.
     pub rest: Option<KeyRange>,
-    /// Why it stopped.
     pub stopped_by: StoppedBy,
-    /// What the request holds for the rows. Whoever keeps the rows must keep this as well.
+    /// The memory reserved for `rows`. Must be kept for as long as the rows are.
     pub memory: PartOfShare,
 }
 
 /// Why a scan stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoppedBy {
-    /// The range is through.
+    /// The range is exhausted.
     End,
-    /// Enough rows.
+    /// The row limit was reached.
     Limit,
-    /// Enough bytes.
+    /// The byte limit was reached.
     Bytes,
-    /// Half of the time that the request had is over.
+    /// Half of the request's time has elapsed.
     Time,
 }
 
-/// Answer of a compare-and-swap: did it succeed, what was there before, who answered.
+/// The result of a compare-and-swap: whether it succeeded, the previous value, and the replica
+/// that served it.
 pub type Swapped = (bool, Found, ServedBy);

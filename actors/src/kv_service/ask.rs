@@ -1,4 +1,4 @@
-//! One request to one Region, tried until its deadline.
+//! Sends one request to one Region, retrying until the deadline.
 use super::api::{CallOptions, Inner, ServedBy, ServiceError};
 use super::core::{Causes, Pauses, Reaction, Route, on_region_error, on_transport_error};
 use crate::trace;
@@ -9,10 +9,10 @@ use troupe_types::error::UnknownReason;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::{Code, Key, Moment, Peer, RegionError};
 
-/// How a request to one Region ended.
+/// The outcome of a request to one Region.
 pub(super) enum Answered {
     Reply(RegionReply, ServedBy),
-    /// Not at all: the keys are no longer in one Region. It had no effect.
+    /// The keys are no longer in a single Region. The request had no effect.
     Moved,
 }
 
@@ -22,10 +22,10 @@ pub(super) enum Failure {
     Transport(TransportError),
 }
 
-/// What a Region on this node may take beyond the deadline before it is taken for hung.
+/// How long a local Region may overrun the deadline before it is considered hung.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Which replica is asked next.
+/// Selects the replica to try next.
 #[derive(Default)]
 struct Turn {
     hint: Option<Peer>,
@@ -41,7 +41,8 @@ impl Turn {
 }
 
 impl Inner {
-    /// Asks the leader of the Region that holds `anchor`. `body` must fit into that Region.
+    /// Sends `body` to the leader of the Region that contains `anchor`. All keys of `body` must be
+    /// in that Region.
     pub(super) async fn ask(
         &self,
         anchor: &Key,
@@ -103,8 +104,8 @@ impl Inner {
                     self.learn_leader(region.id, None);
                 }
                 turn.turn += 1;
-                // All replicas were asked: perhaps they live elsewhere by now. PD is asked after the first
-                // round, the second, the fourth and so on: thousands may wait for one Region.
+                // If every replica has been tried, the Region may have moved. Query PD only after
+                // rounds 1, 2, 4 and so on: thousands of requests may be waiting for one Region.
                 let replicas = region.peers.len().max(1);
                 let rounds = turn.turn / replicas;
                 if turn.turn.is_multiple_of(replicas) && rounds.is_power_of_two() {
@@ -123,7 +124,7 @@ impl Inner {
         }
     }
 
-    /// One attempt at one replica.
+    /// Sends `body` to one replica, without retrying.
     pub(super) async fn send(
         &self,
         route: &Route,
@@ -131,14 +132,14 @@ impl Inner {
         body: RegionBody,
         o: &CallOptions,
     ) -> Result<RegionReply, Failure> {
-        // What became of a command of a transaction is not known either when its time is up.
+        // Like a write, a transaction command that times out has an unknown outcome.
         let is_write = is_write(&body) || matches!(body, RegionBody::Txn(_));
         let target = RegionTarget { region: route.region.id, epoch: route.region.epoch };
         let request = RegionRequest { store: peer.store, target, body };
         self.dispatch(request, is_write, o).await
     }
 
-    /// One attempt at one Store, here or elsewhere.
+    /// Sends `request` to a local or remote Store, without retrying.
     pub(super) async fn dispatch(
         &self,
         request: RegionRequest,
@@ -165,7 +166,7 @@ impl Inner {
         }
     }
 
-    /// Waits about `wait`, but not beyond `deadline`.
+    /// Sleeps for `wait`, with jitter, but not past `deadline`.
     pub(super) async fn pause(&self, wait: Duration, deadline: Moment) {
         if wait.is_zero() {
             return;
@@ -179,7 +180,7 @@ impl Inner {
         env.spawner.sleep(spread.min(deadline.since(env.now()))).await;
     }
 
-    /// The deadline has come, and the request had no effect.
+    /// Builds the error for a request that reached its deadline without taking effect.
     pub(super) fn out_of_time(&self, causes: &Causes) -> ServiceError {
         let code = causes.code_at_deadline();
         let detail = match causes.lines().last() {
@@ -189,7 +190,7 @@ impl Inner {
         ServiceError::new(code, detail, causes)
     }
 
-    /// Asking again is useless or not allowed.
+    /// Builds the error for a failure that is pointless or unsafe to retry.
     pub(super) fn failed(&self, code: Code, failure: &Failure, causes: &Causes) -> ServiceError {
         if code == Code::DeadlineExceeded {
             return self.out_of_time(causes);
@@ -202,7 +203,7 @@ impl Inner {
     }
 }
 
-/// Notes what happened and says how to go on.
+/// Records `failure` in `causes` and returns how to proceed.
 pub(super) fn note(
     failure: &Failure,
     route: &Route,
@@ -222,14 +223,14 @@ pub(super) fn note(
     }
 }
 
-/// May sending it twice do harm?
+/// Returns whether `body` is unsafe to send twice.
 pub(super) fn is_write(body: &RegionBody) -> bool {
     match body {
         RegionBody::Write(_)
         | RegionBody::Admin(_)
         | RegionBody::Release
         | RegionBody::Session(_) => true,
-        // Commands of transactions find what an earlier delivery did, and answer the same.
+        // Transaction commands are idempotent: a duplicate gets the same reply as the original.
         RegionBody::Read { .. }
         | RegionBody::Status
         | RegionBody::ReadIndex

@@ -1,8 +1,9 @@
-//! Reads of large values: the request takes memory for them first.
+//! Reserves memory for reads of large values.
 //!
-//! A read begins small, which takes none, and learns how long a value is that does not fit. So a request takes as much
-//! as it needs, and only for Regions that have just answered. It gives the memory back before it waits for a lock, or
-//! for a Region that does not answer any more: a small read waits for these, and keeps nobody else waiting.
+//! A request starts with a small read, which reserves nothing and reports the size of any value
+//! that does not fit. It therefore reserves only what it needs, and only for Regions that have just
+//! replied. Before waiting for a lock or an unresponsive Region, it releases the memory and falls
+//! back to a small read, so that it does not block other requests.
 use super::api::{CallOptions, Inner, ScanOptions, ServiceError, StoppedBy};
 use super::core::Causes;
 use super::core::rounds::Quota;
@@ -14,20 +15,20 @@ use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::txn::LockInfo;
 use troupe_types::{Code, Footprint, Key, KeyRange, Moment, ReadCommand, ReadReply};
 
-/// A large read may take this time, and a microsecond for each byte. Then it gives its memory back.
+/// A large read releases its memory after this long, plus one microsecond per byte.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Memory for values of `bytes` bytes, and for their answer: base64 needs a third more.
+/// Returns the memory needed to respond with `bytes` bytes of values: base64 adds a third.
 fn with_answer(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 3)
 }
 
 impl Inner {
-    /// Waits for memory for values of `bytes` bytes, beside the `before` bytes that the request holds for other things.
-    /// Once they are there, [`keep_memory`] returns what was too much.
+    /// Waits to reserve memory for `bytes` bytes of values, in addition to the `before` bytes that
+    /// the request already holds. After the read, [`keep_memory`] releases the excess.
     ///
     /// # Errors
-    /// `SERVER_BUSY` if there is none before the deadline.
+    /// `SERVER_BUSY` if the memory is not available by the deadline.
     pub(super) async fn take_memory(
         &self,
         before: u64,
@@ -39,8 +40,8 @@ impl Inner {
         taken.map_err(|full| ServiceError::new(Code::ServerBusy, full, &Causes::default()))
     }
 
-    /// Reads one key with the command that `ask_for` makes for a maximum number of bytes. If the value is large, the
-    /// request holds memory for it then, beside the `before` bytes that it held.
+    /// Reads one key. `ask_for` builds the command for a given byte limit. If the value is large,
+    /// memory stays reserved for it, in addition to the `before` bytes already held.
     pub(super) async fn read_one(
         &self,
         key: &Key,
@@ -65,7 +66,7 @@ impl Inner {
         }
     }
 
-    /// [`Inner::read`] for values within `quota`. A Region that does not answer a large read soon counts as moved.
+    /// Like [`Inner::read`], but limited by `quota`. A slow large read is reported as `Moved`.
     pub(super) async fn read_within(
         &self,
         anchor: &Key,
@@ -86,34 +87,34 @@ impl Inner {
     }
 }
 
-/// The values that were read have only `bytes` bytes. The request, which held `before`, keeps memory for them until it
-/// is answered.
+/// Shrinks the reservation to `before` plus the memory for the `bytes` bytes of values actually
+/// read. The request holds this much until its response is sent.
 pub(super) fn keep_memory(before: u64, bytes: u64, o: &CallOptions) {
     o.memory.hold(before + with_answer(bytes));
 }
 
-/// What one Region has answered to a scan.
+/// The result of scanning one Region.
 pub(super) struct ScanPart<R> {
     pub(super) rows: Vec<R>,
-    /// What is left of the whole range.
+    /// The remainder of the whole range.
     pub(super) rest: Option<KeyRange>,
-    /// The same Region can go on at once.
+    /// The scan can continue in the same Region without waiting.
     pub(super) has_more: bool,
-    /// Bytes that the next row needs, if it did not fit; else 0.
+    /// Size of the next row if it did not fit; otherwise 0.
     pub(super) next_row_bytes: u64,
-    /// In the way of the next row.
+    /// The lock that blocks the next row.
     pub(super) lock: Option<Box<LockInfo>>,
 }
 
 impl<R> ScanPart<R> {
-    /// No row of `range` was read.
+    /// Creates an empty result with all of `range` remaining.
     pub(super) fn unread(range: &KeyRange) -> Self {
         let rest = Some(range.clone());
         Self { rows: Vec::new(), rest, has_more: false, next_row_bytes: 0, lock: None }
     }
 }
 
-/// A page of a scan, and what is left of its range.
+/// One page of a scan, and the remainder of its range.
 pub(super) struct Page<R> {
     pub(super) rows: Vec<R>,
     pub(super) rest: Option<KeyRange>,
@@ -121,27 +122,27 @@ pub(super) struct Page<R> {
     pub(super) memory: PartOfShare,
 }
 
-/// How far a page is filled.
+/// Progress in filling a page.
 #[derive(Clone, Copy)]
 struct Filled {
-    /// What the request held before.
+    /// Bytes that the request held before this page.
     before: u64,
-    /// Bytes of the rows.
+    /// Total size of the rows so far.
     bytes: u64,
     has_more: bool,
     next_row_bytes: u64,
 }
 
 impl Inner {
-    /// When a list that goes from Region to Region ends with what it has found. The rest of the time is for the Region
-    /// that it is at, and for the answer.
+    /// Returns the time at which a multi-Region listing stops and returns a partial result. The
+    /// other half of the time is left for the current Region and the response.
     pub(super) fn half_time(&self, o: &CallOptions) -> Moment {
         let now = self.parts.env.now();
         now.after(o.deadline.since(now) / 2)
     }
 
-    /// A page of rows of `range`, if there is one. `read` gets them from the first (in scan order) Region of what is
-    /// left.
+    /// Fills a page with rows from `range`, if given. `read` scans the first Region, in scan order,
+    /// of the remaining range.
     pub(super) async fn fill_page<R: Footprint>(
         &self,
         range: Option<KeyRange>,
@@ -175,7 +176,7 @@ impl Inner {
             rows.extend(part.rows);
             rest = part.rest;
         };
-        // Spare places of the list would not count.
+        // Spare capacity would escape memory accounting.
         rows.shrink_to_fit();
         let needed = before + with_answer(filled.bytes);
         if o.memory.bytes() > needed {
@@ -184,11 +185,11 @@ impl Inner {
         Ok(Page { rows, rest, stopped_by, memory: o.memory.beyond(before) })
     }
 
-    /// Takes memory for the next part of a page, and returns how many bytes it may have: at least 1, and `asked` for the
-    /// whole page at most. `None`: the page ends here.
+    /// Reserves memory for the next part of a page and returns that part's byte limit (at least 1),
+    /// or `None` if the page ends here. `asked` is the limit for the whole page.
     ///
-    /// A page gets large only if there is memory for that, and if the Region that answered last can go on at once:
-    /// another Region, or a lock, might keep it waiting.
+    /// A page grows large only if memory is available and the current Region can continue
+    /// immediately. Another Region or a lock could block the request while it holds the memory.
     async fn room_for_part(
         &self,
         asked: u64,
@@ -199,7 +200,7 @@ impl Inner {
             return Ok(None);
         }
         if next_row_bytes > 0 && bytes == 0 {
-            // Without this row, nobody would get past it.
+            // The page must include this row, or the scan could never get past it.
             self.take_memory(before, next_row_bytes, o).await?;
             return Ok(Some(next_row_bytes));
         }
@@ -207,8 +208,8 @@ impl Inner {
             let fits = o.memory.try_grow(before + with_answer(bytes + next_row_bytes));
             return Ok(fits.then_some(next_row_bytes));
         }
-        // With little of the small read left, the next row would often need a request of its own: ask for the rest of
-        // the page now.
+        // Once the small read is mostly used up, the next row would often need a request of its own,
+        // so fetch the rest of the page instead.
         if asked <= SMALL_READ || bytes < SMALL_READ / 2 {
             o.memory.hold(before);
             return Ok(Some((asked.min(SMALL_READ) - bytes).max(1)));

@@ -1,25 +1,25 @@
-//! The service layer: one async function a command, the same for every gateway.
+//! The service layer: one async function per command, shared by all gateways.
 //!
 //! ```text
 //! gateway ─► KvService ─► route of the key (cache, else PD) ─► its leader ─┬─ this node: RegionService
 //!               ▲                                                          └─ another: Transport
-//!               └── reaction to the error: other leader, other shape, wait, or give up ◄┘
+//!               └── on error: try a new leader or descriptor, back off, or give up ◄─────┘
 //! ```
-//! A request is tried until its deadline, but never again once it *may* have taken effect: a write
-//! whose outcome is not known is answered `OUTCOME_UNKNOWN`. All other errors of a write promise that
-//! it had no effect.
+//! A request is retried until its deadline, but never once it *may* have taken effect: a write
+//! whose outcome is unknown fails with `OUTCOME_UNKNOWN`. Every other error guarantees that the
+//! write had no effect.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `api` | what gateways pass in and get |
-//! | [`core`] | pure: region cache, reactions to errors, which code a request ends with |
+//! | `api` | types exchanged with gateways |
+//! | [`core`] | pure logic: Region cache, retry decisions, final error codes |
 //! | `routes` | fills the cache from PD |
-//! | `ask` | one request to one Region, until its deadline |
-//! | `reads`, `writes`, `ranges` | the commands, over as many Regions as they touch |
-//! | `swap` | conditional writes of raw keys, and new times to live |
+//! | `ask` | sends one request to one Region, retrying until the deadline |
+//! | `reads`, `writes`, `ranges` | commands that may span several Regions |
+//! | `swap` | conditional writes and TTL updates of raw keys |
 //! | `large` | memory for reads of large values |
-//! | `admin` | status of a replica, PD |
-//! | `traces` | spans of calls, traces from all nodes |
+//! | `admin` | replica status and requests to PD |
+//! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
 mod api;
 mod ask;

@@ -15,16 +15,16 @@ use troupe_types::command::{RawChecksum, RawRow};
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, RegionId, WriteCommand, WriteReply};
 
-/// Regions that one range command works on at the same time.
+/// Maximum number of Regions that one range command processes concurrently.
 const REGIONS_AT_ONCE: usize = 8;
-/// Rows of one page of a checksum: bounds how long a replica is busy with one command.
+/// Rows per checksum command. Bounds how long one command keeps a replica busy.
 const CHECKSUM_ROWS: u32 = 50_000;
 
 impl KvService {
-    /// A page of raw rows of `range`, from Region to Region.
+    /// Returns one page of raw rows from `range`, which may span Regions.
     ///
     /// # Errors
-    /// [`ServiceError`]; rows found before are not returned, so that a page is never silently short.
+    /// Any failure discards the rows already read, so that a page is never silently truncated.
     pub async fn raw_scan(
         &self,
         range: KeyRange,
@@ -35,18 +35,18 @@ impl KvService {
         self.0.scan(range, scan, o).await
     }
 
-    /// Removes every raw key of `range`. Not atomic over Regions: `written` counts those that removed
-    /// their part, `failed` has the first key of each part that was not removed, or perhaps not.
+    /// Deletes every raw key in `range`. Not atomic across Regions: `written` counts the Regions
+    /// that succeeded, and `failed` has the first key of each part that failed or may have failed.
     pub async fn raw_delete_range(&self, range: KeyRange, o: &CallOptions) -> WriteOutcome {
         let o = &self.0.traced("raw_delete_range", o);
         self.0.delete_range(range, o).await
     }
 
-    /// Count, bytes and order-independent checksum of the raw rows of `range`. Regions are read one
-    /// after the other in time, so writes meanwhile may or may not be in it.
+    /// Returns the count, size and order-independent checksum of the raw rows in `range`. Regions
+    /// are read at different times, so concurrent writes may or may not be included.
     ///
     /// # Errors
-    /// [`ServiceError`] of the first Region that failed.
+    /// The error of the first Region that failed.
     pub async fn raw_checksum(
         &self,
         range: KeyRange,
@@ -57,11 +57,11 @@ impl KvService {
     }
 }
 
-/// What one Region did for a range command.
+/// The result of a range command in one Region.
 struct Part {
     region: Option<RegionId>,
     sum: RawChecksum,
-    /// Not done: its Region has changed.
+    /// The range left unprocessed because the Region changed.
     rest: Option<KeyRange>,
 }
 
@@ -85,7 +85,7 @@ impl Inner {
         Ok(ScanPage { rows, rest, stopped_by, memory })
     }
 
-    /// Rows of the first (in scan order) Region of `range`, and what is left of the whole.
+    /// Scans the first Region of `range` in scan order.
     async fn scan_region(
         &self,
         range: &KeyRange,
@@ -98,7 +98,7 @@ impl Inner {
         loop {
             let route = self.first_route(range, reverse, o, causes).await?;
             let Some(part) = range.intersect(&route.region.range) else {
-                // The route was replaced between two looks at it.
+                // The route changed between two lookups.
                 continue;
             };
             let anchor = part.start.clone();
@@ -194,9 +194,10 @@ impl Inner {
         }
     }
 
-    /// Runs `work` on the part of each Region of `range`, some at the same time, and hands what it
-    /// answers to `take`. Parts whose Region changed meanwhile are cut anew. Returns the first key of each
-    /// part that failed, in key order. The others go on: no deletion may outlive the answer to its client.
+    /// Runs `work` on each Region's part of `range`, with bounded concurrency, and passes the
+    /// results to `take`. A part whose Region has changed is split up again. Returns the first key
+    /// of each failed part, in key order. The other parts still run to completion, so that no
+    /// deletion outlives the response to the client.
     async fn over_regions<'a>(
         &self,
         range: KeyRange,
@@ -248,7 +249,7 @@ impl Inner {
     }
 }
 
-/// What is left of `whole` after `part` of it was scanned up to `rest`.
+/// Returns the remainder of `whole` after `part` has been scanned up to `rest`.
 pub(super) fn left_of(
     whole: &KeyRange,
     part: &KeyRange,
@@ -259,7 +260,7 @@ pub(super) fn left_of(
         (Some(rest), false) => KeyRange::new(rest.start, whole.end.clone()),
         (Some(rest), true) => KeyRange::new(whole.start.clone(), rest.end),
         (None, false) => {
-            // The part reaches to the end of the whole, or to that of its Region.
+            // `part` ends either where `whole` does or at a Region boundary.
             if part.end == whole.end {
                 return None;
             }

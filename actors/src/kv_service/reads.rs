@@ -15,11 +15,11 @@ use troupe_types::request::{Consistency, RegionBody, RegionReply};
 use troupe_types::txn::LockInfo;
 use troupe_types::{Code, Key, KeyRange, LogIndex, Peer, ReadCommand, ReadReply};
 
-/// Keys of one command.
+/// Maximum number of keys per command.
 const KEYS_AT_ONCE: usize = 1024;
 pub(super) use super::core::rounds::COMMANDS_AT_ONCE;
 
-/// How a read of one Region ended.
+/// The outcome of a read from one Region.
 pub(super) enum Read {
     Reply(ReadReply, ServedBy),
     /// A lock that is not stored yet must be resolved first.
@@ -28,7 +28,7 @@ pub(super) enum Read {
 }
 
 impl Read {
-    /// Of a read of the raw space, which knows no locks.
+    /// Unpacks a read of the raw key space, which has no locks.
     pub(super) fn of_raw(self) -> Result<Option<(ReadReply, ServedBy)>, ServiceError> {
         match self {
             Self::Reply(reply, by) => Ok(Some((reply, by))),
@@ -38,20 +38,17 @@ impl Read {
     }
 }
 
-/// The leader's word on a read at another replica.
+/// The leader's reply to a read-index request for a follower read.
 enum Index {
-    /// Read when this is applied.
+    /// Read once this index is applied.
     At(LogIndex),
     Blocked(Box<LockInfo>),
-    /// The Region has another shape.
+    /// The Region's descriptor has changed.
     Moved,
 }
 
 impl KvService {
-    /// One raw value, and who served it.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns the raw row for `key` and the replica that served it.
     pub async fn raw_get(
         &self,
         key: Key,
@@ -61,10 +58,10 @@ impl KvService {
         self.0.get_one(key, o).await
     }
 
-    /// Raw values, in the order asked; Regions are asked at the same time.
+    /// Returns the raw rows for `keys`, in request order. Queries Regions concurrently.
     ///
     /// # Errors
-    /// [`ServiceError`] of the first Region that failed; `TOO_LARGE`.
+    /// The error of the first Region that failed, or `TOO_LARGE`.
     pub async fn raw_batch_get(
         &self,
         keys: Vec<Key>,
@@ -89,7 +86,7 @@ impl Inner {
                     return Ok((values.pop().flatten(), by));
                 }
                 Some((other, _)) => return Err(ServiceError::unexpected(&other)),
-                // One key is always inside one Region; only its route was replaced meanwhile.
+                // A single key cannot span Regions, so only its route has changed. Retry.
                 None => {}
             }
         }
@@ -132,11 +129,11 @@ impl Inner {
         }
     }
 
-    /// Rows of `keys`, in their order, whose values may have `room` bytes. `read` asks one Region for some of them, and
-    /// [`Rounds`] decides who is asked when.
+    /// Returns the rows for `keys`, in request order. `read` fetches a group of keys from one
+    /// Region, and [`Rounds`] schedules the groups.
     ///
     /// # Errors
-    /// [`ServiceError`]; `TOO_LARGE` if the values take more than `room` bytes.
+    /// `TOO_LARGE` if the values exceed `room` bytes.
     pub(super) async fn read_keys<R, F>(
         &self,
         keys: &[Key],
@@ -169,7 +166,7 @@ impl Inner {
         Ok(rounds.into_rows())
     }
 
-    /// The error of a request that reads more than [`super::ServiceParts::read_bytes`].
+    /// Builds the error for a request that exceeds [`super::ServiceParts::read_bytes`].
     pub(super) fn reads_too_much(&self) -> ServiceError {
         let detail = format!(
             "the request reads more than {} bytes (limits.read-bytes); read fewer rows at a time, or use a scan",
@@ -178,7 +175,7 @@ impl Inner {
         ServiceError::new(Code::TooLarge, detail, &Causes::default())
     }
 
-    /// Groups `wanted` (places in `keys`) by Region; no group is empty or too large.
+    /// Groups `wanted` (indexes into `keys`) by Region. No group is empty or too large for a command.
     pub(super) async fn group_keys(
         &self,
         keys: &[Key],
@@ -200,7 +197,7 @@ impl Inner {
         Ok(done)
     }
 
-    /// The route of `key`, asked for until the deadline.
+    /// Returns the route of `key`, retrying until the deadline.
     pub(super) async fn route_or_wait(
         &self,
         key: &Key,
@@ -220,7 +217,7 @@ impl Inner {
         }
     }
 
-    /// Reads in the Region that holds `anchor`, as fresh as asked for.
+    /// Reads from the Region that contains `anchor`, at the requested consistency.
     pub(super) async fn read(
         &self,
         anchor: &Key,
@@ -243,13 +240,13 @@ impl Inner {
         }
     }
 
-    /// Reads at any replica that has applied the index that the leader confirms.
+    /// Reads from any replica that has applied the leader's read index.
     ///
-    /// A replica may have applied more than the leader has. Then a later read under the leader's lease
-    /// could see less than this one saw, so the answer waits until the leader has applied as much.
+    /// The replica may have applied more than the leader. A later lease read could then see older
+    /// data than this read, so the result is withheld until the leader has caught up.
     ///
-    /// A snapshot read of the transactional space first has the leader note its timestamp, since
-    /// the leader is the one who must not let later commits land below it.
+    /// A transactional snapshot read first registers its timestamp with the leader, which must keep
+    /// later commits above that timestamp.
     async fn read_replica(
         &self,
         anchor: &Key,
@@ -287,7 +284,7 @@ impl Inner {
         }
     }
 
-    /// What the leader had applied when a majority confirmed it.
+    /// Returns the leader's applied index at the time a majority confirmed its leadership.
     async fn leaders_index(
         &self,
         anchor: &Key,
@@ -306,7 +303,7 @@ impl Inner {
         }
     }
 
-    /// What a replica says, and what it had applied. `None`: that replica cannot; another may.
+    /// Returns the replica's reply and applied index, or `None` if another replica should be tried.
     async fn read_at(
         &self,
         route: &Route,
@@ -341,7 +338,7 @@ impl Inner {
         }
     }
 
-    /// All replicas: those of this node first, the leader last.
+    /// Returns the replicas in order of preference: local replicas first, the leader last.
     fn replicas(&self, route: &Route) -> Vec<Peer> {
         let mut peers = route.region.peers.clone();
         peers.sort_by_key(|peer| {
@@ -352,7 +349,7 @@ impl Inner {
     }
 }
 
-/// How the leader is asked for the index of a read.
+/// Builds the read-index request for `command`.
 fn index_body(command: &ReadCommand) -> RegionBody {
     let snapshot = |ranges, view: &troupe_types::txn::ReadView| RegionBody::SnapshotReadIndex {
         ranges,

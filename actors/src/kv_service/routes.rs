@@ -1,14 +1,14 @@
-//! Routes of keys: from the cache, else from PD.
+//! Looks up routes in the cache, falling back to PD.
 use super::api::Inner;
 use super::core::{Causes, Route};
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId};
 
-/// Routes asked for at once: neighbours are likely to be needed next.
+/// Number of routes fetched per request to PD: neighbouring Regions are likely to be needed next.
 const ROUTES_AT_ONCE: u32 = 64;
 
-/// Why there is no route. What happened is in the causes.
+/// A failed route lookup. The reason is recorded in the request's `Causes`.
 pub(super) struct NoRoute;
 
 impl Inner {
@@ -20,7 +20,7 @@ impl Inner {
         self.cache.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The Region that holds `key`.
+    /// Returns the route of the Region that contains `key`.
     pub(super) async fn route(
         &self,
         key: &Key,
@@ -40,7 +40,7 @@ impl Inner {
         })
     }
 
-    /// The Region that holds the largest keys below `end` (not empty).
+    /// Returns the route of the Region that contains the keys just below `end` (non-empty).
     pub(super) async fn route_below(
         &self,
         end: &Key,
@@ -51,7 +51,7 @@ impl Inner {
         if let Some(route) = known {
             return Ok(route);
         }
-        // Start at a key a little below; if Region bounds lie in between, walk up to the last one.
+        // Start slightly below `end`, then walk forward across any Region boundaries in between.
         let mut key = a_little_below(end);
         loop {
             let route = self.route(&key, deadline, causes).await?;
@@ -87,7 +87,7 @@ impl Inner {
         let routes = match answer {
             Ok(PdReply::Routes(routes)) => routes,
             Ok(other) => {
-                let why = format!("it answered something else: {other:?}");
+                let why = format!("unexpected reply: {other:?}");
                 causes.pd_error(&PdError::Unavailable { why });
                 return Err(NoRoute);
             }
@@ -116,11 +116,11 @@ impl Inner {
     }
 }
 
-/// A key below `end` with few keys in between.
+/// Returns a key slightly below `end`.
 fn a_little_below(end: &Key) -> Key {
     let mut key = end.to_vec();
     match key.pop() {
-        // `k` + 0 follows `k` directly.
+        // `k` + 0 is the immediate successor of `k`.
         None | Some(0) => {}
         Some(last) => {
             key.push(last - 1);

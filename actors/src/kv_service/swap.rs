@@ -1,8 +1,8 @@
-//! Conditional writes of single raw keys, and new times to live.
+//! Conditional writes and TTL updates of single raw keys.
 //!
-//! A small command can make all replicas, or its reply, copy a value of some MiB. So it is first sent with the limit
-//! [`SMALL_VALUE`]. If the value is longer, the command has no effect. It is sent again with a higher limit, once there
-//! is memory for the value.
+//! A small command can copy a value of several MiB, on every replica or into its reply. It is
+//! therefore first sent with the limit [`SMALL_VALUE`]. If the value is larger, the command has no
+//! effect, and is resent with a higher limit once memory has been reserved for the value.
 use super::api::{CallOptions, Inner, KvService, ServiceError, Swapped};
 use super::ask::Answered;
 use super::core::Causes;
@@ -13,11 +13,12 @@ use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Code, Key, UnixMillis, WriteCommand, WriteReply};
 
 impl KvService {
-    /// Changes `key` if it is as expected. Returns whether it was, the value found, and who answered. If that value has
-    /// more than `max_copied` bytes, nothing is changed ([`Found::TooLong`]); with 0 only its hash is returned.
+    /// Applies `change` if `key` matches `expect`. If the current value exceeds `max_copied` bytes,
+    /// nothing is changed ([`Found::TooLong`]). If `max_copied` is 0, only the value's hash is
+    /// returned.
     ///
     /// # Errors
-    /// [`ServiceError`]; with `OUTCOME_UNKNOWN` the change may have been made.
+    /// After `OUTCOME_UNKNOWN`, the change may have been applied.
     pub async fn raw_cas(
         &self,
         key: Key,
@@ -30,11 +31,11 @@ impl KvService {
         self.0.swap(&key, &expect, &change, max_copied, o).await
     }
 
-    /// Lets the value of `key` end at `expires_at` if it is as expected. As [`KvService::raw_cas`], but returns only
-    /// the hash of the value, whatever its length.
+    /// Sets the expiry of `key` if it matches `expect`. Like [`KvService::raw_cas`], but returns
+    /// only the value's hash, whatever its size.
     ///
     /// # Errors
-    /// [`ServiceError`]; with `OUTCOME_UNKNOWN` the change may have been made.
+    /// After `OUTCOME_UNKNOWN`, the change may have been applied.
     pub async fn raw_touch(
         &self,
         key: Key,
@@ -46,8 +47,8 @@ impl KvService {
         self.0.touch(&key, &expect, expires_at, SMALL_VALUE, o).await
     }
 
-    /// Lets the values of `keys` end at `expires_at`, each key by itself: whether it has a value. Those longer than
-    /// [`SMALL_VALUE`] are written one after the other, and may have [`super::ServiceParts::read_bytes`] together.
+    /// Sets the expiry of each key independently and returns whether it exists. Values larger than
+    /// [`SMALL_VALUE`] are rewritten one at a time, up to [`super::ServiceParts::read_bytes`] in total.
     pub async fn raw_touch_many(
         &self,
         keys: Vec<Key>,
@@ -78,7 +79,7 @@ impl KvService {
 }
 
 impl Inner {
-    /// Begins with values up to `max_copied`.
+    /// Sets the expiry of `key`, raising `max_copied` until the value fits.
     async fn touch(
         &self,
         key: &Key,
@@ -133,7 +134,7 @@ impl Inner {
                     return Ok((succeeded, found, by));
                 }
                 Answered::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
-                // One key is always inside one Region; only its route was replaced meanwhile.
+                // A single key cannot span Regions, so only its route has changed. Retry.
                 Answered::Moved => {}
             }
         }

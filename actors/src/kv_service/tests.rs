@@ -1,5 +1,5 @@
-//! The service layer against scripted Regions and a scripted PD (`fake.rs`); its pure parts as tables
-//! (`tables.rs`).
+//! Tests of the service layer against scripted Regions and a scripted PD (`fake.rs`). Its pure
+//! parts have table-driven tests (`tables.rs`).
 mod fake;
 mod swap;
 mod tables;
@@ -77,7 +77,7 @@ fn region_error(error: RegionError) -> Result<(), Scripted> {
     Err(Scripted::Region(error))
 }
 
-/// A hundred keys over four Regions, led by different stores.
+/// Creates a hundred keys in four Regions, with leaders on different Stores.
 fn four_regions() -> Fake {
     let regions = [("", "25"), ("25", "50"), ("50", "75"), ("75", "")];
     let regions = regions
@@ -103,7 +103,7 @@ async fn follows_hints_and_remembers_the_leader() {
     })]);
     world.0.lock().unwrap().regions[0].1 = Some(peer(3));
     let service = world.service();
-    // PD still names store 2.
+    // The cached route still points to Store 2.
     let stale = region(2, "", "", 1);
     service.0.cache.write().unwrap().insert(stale, Some(peer(2)));
     let o = options(&service, 2000);
@@ -168,9 +168,9 @@ async fn without_a_leader_it_tries_until_the_deadline_and_names_the_reason() {
     assert_eq!(error.code, Code::NoQuorum);
     assert_eq!(error.region, Some(RegionId(2)));
     assert!(!error.causes.is_empty());
-    assert!(service.env().now() >= o.deadline, "not before");
+    assert!(service.env().now() >= o.deadline, "gave up early");
     let asked: std::collections::BTreeSet<u64> = world.log().iter().map(|(s, _)| *s).collect();
-    assert_eq!(asked.len(), 3, "every replica was asked");
+    assert_eq!(asked.len(), 3, "every replica was tried");
 }
 
 #[actix::test]
@@ -193,11 +193,11 @@ async fn a_batch_is_cut_by_region_and_answered_in_order() {
     let expected =
         ["00", "99", "none", "60", "30", "00"].map(|t| (t != "none").then(|| Bytes::from(t)));
     assert_eq!(values, expected);
-    assert_eq!(world.log().len(), 4, "one command a Region");
-    assert_eq!(world.0.lock().unwrap().pd_calls, 1, "neighbours come along");
+    assert_eq!(world.log().len(), 4, "one command per Region");
+    assert_eq!(world.0.lock().unwrap().pd_calls, 1, "neighbouring routes are prefetched");
 }
 
-/// All Regions were asked for everything at once.
+/// Regression: all values were requested from all Regions at the same time.
 #[actix::test]
 async fn a_batch_never_holds_more_than_it_may_read() {
     let world = four_regions();
@@ -222,7 +222,7 @@ async fn a_batch_never_holds_more_than_it_may_read() {
     }
 }
 
-/// Pages that waited for a Region out of service kept all large reads waiting.
+/// Regression: pages waiting for an unavailable Region blocked all large reads.
 #[actix::test]
 async fn a_large_page_ends_where_the_next_region_begins() {
     let world = four_regions();
@@ -251,7 +251,7 @@ async fn a_batch_takes_memory_once_all_regions_have_answered() {
     others.hold(256 << 20);
     let keys: Vec<Key> = names.iter().map(|name| key(name)).collect();
     let read = async |ms| service.raw_batch_get(keys.clone(), &options(&service, ms)).await;
-    assert_eq!(read(5000).await.unwrap().len(), 40, "values of 20 KiB need none");
+    assert_eq!(read(5000).await.unwrap().len(), 40, "20 KiB values need no reservation");
     put("10", 1 << 20);
     let asked = world.log().len();
     assert_eq!(read(100).await.unwrap_err().code, Code::ServerBusy);
@@ -350,8 +350,8 @@ async fn range_commands_cover_every_region_once() {
     assert_eq!(sum.rows, 50);
 }
 
-/// Issue 11, 1.3: the first failure was the answer at once. Deletions that were under way came later, and
-/// removed rows that had been written since.
+/// Regression (issue 11, 1.3): the first failure was returned immediately. Deletions still in flight
+/// landed later and removed rows written in the meantime.
 #[actix::test]
 async fn a_range_deletion_is_answered_when_all_its_parts_have_ended() {
     let full = RegionError::DiskFull { store: StoreId(1) };
@@ -373,8 +373,8 @@ async fn a_follower_read_asks_the_leader_for_an_index_and_reads_here() {
     assert_eq!(world.log(), [(2, "read_index"), (1, "read_at")]);
 }
 
-/// Found by the simulator: a follower that was ahead of a leader with a slow disk showed a value, and a
-/// read under the leader's lease a moment later did not.
+/// Found by the simulator: a follower that was ahead of a leader with a slow disk returned a value
+/// that a subsequent lease read did not see.
 #[actix::test]
 async fn a_follower_that_is_ahead_of_the_leader_is_believed_once_the_leader_is_as_far() {
     let world = Fake::one_region();

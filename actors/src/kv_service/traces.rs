@@ -1,4 +1,4 @@
-//! Spans of the service layer, and traces from all nodes.
+//! Records the service layer's spans and gathers traces from all nodes.
 use super::api::{CallOptions, Inner, KvService, ServiceError};
 use super::core::Causes;
 use crate::trace::{self, OpenSpan, SpanKind, Trace};
@@ -8,8 +8,8 @@ use std::ops::Deref;
 use troupe_types::pd::{PdRequest, PdResult};
 use troupe_types::{Code, Moment, NodeId, TraceTags};
 
-/// Options of a call that is a span of its traces until this is dropped. What is done with them belongs to
-/// that span.
+/// Call options with a span that stays open until they are dropped. Work done with these options is
+/// attributed to the span.
 pub(super) struct TracedCall {
     options: CallOptions,
     _span: Option<OpenSpan>,
@@ -24,11 +24,11 @@ impl Deref for TracedCall {
 }
 
 impl KvService {
-    /// What all nodes keep of trace `id`; at most [`trace::MAX_TRACE_SPANS`] of each. Few traces are collected at the
-    /// same time.
+    /// Gathers trace `id` from all nodes, with at most [`trace::MAX_TRACE_SPANS`] spans from each.
+    /// Only a few traces are gathered concurrently.
     ///
     /// # Errors
-    /// `SERVER_BUSY` if others were collected until the deadline.
+    /// `SERVER_BUSY` if other traces occupied all slots until the deadline.
     pub async fn trace(&self, id: u64, deadline: Moment) -> Result<Trace, ServiceError> {
         let parts = &self.0.parts;
         let _permit = tokio::select! {
@@ -65,7 +65,7 @@ impl KvService {
 }
 
 impl Inner {
-    /// Begins the span `name` of a call with options `o`, if it belongs to a trace.
+    /// Opens the span `name` if the call is being traced.
     pub(super) fn traced(&self, name: &'static str, o: &CallOptions) -> TracedCall {
         let span = OpenSpan::begin(&self.parts.env, &o.tags, SpanKind::Call, name, "kv_service");
         TracedCall {
@@ -74,7 +74,7 @@ impl Inner {
         }
     }
 
-    /// Asks PD, for the traces that act on this thread.
+    /// Sends `request` to PD, recording a span in the traces active on this thread.
     pub(super) async fn ask_pd(&self, request: PdRequest, deadline: Moment) -> PdResult {
         let span = pd_span(self, &trace::current().tags, &request);
         trace::scoped(trace::tags_of(span.as_ref()), self.parts.pd.call(request, deadline)).await

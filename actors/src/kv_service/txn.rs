@@ -1,37 +1,37 @@
-//! Transactions over any number of Regions: the coordinator.
+//! The coordinator, which runs transactions across any number of Regions.
 //!
 //! ```text
 //! gateway ─► calls ─┬─► reads ─────────────► resolve ─► status of a lock's primary, removal
 //!                   └─► once ─► steps ─► commit ─► prewrites ─► commit of the primary ─► the rest
-//!                          ▲      ▲         └─► what is left to do (aftermath), without the client
+//!                          ▲      ▲         └─► background cleanup (aftermath)
 //!               one-shot ──┘      └── interactive transactions (`crate::txn_session`)
 //! ```
 //! | file | subject |
 //! |---|---|
-//! | [`api`] | what gateways pass in and get |
-//! | `calls` | what gateways call |
-//! | [`core`] | pure: buffer, conditions, plan of a commit, fate of a lock |
-//! | `tell` | one command to one Region, or to all Regions of many keys |
+//! | [`api`] | types exchanged with gateways |
+//! | `calls` | entry points for gateways |
+//! | [`core`] | pure logic: write buffer, conditions, commit plans, lock resolution |
+//! | `tell` | sends a command to one Region, or to every Region of a set of keys |
 //! | `oracle` | timestamps |
-//! | `reads` | reads of a snapshot |
-//! | `resolve` | locks in the way |
-//! | `locks` | locks, versions and waits as operators see them |
-//! | `collect` | what garbage collection asks for |
-//! | `steps` | the steps of a transaction, and its state between them |
-//! | `pessimistic` | locks before the prewrite |
-//! | `take` | the first free rows of a range |
+//! | `reads` | snapshot reads |
+//! | `resolve` | resolves locks that block a request |
+//! | `locks` | lists locks, versions and waits for operators |
+//! | `collect` | support for garbage collection |
+//! | `steps` | a transaction's steps, and its state between them |
+//! | `pessimistic` | locks acquired before the prewrite |
+//! | `take` | takes the first unlocked rows of a range |
 //! | `commit`, `prewrite` | the commit protocols |
-//! | `serializable` | validation of reads |
-//! | `aftermath` | what is left to do when the client has its answer |
-//! | `once` | whole transactions, tried again |
-//! | `turns` | who is tried again first, where many change one key |
-//! | `idempotency` | transactions that commit once only |
-//! | `delete_range` | many rows in many transactions |
-//! | `leases` | keys that end together |
-//! | `lease_lists` | which leases are over, and which keys are to be deleted |
-//! | `lease_end` | deletes the keys of leases that are over |
-//! | `session` | what the actor of an interactive transaction has done for it |
-//! | `owner` | requests to that actor, and what holds when it does not answer |
+//! | `serializable` | read validation |
+//! | `aftermath` | cleanup after the response |
+//! | `once` | one-shot transactions and their retries |
+//! | `turns` | orders retries on a contended key |
+//! | `idempotency` | transactions that commit at most once |
+//! | `delete_range` | deletes a range in several transactions |
+//! | `leases` | keys that expire together |
+//! | `lease_lists` | expires leases and schedules key deletion |
+//! | `lease_end` | deletes the keys of ended leases |
+//! | `session` | operations run for the actor of an interactive transaction |
+//! | `owner` | requests to that actor, and the outcome when it does not reply |
 mod aftermath;
 pub mod api;
 mod calls;
@@ -71,17 +71,17 @@ use std::sync::{Arc, Mutex};
 pub(crate) use steps::Transaction;
 use troupe_types::{Key, Timestamp};
 
-/// What all transactions of a node share.
+/// State shared by all transactions on a node.
 #[derive(Default)]
 pub(super) struct Shared {
     decided: Mutex<Decided>,
     newest: Mutex<Option<oracle::Newest>>,
-    /// Where rows of dead workers were looked for.
+    /// Ranges recently searched for rows locked by dead workers.
     searches: take::Lately<Key>,
     stopped_searches: take::Stops,
-    /// Workers that were asked about, by the start of their transactions.
+    /// Workers whose status was recently checked, by transaction start timestamp.
     asked_workers: take::Lately<Timestamp>,
-    /// Bindings of keys that deletions wait for.
+    /// Bindings whose keys a deletion is waiting to lock.
     awaited_keys: take::Lately<Key>,
     retry_limits: aftermath::RetryLimits,
     pub(super) turns: Arc<turns::Turns>,

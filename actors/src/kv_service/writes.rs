@@ -10,8 +10,8 @@ use troupe_types::command::RawChange;
 use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, WriteCommand, WriteReply};
 
-/// Bytes and changes after which a batch goes into a further command. Far below what a Raft entry may
-/// hold; one larger value makes a command of its own.
+/// Size and count limits for one command, well below the limit for a Raft entry. A single larger
+/// value gets a command of its own.
 const COMMAND_BYTES: usize = 1 << 20;
 const COMMAND_CHANGES: usize = 1024;
 
@@ -19,7 +19,7 @@ const COMMAND_CHANGES: usize = 1024;
 type Group = Vec<(Key, RawChange)>;
 
 impl KvService {
-    /// Blind writes, grouped by Region. A key named twice gets the last change.
+    /// Writes `changes` unconditionally, grouped by Region. The last change to a key wins.
     pub async fn raw_write(&self, changes: Vec<(Key, RawChange)>, o: &CallOptions) -> WriteOutcome {
         let o = &self.0.traced("raw_write", o);
         self.0.write(changes, o).await
@@ -34,7 +34,7 @@ impl Inner {
         }
     }
 
-    /// Most writes are of one key: nothing to group, nothing to run at the same time.
+    /// Fast path for the common single-key write, which needs no grouping or concurrency.
     async fn write_one(&self, key: Key, change: Group, o: &CallOptions) -> WriteOutcome {
         let body = RegionBody::Write(WriteCommand::RawWrite { changes: change });
         let mut causes = Causes::default();
@@ -44,7 +44,7 @@ impl Inner {
                     return WriteOutcome { written: 1, failed: Vec::new(), served_by: Some(by) };
                 }
                 Ok(Answered::Reply(other, _)) => break ServiceError::unexpected(&other),
-                // Its key is always inside one Region; only its route was replaced meanwhile.
+                // A single key cannot span Regions, so only its route has changed. Retry.
                 Ok(Answered::Moved) => {}
                 Err(error) => break error,
             }
@@ -53,7 +53,7 @@ impl Inner {
     }
 
     async fn write_many(&self, changes: Vec<(Key, RawChange)>, o: &CallOptions) -> WriteOutcome {
-        // Commands run at the same time, so that order inside the batch must be settled here.
+        // Commands run concurrently, so duplicate keys must be resolved here.
         let mut last: BTreeMap<Key, RawChange> = BTreeMap::new();
         let mut named: BTreeMap<Key, u64> = BTreeMap::new();
         for (key, change) in changes {
@@ -107,8 +107,8 @@ impl Inner {
         (group, answer)
     }
 
-    /// Cuts `changes` (in key order) at Region bounds and size limits. What has no route by the
-    /// deadline has failed.
+    /// Splits `changes` (in key order) at Region boundaries and size limits. Changes that cannot be
+    /// routed by the deadline are marked as failed.
     async fn group_changes(
         &self,
         changes: Group,

@@ -1,4 +1,4 @@
-//! Messages of the LogWriter, and the thin actor. Guide: `mod.rs`. Decisions: `core.rs`.
+//! The LogWriter actor and its messages. See `mod.rs` for an overview and `core.rs` for the logic.
 use super::core::{Append, Input, LogWriterCore, Output, Work};
 use crate::cell::{Acts, Cx, Delivery, Mailbox, Message, On, ReplyTo};
 use crate::env::{Worker, essential};
@@ -12,17 +12,14 @@ use troupe_storage::StorageError;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::{Generation, LogIndex, RegionId, Term};
 
-/// RegionPeer → LogWriter: make this durable. In order for each Region; answered by
+/// RegionPeer → LogWriter: persist this write, in order within its Region. The reply is
 /// `EntriesPersisted`.
 #[derive(Debug)]
 pub struct AppendEntries {
-    /// Which Region.
     pub region: RegionId,
-    /// Which life of its peer.
     pub generation: Generation,
-    /// Number of the write in that life.
+    /// Sequence number of the write within `generation`.
     pub number: u64,
-    /// What.
     pub write: RegionLogWrite,
 }
 
@@ -39,12 +36,11 @@ impl Message for AppendEntries {
     }
 }
 
-/// RegionPeer → LogWriter: entries up to `through` may go. Idempotent.
+/// RegionPeer → LogWriter: entries up to `through` may be discarded. Idempotent.
 #[derive(Debug)]
 pub struct CompactLog {
-    /// Which Region.
     pub region: RegionId,
-    /// The last entry to go, and its term.
+    /// Index and term of the last entry to discard.
     pub through: (LogIndex, Term),
 }
 
@@ -56,7 +52,6 @@ impl Message for CompactLog {
 /// Store → LogWriter: the Region was destroyed. Idempotent.
 #[derive(Debug)]
 pub struct ForgetLog {
-    /// Which Region.
     pub region: RegionId,
 }
 
@@ -65,12 +60,10 @@ impl Message for ForgetLog {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Supervisor → LogWriter: answer when nothing of the Region is queued or under way.
+/// Supervisor → LogWriter: reply once the Region has no write queued or in flight.
 #[derive(Debug)]
 pub struct FenceLog {
-    /// Which Region.
     pub region: RegionId,
-    /// Who waits.
     pub reply: ReplyTo<()>,
 }
 
@@ -79,7 +72,7 @@ impl Message for FenceLog {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Log thread → LogWriter: the round is over; the batch comes back if the disk was full.
+/// Log thread → LogWriter: the round has finished; returns the batch if the disk was full.
 #[derive(Debug)]
 struct BatchDone {
     unwritten: Option<LogBatch>,
@@ -90,11 +83,11 @@ impl Message for BatchDone {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Wait before a batch that found the disk full is tried again.
+/// Delay before retrying a batch that failed because the disk was full.
 const RETRY: Duration = Duration::from_millis(200);
 const RETRY_TOKEN: u64 = 1;
 
-/// See `mod.rs`.
+/// The actor that group-commits the Raft log writes of all Regions on a Store.
 pub struct LogWriter {
     core: LogWriterCore<ReplyTo<()>>,
     log: Arc<dyn RaftLog>,
@@ -105,7 +98,7 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Writes to `log` on `thread`, which has one thread.
+    /// Creates an actor that writes to `log` on `thread`, which must be single-threaded.
     #[must_use]
     pub fn new(
         me: &Mailbox<Self>,
@@ -132,7 +125,7 @@ impl LogWriter {
                 let Some(peer) = self.router.get(region) else { return };
                 let message = EntriesPersisted { generation, number };
                 let tags = trace::current().tags.only(&tags);
-                // A peer that is down starts again from the log, which has these entries.
+                // If the peer is down, it recovers these entries from the log when it restarts.
                 let _ = trace::with_tags(tags, || peer.mailbox.tell(message));
             }
             Output::Fenced(reply) => reply.send(()),
@@ -159,11 +152,11 @@ impl LogWriter {
     }
 }
 
-/// Answers the batch if the disk was full. All other failures end the process.
+/// Runs one round. Returns the batch if the disk was full; any other failure aborts the process.
 fn run(log: &dyn RaftLog, work: Work) -> Option<LogBatch> {
     let cut = (!work.compact.is_empty()).then(|| log.compact(&work.compact));
     let lazy = cut.into_iter().chain(work.forget.iter().map(|region| log.remove(*region)));
-    // One after the other: nothing more is written once a change has failed.
+    // The iterator is lazy, so nothing more is written after a fatal error.
     for result in lazy {
         match result {
             Ok(()) | Err(StorageError::DiskFull | StorageError::Compacted { .. }) => {}
@@ -188,7 +181,7 @@ impl Acts for LogWriter {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        assert!(token == RETRY_TOKEN, "one timer");
+        assert!(token == RETRY_TOKEN, "unknown timer");
         self.step(Input::Retry, cx);
     }
 }

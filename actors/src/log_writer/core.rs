@@ -1,27 +1,24 @@
-//! Which writes share a sync, and who is told when it is done. Pure.
+//! The pure core of the LogWriter: groups writes into one sync and acknowledges them afterwards.
 //!
-//! A round takes what is queued, oldest first, up to [`ROUND_BYTES`]; the rest waits for the next round.
-//! So the writes of a Region stay in order, and a round that follows a stall is no larger than others:
-//! raft-engine refuses a batch of 2 GiB for good.
+//! A round takes queued writes, oldest first, up to [`ROUND_BYTES`]; the rest wait for the next
+//! round. This keeps each Region's writes in order and bounds the round that follows a stall:
+//! raft-engine always rejects a batch of 2 GiB.
 use std::collections::{BTreeMap, VecDeque};
 use troupe_storage::raft_log::{Cut, LogBatch, RegionLogWrite};
 use troupe_types::{Generation, LogIndex, RegionId, Term, TraceTags};
 
-/// Bytes of entries in one round; a single write may be larger.
+/// Maximum bytes of entries in one round, unless a single write is larger.
 pub const ROUND_BYTES: usize = 64 * 1024 * 1024;
 
-/// One write of one Region.
+/// A single log write from one Region.
 #[derive(Debug)]
 pub struct Append {
-    /// Which Region.
     pub region: RegionId,
-    /// Which life of its peer.
     pub generation: Generation,
-    /// Number of the write in that life.
+    /// Sequence number of the write within `generation`.
     pub number: u64,
-    /// What.
     pub write: RegionLogWrite,
-    /// Traces that wait for it.
+    /// Traces waiting for this write.
     pub tags: TraceTags,
 }
 
@@ -31,57 +28,47 @@ impl Append {
     }
 }
 
-/// What happens to the log writer. `F` is who waits for a fence.
+/// An input to the core. `F` is a fence waiter.
 #[derive(Debug)]
 pub enum Input<F> {
-    /// Write this.
     Append(Append),
-    /// Forget entries of a Region up to this one.
+    /// Discards a Region's entries up to and including this one.
     Compact(RegionId, (LogIndex, Term)),
-    /// Forget all of a Region, also what is queued of it.
+    /// Deletes a Region's log and drops its queued writes.
     Forget(RegionId),
-    /// Say when nothing of a Region is queued or under way any more.
+    /// Requests `Fenced` once the Region has no write queued or in flight.
     Fence(RegionId, F),
-    /// The batch under way is durable.
+    /// The in-flight batch is durable.
     Done,
-    /// The disk is full; nothing of the batch under way was written.
+    /// The disk is full; none of the in-flight batch was written.
     DiskFull(LogBatch),
-    /// Try the batch again that found the disk full.
+    /// Retries the batch that hit a full disk.
     Retry,
     /// End of a mailbox batch.
     Flush,
 }
 
-/// What the log writer wants done.
+/// An action for the actor to perform.
 #[derive(Debug, PartialEq)]
 pub enum Output<F> {
-    /// Make all of it durable with one sync, then say `Done` or `DiskFull`.
+    /// Persist the work with one sync, then report `Done` or `DiskFull`.
     Write(Work),
-    /// Tell a Region's peer that its writes up to a number are durable.
-    Persisted {
-        /// Which Region.
-        region: RegionId,
-        /// Which life.
-        generation: Generation,
-        /// Up to which write.
-        number: u64,
-        /// Traces that waited.
-        tags: TraceTags,
-    },
-    /// The fence holds.
+    /// Notify a Region's peer that its writes up to `number` are durable.
+    Persisted { region: RegionId, generation: Generation, number: u64, tags: TraceTags },
+    /// The fenced Region has no writes left.
     Fenced(F),
-    /// Say `Retry` in a moment.
+    /// Feed back `Retry` after a short delay.
     RetryLater,
 }
 
-/// One round of the log thread, in this order.
+/// One round of the log thread: `compact` first, then `forget`, then `batch`.
 #[derive(Debug, Default, PartialEq)]
 pub struct Work {
-    /// Synced.
+    /// Written and synced.
     pub batch: LogBatch,
-    /// Lazy.
+    /// Logs to truncate; needs no sync.
     pub compact: Vec<Cut>,
-    /// Lazy.
+    /// Logs to delete; needs no sync.
     pub forget: Vec<RegionId>,
 }
 
@@ -92,13 +79,13 @@ struct Ack {
     tags: TraceTags,
 }
 
-/// See the module.
+/// Groups queued log writes into rounds, one in flight at a time.
 #[derive(Debug)]
 pub struct LogWriterCore<F> {
     queued: VecDeque<Append>,
     compact: BTreeMap<RegionId, (LogIndex, Term)>,
     forget: Vec<RegionId>,
-    /// Acknowledgements of the round under way; `None` = idle.
+    /// Acknowledgements to send when the current round finishes; `None` when idle.
     under_way: Option<BTreeMap<RegionId, Ack>>,
     stalled: Option<LogBatch>,
     fences: Vec<(RegionId, F)>,
@@ -118,7 +105,7 @@ impl<F> Default for LogWriterCore<F> {
 }
 
 impl<F> LogWriterCore<F> {
-    /// Takes `input`.
+    /// Processes `input` and appends the resulting actions to `out`.
     pub fn step(&mut self, input: Input<F>, out: &mut Vec<Output<F>>) {
         match input {
             Input::Append(append) => self.queued.push_back(append),
@@ -127,7 +114,7 @@ impl<F> LogWriterCore<F> {
                 *furthest = through.max(*furthest);
             }
             Input::Forget(region) => {
-                // What its last replica had queued is lost with it: lazy work comes first in a round.
+                // Deletions run first in a round, so a queued write would recreate the log.
                 self.queued.retain(|append| append.region != region);
                 self.compact.remove(&region);
                 self.forget.push(region);
@@ -135,7 +122,7 @@ impl<F> LogWriterCore<F> {
             Input::Fence(region, waiter) => self.fences.push((region, waiter)),
             Input::Done => self.on_done(out),
             Input::DiskFull(batch) => {
-                assert!(self.under_way.is_some(), "a full disk without a batch under way");
+                assert!(self.under_way.is_some(), "disk full reported with no batch in flight");
                 self.stalled = Some(batch);
                 out.push(Output::RetryLater);
             }
@@ -149,7 +136,7 @@ impl<F> LogWriterCore<F> {
         self.check_fences(out);
     }
 
-    /// Traces that wait for the round under way.
+    /// Returns the traces waiting for the current round.
     pub fn traces_under_way(&self) -> TraceTags {
         let mut all = TraceTags::NONE;
         self.under_way.iter().flat_map(BTreeMap::values).for_each(|ack| all.merge(&ack.tags));
@@ -196,7 +183,7 @@ impl<F> LogWriterCore<F> {
         }));
     }
 
-    /// The oldest writes that fit into a round.
+    /// Takes the oldest writes that fit in one round.
     fn next_round(&mut self) -> Vec<Append> {
         let mut bytes = 0;
         let fits = |append: &&Append| {
@@ -223,7 +210,7 @@ impl<F> LogWriterCore<F> {
     }
 }
 
-/// Adds `later` to `earlier`, as if both had been written one after the other.
+/// Merges `later` into `earlier`, with the same effect as writing them in order.
 fn merge(earlier: &mut RegionLogWrite, later: RegionLogWrite) {
     if later.reset_to.is_some() {
         let hard_state = later.hard_state.or_else(|| earlier.hard_state.take());

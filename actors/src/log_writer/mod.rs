@@ -5,8 +5,8 @@
 //!     ▲                                                                                          │
 //!     └───────────────────────────── EntriesPersisted ◄──────────────────────────────────────────┘
 //! ```
-//! While a sync is under way, what arrives becomes the next batch: the sync itself is the batching
-//! window, there is no added wait. Supervised by its Store as essential: a crash ends the process.
+//! Writes that arrive during a sync form the next batch, so the sync itself is the batching window
+//! and no delay is added. The Store supervises this actor as essential: a crash aborts the process.
 //!
 //! | message | from → to | delivery |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Which writes share a sync, and who is told.
+//! Tests of how log writes are batched and acknowledged.
 use super::core::{Append, Input, LogWriterCore, Output, ROUND_BYTES, Work};
 use raft::eraftpb::{Entry, HardState};
 use troupe_storage::raft_log::{LogBatch, RegionLogWrite};
@@ -28,7 +28,7 @@ fn acked(region: RegionId, number: u64) -> Output<u64> {
     Output::Persisted { region, generation: Generation(3), number, tags: TraceTags::NONE }
 }
 
-/// Takes all of `inputs`; answers what came out.
+/// Feeds `inputs` to the core and returns its outputs.
 fn steps(core: &mut LogWriterCore<u64>, inputs: Vec<Input<u64>>) -> Vec<Output<u64>> {
     let mut out = Vec::new();
     for input in inputs {
@@ -52,7 +52,7 @@ fn writes_of_all_regions_that_arrive_together_share_a_batch() {
     ];
     let expected = batch(vec![(A, write(entries(9..=9, 7))), (B, write(entries(6..=8, 6)))]);
     assert_eq!(steps(&mut core, inputs), [expected]);
-    // What arrives while the sync is under way waits for the next one.
+    // A write that arrives during a sync waits for the next one.
     let during = vec![append(A, 5, write(entries(10..=10, 7))), Input::Flush];
     assert_eq!(steps(&mut core, during), []);
     assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 4), acked(B, 2)]);
@@ -61,7 +61,7 @@ fn writes_of_all_regions_that_arrive_together_share_a_batch() {
     assert_eq!(steps(&mut core, vec![Input::Done, Input::Flush]), [acked(A, 5)]);
 }
 
-/// After a stall all that was queued went into one batch, and raft-engine fails for good at 2 GiB.
+/// Regression: after a stall the whole queue became one batch, which raft-engine rejects at 2 GiB.
 #[test]
 fn a_round_takes_only_so_many_bytes_and_keeps_the_order() {
     let half = bytes::Bytes::from(vec![0; ROUND_BYTES / 2 - 64]);
@@ -87,8 +87,8 @@ fn a_round_takes_only_so_many_bytes_and_keeps_the_order() {
     };
     assert_eq!(rounds(&steps(&mut core, inputs)), [(A, 6), (B, 6)]);
     let out = steps(&mut core, vec![Input::Done]);
-    assert_eq!(out, [acked(A, 1), acked(B, 1)], "the fence waits for what is queued");
-    // A destroyed replica's log is forgotten before a later round could write to it again.
+    assert_eq!(out, [acked(A, 1), acked(B, 1)], "the fence waits for queued writes");
+    // A destroyed replica's log is deleted before a later round can write to it again.
     let out = steps(&mut core, vec![Input::Forget(A), large(A, 3, 51), Input::Flush]);
     assert_eq!(rounds(&out), [(A, 51), (B, 7)]);
     let Some(Output::Write(work)) = out.last() else { panic!("{out:?}") };
@@ -111,7 +111,7 @@ fn a_write_larger_than_a_round_has_one_for_itself() {
     assert_eq!(steps(&mut core, vec![Input::Flush]), [batch(vec![(B, write(entries(6..=6, 6)))])]);
 }
 
-/// Two writes of one Region in one batch leave what both, one after the other, would leave.
+/// Merging two writes from one Region has the same effect as writing them in order.
 #[test]
 fn writes_of_one_region_merge_as_if_written_in_turn() {
     let with_state =
@@ -129,13 +129,13 @@ fn writes_of_one_region_merge_as_if_written_in_turn() {
         (write(entries(6..=9, 6)), write(replaced.clone()), write(replaced)),
         (with_state(write(vec![]), 6), with_state(write(vec![]), 7), with_state(write(vec![]), 7)),
         (with_state(write(vec![]), 6), write(vec![]), with_state(write(vec![]), 6)),
-        // A reset forgets earlier entries, not the earlier hard state.
+        // A reset drops earlier entries but keeps the earlier hard state.
         (
             with_state(write(entries(6..=9, 6)), 6),
             reset(write(entries(51..=52, 9)), 50),
             with_state(reset(write(entries(51..=52, 9)), 50), 6),
         ),
-        // What follows a reset is appended behind it.
+        // Entries written after a reset are kept.
         (
             reset(write(vec![]), 50),
             with_state(write(entries(51..=51, 9)), 9),
@@ -173,7 +173,7 @@ fn a_fence_waits_for_its_region_alone() {
     steps(&mut core, vec![append(A, 1, write(entries(6..=6, 6)))]);
     let fences = vec![Input::Fence(A, 2), Input::Fence(B, 3)];
     assert_eq!(steps(&mut core, fences), [Output::Fenced(3)], "A is queued");
-    assert_eq!(steps(&mut core, vec![Input::Flush]).len(), 1, "A is under way");
+    assert_eq!(steps(&mut core, vec![Input::Flush]).len(), 1, "A is in flight");
     assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 1), Output::Fenced(2)]);
 }
 
@@ -185,13 +185,13 @@ fn a_full_disk_keeps_the_batch_and_the_order() {
     let stalled = LogBatch { regions: vec![(A, first.clone())] };
     let out = steps(&mut core, vec![Input::DiskFull(stalled.clone())]);
     assert_eq!(out, [Output::RetryLater]);
-    // Later writes do not overtake it, and its fence does not open.
+    // Later writes do not overtake the stalled batch, and the fence keeps waiting.
     let second = append(A, 2, write(entries(7..=7, 6)));
     assert_eq!(steps(&mut core, vec![second, Input::Flush, Input::Fence(A, 9)]), []);
     assert_eq!(steps(&mut core, vec![Input::Retry]), [batch(vec![(A, first)])]);
     assert_eq!(steps(&mut core, vec![Input::DiskFull(stalled)]), [Output::RetryLater]);
     assert_eq!(steps(&mut core, vec![Input::Retry]).len(), 1);
-    assert_eq!(steps(&mut core, vec![Input::Retry]), [], "once for each refusal");
+    assert_eq!(steps(&mut core, vec![Input::Retry]), [], "one retry per failure");
     assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 1)]);
     let expected = batch(vec![(A, write(entries(7..=7, 6)))]);
     assert_eq!(steps(&mut core, vec![Input::Flush]), [expected]);
@@ -212,8 +212,8 @@ fn the_furthest_compaction_counts() {
     assert_eq!(steps(&mut core, vec![Input::Done, Input::Flush]), []);
 }
 
-/// Lazy work comes first in a round. A write that the destroyed replica had queued came behind the
-/// order to forget its log, and brought the log back to life for ever.
+/// Regression: deletions run first in a round, so a write queued by a destroyed replica ran after
+/// its log was deleted and recreated the log permanently.
 #[test]
 fn a_forgotten_region_is_not_written_again() {
     let mut core = LogWriterCore::default();

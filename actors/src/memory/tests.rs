@@ -1,4 +1,4 @@
-//! Shares of one limit.
+//! Tests of shares competing for one memory limit.
 use super::{MAY_WAIT, MemoryLimit, SMALL};
 use crate::env::CellOptions;
 use crate::real_env::real_env;
@@ -17,12 +17,12 @@ fn a_small_share_always_fits() {
     let refused = small.resize(SMALL + 1).unwrap_err();
     assert!(refused.contains("655360 bytes (limits.some)"), "{refused}");
     assert_eq!((small.bytes(), limit.bytes()), (SMALL, MAX + SMALL));
-    large.resize(MAX - 1).expect("less than before");
+    large.resize(MAX - 1).expect("shrinking always succeeds");
     drop(large);
     small.resize(MAX).unwrap();
     assert_eq!((limit.requests(), limit.bytes()), (1, MAX));
     let own = limit.own_share();
-    own.resize(2 * SMALL).expect("work of the node itself goes on");
+    own.resize(2 * SMALL).expect("internal work is exempt");
     drop((small, own));
     assert_eq!((limit.requests(), limit.bytes()), (0, 0));
 }
@@ -35,12 +35,13 @@ fn who_can_make_room_is_asked_when_something_does_not_fit() {
     limit.when_full(move || slow.lock().unwrap().pop().is_some());
     let other = limit.share();
     other.resize(MAX / 2).unwrap();
-    assert_eq!(limit.bytes(), MAX, "one of them is enough");
+    assert_eq!(limit.bytes(), MAX, "evicting one share is enough");
     other.hold(2 * MAX);
-    assert_eq!(limit.bytes(), 2 * MAX, "it holds that in any case, and the other one is gone");
+    assert_eq!(limit.bytes(), 2 * MAX, "hold ignores the limit and evicts the second share");
 }
 
-/// One that holds a little more than usual was refused at once, and whoever waited had all slow clients cut off.
+/// Regression test: a slightly larger share than usual was rejected immediately, and any waiter
+/// caused all slow clients to be disconnected.
 #[actix::test]
 async fn who_holds_little_waits_for_room_and_who_holds_much_does_not() {
     let env = real_env(CellOptions::default(), 100);
@@ -54,18 +55,18 @@ async fn who_holds_little_waits_for_room_and_who_holds_much_does_not() {
     third.resize(MAY_WAIT / 2).unwrap();
     let soon = || env.now().after(Duration::from_millis(20));
     assert!(third.wait_for(2 * MAY_WAIT, &env, soon()).await.is_err());
-    assert_eq!(cut_off.load(Ordering::Relaxed), 0, "room may come by itself");
+    assert_eq!(cut_off.load(Ordering::Relaxed), 0, "a short wait disconnects no client");
     let late = env.now().after(Duration::from_secs(60));
-    assert!(second.wait_for(3 * MAY_WAIT, &env, late).await.is_err(), "others may wait for it");
+    assert!(second.wait_for(3 * MAY_WAIT, &env, late).await.is_err(), "too large to wait");
     let (waited, ()) = tokio::join!(third.wait_for(2 * MAY_WAIT, &env, late), async {
-        assert!(!second.try_grow(MAY_WAIT + 2), "somebody waits for that");
+        assert!(!second.try_grow(MAY_WAIT + 2), "another share is waiting");
         drop(first);
     });
     waited.unwrap();
     assert!(second.try_grow(MAY_WAIT + 2));
 }
 
-/// The first that waited kept out everybody who came later, however little they needed.
+/// Regression test: the first waiter blocked all later ones, however little they needed.
 #[actix::test]
 async fn who_fits_passes_a_large_one_for_a_while() {
     let env = real_env(CellOptions::default(), 100);
@@ -78,7 +79,7 @@ async fn who_fits_passes_a_large_one_for_a_while() {
         small.hold(0);
         tokio::time::sleep(Duration::from_millis(1200)).await;
         let late = small.wait_for(MAY_WAIT / 2, &env, after(50)).await;
-        assert!(late.is_err(), "the large one has waited for long enough");
+        assert!(late.is_err(), "the large share now has priority");
         drop(held);
     });
     waited.unwrap();

@@ -1,4 +1,4 @@
-//! Asks PD's leader until the deadline.
+//! Sends requests to the PD leader, retrying until the deadline.
 use super::core::{Search, Step, Target};
 use super::merge::Merger;
 use crate::env::{Env, Rng};
@@ -12,23 +12,19 @@ use tokio::sync::oneshot;
 use troupe_types::Moment;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 
-/// What the client needs.
+/// The PD client's dependencies.
 pub struct PdClientParts {
-    /// The environment.
     pub env: Env,
-    /// Reaches other nodes.
     pub transport: Arc<dyn Transport>,
-    /// PD on this node.
     pub local: Arc<dyn LocalPd>,
-    /// All nodes, once known.
     pub directory: SharedDirectory,
-    /// gRPC addresses to ask before the directory is known.
+    /// gRPC addresses to try before the directory is known.
     pub bootstrap: Vec<String>,
-    /// gRPC address of this node, as other nodes know it.
+    /// This node's advertised gRPC address.
     pub own_address: String,
 }
 
-/// See the module. Cheap to clone.
+/// A [`PdCaller`] that caches the leader and merges timestamp requests. Cheap to clone.
 #[derive(Clone)]
 pub struct PdClient {
     inner: Arc<Inner>,
@@ -41,14 +37,14 @@ struct Inner {
     jitter: Mutex<Box<dyn Rng>>,
 }
 
-/// One node gets no longer than this to answer: the next may lead meanwhile.
+/// Timeout for a single attempt, since another node may have become leader in the meantime.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Time beyond the deadline that a merged request gets to say why there is no timestamp.
+/// Extra time after the deadline for a merged request to report why it failed.
 const GRACE: Duration = Duration::from_millis(10);
 
 impl PdClient {
-    /// Knows no leader yet. Merged requests are sent from the arbiter of the caller.
+    /// Creates a client with no known leader. Merged requests are sent from the caller's arbiter.
     #[must_use]
     pub fn new(parts: PdClientParts) -> Self {
         let spawner = parts.env.spawner.clone();
@@ -59,7 +55,7 @@ impl PdClient {
         Self { inner, merger: Merger::start(&*spawner, ask) }
     }
 
-    /// The moment `patience` from now, on the clock that deadlines are measured by.
+    /// Returns the deadline that is `patience` from now on the node's clock.
     #[must_use]
     pub fn deadline_in(&self, patience: Duration) -> Moment {
         self.inner.parts.env.now().after(patience)
@@ -69,7 +65,7 @@ impl PdClient {
 impl PdCaller for PdClient {
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult> {
         let inner = self.inner.clone();
-        // Larger requests are not merged: they would fill the batches that others wait for.
+        // Larger requests are not merged, because they would fill batches and delay other callers.
         if !matches!(request, PdRequest::Timestamps { count: 1 }) {
             return inner.search(request, deadline).boxed();
         }
@@ -91,10 +87,10 @@ impl Inner {
         tokio::select! {
             biased;
             answer = answer => {
-                answer.unwrap_or_else(|_| unavailable("too many requests wait for a timestamp"))
+                answer.unwrap_or_else(|_| unavailable("too many pending timestamp requests"))
             }
             () = env.spawner.sleep(deadline.after(GRACE).since(env.now())) => {
-                unavailable("no timestamp by the deadline")
+                unavailable("timed out waiting for a timestamp")
             }
         }
     }
@@ -153,18 +149,18 @@ impl Inner {
             Target::Local => self.parts.local.call(request, until).map(Ok).boxed(),
             Target::Remote(address) => self.parts.transport.call_pd(address, request, until),
         };
-        // Whoever is asked should answer in time; a deaf one must not hold the search up.
+        // The target should honour the deadline, but an unresponsive one must not stall the search.
         let grace = until.since(env.now()) + Duration::from_millis(100);
         tokio::select! {
             biased;
             answer = answer => answer,
             () = env.spawner.sleep(grace) => {
-                Err(TransportError::Broken { why: "no answer in time".to_owned() })
+                Err(TransportError::Broken { why: "the request timed out".to_owned() })
             }
         }
     }
 
-    /// All known addresses, in the order in which they are asked. Each that is gone may cost [`PATIENCE`].
+    /// Returns all known addresses in the order to try them. Each dead node may cost [`PATIENCE`].
     fn addresses(&self) -> Vec<String> {
         let directory = self.parts.directory.load();
         let known = directory.in_order().map(|node| node.grpc_address.clone());
@@ -186,7 +182,7 @@ impl Inner {
         }
     }
 
-    /// Half to all of `wait`, so that many callers do not come back together.
+    /// Returns a random 50–100% of `wait`, so callers do not all retry at the same time.
     fn spread(&self, wait: Duration) -> Duration {
         let mut jitter = self.jitter.lock().unwrap_or_else(PoisonError::into_inner);
         let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX).max(2);

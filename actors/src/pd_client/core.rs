@@ -1,13 +1,12 @@
-//! Whom to ask for PD, in which order, and what an answer means. Pure.
+//! The search for the PD leader: which node to try next and how to interpret its response. Pure.
 use crate::transport::TransportError;
 use std::collections::HashSet;
 use std::time::Duration;
 use troupe_types::pd::{PdError, PdReply, PdRequest};
 
-/// Someone who may lead PD.
+/// A node that may be the PD leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
-    /// This node.
     Local,
     /// The node with this gRPC address.
     Remote(String),
@@ -16,25 +15,25 @@ pub enum Target {
 /// What to do after an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask this one now.
+    /// Send the request to this node.
     Ask(Target),
-    /// The remembered leader has failed: [`Search::again`] with all addresses.
+    /// There is no working cached leader: call [`Search::again`] with all addresses.
     AskAll,
-    /// Everyone was asked: wait about this long, then [`Search::again`].
+    /// Every node has been tried: back off for about this long, then call [`Search::again`].
     Wait(Duration),
-    /// This is the answer.
+    /// Return this result to the caller.
     Answer(Result<PdReply, PdError>),
 }
 
-/// One search for the leader, for one request.
+/// The state of one request's search for the leader.
 #[derive(Debug)]
 pub struct Search {
     own_address: String,
-    /// The remembered leader, which was asked before the first round.
+    /// The cached leader, which was tried before the first round.
     first: Option<Target>,
-    /// Still to be asked in this round, last one first.
+    /// Targets left in this round, in reverse order.
     left: Vec<Target>,
-    /// Followed hints of this round: two nodes that name each other must not keep us busy.
+    /// Hints followed in this round. Limited, in case two nodes point at each other.
     hints: u32,
     rounds: u32,
     is_change: bool,
@@ -43,13 +42,13 @@ pub struct Search {
     last: Option<PdError>,
 }
 
-/// Hints followed in one round.
+/// Maximum number of leader hints to follow per round.
 const MAX_HINTS: u32 = 4;
 const WAIT_MIN: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Search {
-    /// For `request`, asked from the node at `own_address`.
+    /// Creates a search for `request` from the node at `own_address`.
     #[must_use]
     pub fn new(request: &PdRequest, own_address: &str) -> Self {
         Self {
@@ -64,13 +63,13 @@ impl Search {
         }
     }
 
-    /// Begins with the remembered leader. Nearly always that is enough, and nobody lists all nodes.
+    /// Starts with the cached leader. This nearly always succeeds and avoids listing all nodes.
     pub fn begin(&mut self, remembered: Option<Target>) -> Step {
         self.first = remembered.clone();
         remembered.map_or(Step::AskAll, Step::Ask)
     }
 
-    /// Begins a round: the remembered leader, this node, all `addresses`.
+    /// Starts a round that tries the cached leader, this node, then all `addresses`.
     pub fn again(&mut self, remembered: Option<&Target>, addresses: &[String]) -> Step {
         self.rounds += 1;
         self.hints = 0;
@@ -96,7 +95,7 @@ impl Search {
         }
     }
 
-    /// What `asked` answered.
+    /// Handles the response from `asked`.
     pub fn answered(&mut self, asked: &Target, answer: Result<PdReply, PdError>) -> Step {
         match answer {
             Err(PdError::NotLeader { leader }) => {
@@ -116,16 +115,16 @@ impl Search {
                 self.next()
             }
             Err(PdError::Unknown { why }) => self.not_answered(why),
-            // The earlier attempt may be the reason.
+            // The earlier attempt may have caused this rejection.
             Err(PdError::Refused { detail, .. }) if self.may_have_happened => {
-                let why = format!("sent again, it was refused: {detail}");
+                let why = format!("the retry was rejected: {detail}");
                 Step::Answer(Err(PdError::Unknown { why }))
             }
             Err(PdError::Refused { .. }) | Ok(_) => Step::Answer(answer),
         }
     }
 
-    /// The attempt did not get through.
+    /// Handles a transport error.
     pub fn failed(&mut self, asked: &Target, error: &TransportError) -> Step {
         let why = match asked {
             Target::Local => error.to_string(),
@@ -142,19 +141,19 @@ impl Search {
         }
     }
 
-    /// An attempt arrived, and nobody knows what became of it. Every request may be sent again.
+    /// Handles an attempt with an unknown outcome. Every PD request is safe to re-send.
     fn not_answered(&mut self, why: String) -> Step {
         self.may_have_happened = self.is_change;
         self.last = Some(PdError::Unavailable { why });
         self.next()
     }
 
-    /// The deadline has come.
+    /// Returns the error to report once the deadline has passed.
     #[must_use]
     pub fn give_up(self) -> PdError {
         let why = match self.last {
             Some(PdError::Unavailable { why }) => why,
-            _ => "no leader answered by the deadline".to_owned(),
+            _ => "no leader responded before the deadline".to_owned(),
         };
         match self.may_have_happened {
             true => PdError::Unknown { why },

@@ -1,27 +1,28 @@
-//! Merges concurrent requests for one timestamp: those that arrive while one is under way become the next one.
+//! Merges single-timestamp requests: those that arrive while a batch is in flight form the next.
 //!
-//! A task of its own sends them. If a caller did, all others would wait whenever its thread is busy.
+//! A dedicated task sends the batches. If one of the callers sent them, all the others would stall
+//! whenever its thread was busy.
 use crate::env::Spawner;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::{Moment, Timestamp};
 
-/// Callers that may wait at the same time.
+/// Maximum number of queued callers.
 const MAX_WAITING: usize = 1 << 16;
 
-/// A caller that waits.
+/// A caller waiting for a timestamp.
 struct Wish {
     deadline: Moment,
     reply: oneshot::Sender<PdResult>,
 }
 
-/// Where callers queue. Cheap to clone; the task ends with the last one.
+/// A handle to the request queue. Cheap to clone; the task exits when the last clone is dropped.
 #[derive(Clone)]
 pub struct Merger(mpsc::Sender<Wish>);
 
 impl Merger {
-    /// Starts the task on the arbiter of the caller. `ask` sends a request to PD's leader.
+    /// Starts the task on the caller's arbiter. `ask` sends a request to the PD leader.
     pub fn start(
         spawner: &dyn Spawner,
         ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult> + 'static,
@@ -31,10 +32,11 @@ impl Merger {
         Self(wishes)
     }
 
-    /// One timestamp, taken after this call. There is no answer if too many callers wait, or the node ends.
+    /// Requests a timestamp allocated after this call. The channel closes without a reply if the
+    /// queue is full or the node is shutting down.
     pub fn ask(&self, deadline: Moment) -> oneshot::Receiver<PdResult> {
         let (reply, answer) = oneshot::channel();
-        // Dropping a refused wish tells its caller.
+        // On failure the sender is dropped, which notifies the caller.
         let _ = self.0.try_send(Wish { deadline, reply });
         answer
     }
@@ -51,13 +53,13 @@ async fn serve(
         let count = u32::try_from(batch.len()).unwrap_or(MAX_TIMESTAMPS);
         let answer = ask(PdRequest::Timestamps { count }, deadline).await;
         for (before, wish) in (0..).zip(batch.drain(..)) {
-            // A caller that has gone away needs none.
+            // The caller may have stopped waiting.
             let _ = wish.reply.send(share(answer.clone(), before));
         }
     }
 }
 
-/// The timestamp of a merged answer that belongs to the caller with `before` others ahead of it.
+/// Extracts the timestamp for the caller at index `before` from a merged response.
 fn share(answer: PdResult, before: u32) -> PdResult {
     match answer? {
         PdReply::Timestamps { last, count } if before < count => {
@@ -65,7 +67,7 @@ fn share(answer: PdResult, before: u32) -> PdResult {
             Ok(PdReply::Timestamps { last: Timestamp(last.get() - behind), count: 1 })
         }
         other => {
-            let why = format!("the Placement Driver answered something else: {other:?}");
+            let why = format!("unexpected response from the Placement Driver: {other:?}");
             Err(PdError::Unavailable { why })
         }
     }

@@ -1,16 +1,16 @@
-//! Finds PD's leader and asks it, from any node.
+//! Locates and calls the PD leader from any node.
 //!
 //! ```text
-//! caller ─► PdClient ─┬─ remembered leader, else LocalPd ──┐ NotLeader{leader} ─► that address
-//!                     └─ nodes of the directory, bootstrap ◄┘ no answer ─► the next one, after a wait
+//! caller ─► PdClient ─┬─ cached leader, else LocalPd ──────┐ NotLeader{leader} ─► that address
+//!                     └─ directory nodes, bootstrap nodes ◄┘ no response ─► next node, with backoff
 //! ```
-//! The directory begins with the nodes on which PD runs.
+//! The directory lists the nodes that run PD first.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: whom to ask next, how long to wait, when to give up |
-//! | [`client`] | the loop around it |
-//! | [`merge`] | concurrent timestamp requests become one |
+//! | [`core`] | pure: which node to try next, how long to wait, when to give up |
+//! | [`client`] | the retry loop |
+//! | [`merge`] | merges concurrent timestamp requests |
 pub mod client;
 pub mod core;
 pub mod merge;

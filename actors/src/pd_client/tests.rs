@@ -1,4 +1,4 @@
-//! The client against scripted PDs: this node's and two others'.
+//! Tests of the client against scripted PDs, one local and two remote.
 use super::core::{Search, Step, Target};
 use super::{PdClient, PdClientParts};
 use crate::env::CellOptions;
@@ -30,7 +30,7 @@ struct World {
     requests: usize,
     /// Connections break after the request was sent.
     breaks: bool,
-    /// Only the leader knows that it leads.
+    /// Followers return no leader hint.
     is_secret: bool,
 }
 
@@ -110,7 +110,7 @@ impl Transport for Fake {
     ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
         let (fake, address) = (self.clone(), address.to_owned());
         async move {
-            // Gives others the chance to ask meanwhile, as a network would.
+            // Simulate network latency, so other requests can arrive in the meantime.
             tokio::time::sleep(Duration::from_millis(1)).await;
             let (is_down, breaks) = {
                 let world = fake.0.lock().unwrap();
@@ -187,7 +187,7 @@ async fn goes_on_when_a_node_is_down() {
     assert!(ask(&world.client(), PdRequest::Operators, 5000).await.is_ok());
 }
 
-/// Found by review: nodes were asked in the order of their ids, and each that is gone may cost two seconds.
+/// Regression test: nodes were tried in id order, and each dead node could cost two seconds.
 #[actix::test]
 async fn the_nodes_on_which_pd_runs_are_asked_first() {
     let node = |id: u64, address: &str| NodeInfo {
@@ -199,14 +199,14 @@ async fn the_nodes_on_which_pd_runs_are_asked_first() {
     let directory = SharedDirectory::default();
     let list = [(node(9, FAR), vec![StoreId(9)]), (node(1, THERE), vec![StoreId(1)])];
     directory.update(&list);
-    assert_eq!(directory.load().to_list(), list, "a node that starts again has the same order");
+    assert_eq!(directory.load().to_list(), list, "the order survives a restart");
     let world = Fake::led_by(FAR);
     world.0.lock().unwrap().is_secret = true;
     assert!(ask(&world.client_with(directory), PdRequest::Operators, 5000).await.is_ok());
     assert_eq!(world.0.lock().unwrap().log, [HERE, FAR]);
 }
 
-/// Issue 11, 1.4: it was reported as not done, and took effect.
+/// Regression test (issue 11, 1.4): a change was reported as not applied but took effect.
 #[actix::test]
 async fn a_change_without_an_answer_is_sent_again_and_then_called_unknown() {
     let world = Fake::led_by(FAR);
@@ -239,12 +239,13 @@ async fn concurrent_timestamp_requests_become_few_and_no_timestamp_is_given_twic
     let mut given = std::collections::BTreeSet::new();
     for answer in answers {
         let Ok(PdReply::Timestamps { last, count: 1 }) = answer else { panic!("{answer:?}") };
-        assert!(given.insert(last), "given twice");
+        assert!(given.insert(last), "duplicate timestamp");
     }
-    assert!(world.0.lock().unwrap().requests <= 5, "merged");
+    assert!(world.0.lock().unwrap().requests <= 5, "requests are merged");
 }
 
-/// Each filled a batch that contained the one before: polling the last overflowed the stack.
+/// Regression test: each request filled a batch that wrapped the previous batch, so polling the
+/// last one overflowed the stack.
 #[actix::test]
 async fn any_number_of_large_timestamp_requests_is_served() {
     let client = Fake::led_by(THERE).client();
@@ -264,7 +265,7 @@ async fn a_caller_that_goes_away_leaves_the_others_served() {
     let answer = stays.await;
     assert!(matches!(answer, Ok(PdReply::Timestamps { count: 1, .. })), "{answer:?}");
 
-    // Its request is under way when it leaves.
+    // This caller leaves while its request is in flight.
     let mut gone = one();
     assert!(futures::poll!(&mut gone).is_pending());
     let stays = one();
@@ -272,7 +273,8 @@ async fn a_caller_that_goes_away_leaves_the_others_served() {
     assert!(stays.await.is_ok());
 }
 
-/// Found by review: the request of a caller whose thread read a large value kept all timestamps of the node waiting.
+/// Regression test: a caller whose thread was reading a large value stalled every timestamp request
+/// on the node.
 #[actix::test]
 async fn a_caller_whose_thread_is_busy_holds_up_nobody() {
     let client = Fake::led_by(THERE).client();
@@ -290,7 +292,7 @@ fn two_nodes_that_name_each_other_end_a_round() {
     let mut asked = 0;
     while let Step::Ask(target) = step {
         asked += 1;
-        assert!(asked < 20, "they would go on for ever");
+        assert!(asked < 20, "the hints are followed in an endless loop");
         let other = if target == Target::Remote(FAR.to_owned()) { THERE } else { FAR };
         let leader = Some(other.to_owned());
         step = search.answered(&target, Err(PdError::NotLeader { leader }));
@@ -310,5 +312,5 @@ fn nodes_are_listed_only_after_the_remembered_leader_has_failed() {
     assert_eq!(search.again(None, &all), Step::Ask(Target::Local));
     let there = Target::Remote(THERE.to_owned());
     assert_eq!(search.failed(&Target::Local, &down), Step::Ask(there.clone()));
-    assert!(matches!(search.failed(&there, &down), Step::Wait(_)), "each is asked once");
+    assert!(matches!(search.failed(&there, &down), Step::Wait(_)), "each node is tried once");
 }

@@ -1,4 +1,5 @@
-//! The thin actor around [`super::core::RegionCore`]. Messages: `messages.rs`. Guide: `mod.rs`.
+//! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
+//! `messages.rs` for the messages.
 use super::core::{CommittedEntry, Delegate, Input, Output, RegionCore};
 use super::messages::*;
 use crate::apply::install::Installation;
@@ -29,12 +30,12 @@ use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, 
 mod hand_over;
 mod traces;
 
-/// Who waits for an answer of the core.
+/// The reply channel of a request that the core is handling.
 #[derive(Debug)]
 pub enum Waiter {
-    /// A write, a member change or a status query.
+    /// A write, a membership change or a status query.
     Result(ReplyTo<RegionResult>),
-    /// A reader.
+    /// A read.
     Permit(ReplyTo<ReadPermit>),
 }
 
@@ -50,34 +51,27 @@ impl Waiter {
     }
 }
 
-/// What a peer reaches. All of these live as long as its Store.
+/// Dependencies of a peer. All of them live as long as its Store.
 #[derive(Clone)]
 pub struct PeerParts {
-    /// Cluster of the Store.
     pub cluster: ClusterId,
-    /// Persists.
     pub log_writer: Mailbox<crate::log_writer::LogWriter>,
-    /// Applies.
     pub apply: Mailbox<crate::apply::Apply>,
-    /// Sends.
     pub transport: Arc<dyn Transport>,
-    /// Makes snapshots.
     pub generate_snapshot: Port<GenerateSnapshot>,
-    /// Sends snapshots.
     pub send_snapshot: Port<SendSnapshot>,
-    /// Room on the Store's disk.
     pub space: Arc<DiskSpace>,
-    /// The Store, for reports.
+    /// Sends Region reports to the Store.
     pub reported: Port<RegionReported>,
-    /// The Store, for the end of a peer.
+    /// Notifies the Store that the peer has been destroyed.
     pub destroyed: Port<PeerDestroyed>,
-    /// The Store's scheduler of transactional commands.
+    /// Notifies the Store's transaction scheduler of leadership changes.
     pub lead_changed: Port<LeadChanged>,
-    /// The same one, for the locks that it holds in memory.
+    /// Used to have the transaction scheduler replicate its in-memory locks.
     pub submit_txn: Port<SubmitTxn>,
 }
 
-/// See `mod.rs`.
+/// The actor that runs one replica of a Region.
 pub struct RegionPeer {
     region: RegionId,
     me: Peer,
@@ -87,16 +81,16 @@ pub struct RegionPeer {
     core: RegionCore<Waiter>,
     view: Arc<RegionView>,
     parts: PeerParts,
-    /// The term in which it serves as leader, as the scheduler was told.
+    /// The term in which this replica serves as leader, as last reported to the scheduler.
     serves: Option<Term>,
-    /// Orders to hand over that wait for locks to be replicated: see `hand_over.rs`.
+    /// Number of leader transfers waiting for locks to be replicated; see `hand_over.rs`.
     waiting_orders: usize,
     traces: EntryTraces,
     out: Vec<Output<Waiter>>,
 }
 
 impl RegionPeer {
-    /// One life of a replica.
+    /// Creates one incarnation of a replica.
     #[must_use]
     pub fn new(
         (region, me, epoch): (RegionId, Peer, RegionEpoch),
@@ -121,7 +115,7 @@ impl RegionPeer {
         }
     }
 
-    /// Late news of a former life is dropped.
+    /// Returns whether a message is for this incarnation. Late messages for others are dropped.
     fn is_own(&self, generation: Generation) -> bool {
         generation == self.generation || planted!(FenceForgotten)
     }
@@ -182,9 +176,9 @@ impl RegionPeer {
             }
             Output::Report(report) => {
                 let message = RegionReported { report };
-                // No request is the cause of it.
+                // A report is not caused by any request, so it carries no trace.
                 let tell = || self.parts.reported.tell(message).is_err();
-                // Who is refused at the same point of each period would never be heard.
+                // Retry early, or a report rejected at the same point of every period never arrives.
                 if trace::with_tags(TraceTags::NONE, tell) {
                     self.core.report_again();
                 }
@@ -192,7 +186,7 @@ impl RegionPeer {
             Output::Tombstone(to) => self.send_tombstone(to),
             Output::Destroy => self.destroy(cx),
             Output::Refuse { from, why } => {
-                tracing::error!(%region, peer = %self.me.id, %from, why, "a Raft message was refused");
+                tracing::error!(%region, peer = %self.me.id, %from, why, "rejected a Raft message");
             }
             Output::Role { role, term } => {
                 tracing::debug!(%region, peer = %self.me.id, role, %term, "role");
@@ -200,7 +194,7 @@ impl RegionPeer {
         }
     }
 
-    /// Only Regions of the transactional space have anything to schedule.
+    /// Notifies the scheduler of a leadership change, for transactional Regions only.
     fn tell_lead(&mut self, delegate: &Delegate) {
         let serves = delegate.may_serve.then_some(delegate.term);
         let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
@@ -227,7 +221,7 @@ impl RegionPeer {
     }
 
     fn send(&self, messages: Vec<(Peer, eraftpb::Message)>) {
-        // In order; messages of the same traces go together.
+        // Preserve order, batching consecutive messages that belong to the same traces.
         let mut by_store: BTreeMap<StoreId, Vec<(TraceTags, Vec<RaftEnvelope>)>> = BTreeMap::new();
         for (to, message) in messages {
             let (tags, envelope) = (self.traces.of_message(&message), self.envelope(to, &message));
@@ -313,10 +307,10 @@ fn for_apply(entry: CommittedEntry<Waiter>) -> CommittedEntry<crate::apply::exec
     CommittedEntry { waiters: waiters.collect(), entry: entry.entry }
 }
 
-/// A message that must arrive, to an actor that outlives the sender.
+/// Panics if a *Must* message was rejected. The recipient has to outlive the sender.
 fn must<M>(told: Result<(), (crate::cell::Refused, M)>, who: &str) {
     if let Err((refused, _)) = told {
-        panic!("{who} does not take a message that must arrive: {refused}");
+        panic!("{who} rejected a message that must be delivered: {refused}");
     }
 }
 
@@ -324,7 +318,7 @@ impl Acts for RegionPeer {
     const KIND: &'static str = "region_peer";
 
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {
-        // A former life may have led until it crashed, and left locks in memory.
+        // A previous incarnation may have crashed while leader and left locks in memory.
         let region = self.region;
         self.parts.lead_changed.cast(LeadChanged { region, term: None, leader: None });
         self.core.campaign_if_alone();
@@ -417,8 +411,8 @@ impl On<SnapshotInstalled> for RegionPeer {
 
 impl On<SnapshotUnusable> for RegionPeer {
     fn on(&mut self, message: SnapshotUnusable, cx: &mut Cx<'_, Self>) {
-        // raft-rs has taken the snapshot and cannot give it back, but nothing of it was made durable or
-        // acknowledged. The next life begins as if it had never come.
+        // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
+        // acknowledged. The next incarnation starts as if the snapshot had never arrived.
         if self.is_own(message.generation) {
             cx.stop();
         }

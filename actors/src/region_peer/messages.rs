@@ -1,4 +1,4 @@
-//! The messages that a RegionPeer takes.
+//! Messages handled by a RegionPeer.
 use super::core::ApplyOutcome;
 use crate::cell::{Delivery, Message, ReplyTo};
 use raft::eraftpb::{self, MessageType};
@@ -9,18 +9,17 @@ use troupe_types::{
     Generation, LogIndex, Peer, RegionEpoch, RegionError, StoreId, Term, WriteCommand,
 };
 
-/// Gateway → RegionPeer: replicate and apply a write. Not idempotent by itself. When it is refused
-/// or expires, it had no effect.
+/// Gateway → RegionPeer: replicate and apply a write. Not idempotent by itself. A rejected or
+/// expired message has no effect.
 #[derive(Debug)]
 pub struct ProposeWrite {
-    /// Shape the sender routed by.
+    /// The Region epoch that the sender routed by.
     pub epoch: RegionEpoch,
-    /// The only term in which it may be proposed, if it was decided by what a leader's snapshot of
-    /// that term showed.
+    /// If set, the write may be proposed only in this term, because it was derived from the
+    /// leader's snapshot in that term.
     pub term: Option<Term>,
-    /// What.
     pub command: WriteCommand,
-    /// Answered by Apply, or by the peer if it refuses.
+    /// Apply sends the reply, unless the peer rejects the write.
     pub reply: ReplyTo<RegionResult>,
 }
 
@@ -37,13 +36,13 @@ impl Message for ProposeWrite {
     }
 }
 
-/// What a reader gets: the applied index that it may read at, at least.
+/// Permission to read: the replica has applied at least this index.
 pub type ReadPermit = Result<LogIndex, RegionError>;
 
-/// Gateway → RegionPeer: may I read now, linearizably? Idempotent.
+/// Gateway → RegionPeer: request a permit for a linearizable read. Idempotent.
 #[derive(Debug)]
 pub struct ReadIndexQuery {
-    /// Answered once the index is applied here.
+    /// Completed once the read index is applied locally.
     pub reply: ReplyTo<ReadPermit>,
 }
 
@@ -56,12 +55,10 @@ impl Message for ReadIndexQuery {
     }
 }
 
-/// Gateway → RegionPeer: say when `index` is applied here. Idempotent.
+/// Gateway → RegionPeer: reply once `index` is applied locally. Idempotent.
 #[derive(Debug)]
 pub struct AppliedQuery {
-    /// Which index.
     pub index: LogIndex,
-    /// Answered then.
     pub reply: ReplyTo<ReadPermit>,
 }
 
@@ -74,12 +71,12 @@ impl Message for AppliedQuery {
     }
 }
 
-/// PD's operator or a person → RegionPeer: change the group. Repeating it is refused or harmless.
+/// PD operator or administrator → RegionPeer: change the membership or transfer leadership. A
+/// duplicate is rejected or harmless.
 #[derive(Debug)]
 pub struct AdminRequest {
-    /// How.
     pub command: AdminCommand,
-    /// Answered when it is done.
+    /// Completed once a membership change is applied, or a leader transfer has started.
     pub reply: ReplyTo<RegionResult>,
 }
 
@@ -92,10 +89,9 @@ impl Message for AdminRequest {
     }
 }
 
-/// Gateway → RegionPeer: describe yourself. Idempotent.
+/// Gateway → RegionPeer: report the replica's status. Idempotent.
 #[derive(Debug)]
 pub struct StatusQuery {
-    /// Answered at once.
     pub reply: ReplyTo<RegionResult>,
 }
 
@@ -108,18 +104,16 @@ impl Message for StatusQuery {
     }
 }
 
-/// Transport → RegionPeer: a Raft message. Raft sends again.
+/// Transport → RegionPeer: a Raft message. Raft retries if it is dropped.
 #[derive(Debug)]
 pub struct RaftReceived {
-    /// Who sent it.
     pub from: Peer,
-    /// Shape of the Region at the sender.
+    /// The Region epoch as known to the sender.
     pub epoch: RegionEpoch,
     /// The sender cannot apply an entry.
     pub is_halted: bool,
-    /// Room on the disk of its Store.
+    /// Free disk space on the sender's Store.
     pub room: DiskRoom,
-    /// The message.
     pub message: eraftpb::Message,
 }
 
@@ -140,7 +134,7 @@ impl Message for RaftReceived {
     }
 }
 
-/// What people call a message of this type.
+/// Returns a human-readable name for the message's type.
 fn raft_type(message: &eraftpb::Message) -> &'static str {
     match message.get_msg_type() {
         MessageType::MsgAppend => "append",
@@ -154,16 +148,14 @@ fn raft_type(message: &eraftpb::Message) -> &'static str {
     }
 }
 
-/// Transport → RegionPeer: a snapshot whose files are here. Raft sends again.
+/// Transport → RegionPeer: a snapshot's files have arrived. Raft retries if it is dropped.
 #[derive(Debug)]
 pub struct SnapshotReceived {
-    /// Who sent it.
     pub from: Peer,
     /// The `MsgSnapshot`.
     pub message: eraftpb::Message,
-    /// What the files hold.
     pub manifest: SnapshotManifest,
-    /// Where they lie.
+    /// The directory that holds the snapshot files.
     pub folder: PathBuf,
 }
 
@@ -175,9 +167,8 @@ impl Message for SnapshotReceived {
 /// LogWriter → RegionPeer: writes up to `number` are durable. In order.
 #[derive(Debug)]
 pub struct EntriesPersisted {
-    /// Which life: late news of another is dropped.
+    /// The target incarnation; any other drops the message.
     pub generation: Generation,
-    /// Up to which write.
     pub number: u64,
 }
 
@@ -193,9 +184,8 @@ impl Message for EntriesPersisted {
 /// Apply → RegionPeer: entries were applied. In order.
 #[derive(Debug)]
 pub struct EntriesApplied {
-    /// Which life: late news of another is dropped.
+    /// The target incarnation; any other drops the message.
     pub generation: Generation,
-    /// What was done.
     pub outcome: ApplyOutcome,
 }
 
@@ -211,11 +201,9 @@ impl Message for EntriesApplied {
 /// Apply → RegionPeer: the accepted snapshot is installed.
 #[derive(Debug)]
 pub struct SnapshotInstalled {
-    /// Which life: late news of another is dropped.
+    /// The target incarnation; any other drops the message.
     pub generation: Generation,
-    /// Index of the snapshot.
     pub index: LogIndex,
-    /// Its term.
     pub term: Term,
 }
 
@@ -227,7 +215,7 @@ impl Message for SnapshotInstalled {
 /// Apply → RegionPeer: the accepted snapshot will never be installed.
 #[derive(Debug)]
 pub struct SnapshotUnusable {
-    /// Which life: late news of another is dropped.
+    /// The target incarnation; any other drops the message.
     pub generation: Generation,
 }
 
@@ -236,7 +224,7 @@ impl Message for SnapshotUnusable {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Store → RegionPeer: Raft's clock. The next one comes soon.
+/// Store → RegionPeer: advance the Raft clock. Best effort; the next tick follows soon.
 #[derive(Debug)]
 pub struct PeerTick;
 
@@ -245,7 +233,8 @@ impl Message for PeerTick {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Store → RegionPeer: applied data up to `durable` survives without the log. Best effort; repeated by the sender.
+/// Store → RegionPeer: the log may be truncated up to `durable`. Best effort; repeated by the
+/// sender.
 #[derive(Debug)]
 pub struct LogMayBeCut {
     /// Last entry whose effect is durable in the engine.
@@ -259,7 +248,7 @@ impl Message for LogMayBeCut {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Store → RegionPeer: old entries of this Region hold back space on its disk. Sent with every purge.
+/// Store → RegionPeer: this Region's old entries are pinning disk space. Sent with every purge.
 #[derive(Debug)]
 pub struct LogIsLarge;
 
@@ -268,11 +257,10 @@ impl Message for LogIsLarge {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Transport → RegionPeer: messages to a Store did not get through. Best effort; repeated by the
+/// Transport → RegionPeer: messages to a Store could not be delivered. Best effort; repeated by the
 /// sender.
 #[derive(Debug)]
 pub struct StoreUnreachable {
-    /// Which Store.
     pub store: StoreId,
 }
 
@@ -281,11 +269,11 @@ impl Message for StoreUnreachable {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Store → RegionPeer: transfer leadership to another voter, because the node stops or its disk is short of space.
-/// Best effort; repeated by the sender.
+/// Store → RegionPeer: transfer leadership to another voter, because the node is stopping or low on
+/// disk space. Best effort; repeated by the sender.
 #[derive(Debug)]
 pub struct StepAside {
-    /// Stay if no other replica that follows has room on its disk.
+    /// Remain leader unless a follower has free disk space.
     pub only_to_room: bool,
 }
 
@@ -297,7 +285,7 @@ impl Message for StepAside {
 /// Inbox, Store → RegionPeer: this replica was removed from the Region. Best effort; repeated by the sender.
 #[derive(Debug)]
 pub struct Expelled {
-    /// Epoch of the Region's shape without this replica, as a fellow replica or PD knows it.
+    /// An epoch in which this replica is not a member, according to another replica or PD.
     pub epoch: RegionEpoch,
 }
 

@@ -1,22 +1,22 @@
 //! RegionPeer: one replica of one Region.
 //!
-//! Place: node → store → region_peer. Its Store builds it from disk, supervises it and restarts it; it
-//! shares its fate with nothing else of the Store. The Raft group's work is decided in [`core`]; this
-//! actor translates messages into inputs and outputs into messages.
+//! Supervision path: node → store → region_peer. The Store builds the peer from disk, supervises it
+//! and restarts it independently of its other actors. The Raft logic is in [`core`]; this actor
+//! translates messages into inputs and outputs into messages.
 //!
 //! ```text
 //!  gateway ─ ProposeWrite, ReadIndexQuery, AdminRequest ─►┐              ┌─► LogWriter (AppendEntries)
 //!  transport ─ RaftReceived, SnapshotReceived ───────────►│  RegionPeer  ├─► Apply (ApplyCommitted, InstallSnapshot)
 //!  store ─ PeerTick, LogMayBeCut, StepAside ─────────────►│              ├─► transport (messages, snapshots)
-//!  LogWriter, Apply ─ EntriesPersisted, EntriesApplied ──►┘              └─► store (reports, its own end)
+//!  LogWriter, Apply ─ EntriesPersisted, EntriesApplied ──►┘              └─► store (reports, PeerDestroyed)
 //! ```
 //! States are raft-rs's (follower, pre-candidate, candidate, leader) plus *halted* (an entry cannot be
 //! applied) and *destroyed* (removed from the group).
 //!
-//! | change this | and look at |
+//! | when changing | also check |
 //! |---|---|
 //! | order of outputs in a Ready | `core/ready.rs`, the list at its top |
-//! | who may vote or read by lease | `core/lease.rs`, `../router.rs` |
+//! | the rules for voting or lease reads | `core/lease.rs`, `../router.rs` |
 //! | a message to Apply or LogWriter | their fences in `spec.rs`: a restart waits for both |
 mod actor;
 pub mod core;

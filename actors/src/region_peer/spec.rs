@@ -22,45 +22,37 @@ use troupe_storage::raft_log::{RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ReplicaState, read_replica_state};
 use troupe_types::{Class, Generation, Peer, RegionId, StoreId, Term};
 
-/// See the module. One for each replica of a Store.
+/// The supervision spec of one replica on a Store.
 pub struct PeerSpec {
-    /// Which Region.
     pub region: RegionId,
-    /// The Store.
     pub store: StoreId,
-    /// Environment.
     pub env: Env,
-    /// Limits and times.
     pub options: CoreOptions,
-    /// How often it may crash.
+    /// How often the replica may crash and be restarted.
     pub policy: Policy,
-    /// Crashes of all replicas of the Store.
+    /// Counts crashes across all replicas on the Store.
     pub storm: Arc<Mutex<StormMeter>>,
-    /// Applied data.
     pub engine: Arc<dyn KvEngine>,
-    /// Raft log.
     pub log: Arc<dyn RaftLog>,
-    /// Where received snapshots lie.
+    /// The directory of received snapshots.
     pub snapshot_folder: PathBuf,
-    /// What all replicas of the Store may hold of their logs.
+    /// The Store-wide memory budget for log entries.
     pub memory: Arc<EntryMemory>,
-    /// Where the Store's replicas are.
     pub router: Arc<Router>,
-    /// What the replica reaches.
     pub parts: PeerParts,
-    /// The Store, told that the next life may have to wait.
+    /// Notifies the Store that the next incarnation may be slow to start.
     pub starting: Port<PeerStarting>,
-    /// The Store, told how supervision ended.
+    /// Notifies the Store when supervision ends.
     pub ended: Port<PeerEnded>,
-    /// Was there a life before?
+    /// Whether there was a previous incarnation.
     pub has_lived: bool,
-    /// The life under way.
+    /// The running incarnation.
     pub life: Option<Life>,
-    /// The term that the last life led in when it crashed.
+    /// The term of the previous incarnation, if it crashed as leader.
     pub led: Option<Term>,
 }
 
-/// One life, as its supervisor knows it.
+/// The supervisor's record of one incarnation.
 pub struct Life {
     generation: Generation,
     peer: Peer,
@@ -72,7 +64,7 @@ impl PeerSpec {
         StartFailure { name: self.name(), why, may_pass }
     }
 
-    /// An entry that an earlier life could not apply is tried again.
+    /// Passes the recovered state to Apply, clearing any halt so that the entry is retried.
     fn adopt(&self, generation: Generation, found: &recovery::Recovered) {
         let DurableState { region, applied, applied_term, .. } = found.state.clone();
         let adopted = Adopted { generation, region, applied, applied_term, halted: None };
@@ -80,8 +72,8 @@ impl PeerSpec {
         assert!(told.is_ok(), "Apply outlives the peers");
     }
 
-    /// Tells the Store that the next life may have to wait: for an installation, or for what the last life began.
-    /// On a full disk both may take for ever.
+    /// Notifies the Store that the next incarnation may have to wait for an installation or for its
+    /// predecessor's outstanding work. On a full disk, either can block indefinitely.
     fn announce_wait(&mut self) {
         let has_lived = std::mem::replace(&mut self.has_lived, true);
         // `build`, which runs next, reports a row that cannot be read.
@@ -92,7 +84,7 @@ impl PeerSpec {
         }
     }
 
-    /// Nobody waits for this write: everything that the replica promises is written after it.
+    /// Resets the log. There is no need to wait: all the replica's own writes queue after this one.
     fn begin_log(&self, write: Option<RegionLogWrite>) {
         let Some(write) = write else { return };
         let (region, generation) = (self.region, Generation::default());
@@ -102,7 +94,7 @@ impl PeerSpec {
     }
 }
 
-/// Completes when Apply has nothing of `region` queued or under way.
+/// Completes when Apply has no work queued or in progress for `region`.
 fn fence(apply: &Mailbox<Apply>, region: RegionId) -> oneshot::Receiver<()> {
     let (reply, fenced) = ReplyTo::channel();
     let _ = apply.tell(FenceApply { region, reply });
@@ -147,7 +139,7 @@ impl ChildSpec for PeerSpec {
     fn build(&mut self, generation: Generation) -> Result<RegionPeer, StartFailure> {
         let found = recovery::recover(self.region, self.store, &*self.engine, &*self.log);
         let found = found.map_err(|error| {
-            // A disk may have room again; what does not decode, never will.
+            // A full disk may be temporary; a decoding error is permanent.
             self.failure(error.to_string(), error.class() == Class::Retry)
         })?;
         let peer = found.peer;
@@ -193,7 +185,7 @@ impl ChildSpec for PeerSpec {
             self.storm.lock().map_or(true, |mut meter| meter.on_crash(self.env.now(), children));
         if is_storm {
             troupe_storage::failure::end_process(
-                "many Regions of one Store crash: the fault is not theirs",
+                "many Regions on one Store are crashing, which indicates a Store-wide fault",
             );
         }
     }

@@ -1,5 +1,5 @@
-//! The core of a replica, in a cluster whose disks, apply threads and network are moved by hand.
-//! Waiters are plain numbers.
+//! Tests of the replica core, in a cluster whose disks, apply threads and network are stepped
+//! manually. Waiters are plain numbers.
 mod cluster;
 mod elections;
 mod halted;

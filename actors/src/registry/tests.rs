@@ -1,4 +1,4 @@
-//! What is kept of actors and their crashes.
+//! Tests of registry entries and crash records.
 use super::*;
 
 fn record(actor: ActorId, verdict: &'static str) -> RestartRecord {

@@ -1,4 +1,4 @@
-//! Reads by lease: the order of looks at the delegate, the lease and the clock.
+//! Tests of lease reads: the order in which the delegate, lease and clock are checked.
 use super::RegionView;
 use crate::env::Clock;
 use crate::region_peer::core::Delegate;
@@ -16,7 +16,7 @@ fn delegate(term: u64, may_serve: bool) -> Delegate {
     Delegate { region, term: Term(term), leader: None, may_serve, halted: false }
 }
 
-/// Every look at the clock finds it `step` later.
+/// A clock that advances by `step` each time it is read.
 struct Walking {
     now: AtomicU64,
     step: u64,
@@ -50,7 +50,7 @@ fn a_lease_is_good_until_its_end_and_not_at_it() {
     }
 }
 
-/// B1: the process sleeps between its look at the lease and the snapshot.
+/// B1: the process stalls between checking the lease and taking the snapshot.
 #[test]
 fn a_leader_that_slept_over_its_lease_does_not_read() {
     let view = RegionView::default();
@@ -68,7 +68,7 @@ fn a_delegate_that_may_not_serve_ends_the_lease() {
     view.publish(delegate(7, false));
     assert!(!reads(&view, 0, 0));
     view.publish(delegate(7, true));
-    assert!(!reads(&view, 0, 0), "the old lease does not come back");
+    assert!(!reads(&view, 0, 0), "the old lease stays revoked");
     view.set_lease(Moment(100));
     assert!(reads(&view, 0, 0));
     view.close();

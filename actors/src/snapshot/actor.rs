@@ -1,5 +1,5 @@
-//! The snapshot actor of a Store: messages on top, the shell below. Guide: `mod.rs`. Decisions:
-//! `core.rs`.
+//! A Store's snapshot actor and its messages. See `mod.rs` for an overview and `core.rs` for the
+//! logic.
 use super::core::{Input, Output, Receivers, SnapshotCore, SnapshotOptions, Ticket};
 use super::folders;
 use super::folders::FoldersInUse;
@@ -19,41 +19,38 @@ use troupe_storage::error::with_causes;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{Generation, LogIndex, RegionId, StoreId};
 
-/// A snapshot that was made: its manifest, and the folder with its files `0`, `1`, ….
+/// A generated snapshot: its manifest and the directory holding its files `0`, `1`, ….
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GeneratedSnapshot {
-    /// Travels as the data of Raft's snapshot message.
+    /// Sent as the payload of the Raft snapshot message.
     pub manifest: SnapshotManifest,
-    /// Lives until it was sent, or for some minutes if nobody does.
+    /// Removed after the snapshot is sent, or after some minutes if it never is.
     pub folder: PathBuf,
 }
 
-/// Why no snapshot was made.
+/// Why no snapshot was generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoSnapshot {
-    /// None of the Stores that need it has room for its `bytes`.
+    /// No receiver has enough free space for the snapshot.
     TooLarge {
         /// Approximate size.
         bytes: u64,
     },
-    /// The disk has too little room for a copy of the data.
+    /// The local disk has too little space for a copy of the data.
     NoRoom,
-    /// Anything else. Ask again later.
+    /// Any other reason. Retry later.
     NotNow,
 }
 
-/// Region peer → snapshot actor. Ask. The snapshot of what is applied now; its index may be larger
-/// than at the time of asking. If no snapshot can be made now, both reply channels are closed without an answer;
-/// ask again later.
+/// RegionPeer → snapshot actor: generate a snapshot of the applied state. Its index may be higher
+/// than at the time of the request. If generation cannot start now, both reply channels are closed
+/// without a reply; retry later.
 #[derive(Debug)]
 pub struct GenerateSnapshot {
-    /// Which Region of this Store.
     pub region: RegionId,
-    /// Who needs it.
     pub to: Receivers,
-    /// Told when the making begins: the index that the snapshot will have.
+    /// Receives the snapshot's index when generation starts.
     pub begun: ReplyTo<LogIndex>,
-    /// The snapshot, or why there is none.
     pub reply: ReplyTo<Result<GeneratedSnapshot, NoSnapshot>>,
 }
 
@@ -66,15 +63,14 @@ impl Message for GenerateSnapshot {
     }
 }
 
-/// Region peer → snapshot actor. Ask. Retried for up to `keep_generated`. The folder is removed when the last send of it
-/// is over.
+/// RegionPeer → snapshot actor: send a snapshot, retrying for up to `keep_generated`. Its directory
+/// is removed when the last transfer that uses it finishes.
 #[derive(Debug)]
 pub struct SendSnapshot {
-    /// To which Store.
     pub to: StoreId,
-    /// What; its folder comes from [`GeneratedSnapshot`].
+    /// Its directory comes from [`GeneratedSnapshot`].
     pub snapshot: OutgoingSnapshot,
-    /// Did all of it arrive? Raft wants to know (`report_snapshot`).
+    /// Whether the whole snapshot arrived, for raft-rs's `report_snapshot`.
     pub reply: ReplyTo<bool>,
 }
 
@@ -87,7 +83,7 @@ impl Message for SendSnapshot {
     }
 }
 
-/// Worker → snapshot actor. Must: a slot is free again.
+/// Worker → snapshot actor: generation has finished, freeing a slot.
 struct SnapshotGenerated {
     ticket: Ticket,
 }
@@ -97,7 +93,7 @@ impl Message for SnapshotGenerated {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → snapshot actor. Must: the next look is planned when this one is over.
+/// Worker → snapshot actor: the directory scan has finished; schedule the next one.
 struct FoldersListed {
     folders: Vec<(String, u64)>,
     needed: BTreeSet<String>,
@@ -108,38 +104,31 @@ impl Message for FoldersListed {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// What the snapshot actor of a Store needs.
+/// Dependencies of a Store's snapshot actor.
 #[derive(Clone)]
 pub struct SnapshotParts {
-    /// The environment.
     pub env: Env,
-    /// Which Store.
     pub store: StoreId,
-    /// Its engine.
     pub engine: Arc<dyn KvEngine>,
-    /// Makes snapshots; one or two threads.
+    /// Generates snapshots; one or two threads.
     pub worker: Arc<dyn Worker>,
-    /// Sends.
     pub transport: Arc<dyn Transport>,
-    /// The Store's snapshot folder.
+    /// The Store's snapshot directory.
     pub folder: PathBuf,
-    /// Limits.
     pub options: SnapshotOptions,
 }
 
-/// Where to send the actor's messages. Stays valid over restarts.
+/// Ports for messaging the snapshot actor. They remain valid across restarts.
 #[derive(Clone, Debug)]
 pub struct SnapshotPorts {
-    /// Makes snapshots.
     pub generate: Port<GenerateSnapshot>,
-    /// Sends snapshots.
     pub send: Port<SendSnapshot>,
-    /// Received snapshots that the clean-up shall leave alone.
+    /// Received snapshots that cleanup must not remove.
     pub in_use: FoldersInUse,
 }
 
-/// Starts the snapshot actor of a Store under `parent`, on the arbiter of the caller. Before it, the
-/// Store removes [`folders::left_over`].
+/// Starts a Store's snapshot actor under `parent`, on the caller's arbiter. The Store removes
+/// [`folders::left_over`] first.
 #[must_use]
 pub fn start(parts: SnapshotParts, parent: ActorId) -> (SnapshotPorts, ChildHandle) {
     let slot = MailboxSlot::empty();
@@ -160,7 +149,7 @@ where
     })
 }
 
-/// The actor.
+/// Generates, sends and cleans up a Store's snapshots.
 pub struct SnapshotActor {
     core: SnapshotCore,
     parts: SnapshotParts,
@@ -190,7 +179,7 @@ impl SnapshotActor {
         }
     }
 
-    /// The only place with effects.
+    /// Performs the side effect that the core requested.
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         match output {
             Output::Generate(ticket) => self.generate(ticket, cx),
@@ -242,7 +231,7 @@ impl SnapshotActor {
         };
         cx.spawn(sending, move |actor, result, cx| {
             if let Err(error) = &result {
-                tracing::warn!(store = %to, %error, "a snapshot did not arrive");
+                tracing::warn!(store = %to, %error, "failed to send a snapshot");
             }
             actor.step(Input::Sent { ticket, arrived: result.is_ok() }, cx);
         });
@@ -251,16 +240,16 @@ impl SnapshotActor {
 
 fn why_none(region: RegionId, error: &GenerateError) -> NoSnapshot {
     if let GenerateError::TooLarge { bytes } = error {
-        // It may last for days, and PD's leader and `/v1/regions` show it.
-        tracing::debug!(%region, %error, "no snapshot is made");
+        // Debug level only: this may last for days, and the PD leader and `/v1/regions` report it.
+        tracing::debug!(%region, %error, "skipped generating a snapshot");
         return NoSnapshot::TooLarge { bytes: *bytes };
     }
-    tracing::warn!(%region, error = with_causes(error), "a snapshot could not be made");
+    tracing::warn!(%region, error = with_causes(error), "failed to generate a snapshot");
     let lacks_room = matches!(error, GenerateError::NoRoom { .. });
     if lacks_room { NoSnapshot::NoRoom } else { NoSnapshot::NotNow }
 }
 
-/// Tells the actor that a job is over, also when the job panics.
+/// Notifies the actor on drop that a job has finished, even if the job panics.
 struct Back {
     mailbox: Mailbox<SnapshotActor>,
     ticket: Ticket,
@@ -268,12 +257,12 @@ struct Back {
 
 impl Drop for Back {
     fn drop(&mut self) {
-        // Refused only when this life of the actor is over.
+        // This fails only if this incarnation of the actor has stopped.
         let _ = self.mailbox.tell(SnapshotGenerated { ticket: self.ticket });
     }
 }
 
-/// The only timer: a look at the folders.
+/// Token of the only timer, which triggers a cleanup scan.
 const CLEAN: u64 = 0;
 
 impl Acts for SnapshotActor {
@@ -288,7 +277,7 @@ impl Acts for SnapshotActor {
         let (mailbox, in_use) = (cx.mailbox(), self.in_use.clone());
         self.parts.worker.run(Box::new(move || {
             let listed = look(engine.as_ref(), &folder, &in_use).unwrap_or_else(|error| {
-                tracing::warn!(error, "cannot look through the snapshot folder");
+                tracing::warn!(error, "cannot scan the snapshot directory");
                 FoldersListed { folders: Vec::new(), needed: BTreeSet::new() }
             });
             let _ = mailbox.tell(listed);
@@ -301,14 +290,14 @@ fn look(
     parent: &Path,
     in_use: &FoldersInUse,
 ) -> Result<FoldersListed, String> {
-    // Names first: a folder that comes in between is not listed, and so not removed.
+    // List the names first, so that a directory created in the meantime is never removed.
     let names = folders::list(parent).map_err(|error| error.to_string())?;
     let with_bytes = |name: String| {
         let bytes = folders::bytes(&parent.join(&name));
         (name, bytes)
     };
     let folders = names.into_iter().map(with_bytes).collect();
-    // In this order: a folder is released only after no row names it any more.
+    // Order matters: a directory is released only after no row refers to it.
     let mut needed = in_use.list();
     needed.extend(folders::needed(engine).map_err(|error| with_causes(&error))?);
     Ok(FoldersListed { folders, needed })
@@ -360,7 +349,7 @@ impl ChildSpec for Spec {
     }
 
     fn policy(&self) -> Policy {
-        // It holds only requests that are asked again, and replicas cannot catch up without it.
+        // Always restart: lost requests are repeated, and replicas need this actor to catch up.
         Policy { restarts: u32::MAX - 1, ..Policy::default() }
     }
 

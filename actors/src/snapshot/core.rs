@@ -1,22 +1,21 @@
-//! What the snapshot actor decides: which snapshots are made, when they are sent again, and which folders go.
-//! Pure.
+//! The pure core of the snapshot actor: decides which snapshots to generate, when to retry a
+//! transfer and which directories to remove.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_types::{Moment, StoreId};
 
-/// Limits of a Store's snapshots.
+/// Limits and timeouts for a Store's snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotOptions {
-    /// Snapshots made at the same time. An urgent one may exceed this limit and `sending` by one.
+    /// Maximum concurrent generations. An urgent request may exceed this and `sending` by one.
     pub generating: usize,
-    /// No new snapshot is made for a Store while this many are on their way to it. At least 1.
+    /// No snapshot is generated for a Store while this many are in flight to it. At least 1.
     pub sending: usize,
-    /// A made snapshot is removed if nobody has sent it for this long, or its receiver has refused it for this
-    /// long.
+    /// A generated snapshot is removed after going unsent, or failing to send, for this long.
     pub keep_generated: Duration,
-    /// A received snapshot that has not grown and that no replica takes in is removed after this time.
+    /// A received snapshot is removed after this long without growing, unless a replica needs it.
     pub keep_received: Duration,
-    /// Time between two looks at the folders.
+    /// Interval between cleanup scans.
     pub clean_every: Duration,
 }
 
@@ -32,73 +31,64 @@ impl Default for SnapshotOptions {
     }
 }
 
-/// Pause before a snapshot is sent again; it doubles each time.
+/// Initial backoff before a snapshot is re-sent; doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// Number of a request.
+/// Identifies a request.
 pub type Ticket = u64;
 
-/// Who needs a snapshot. It will go to one of them.
+/// The Stores that need a snapshot. It is sent to one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Receivers {
-    /// Their Stores.
     pub stores: Vec<StoreId>,
-    /// Bytes of the largest snapshot that one of them has room for.
+    /// Size in bytes of the largest snapshot that any receiver has space for.
     pub room: u64,
-    /// The Region commits nothing until one of them has caught up.
+    /// The Region cannot commit until one of the receivers has caught up.
     pub is_urgent: bool,
 }
 
-/// What happens.
+/// An input to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Someone asks for a snapshot.
-    Generate {
-        /// Number of the request.
-        ticket: Ticket,
-        /// Who needs it.
-        to: Receivers,
-    },
-    /// It was made, or could not be.
+    /// A peer requests a snapshot.
+    Generate { ticket: Ticket, to: Receivers },
+    /// Generation succeeded or failed.
     Generated(Ticket),
-    /// Someone asks to send what lies in `folder`.
+    /// A peer requests that the snapshot in `folder` be sent.
     Send {
-        /// Number of the request.
         ticket: Ticket,
-        /// Store that gets the snapshot.
         to: StoreId,
-        /// Name of the folder.
+        /// The directory's name, without its path.
         folder: String,
     },
-    /// An attempt to send it is over.
+    /// A send attempt has finished.
     Sent {
-        /// Number of the request.
         ticket: Ticket,
-        /// Did all of it arrive?
+        /// Whether the whole snapshot arrived.
         arrived: bool,
     },
-    /// A look at the folders.
+    /// The result of a cleanup scan.
     Listed {
-        /// All that are there, and their bytes.
+        /// Name and size in bytes of every snapshot directory.
         folders: Vec<(String, u64)>,
-        /// Those that a replica still needs.
+        /// Directories that a replica still needs.
         needed: BTreeSet<String>,
     },
 }
 
-/// What to do.
+/// An action for the actor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Make the snapshot.
+    /// Generate the snapshot.
     Generate(Ticket),
-    /// Make no snapshot now.
+    /// Reject the request to generate a snapshot.
     Refuse(Ticket),
-    /// Send the snapshot after a pause.
+    /// Send the snapshot after the given delay.
     Send(Ticket, Duration),
-    /// Tell the asker whether the snapshot arrived.
+    /// Report to the requester whether the snapshot arrived.
     Report(Ticket, bool),
-    /// Remove the folder.
+    /// Remove the named directory.
     Remove(String),
 }
 
@@ -107,29 +97,29 @@ pub enum Output {
 struct Transfer {
     to: StoreId,
     folder: String,
-    /// When it failed first.
+    /// Time of the first failure.
     failed: Option<Moment>,
-    /// Before the next attempt.
+    /// Backoff before the next attempt.
     pause: Duration,
 }
 
-/// The pure part.
+/// Tracks snapshot generations, transfers and the age of snapshot directories.
 #[derive(Debug)]
 pub struct SnapshotCore {
     options: SnapshotOptions,
     generating: BTreeSet<Ticket>,
     transfers: BTreeMap<Ticket, Transfer>,
-    /// Bytes of each folder, and since when it has had so many. A transfer may take hours.
+    /// Each directory's size and when it last changed. Age alone is no guide: transfers can take hours.
     seen: BTreeMap<String, (u64, Moment)>,
 }
 
-/// Prefix of the folders of made snapshots.
+/// Directory name prefix for generated snapshots.
 pub const GENERATED: &str = "gen-";
-/// Prefix of the folders of received snapshots.
+/// Directory name prefix for received snapshots.
 pub const RECEIVED: &str = "recv-";
 
 impl SnapshotCore {
-    /// Nothing to do yet.
+    /// Creates an idle core.
     #[must_use]
     pub fn new(options: SnapshotOptions) -> Self {
         Self {
@@ -140,7 +130,7 @@ impl SnapshotCore {
         }
     }
 
-    /// Takes `input` at `now`.
+    /// Processes `input` at `now` and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Generate { ticket, to } => out.push(self.on_generate(ticket, &to)),
@@ -157,9 +147,9 @@ impl SnapshotCore {
         }
     }
 
-    /// Refuses if no receiver keeps up; otherwise waiting snapshots would fill the disk. Requests are not
-    /// queued: the Region asks again, perhaps for another Store. An urgent request may exceed both limits by one, so
-    /// that others do not keep it out.
+    /// Rejects the request if no receiver is keeping up, or unsent snapshots would fill the disk.
+    /// Requests are not queued: the Region retries, perhaps for another Store. An urgent request
+    /// may exceed both limits by one, so that it is not starved.
     fn on_generate(&mut self, ticket: Ticket, to: &Receivers) -> Output {
         let more = usize::from(to.is_urgent);
         let sent_to = |store| self.transfers.values().filter(|one| one.to == store).count();
@@ -171,7 +161,7 @@ impl SnapshotCore {
         Output::Generate(ticket)
     }
 
-    /// To send a snapshot again costs much less than to make a new one.
+    /// Retries a failed transfer, which is much cheaper than generating a new snapshot.
     fn on_sent(&mut self, now: Moment, ticket: Ticket, arrived: bool, out: &mut Vec<Output>) {
         let Some(transfer) = self.transfers.get_mut(&ticket) else { return };
         let failed = *transfer.failed.get_or_insert(now);
@@ -182,7 +172,7 @@ impl SnapshotCore {
         }
         out.push(Output::Report(ticket, arrived));
         let Some(Transfer { folder, .. }) = self.transfers.remove(&ticket) else { return };
-        // Nothing but what was made here is removed, whatever a sender names.
+        // Remove only locally generated snapshots, whatever directory the request names.
         if folder.starts_with(GENERATED) && !self.is_used(&folder) {
             self.seen.remove(&folder);
             out.push(Output::Remove(folder));

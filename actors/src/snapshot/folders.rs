@@ -1,4 +1,4 @@
-//! The snapshot folder of a Store: names, creation, what is still needed, clean-up.
+//! Manages a Store's snapshot directories: naming, creation, usage tracking and cleanup.
 use super::core::{GENERATED, RECEIVED};
 use crate::env::Env;
 use std::collections::BTreeSet;
@@ -16,22 +16,19 @@ use troupe_types::pd::{NEEDED_TO_INSTALL, snapshot_fits};
 use troupe_types::raft_message::SnapshotFile;
 use troupe_types::{KeyRange, LogIndex, RegionId, codec};
 
-/// A new folder that is removed again unless it is kept.
+/// A new snapshot directory, removed on drop unless it is kept.
 pub struct Folder {
     path: PathBuf,
     is_kept: bool,
-    /// If set, the folder is removed on a background thread, not by the thread that drops it.
+    /// If set, the directory is removed on a background thread instead of the dropping thread.
     remove_in_background: Option<Env>,
 }
 
-/// Tells folders of the same snapshot apart; names left by an earlier process are skipped.
+/// Distinguishes directories for the same snapshot; names left by an earlier process are skipped.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 impl Folder {
-    /// Creates `<prefix><region>-<index>-<n>` in `parent`, which is made if needed.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Creates `<prefix><region>-<index>-<n>` in `parent`, creating `parent` too if needed.
     pub fn create(
         parent: &Path,
         prefix: &str,
@@ -50,28 +47,25 @@ impl Folder {
         }
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// For threads that must not wait for the disk.
+    /// Moves the removal on drop to a background thread, for callers that must not block on disk.
     #[must_use]
     pub fn discarded_by(mut self, env: &Env) -> Self {
         self.remove_in_background = Some(env.clone());
         self
     }
 
-    /// Creates the empty files of a snapshot and takes up the room for them, so that snapshots which arrive at
-    /// the same time do not count on the same free bytes.
-    ///
-    /// # Errors
-    /// The file system refused.
+    /// Creates the snapshot's empty files and preallocates their space, so that concurrent
+    /// transfers do not count on the same free bytes.
     pub fn allocate(&self, files: &[SnapshotFile]) -> io::Result<()> {
         for (number, meta) in files.iter().enumerate() {
             let file = std::fs::File::create_new(self.path.join(number.to_string()))?;
-            // Lengths stay: they tell the clean-up that a snapshot still arrives.
+            // Keep the file length: cleanup watches it to detect a transfer in progress.
             let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
             match rustix::fs::fallocate(&file, flags, 0, meta.bytes.max(1)) {
                 Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
@@ -81,7 +75,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Keeps it.
+    /// Cancels the removal on drop and returns the path.
     #[must_use]
     pub fn keep(mut self) -> PathBuf {
         self.is_kept = true;
@@ -101,31 +95,31 @@ impl Drop for Folder {
     }
 }
 
-/// Removes a folder on a new background thread.
+/// Removes a directory on a new background thread.
 pub fn discard(env: &Env, folder: PathBuf) {
     env.spawner.worker("discard", 1).run(Box::new(move || remove(&folder)));
 }
 
-/// Bytes of a file that are freed at once.
+/// Bytes freed per step when a large file is deleted.
 const FREED_AT_ONCE: u64 = 8 << 20;
 
-/// Removes a folder, throttled. A missing folder is no error; one that cannot be removed is left to the
-/// clean-up.
+/// Removes a directory at a throttled rate. A missing directory is not an error; one that cannot be
+/// removed is left for the periodic cleanup.
 pub fn remove(path: &Path) {
     shorten_files(path);
     if let Err(error) = std::fs::remove_dir_all(path)
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "cannot remove a snapshot folder");
+        tracing::warn!(path = %path.display(), %error, "cannot remove a snapshot directory");
     }
 }
 
-/// Frees the blocks of large files below `path` bit by bit. Files that cannot be shortened stay as they are.
+/// Gradually truncates the large files under `path`, skipping any that cannot be truncated.
 fn shorten_files(path: &Path) {
     for entry in std::fs::read_dir(path).into_iter().flatten().filter_map(Result::ok) {
         match entry.metadata() {
             Ok(found) if found.is_dir() => shorten_files(&entry.path()),
-            // A file with a second link belongs to the engine, which has taken it in.
+            // A file with a second hard link has been ingested and now belongs to the engine.
             Ok(found) if found.is_file() && found.nlink() == 1 => {
                 let _ = shorten(&entry.path(), found.blocks() * BLOCK_BYTES);
             }
@@ -137,7 +131,7 @@ fn shorten_files(path: &Path) {
 /// Unit of [`MetadataExt::blocks`], whatever the file system.
 const BLOCK_BYTES: u64 = 512;
 
-/// `bytes` are those on the disk: a file that was arriving has room behind its end.
+/// `bytes` is the allocated size, which exceeds the length of a partly received file.
 fn shorten(path: &Path, mut bytes: u64) -> io::Result<()> {
     let file = std::fs::OpenOptions::new().write(true).open(path)?;
     while bytes > FREED_AT_ONCE {
@@ -148,24 +142,25 @@ fn shorten(path: &Path, mut bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Does the disk of `path` have room for `bytes` more of a snapshot? Assumed if it does not tell.
+/// Returns whether the disk holding `path` fits `bytes` more snapshot data; `true` if unknown.
 #[must_use]
 pub fn has_room(path: &Path, bytes: u64) -> bool {
     space_of(path).is_none_or(|space| snapshot_fits(bytes, space))
 }
 
-/// Does the disk of `path` have room to link the files of a snapshot into the engine? Assumed if it does not tell.
+/// Returns whether the disk holding `path` has enough space to link a snapshot's files into the
+/// engine; `true` if unknown.
 #[must_use]
 pub fn has_room_to_install(path: &Path) -> bool {
     space_of(path).is_none_or(|(_, free)| free >= NEEDED_TO_INSTALL)
 }
 
-/// Folders of a Store whose snapshots wait to be installed, for hours perhaps. The clean-up leaves them
-/// alone. Cheap to clone.
+/// Directories of snapshots that are waiting, possibly for hours, to be installed. Cleanup skips
+/// them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct FoldersInUse(Arc<Mutex<BTreeSet<String>>>);
 
-/// Keeps a folder from the clean-up while it lives.
+/// Protects a directory from cleanup until dropped.
 #[derive(Debug)]
 pub struct Hold {
     all: FoldersInUse,
@@ -173,7 +168,7 @@ pub struct Hold {
 }
 
 impl FoldersInUse {
-    /// Holds `folder`, which has one holder at a time.
+    /// Protects `folder` from cleanup. A directory may have only one holder at a time.
     #[must_use]
     pub fn hold(&self, folder: &Path) -> Hold {
         let name = folder.file_name().map(|name| name.to_string_lossy().into_owned());
@@ -182,7 +177,7 @@ impl FoldersInUse {
         Hold { all: self.clone(), name }
     }
 
-    /// Names of all folders that are held.
+    /// Returns the names of all held directories.
     #[must_use]
     pub fn list(&self) -> BTreeSet<String> {
         self.names().clone()
@@ -199,7 +194,7 @@ impl Drop for Hold {
     }
 }
 
-/// Bytes of all files below `path`. What vanishes meanwhile does not count.
+/// Returns the total size of the files under `path`, ignoring any that are deleted concurrently.
 #[must_use]
 pub fn bytes(path: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
@@ -211,10 +206,7 @@ pub fn bytes(path: &Path) -> u64 {
     entries.filter_map(Result::ok).map(one).sum()
 }
 
-/// Names of all snapshot folders in `parent`.
-///
-/// # Errors
-/// The file system refused. A missing `parent` has none.
+/// Returns the names of all snapshot directories in `parent`; empty if `parent` does not exist.
 pub fn list(parent: &Path) -> io::Result<Vec<String>> {
     let entries = match std::fs::read_dir(parent) {
         Ok(entries) => entries,
@@ -232,10 +224,10 @@ pub fn list(parent: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Names of the folders that replicas were taking in when they were last seen.
+/// Returns the names of the directories that unfinished installations refer to.
 ///
 /// # Errors
-/// The engine cannot be read, or a row of it does not decode.
+/// Fails if the engine cannot be read or a replica state row cannot be decoded.
 pub fn needed(engine: &dyn KvEngine) -> Result<BTreeSet<String>, StorageError> {
     let mut names = BTreeSet::new();
     let mut damaged = None;
@@ -260,11 +252,11 @@ pub fn needed(engine: &dyn KvEngine) -> Result<BTreeSet<String>, StorageError> {
     damaged.map_or(Ok(names), Err)
 }
 
-/// Folders that an earlier process left in `parent` and no replica needs. Ask before the Store takes snapshots,
-/// and [`remove`] them.
+/// Returns the directories that an earlier process left in `parent` and that no replica needs. Call
+/// this before the Store accepts snapshots, and [`remove`] each one.
 ///
 /// # Errors
-/// The engine cannot be read, or the folder not be listed.
+/// Fails if the engine cannot be read or `parent` cannot be listed.
 pub fn left_over(parent: &Path, engine: &dyn KvEngine) -> Result<Vec<PathBuf>, StorageError> {
     let needed = needed(engine)?;
     let mut names = list(parent).map_err(|source| StorageError::Io {

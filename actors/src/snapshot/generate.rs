@@ -1,4 +1,4 @@
-//! Makes a snapshot: rows and files from one view of the engine. Blocks: runs on a worker.
+//! Generates a snapshot from one consistent view of the engine. Blocking; runs on a worker thread.
 use super::actor::GeneratedSnapshot;
 use super::core::GENERATED;
 use super::folders::{Folder, has_room};
@@ -11,38 +11,30 @@ use troupe_types::codec;
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 use troupe_types::{LogIndex, Region, RegionId};
 
-/// Why there is no snapshot.
+/// Why a snapshot could not be generated.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
-    /// The replica has no data to give.
-    #[error("Region {region} has no snapshot to give: {why}")]
-    NotServing {
-        /// Which Region.
-        region: RegionId,
-        /// Why.
-        why: &'static str,
-    },
-    /// Nobody who needs the snapshot has room for it.
-    #[error("no Store that needs it has room for {bytes} bytes")]
+    /// The replica has no usable data.
+    #[error("cannot generate a snapshot of Region {region}: {why}")]
+    NotServing { region: RegionId, why: &'static str },
+    /// No receiver has enough free space for the snapshot.
+    #[error("no receiving Store has enough free space for {bytes} bytes")]
     TooLarge {
         /// Approximate size of the snapshot.
         bytes: u64,
     },
     /// The disk is too full for a copy of the data.
-    #[error("cannot make a snapshot of Region {region}: not enough free disk space")]
-    NoRoom {
-        /// Region that the snapshot was to be made of.
-        region: RegionId,
-    },
+    #[error("cannot generate a snapshot of Region {region}: not enough free disk space")]
+    NoRoom { region: RegionId },
     /// The engine or the disk failed.
-    #[error("cannot make a snapshot: {0}")]
+    #[error("cannot generate a snapshot: {0}")]
     Storage(#[from] StorageError),
     /// A file operation failed.
-    #[error("cannot arrange the files of a snapshot")]
+    #[error("cannot prepare the snapshot files")]
     Io(#[from] std::io::Error),
 }
 
-/// A Region in one view of the engine, from which its snapshot is made.
+/// A consistent view of a Region, from which its snapshot is generated.
 pub struct RegionData {
     view: Arc<dyn KvSnapshot>,
     shape: Region,
@@ -50,10 +42,7 @@ pub struct RegionData {
 }
 
 impl RegionData {
-    /// `region` as it is now.
-    ///
-    /// # Errors
-    /// [`GenerateError`]
+    /// Captures the current state of `region`.
     pub fn of(engine: &dyn KvEngine, region: RegionId) -> Result<Self, GenerateError> {
         let view = engine.snapshot();
         let shape = shape(view.as_ref(), region)?;
@@ -61,26 +50,21 @@ impl RegionData {
         Ok(Self { view, shape, applied })
     }
 
-    /// Last applied entry.
+    /// Returns the applied index of the view.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         self.applied.applied
     }
 
-    /// Fails if a snapshot would take more than `room` bytes.
-    ///
-    /// # Errors
-    /// [`GenerateError::TooLarge`]
+    /// Fails with [`GenerateError::TooLarge`] if the estimated size exceeds `room` bytes.
     pub fn check_size(&self, engine: &dyn KvEngine, room: u64) -> Result<(), GenerateError> {
-        // An empty one needs a disk that is not full, too.
+        // Even an empty snapshot cannot go to a full disk.
         let bytes = engine.approximate_bytes(&self.shape.range.data_range()).max(1);
         if bytes > room { Err(GenerateError::TooLarge { bytes }) } else { Ok(()) }
     }
 
-    /// Makes the snapshot in a new folder of `parent`. Takes a while.
-    ///
-    /// # Errors
-    /// [`GenerateError`]; nothing is left in `parent`.
+    /// Writes the snapshot to a new subdirectory of `parent`, which may take a long time. Leaves
+    /// nothing in `parent` on failure.
     pub fn export(
         self,
         engine: &dyn KvEngine,
@@ -93,7 +77,7 @@ impl RegionData {
         if !has_room(folder.path(), engine.approximate_bytes(&range)) {
             return Err(GenerateError::NoRoom { region: shape.id });
         }
-        // A folder of its own, so that the engine's names cannot collide with ours.
+        // Use a subdirectory, so that the engine's file names cannot collide with ours.
         let raw = folder.path().join("export");
         std::fs::create_dir(&raw)?;
         let exported = engine.export(view.as_ref(), &range, &raw)?;
@@ -123,7 +107,7 @@ fn shape(view: &dyn KvSnapshot, region: RegionId) -> Result<Region, GenerateErro
     match state {
         ReplicaState::Normal { region, .. } => Ok(region),
         ReplicaState::Uninitialised { .. } => Err(not_serving("it has no data yet")),
-        ReplicaState::Applying { .. } => Err(not_serving("it takes a snapshot in")),
+        ReplicaState::Applying { .. } => Err(not_serving("it is installing a snapshot")),
         ReplicaState::Tombstone { .. } => Err(not_serving("it was destroyed")),
         ReplicaState::Quarantined { .. } => Err(not_serving("it is in quarantine")),
     }

@@ -1,28 +1,27 @@
-//! Limits bytes a second with a token bucket. Pure.
+//! A pure token bucket for limiting bandwidth.
 use std::time::Duration;
 use troupe_types::Moment;
 
-/// A bucket that fills with `rate` tokens a second, up to a quarter of a second's worth. One token is
-/// one byte.
+/// A bucket that refills at `rate` tokens per second and holds a quarter of a second's worth. One
+/// token is one byte.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     rate: u64,
-    /// Moment up to which all tokens are spent; may lie in the future.
+    /// The time up to which all tokens are spent; may be in the future.
     spent_until: Moment,
 }
 
-/// What an idle bucket saves up.
+/// The maximum refill time that an idle bucket accumulates.
 const BURST: Duration = Duration::from_millis(250);
 
 impl TokenBucket {
-    /// A full bucket. `rate` is bytes a second; 0 = no limit.
+    /// Creates a full bucket. `rate` is in bytes per second; 0 means unlimited.
     #[must_use]
     pub fn new(rate: u64, now: Moment) -> Self {
         Self { rate, spent_until: before(now, BURST) }
     }
 
-    /// Spends `bytes` and answers how long to wait before using them. Takes turns: who asks later
-    /// waits longer.
+    /// Reserves `bytes` and returns how long to wait before using them. Callers are served in order.
     pub fn take(&mut self, now: Moment, bytes: u64) -> Duration {
         if self.rate == 0 {
             return Duration::ZERO;

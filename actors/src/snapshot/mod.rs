@@ -1,4 +1,4 @@
-//! Region snapshots of one Store: made, sent, received, cleaned up.
+//! Generates, sends, receives and cleans up the Region snapshots of one Store.
 //!
 //! ```text
 //! RegionPeer ──GenerateSnapshot──► Snapshot actor ──job──► worker: engine.export → snap/gen-…/0, 1, …
@@ -8,24 +8,25 @@
 //! ```
 //! | message | from | class |
 //! |---|---|---|
-//! | [`GenerateSnapshot`] | a Region peer whose follower lags behind its log | Ask |
-//! | [`SendSnapshot`] | the same, once Raft has made its message | Ask |
+//! | [`GenerateSnapshot`] | a RegionPeer whose follower needs truncated entries | Ask |
+//! | [`SendSnapshot`] | that peer, once Raft has produced the snapshot message | Ask |
 //!
-//! Shape, index, term and data of a snapshot come from *one* view of the engine, so they agree
-//! whatever is applied meanwhile. No snapshot is made for a Store while `sending` others are on their way to it.
-//! One that does not arrive is sent again, with growing pauses, before Raft is told: making a new one reads and
-//! writes the whole Region. Folders: `gen-<region>-<index>-<n>` live until the last send that
-//! uses them is over; `recv-…` until their replica has taken them in. What a crash leaves behind is
-//! removed at the next start, what is forgotten at run time when it has not grown for a
-//! while and nobody uses it.
+//! A snapshot's descriptor, index, term and data come from *one* view of the engine, so they are
+//! consistent despite concurrent applies. No snapshot is generated for a Store while `sending`
+//! others are in flight to it. A failed transfer is retried with backoff before Raft is notified,
+//! because generating a new snapshot reads and writes the whole Region.
+//!
+//! A `gen-<region>-<index>-<n>` directory lives until its last transfer finishes, and a `recv-…`
+//! directory until its replica has installed it. Leftovers from a crash are removed at the next
+//! start. At run time, an unused directory is removed once it has stopped growing for a while.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: what is made and sent now, age of folders |
-//! | [`limiter`] | pure: bytes a second |
-//! | [`actor`] | messages, and the shell |
-//! | [`generate`] | the blocking part: rows and files from one view of the engine |
-//! | [`folders`] | names, room on the disk, who uses which, clean-up |
+//! | [`core`] | pure: what to generate and send, and when directories expire |
+//! | [`limiter`] | pure: bandwidth limit |
+//! | [`actor`] | messages and the actor shell |
+//! | [`generate`] | the blocking part: exports files from one view of the engine |
+//! | [`folders`] | directory names, disk space, usage tracking and cleanup |
 pub mod actor;
 pub mod core;
 pub mod folders;

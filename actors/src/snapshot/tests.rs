@@ -1,4 +1,4 @@
-//! Slots, ages, rates, and that all parts of a snapshot come from one view of the engine.
+//! Tests of concurrency limits, directory cleanup, rate limiting and snapshot consistency.
 use super::actor::GeneratedSnapshot;
 use super::core::{Input, Output, Receivers, SnapshotCore, SnapshotOptions};
 use super::folders::{self, Folder};
@@ -29,7 +29,7 @@ fn an_idle_bucket_allows_a_burst_and_then_its_rate() {
     let mut bucket = TokenBucket::new(1000, START);
     assert_eq!(bucket.take(START, 250), Duration::ZERO);
     assert_eq!(bucket.take(START, 500), Duration::from_millis(500));
-    assert_eq!(bucket.take(START, 500), Duration::from_secs(1), "later askers wait longer");
+    assert_eq!(bucket.take(START, 500), Duration::from_secs(1), "later callers wait longer");
     let later = START.after(Duration::from_secs(60));
     assert_eq!(bucket.take(later, 250), Duration::ZERO, "an idle minute saves only the burst");
     assert_eq!(bucket.take(later, 100), Duration::from_millis(100));
@@ -76,8 +76,8 @@ fn a_few_snapshots_are_made_at_a_time() {
     assert_eq!(step(&mut core, START, wanted_by(4, &[2])), [Output::Generate(4)]);
 }
 
-/// A node came back, and 500 Regions made snapshots for it much faster than it took them: the disks of the
-/// leaders filled up.
+/// Regression: when a node came back, 500 Regions generated snapshots much faster than it could
+/// receive them, filling the leaders' disks.
 #[test]
 fn none_is_made_for_a_store_that_has_not_taken_the_last() {
     let mut core = core();
@@ -98,10 +98,11 @@ fn an_urgent_snapshot_does_not_wait_for_others() {
     assert_eq!(step(&mut core, START, urgent(5, 2)), [Output::Refuse(5)], "one at a time");
     step(&mut core, START, Input::Generated(4));
     step(&mut core, START, send_to(4, 2, "gen-8-10-0"));
-    assert_eq!(step(&mut core, START, urgent(6, 2)), [Output::Refuse(6)], "one on its way");
+    assert_eq!(step(&mut core, START, urgent(6, 2)), [Output::Refuse(6)], "one is in flight");
 }
 
-/// A follower without room refused its snapshot, and a healthy leader made the next one each second, for ever.
+/// Regression: a follower with a full disk rejected its snapshot, and the leader generated a new one
+/// every second.
 #[test]
 fn a_refused_snapshot_is_sent_again_and_not_made_again() {
     let mut core = core();
@@ -110,7 +111,7 @@ fn a_refused_snapshot_is_sent_again_and_not_made_again() {
     let mut out = step(&mut core, now, send_to(1, 2, folder));
     let mut attempts = 0;
     while let [Output::Send(1, pause)] = out[..] {
-        assert!(pause <= Duration::from_secs(10), "there may be room again");
+        assert!(pause <= Duration::from_secs(10), "the backoff is capped");
         now = now.after(pause);
         attempts += 1;
         out = step(&mut core, now, Input::Sent { ticket: 1, arrived: false });
@@ -166,10 +167,10 @@ fn forgotten_folders_go_by_age_unless_they_are_needed() {
     assert_eq!(step(&mut core, later, listed()), [Output::Remove("gen-1-1-0".to_owned())]);
     let much_later = START.after(Duration::from_secs(3601));
     let out = step(&mut core, much_later, listed());
-    assert_eq!(out, [Output::Remove("recv-2-1-0".to_owned())], "the other one is a new name again");
+    assert_eq!(out, [Output::Remove("recv-2-1-0".to_owned())], "gen-1-1-0 counts as new again");
 }
 
-/// A transfer that took longer than folders are kept lost its files again and again.
+/// Regression: a transfer that outlasted the retention time kept losing its files.
 #[test]
 fn a_folder_that_grows_is_not_forgotten() {
     let mut core = core();
@@ -178,7 +179,7 @@ fn a_folder_that_grows_is_not_forgotten() {
         let folders = [("recv-2-1-0", n), ("gen-3-1-0", n)];
         assert_eq!(step(&mut core, minute(n), listed(&folders, &[])), [], "after {n} minutes");
     }
-    // Then the sender is gone.
+    // The sender disappears, so the directories stop growing.
     let folders = [("recv-2-1-0", 199), ("gen-3-1-0", 199)];
     assert_eq!(step(&mut core, minute(258), listed(&folders, &[])).len(), 1);
     assert_eq!(step(&mut core, minute(259), listed(&folders[..1], &[])).len(), 1);
@@ -206,7 +207,7 @@ fn the_size_of_a_folder_counts_files_below_it() {
     assert!(folders::has_room(parent.path(), 0) && !folders::has_room(parent.path(), u64::MAX));
 }
 
-/// Several snapshots arrived at once, and each counted on all the free bytes.
+/// Regression: several snapshots arrived concurrently, each counting on all of the free space.
 #[test]
 fn a_snapshot_that_arrives_takes_up_its_room_at_once() {
     let parent = tempfile::tempdir().unwrap();
@@ -215,16 +216,16 @@ fn a_snapshot_that_arrives_takes_up_its_room_at_once() {
     folder.allocate(&[file(1 << 20), file(0)]).unwrap();
     let found = std::fs::metadata(folder.path().join("0")).unwrap();
     assert!(found.blocks() * 512 >= 1 << 20, "{} blocks", found.blocks());
-    assert_eq!(folders::bytes(folder.path()), 0, "the clean-up sees what has arrived");
+    assert_eq!(folders::bytes(folder.path()), 0, "cleanup counts only the bytes received");
     assert!(folder.path().join("1").exists());
 }
 
-/// The engine in memory, with a write that comes between a snapshot's view and its export.
+/// An in-memory engine that can inject a write between taking a view and exporting it.
 #[derive(Default)]
 struct Engine {
     inner: MemoryEngine,
     during_export: Mutex<Option<WriteBatch>>,
-    /// It says that it holds more than any disk.
+    /// If set, reports a size larger than any disk.
     is_huge: AtomicBool,
 }
 
@@ -353,7 +354,7 @@ fn a_replica_without_data_gives_no_snapshot_and_leaves_nothing_behind() {
     assert_eq!(folders::list(parent.path()).unwrap(), Vec::<String>::new());
 }
 
-/// Snapshots for others filled the disk of a leader, which then stored no values any more.
+/// Regression: outgoing snapshots filled a leader's disk, so it could no longer store values.
 #[test]
 fn no_snapshot_is_made_without_room_for_it() {
     let engine = engine_with(vec![
@@ -385,7 +386,7 @@ fn all_folders_are_left_over_but_those_that_replicas_take_in() {
     assert_eq!(folders::left_over(parent.path(), &engine).unwrap(), left_over);
 }
 
-/// Large files are shortened before they are removed. The engine takes in the files of a snapshot by a second link.
+/// Large files are truncated before removal, but the engine ingests snapshot files by hard link.
 #[test]
 fn removing_a_folder_leaves_the_files_that_the_engine_has_taken_in() {
     let parent = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! The Store's actor. Messages: `messages.rs`. Guide: `mod.rs`. Decisions: `core.rs`. Disk work:
-//! `chores.rs`.
+//! The Store actor. See `mod.rs` for an overview, `messages.rs` for its messages, `core.rs` for its
+//! logic and `chores.rs` for its disk work.
 mod expiry;
 mod garbage;
 mod pd;
@@ -35,30 +35,30 @@ use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
 
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
-/// Time between two looks at how far the hand-over of leaders is.
+/// Interval at which a stopping Store checks on its leader transfers.
 const STOP_STEP: Duration = Duration::from_millis(50);
 
-/// Progress of a stop.
+/// State of a shutdown in progress.
 struct Stopping {
     until: Moment,
     reply: Option<ReplyTo<()>>,
     hand_overs: HandOvers,
 }
 
-/// See `mod.rs`.
+/// The actor that supervises a Store's replicas, runs its chores and reports to PD.
 pub struct Store {
     parts: StoreParts,
     me: Mailbox<Self>,
     timetable: Option<Timetable>,
     children: BTreeMap<RegionId, ChildHandle>,
-    /// Replicas out of service, with the shape that they know.
+    /// Quarantined replicas and their last known epochs.
     quarantined: BTreeMap<RegionId, (PeerId, RegionEpoch)>,
-    /// Replicas whose start may have been delayed, with the epoch they knew then. Entries stay after the start;
-    /// the router tells who runs. A replica never returns to its group, so a newer epoch without it proves that
-    /// it has left.
+    /// Replicas whose start may have been delayed, with their epoch at the time. Entries remain
+    /// after the start; the router shows which replicas are running. A replica never rejoins its
+    /// group, so a newer epoch without it proves that it was removed.
     starting: BTreeMap<RegionId, (PeerId, RegionEpoch)>,
-    /// Regions whose replica is being born, or enters or leaves quarantine: the worker, or Apply, has not
-    /// answered yet. What comes meanwhile is dropped; Raft sends it again.
+    /// Regions waiting for the worker or Apply to create, remove, quarantine or release their
+    /// replica. Messages that arrive in the meantime are dropped; Raft re-sends them.
     changing: BTreeSet<RegionId>,
     storm: Arc<Mutex<StormMeter>>,
     memory: Arc<EntryMemory>,
@@ -74,9 +74,9 @@ pub struct Store {
     stopping: Option<Stopping>,
     hand_overs: HandOvers,
     collector: Collector,
-    /// Is a Region being looked through for raw values that have ended?
+    /// Whether a scan for expired raw values is running.
     removing_ended: bool,
-    /// Looks at the disk: no flush may keep the Store from speaking to PD.
+    /// Checks free disk space. A dedicated thread, so that a flush cannot delay heartbeats to PD.
     looks: Arc<dyn Worker>,
 }
 
@@ -182,7 +182,7 @@ impl Store {
         }
     }
 
-    /// Chores that touch the disk run on the worker and come back as messages.
+    /// Runs a chore that touches the disk on the worker. Any result comes back as a message.
     fn on_disk(&self, name: &'static str, work: impl FnOnce() + Send + 'static) {
         self.parts.chores.run(essential(name, work));
     }
@@ -194,7 +194,7 @@ impl Store {
         self.heartbeat_under_way = true;
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         let me = self.me.clone();
-        self.looks.run(essential("the look at the disk", move || {
+        self.looks.run(essential("the disk space check", move || {
             let space = space.look(chores::or_fatal(engine.adapt_to_disk()));
             tell(&me, Measured { space, reports: Vec::new() });
         }));
@@ -230,7 +230,7 @@ impl Store {
         let (log, router) = (self.parts.log.clone(), self.parts.router.clone());
         self.on_disk("the Store's chores", move || {
             for (region, _) in chores::unless_full(log.purge()).unwrap_or_default() {
-                tracing::debug!(%region, "old entries hold back space of the log");
+                tracing::debug!(%region, "old entries are pinning Raft log files");
                 if let Some(handle) = router.get(region) {
                     let _ = handle.mailbox.tell(LogIsLarge);
                 }
@@ -240,7 +240,7 @@ impl Store {
 
     fn check_health(&self) {
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
-        self.looks.run(essential("the look at the disk", move || {
+        self.looks.run(essential("the disk space check", move || {
             space.look(chores::or_fatal(engine.adapt_to_disk()));
         }));
         let (engine, health) = (self.parts.engine.clone(), self.parts.health.clone());
@@ -259,17 +259,17 @@ impl Store {
         cx.wake_after(STOP_STEP, STOPPING);
     }
 
-    /// Hands leaders over if writes were refused for want of space.
+    /// Transfers leaders away if writes were rejected for lack of disk space.
     fn relieve_disk(&mut self) {
         let space = &self.parts.space;
         let (was_refused, log_waits) = (space.take_refused(), space.log_waits());
         if space.room() == Room::Enough && !log_waits {
             self.hand_overs = HandOvers::default();
         } else if was_refused {
-            // The system Region moves only if the log waits for room: it stores no client values, and each move
-            // stops PD for seconds.
+            // Move the system Region only if the log is blocked on a full disk: it stores no client
+            // values, and each move stalls PD for seconds.
             let asked = step_aside(&self.parts.router, &mut self.hand_overs, log_waits);
-            // Leadership that has come back since then goes only where there is room.
+            // If leadership has come back, transfer it again only to a replica with free space.
             for (region, _, handle) in leaders(&self.parts.router) {
                 if !asked.contains(&region) && (log_waits || region != SYSTEM_REGION) {
                     let _ = handle.mailbox.tell(StepAside { only_to_room: true });
@@ -292,7 +292,7 @@ impl Store {
         if let Some(reply) = self.stopping.as_mut().and_then(|stopping| stopping.reply.take()) {
             let engine = self.parts.engine.clone();
             self.on_disk("the Store's chores", move || {
-                // What a full disk does not take is applied again from the log.
+                // If the disk is full, the unflushed data is replayed from the log after a restart.
                 let _ = chores::unless_full(engine.make_durable());
                 reply.send(());
             });
@@ -300,7 +300,7 @@ impl Store {
     }
 }
 
-/// Asks leaders here to hand over, as far as `hand_overs` allows. Returns their Regions.
+/// Requests a transfer from each local leader that `hand_overs` selects. Returns their Regions.
 fn step_aside(
     router: &Router,
     hand_overs: &mut HandOvers,
@@ -315,7 +315,7 @@ fn step_aside(
     chosen
 }
 
-/// Leaders here that others could take over from, with their terms.
+/// Returns the local leaders of Regions with more than one replica, and their terms.
 fn leaders(router: &Router) -> Vec<(RegionId, Term, PeerHandle)> {
     let led = |(region, handle): (RegionId, PeerHandle)| {
         let delegate = handle.view.delegate()?;
@@ -325,7 +325,7 @@ fn leaders(router: &Router) -> Vec<(RegionId, Term, PeerHandle)> {
     router.list().into_iter().filter_map(led).collect()
 }
 
-/// Worker's news to the Store, which outlives its worker's jobs.
+/// Sends a worker's result to the Store, which outlives its worker's jobs.
 fn tell<M: Message>(store: &Mailbox<Store>, message: M)
 where
     Store: On<M>,
@@ -491,8 +491,8 @@ impl On<Measured> for Store {
     fn on(&mut self, message: Measured, cx: &mut Cx<'_, Self>) {
         if message.reports.is_empty() {
             self.space = message.space;
-            // Without new values the usual interval is enough, and each flush adds files that a full disk has no
-            // room to compact.
+            // Once values are rejected the normal interval is enough, and each extra flush adds
+            // files that a full disk has no space to compact.
             if self.parts.space.is_nearly_full() && self.parts.space.room() == Room::Enough {
                 self.cut_logs();
             }

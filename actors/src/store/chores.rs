@@ -1,5 +1,5 @@
-//! Disk work of a Store, on its worker's thread. A full disk postpones most chores; any other disk failure
-//! ends the process.
+//! A Store's disk work, run on its worker thread. A full disk postpones most chores; any other disk
+//! failure aborts the process.
 use super::core::{Unrouted, unrouted};
 use super::recovery;
 use troupe_storage::StorageError;
@@ -11,7 +11,7 @@ use troupe_storage::region_state::{
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{LogIndex, PeerId, Region, RegionId, codec};
 
-/// The value, or the end of the process.
+/// Unwraps `result`, aborting the process on an error.
 pub fn or_fatal<T>(result: Result<T, StorageError>) -> T {
     match result {
         Ok(value) => value,
@@ -19,7 +19,7 @@ pub fn or_fatal<T>(result: Result<T, StorageError>) -> T {
     }
 }
 
-/// As [`or_fatal`], but `None` if the disk is full: the chore is done another time.
+/// Like [`or_fatal`], but returns `None` if the disk is full, so the chore can be retried later.
 pub fn unless_full<T>(result: Result<T, StorageError>) -> Option<T> {
     match result {
         Err(StorageError::DiskFull) => None,
@@ -27,8 +27,8 @@ pub fn unless_full<T>(result: Result<T, StorageError>) -> Option<T> {
     }
 }
 
-/// Makes applied data durable, and answers how far that is for each of `regions`; `None` if the disk is
-/// full.
+/// Makes applied data durable and returns the durable applied index of each of `regions`, or `None`
+/// if the disk is full.
 pub fn durable_indexes(
     engine: &dyn KvEngine,
     regions: &[RegionId],
@@ -43,7 +43,7 @@ pub fn durable_indexes(
     Some(regions.iter().filter_map(durable).collect())
 }
 
-/// Creates the first replicas that PD asks for and notes that this was done.
+/// Creates the initial replicas that PD requested and marks the Store as bootstrapped.
 pub fn bootstrap(engine: &dyn KvEngine, ident: &StoreIdent, regions: &[Region]) -> Vec<RegionId> {
     let created = or_fatal(recovery::create_replicas(engine, ident.store, regions));
     let ident = StoreIdent { bootstrapped: true, ..ident.clone() };
@@ -52,7 +52,8 @@ pub fn bootstrap(engine: &dyn KvEngine, ident: &StoreIdent, regions: &[Region]) 
     created
 }
 
-/// Decides on a message for a replica that does not run here, and notes the birth of a new one.
+/// Decides how to handle a message for a replica that is not running here, and writes the replica's
+/// state row if it is to be created.
 pub fn decide_birth(engine: &dyn KvEngine, envelope: &RaftEnvelope) -> Unrouted {
     let region = envelope.region;
     let decision = unrouted(or_fatal(recovery::replica_state(engine, region)).as_ref(), envelope);
@@ -62,8 +63,8 @@ pub fn decide_birth(engine: &dyn KvEngine, envelope: &RaftEnvelope) -> Unrouted 
     decision
 }
 
-/// Notes the birth of a replica that knows only its id. Buffered: if it is lost, the next message of
-/// its leader creates it again, and its votes lie in the Raft log.
+/// Records a new replica that knows only its id. The write is not synced: if it is lost, the
+/// leader's next message recreates the replica, and its votes are in the Raft log.
 fn create_uninitialised(engine: &dyn KvEngine, region: RegionId, peer: PeerId) {
     let state = ReplicaState::Uninitialised { peer };
     let put = Modify::Put(Cf::Raft, replica_key(region), codec::encode(&state).into());

@@ -1,30 +1,30 @@
-//! When a Store collects garbage. Pure: the work is done on a worker of its own.
+//! Decides when a Store runs garbage collection. Pure; a dedicated worker does the actual work.
 //!
-//! The engine is told each GC safe point that PD tells, and asked to collect when one is new, when it
-//! said that more is left, and after a long time anyway, for what compactions turned up meanwhile.
-//! Between two runs the Store rests for as long as the last one took, so that it spends no more than
-//! half of its time on this.
+//! Every GC safe point from PD is passed to the engine. A run starts when the safe point advances,
+//! when the last run left work undone, and otherwise at long intervals, to pick up garbage that
+//! compactions have exposed. After each run the Store waits for as long as the run took, so that it
+//! spends at most half of its time on garbage collection.
 use std::time::Duration;
 use troupe_types::{Moment, Timestamp};
 
-/// Habits of a Store that collects.
+/// Timing of a Store's garbage collection.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectOptions {
-    /// Rest between two runs, at least.
+    /// Minimum delay between runs.
     pub rest: Duration,
-    /// A run after so long even if no safe point is new.
+    /// Run after this long even if the safe point has not advanced.
     pub again_after: Duration,
 }
 
-/// See the module.
+/// Schedules garbage collection runs, one at a time.
 #[derive(Debug)]
 pub struct Collector {
     options: CollectOptions,
-    /// The newest that was heard; 0 = none.
+    /// The highest safe point received; 0 if none.
     safe_point: Timestamp,
-    /// Of the last run that is over.
+    /// The safe point of the last completed run.
     collected: Timestamp,
-    /// The run under way: its safe point, and since when.
+    /// The safe point and start time of the current run.
     running: Option<(Timestamp, Moment)>,
     has_more: bool,
     rests_until: Moment,
@@ -32,7 +32,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Nothing was heard yet.
+    /// Creates a collector that stays idle until it receives a safe point.
     #[must_use]
     pub fn new(options: CollectOptions) -> Self {
         Self {
@@ -46,12 +46,12 @@ impl Collector {
         }
     }
 
-    /// A safe point was heard; it may be an old one.
+    /// Records a safe point; a stale one is ignored.
     pub fn heard(&mut self, safe_point: Timestamp) {
         self.safe_point = self.safe_point.max(safe_point);
     }
 
-    /// Shall a run begin now? It has begun, if so.
+    /// Returns whether a run is due, and if so marks it as started.
     pub fn begin(&mut self, now: Moment) -> bool {
         let is_idle = self.running.is_none() && now >= self.rests_until;
         let is_worth_it = self.has_more
@@ -64,7 +64,7 @@ impl Collector {
         true
     }
 
-    /// The run is over.
+    /// Records that the current run has finished, and whether it left work undone.
     pub fn ended(&mut self, now: Moment, has_more: bool) {
         let Some((safe_point, since)) = self.running.take() else { return };
         self.collected = safe_point;

@@ -1,29 +1,29 @@
-//! Decisions of a Store. Pure.
+//! A Store's pure decision logic.
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{Moment, PeerId, RegionId, SYSTEM_REGION, Term};
 
-/// Something that a Store does again and again.
+/// A periodic task of a Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Chore {
     /// Tick the replicas.
     Tick,
-    /// Tell PD how the Store is.
+    /// Report the Store's status to PD.
     Heartbeat,
-    /// Make applied data durable and cut the logs behind it.
+    /// Make applied data durable and truncate the logs up to that point.
     CutLogs,
-    /// Free files of the Raft log.
+    /// Free obsolete Raft log files.
     PurgeLog,
-    /// Ask the engine for background errors.
+    /// Check the engine for background errors.
     CheckHealth,
-    /// Collect garbage and raw values that have ended, if it is time to.
+    /// Garbage-collect old versions and remove expired raw values, if due.
     Collect,
 }
 
 impl Chore {
-    /// All of them.
+    /// Every chore, in the order in which they run.
     pub const ALL: [Self; 6] = [
         Self::Tick,
         Self::Heartbeat,
@@ -34,20 +34,14 @@ impl Chore {
     ];
 }
 
-/// Times between two rounds of each chore.
+/// The interval of each [`Chore`].
 #[derive(Clone, Copy, Debug)]
 pub struct ChoreTimes {
-    /// See [`Chore::Tick`].
     pub tick: Duration,
-    /// See [`Chore::Heartbeat`].
     pub heartbeat: Duration,
-    /// See [`Chore::CutLogs`].
     pub cut_logs: Duration,
-    /// See [`Chore::PurgeLog`].
     pub purge_log: Duration,
-    /// See [`Chore::CheckHealth`].
     pub check_health: Duration,
-    /// See [`Chore::Collect`].
     pub collect: Duration,
 }
 
@@ -64,7 +58,7 @@ impl ChoreTimes {
     }
 }
 
-/// Which chores are due. A Store that slept does each once, not once for each round missed.
+/// Tracks which chores are due. After a stall each runs once, not once per missed interval.
 #[derive(Debug)]
 pub struct Timetable {
     times: ChoreTimes,
@@ -72,7 +66,7 @@ pub struct Timetable {
 }
 
 impl Timetable {
-    /// The first heartbeat is due at once, everything else after its time.
+    /// Schedules the first heartbeat immediately, and every other chore after its interval.
     #[must_use]
     pub fn new(times: ChoreTimes, now: Moment) -> Self {
         let mut next = Chore::ALL.map(|chore| now.after(times.of(chore)));
@@ -80,7 +74,7 @@ impl Timetable {
         Self { times, next }
     }
 
-    /// Chores due at `now`; their next rounds are set.
+    /// Returns the chores due at `now` and schedules their next runs.
     pub fn due(&mut self, now: Moment) -> Vec<Chore> {
         let mut due = Vec::new();
         for (chore, next) in Chore::ALL.into_iter().zip(&mut self.next) {
@@ -92,7 +86,7 @@ impl Timetable {
         due
     }
 
-    /// Makes `chore` due with the next look.
+    /// Makes `chore` due at `now`.
     pub fn hurry(&mut self, chore: Chore, now: Moment) {
         for (other, next) in Chore::ALL.into_iter().zip(&mut self.next) {
             if other == chore {
@@ -101,7 +95,7 @@ impl Timetable {
         }
     }
 
-    /// How long until the next one.
+    /// Returns the time until the next chore is due; at least 1 ms.
     #[must_use]
     pub fn wait(&self, now: Moment) -> Duration {
         let next = self.next.iter().min().copied().unwrap_or(now);
@@ -109,18 +103,18 @@ impl Timetable {
     }
 }
 
-/// What to do with a message for a replica that does not run here.
+/// How to handle a message for a replica that is not running here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrouted {
-    /// Start an uninitialised replica with this id and hand it the message.
+    /// Start an uninitialised replica with this id. The message itself is dropped.
     Create(PeerId),
     /// Remove the quarantined replica with this id, so that a later message can create the newer one.
     Replace(PeerId),
-    /// Drop it.
+    /// Drop the message.
     Drop,
 }
 
-/// Decides on a message for a Region of which no replica runs here; `state` is what the disk knows.
+/// Decides how to handle a message for a Region with no running replica; `state` is its stored row.
 #[must_use]
 pub fn unrouted(state: Option<&ReplicaState>, envelope: &RaftEnvelope) -> Unrouted {
     if envelope.is_tombstone {
@@ -128,13 +122,13 @@ pub fn unrouted(state: Option<&ReplicaState>, envelope: &RaftEnvelope) -> Unrout
     }
     match state {
         None => Unrouted::Create(envelope.to.id),
-        // Ids only grow: an older one was destroyed here, or never was here.
+        // Peer ids only increase: an older replica was either destroyed here or never here.
         Some(ReplicaState::Tombstone { peer }) if envelope.to.id > *peer => {
             Unrouted::Create(envelope.to.id)
         }
         Some(ReplicaState::Tombstone { .. }) => Unrouted::Drop,
-        // It has data and does not run: it is in quarantine. A Store holds one replica of a Region, so a
-        // message for a newer one proves that this one has left its group.
+        // A replica that exists but is not running is quarantined. A Store holds one replica per
+        // Region, so a message for a newer one proves that this one has left its group.
         Some(
             ReplicaState::Uninitialised { peer }
             | ReplicaState::Normal { peer, .. }
@@ -147,19 +141,19 @@ pub fn unrouted(state: Option<&ReplicaState>, envelope: &RaftEnvelope) -> Unrout
     }
 }
 
-/// For whom a message is that came to a replica's Store and Region.
+/// The recipient of a message, relative to the Region's replica on this Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addressee {
-    /// For the replica that runs here.
+    /// The replica running here.
     Here,
-    /// For a newer one. Ids only grow and a Store has one replica of a Region, so the one that runs here
-    /// has left the group, and must make place before the newer one can start.
+    /// A newer replica. Ids only increase and a Store has one replica per Region, so the local one
+    /// has left the group and must be removed before its successor can start.
     Successor,
-    /// For one that is gone.
+    /// A replica that no longer exists.
     Nobody,
 }
 
-/// Decides on a message for a Region whose replica `here` runs on this Store.
+/// Determines the recipient of a message, given that replica `here` is running on this Store.
 #[must_use]
 pub fn addressee(here: PeerId, envelope: &RaftEnvelope) -> Addressee {
     if envelope.to.id == here {
@@ -171,25 +165,25 @@ pub fn addressee(here: PeerId, envelope: &RaftEnvelope) -> Addressee {
     }
 }
 
-/// Which leaders a Store hands over because it stops, or because its disk is short of space.
+/// Selects the leaders that a Store transfers away when it is stopping or low on disk space.
 ///
-/// The others may be no better off: two nodes can stop at the same time, and all disks can be full. Then
-/// leadership comes back, and must not go round in circles, as a Region takes no writes in between. So a Store
-/// hands each Region over once.
+/// Other Stores may be no better off: two nodes can stop together, and every disk can be full.
+/// Leadership then comes back. It must not keep circulating, because a Region rejects writes during
+/// each transfer, so a Store transfers each Region only once.
 #[derive(Debug, Default)]
 pub struct HandOvers {
-    /// The term in which each Region was last told to go.
+    /// The term in which a transfer was last requested for each Region.
     told: BTreeMap<RegionId, Term>,
 }
 
 impl HandOvers {
-    /// Chooses among the Regions that are led here, each with its term.
+    /// Returns the Regions to transfer out of `led`, the locally led Regions and their terms.
     pub fn choose(&mut self, led: &[(RegionId, Term)], with_system_region: bool) -> Vec<RegionId> {
         let mut chosen = Vec::new();
         for (region, term) in led.iter().filter(|led| with_system_region || led.0 != SYSTEM_REGION)
         {
-            // If nobody takes over, the old leader leads again in the next term and is told once more. If
-            // another one did, it can only lead again in a later term.
+            // After a failed transfer the old leader leads the very next term, so try again. After a
+            // successful one, leadership can only have come back in a later term.
             if self.told.get(region).is_none_or(|told| *term <= told.next()) {
                 self.told.insert(*region, *term);
                 chosen.push(*region);

@@ -1,4 +1,4 @@
-//! Hands what the network brings to the replicas of this node's Stores. Runs on the network's threads.
+//! Routes incoming messages to the replicas on this node's Stores. Runs on the network threads.
 use super::core::{Addressee, addressee};
 use super::{SnapshotArrived, StoreHandle, UnroutedRaft};
 use crate::node::{RaftInbox, SessionService};
@@ -21,18 +21,18 @@ pub struct LocalStores(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     stores: BTreeMap<StoreId, StoreHandle>,
-    /// Messages that did not decode or were for another cluster or replica.
+    /// Number of messages that were undecodable or addressed to another cluster or replica.
     misdirected: AtomicU64,
-    /// Interactive transactions. Whoever serves them holds this in turn.
+    /// Serves interactive transactions. Weak, because the service holds these Stores in turn.
     sessions: OnceLock<Weak<dyn SessionService>>,
 }
 
-/// The Stores of this node, for those that its Stores hold themselves: filled when all are started.
+/// A weak [`LocalStores`] for components that a Store owns. Set once all Stores have started.
 #[derive(Clone, Default)]
 pub struct WeakStores(Arc<OnceLock<Weak<Inner>>>);
 
 impl WeakStores {
-    /// The Stores, while they run.
+    /// Returns the Stores, if they are running.
     #[must_use]
     pub fn get(&self) -> Option<LocalStores> {
         self.0.get().and_then(Weak::upgrade).map(LocalStores)
@@ -40,7 +40,7 @@ impl WeakStores {
 }
 
 impl LocalStores {
-    /// Of these.
+    /// Groups `stores` and gives each a weak reference to the whole set.
     #[must_use]
     pub fn new(stores: impl IntoIterator<Item = StoreHandle>) -> Self {
         let stores = stores.into_iter().map(|handle| (handle.id, handle)).collect();
@@ -51,29 +51,29 @@ impl LocalStores {
         all
     }
 
-    /// From now on `sessions` serves interactive transactions, as long as somebody holds it.
+    /// Registers the service for interactive transactions. Only a weak reference is kept.
     pub fn serve_sessions(&self, sessions: &Arc<dyn SessionService>) {
         let _ = self.0.sessions.set(Arc::downgrade(sessions));
     }
 
-    /// Who serves interactive transactions, if anybody does.
+    /// Returns the service for interactive transactions, if there is one.
     #[must_use]
     pub fn sessions(&self) -> Option<Arc<dyn SessionService>> {
         self.0.sessions.get().and_then(Weak::upgrade)
     }
 
-    /// The Store with `id`.
+    /// Returns the Store with `id`, if it is on this node.
     #[must_use]
     pub fn get(&self, id: StoreId) -> Option<&StoreHandle> {
         self.0.stores.get(&id)
     }
 
-    /// All of them, by id.
+    /// Iterates over the Stores in id order.
     pub fn iter(&self) -> impl Iterator<Item = &StoreHandle> {
         self.0.stores.values()
     }
 
-    /// Messages that did not decode or were for another cluster or replica.
+    /// Returns how many messages were undecodable or addressed to another cluster or replica.
     #[must_use]
     pub fn misdirected(&self) -> u64 {
         self.0.misdirected.load(Ordering::Relaxed)
@@ -139,7 +139,7 @@ impl RaftInbox for LocalStores {
 
     fn deliver_snapshot(&self, to: StoreId, snapshot: OutgoingSnapshot) {
         if let Some(store) = self.0.stores.get(&to) {
-            // A snapshot that is not taken lies in its folder until the folder is swept.
+            // If the message is dropped, the periodic cleanup removes the snapshot's files.
             let _ = store.mailbox.tell(SnapshotArrived { snapshot });
         }
     }

@@ -1,4 +1,4 @@
-//! The messages that a Store takes.
+//! Messages handled by a Store.
 use super::core::Unrouted;
 use crate::cell::{Delivery, Message, ReplyTo};
 use crate::supervision::Verdict;
@@ -10,10 +10,9 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionResult;
 use troupe_types::{Generation, LogIndex, PeerId, RegionEpoch, RegionError, RegionId};
 
-/// Inbox → Store: a message for a Region of which no replica runs here. Raft sends again.
+/// Inbox → Store: a message for a Region with no running replica. Raft retries if it is dropped.
 #[derive(Debug)]
 pub struct UnroutedRaft {
-    /// The message.
     pub envelope: RaftEnvelope,
 }
 
@@ -22,10 +21,9 @@ impl Message for UnroutedRaft {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Inbox → Store: a snapshot for one of its replicas. Raft sends again.
+/// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
 #[derive(Debug)]
 pub struct SnapshotArrived {
-    /// Message and files.
     pub snapshot: OutgoingSnapshot,
 }
 
@@ -34,10 +32,9 @@ impl Message for SnapshotArrived {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// RegionPeer → Store: news for PD. Best effort; repeated by the sender.
+/// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
 #[derive(Debug)]
 pub struct RegionReported {
-    /// What PD shall know.
     pub report: RegionReport,
 }
 
@@ -46,12 +43,10 @@ impl Message for RegionReported {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// RegionPeer → Store: it left the group, and its data is gone durably.
+/// RegionPeer → Store: the replica has left its group, and its data is durably removed.
 #[derive(Debug)]
 pub struct PeerDestroyed {
-    /// Which Region.
     pub region: RegionId,
-    /// Which life.
     pub generation: Generation,
 }
 
@@ -60,13 +55,12 @@ impl Message for PeerDestroyed {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Supervisor → Store: a replica is starting and may have to wait for an installation or for writes of its
-/// previous life. Until it runs it takes no messages.
+/// Supervisor → Store: a replica is starting and may have to wait for an installation or for its
+/// previous incarnation's writes. It receives no messages until it is running.
 #[derive(Debug)]
 pub struct PeerStarting {
-    /// Region of the replica.
     pub region: RegionId,
-    /// The replica, and how new the shape is that it knows.
+    /// The replica and its last known epoch.
     pub replica: (PeerId, RegionEpoch),
 }
 
@@ -78,9 +72,7 @@ impl Message for PeerStarting {
 /// Supervisor → Store: the supervision of a replica ended.
 #[derive(Debug)]
 pub struct PeerEnded {
-    /// Which Region.
     pub region: RegionId,
-    /// How.
     pub verdict: Verdict,
 }
 
@@ -89,12 +81,11 @@ impl Message for PeerEnded {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// A person → Store: take a quarantined replica back into service. Repeating it is refused.
+/// Administrator → Store: return a quarantined replica to service. A duplicate is rejected.
 #[derive(Debug)]
 pub struct ReleaseReplica {
-    /// Which Region.
     pub region: RegionId,
-    /// Answered when it starts again.
+    /// Completed when the replica restarts.
     pub reply: ReplyTo<RegionResult>,
 }
 
@@ -107,13 +98,12 @@ impl Message for ReleaseReplica {
     }
 }
 
-/// Node → Store: hand leaders over, then end all replicas. Answered when that is done or `within`
-/// has passed.
+/// Node → Store: transfer leaders away, waiting at most `within`, then stop all replicas.
 #[derive(Debug)]
 pub struct StopStore {
-    /// Time for the hand-over.
+    /// Time limit for the leader transfers.
     pub within: Duration,
-    /// Answered when nothing runs any more.
+    /// Completed once all replicas have stopped.
     pub reply: ReplyTo<()>,
 }
 
@@ -122,8 +112,8 @@ impl Message for StopStore {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → Store: a message for a replica that does not run here was looked at. If it is created, its row
-/// is written.
+/// Worker → Store: the decision on a message for a replica that is not running here. If the replica
+/// is to be created, its state row has been written.
 pub(super) struct BirthDecided {
     pub(super) region: RegionId,
     pub(super) decision: Unrouted,
@@ -134,7 +124,7 @@ impl Message for BirthDecided {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → Store: the first replicas are made.
+/// Worker → Store: the initial replicas have been created.
 pub(super) struct Bootstrapped {
     pub(super) created: Vec<RegionId>,
 }
@@ -144,7 +134,7 @@ impl Message for Bootstrapped {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → Store: logs may be cut up to these indexes.
+/// Worker → Store: logs may be truncated up to these indexes.
 pub(super) struct LogsDurable {
     pub(super) indexes: Vec<(RegionId, LogIndex)>,
 }
@@ -154,7 +144,7 @@ impl Message for LogsDurable {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → Store: figures of the disk and sizes of the Regions to report are known.
+/// Worker → Store: disk statistics, or Region reports with their sizes filled in.
 pub(super) struct Measured {
     pub(super) space: (u64, u64),
     pub(super) reports: Vec<RegionReport>,
@@ -165,7 +155,7 @@ impl Message for Measured {
     const DELIVERY: Delivery = Delivery::Must;
 }
 
-/// Worker → Store: a run of collection is over.
+/// Worker → Store: a garbage collection run has finished.
 pub(super) struct GarbageCollected {
     pub(super) collected: Collected,
 }

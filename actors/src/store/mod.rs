@@ -1,26 +1,28 @@
 //! Store: one data directory with its engine, its Raft log and its replicas.
 //!
-//! Place: node → store. Essential: a crash ends the process. It creates, destroys and supervises the
-//! replicas, ticks them, cuts their logs, reports to PD and does what PD answers.
+//! Supervision path: node → store. The Store is essential: a crash aborts the process. It creates,
+//! destroys and supervises the replicas, ticks them, truncates their logs, reports to PD and
+//! carries out PD's instructions.
 //!
 //! ```text
 //! node
-//!  └─ store-1 ─┬─ log_writer, apply, snapshot      essential: their crash ends the process
-//!              └─ region-1 … region-n              restarted alone, from disk
+//!  └─ store-1 ─┬─ log_writer, apply               essential: a crash aborts the process
+//!              ├─ snapshot                        restarted
+//!              └─ region-1 … region-n             restarted individually, from disk
 //! ```
 //! | file | subject |
 //! |---|---|
 //! | [`core`] | pure: which chores are due, what to do with a message for an unknown replica |
-//! | [`recovery`] | what a replica starts from; mends what a crash left half done |
-//! | `messages.rs`, `actor.rs` | messages, and the thin actor |
-//! | `chores.rs` | disk work of the Store, on its worker |
+//! | [`recovery`] | loads a replica's initial state and repairs it after a crash |
+//! | `messages.rs`, `actor.rs` | messages and the actor shell |
+//! | `chores.rs` | disk work, run on the Store's worker |
 //! | [`start`] | opens a Store and starts its actors |
-//! | [`collector`] | when it collects garbage |
+//! | [`collector`] | schedules garbage collection |
 //! | [`safe_point`] | which versions the Store still serves |
-//! | [`space`] | what happens when its disk is full |
-//! | [`oracle_time`] | which timestamps it serves |
+//! | [`space`] | handles a full disk |
+//! | [`oracle_time`] | rejects timestamps that PD cannot have issued |
 //! | [`serve`] | serves region-scoped requests on this Store |
-//! | [`inbox`] | hands what the network brings to the replicas |
+//! | [`inbox`] | routes incoming messages to the replicas |
 mod actor;
 mod chores;
 pub mod collector;

@@ -12,29 +12,29 @@ use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Moment, Timestamp};
 
-/// Clocks that run at different speeds may drift so far apart before that costs a question. Also, a
-/// commit timestamp may lie just above those that PD gave.
+/// Clock drift that is tolerated without querying PD. Also allows for commit timestamps, which may
+/// be slightly above the last one that PD issued.
 const SLACK_MS: u64 = 100;
-/// Time that PD gets to answer.
+/// Timeout for a request to PD.
 const PD_PATIENCE: Duration = Duration::from_secs(2);
 const UNKNOWN: u64 = u64::MAX;
 
-/// What is known of a timestamp.
+/// Whether PD has issued a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Given {
-    /// PD can have given it.
+    /// PD may have issued it.
     Possibly,
-    /// PD has not.
+    /// PD has not issued it.
     Never,
-    /// PD did not answer.
+    /// PD did not respond.
     Unknown,
 }
 
-/// See the module. One for each Store.
+/// A Store's estimate of PD's current time.
 pub struct OracleTime {
     env: Env,
     pd: Arc<dyn PdCaller>,
-    /// PD's time less that of the monotonic clock here, in milliseconds.
+    /// PD's time minus the local monotonic time, in milliseconds.
     ahead_ms: AtomicU64,
 }
 
@@ -43,13 +43,13 @@ fn millis(duration: Duration) -> u64 {
 }
 
 impl OracleTime {
-    /// Nothing is known yet.
+    /// Starts without an estimate, so the first check queries PD.
     #[must_use]
     pub fn new(env: Env, pd: Arc<dyn PdCaller>) -> Self {
         Self { env, pd, ahead_ms: AtomicU64::new(UNKNOWN) }
     }
 
-    /// Asks PD how far it has come, in milliseconds. `None`: it does not answer in time.
+    /// Queries PD and updates the estimate. Returns PD's time in milliseconds, or `None` on failure.
     pub async fn ask(&self) -> Option<u64> {
         let asked = self.env.now();
         let request = PdRequest::Timestamps { count: 1 };
@@ -61,7 +61,7 @@ impl OracleTime {
         Some(reached)
     }
 
-    /// Can PD have given `ts`?
+    /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.
     pub async fn judge(&self, ts: Timestamp) -> Given {
         let ahead = self.ahead_ms.load(Ordering::Relaxed);
         let here = millis(self.env.now().since(Moment(0)));

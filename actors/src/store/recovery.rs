@@ -1,15 +1,15 @@
-//! What a replica starts from.
+//! Recovers the state that a replica starts from.
 //!
-//! A replica's state lies in two places that are not written together: the Raft log, and the
-//! engine with its data, applied index and shape. After a crash they are reconciled by these rules:
+//! That state lives in two places that are not written atomically: the Raft log, and the engine
+//! (data, applied index and descriptor). After a crash they are reconciled as follows:
 //!
-//! | found | happened | mended by |
+//! | state on disk | cause | action |
 //! |---|---|---|
-//! | applied index inside the log, same term | the usual case | the log is replayed from there |
-//! | no log, or it ends in front of the applied index, or has another term there | a snapshot (or a first replica) was installed, the log not yet begun anew | the log begins at the applied index |
-//! | the log begins behind the applied index | cannot happen: logs are cut behind durable data only | refused |
-//! | row `Uninitialised`, and a log with commits | an earlier replica was destroyed, its log not yet forgotten | nothing of that log counts |
-//! | row `Applying` | a snapshot was being installed | it is installed before the replica's next life; if that fails, the replica does not start |
+//! | applied index inside the log, same term | the usual case | replay the log from there |
+//! | no log, or it ends before the applied index, or has another term there | a snapshot (or initial replica) was installed, but the log was not yet reset | reset the log to the applied index |
+//! | the log starts after the applied index | impossible: logs are truncated only up to durable data | fail |
+//! | `Uninitialised` row, and a log with commits | an earlier replica was destroyed, but its log was not yet deleted | ignore that log |
+//! | `Applying` row | a snapshot was being installed | finish the installation first; if that fails, the replica does not start |
 use crate::region_peer::core::storage::DurableState;
 use raft::eraftpb::HardState;
 use troupe_storage::StorageError;
@@ -23,15 +23,13 @@ use troupe_types::{
     StoreId, Term, codec,
 };
 
-/// What was found of a replica.
+/// A replica's recovered state.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// Which replica.
     pub peer: Peer,
-    /// Where Raft goes on.
     pub state: DurableState,
-    /// Resets the log, if needed. Must be written before anything else of the replica; until then a
-    /// restart finds the same.
+    /// Resets the log, if needed. Must precede the replica's other writes; until it is written, a
+    /// restart recovers the same state.
     pub new_log: Option<RegionLogWrite>,
 }
 
@@ -39,10 +37,7 @@ fn inconsistent(detail: String) -> StorageError {
     StorageError::Inconsistent { detail }
 }
 
-/// Reads and decodes a row of [`Cf::Raft`].
-///
-/// # Errors
-/// Reading failed, or the row does not decode.
+/// Reads and decodes a row of [`Cf::Raft`]. `what` names the row in a decoding error.
 pub fn row<T: serde::de::DeserializeOwned>(
     engine: &dyn KvEngine,
     key: &[u8],
@@ -52,10 +47,7 @@ pub fn row<T: serde::de::DeserializeOwned>(
     codec::decode(&bytes).map(Some).map_err(|source| StorageError::Corrupt { what, source })
 }
 
-/// What the disk knows of the replica of `region`.
-///
-/// # Errors
-/// As [`row`].
+/// Returns the stored state of the replica of `region`, if any.
 pub fn replica_state(
     engine: &dyn KvEngine,
     region: RegionId,
@@ -63,10 +55,10 @@ pub fn replica_state(
     row(engine, &replica_key(region), "replica state")
 }
 
-/// Finds what the replica of `region` on `store` starts from.
+/// Recovers the initial state of the replica of `region` on `store`.
 ///
 /// # Errors
-/// The disk failed, or the state makes no sense.
+/// Fails on a disk error, or if the stored state is inconsistent.
 pub fn recover(
     region: RegionId,
     store: StoreId,
@@ -105,8 +97,8 @@ fn uninitialised(region: RegionId, peer: Peer, log: LogState) -> Recovered {
         epoch: RegionEpoch::default(),
         peers: Vec::new(),
     };
-    // What knows of commits is the log of an earlier replica here, whose end was durable when its log
-    // was not yet forgotten. Its term and vote bind that replica alone.
+    // A log with commits belongs to an earlier replica that was durably destroyed before its log was
+    // deleted. Its term and vote bind only that replica.
     let is_own = log.hard_state.commit == 0;
     let state = DurableState {
         region,
@@ -131,7 +123,7 @@ fn reconcile(
         let first = found.truncated.0.next();
         let id = shape.id;
         return Err(inconsistent(format!(
-            "the log of region {id} begins at {first}, behind the applied index {applied}"
+            "the log of region {id} starts at {first}, after the applied index {applied}"
         )));
     }
     let fits = applied <= found.last_index && log.term(shape.id, applied)? == apply.applied_term;
@@ -152,8 +144,8 @@ fn reconcile(
     Ok((state, new_log))
 }
 
-/// The log begins at the applied index. A vote in an older term is forgotten with its term; none was
-/// cast in the applied term, since its term was never made durable.
+/// Resets the log to the applied index. A vote from an older term is dropped with that term. No
+/// vote can have been cast in the applied term then, since that term was never made durable.
 fn begin_anew(state: &mut DurableState) -> RegionLogWrite {
     let start = (state.applied, state.applied_term);
     if state.hard_state.term < start.1.get() {
@@ -169,11 +161,8 @@ fn begin_anew(state: &mut DurableState) -> RegionLogWrite {
     }
 }
 
-/// Regions whose replica was destroyed while its log is still there: the process ended before the log was
-/// forgotten. Nobody would ever remove it, and it would hold on to the files that its entries lie in.
-///
-/// # Errors
-/// As [`row`].
+/// Returns the Regions whose replica was destroyed but whose log remains, because the process
+/// exited before deleting it. Nothing else would remove such a log, and it would pin its files.
 pub fn logs_of_destroyed(
     engine: &dyn KvEngine,
     log: &dyn RaftLog,
@@ -182,7 +171,7 @@ pub fn logs_of_destroyed(
     for region in log.regions() {
         let state = replica_state(engine, region)?;
         let is_destroyed = matches!(state, Some(ReplicaState::Tombstone { .. }));
-        // A log without commits may hold the vote of a newer replica, whose birth was not durable.
+        // A log without commits may hold the vote of a newer replica whose creation was not durable.
         if is_destroyed && log.state(region)?.is_some_and(|found| found.hard_state.commit > 0) {
             left.push(region);
         }
@@ -190,15 +179,12 @@ pub fn logs_of_destroyed(
     Ok(left)
 }
 
-/// Creates first replicas of Regions that have no data yet. Repeating it does no harm: replicas that
-/// exist, or existed, are left alone. Returns those that are new.
+/// Creates the initial, empty replicas of `regions` and returns the ids of the Regions created.
+/// Idempotent: replicas that exist or once existed are skipped.
 ///
-/// The Raft log is left alone. A replica that was created by a message may have voted: its vote is durable
-/// in the log, while its row was only buffered and may be lost. [`recover`] begins the log at the first
-/// applied index and keeps a newer term and its vote.
-///
-/// # Errors
-/// The disk failed.
+/// Does not touch the Raft log. A replica created by a message may have voted: its vote is durable
+/// in the log, even if its unsynced row was lost. [`recover`] resets the log to the initial applied
+/// index while keeping a newer term and its vote.
 pub fn create_replicas(
     engine: &dyn KvEngine,
     store: StoreId,

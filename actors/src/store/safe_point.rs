@@ -1,54 +1,54 @@
-//! The transaction safe point as a Store knows it: what it reads and prewrites no longer.
+//! A Store's view of the transaction safe point, below which it rejects reads and prewrites.
 //!
-//! Versions are collected behind a *second* safe point, which PD moves only later. In between, every
-//! Store that still serves must have heard of the first one. So what a Store heard counts for a
-//! limited time, by its own monotonic clock, from before it asked:
+//! Versions are garbage-collected below a *second* safe point, which PD advances later. By then
+//! every Store that is still serving must know the first. A Store therefore trusts PD's reply for a
+//! limited time, measured on its own monotonic clock from before the request:
 //!
 //! ```text
-//! Store     ask ──── trusted for `trust` ────┤ refuses, unless it has heard again
-//! collector       T is durable in PD ── waits `trust` and a quarter ──┤ then collects behind T
+//! Store     query ── trusted for `trust` ────┤ rejects requests unless refreshed
+//! collector       T is durable in PD ── waits 1.25 × `trust` ─────────┤ then collects below T
 //! ```
-//! A Store that asked before T was durable has stopped to trust its answer by then, and one that
-//! asked later knows T; also one that cannot be reached, was down, or hangs. As with leases, clocks
-//! of different machines must *run* within 10 % of each other.
+//! By that point, a Store that queried before T was durable no longer trusts the reply, and one
+//! that queried later knows T. This holds even for a Store that is unreachable, was down or is
+//! hung. As with leases, the clock *rates* of different machines must be within 10% of each other.
 //!
-//! A read is checked *behind* the look at the engine, for what is being collected meanwhile; whoever
-//! changes something is checked behind its look at the engine, before it proposes.
+//! A read is checked *after* it reads the engine, since garbage collection may run concurrently. A
+//! write is also checked after it reads the engine, and before it is proposed.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_types::txn::TxnError;
 use troupe_types::{Moment, Timestamp};
 
-/// How long what a Store heard is trusted, if nobody says otherwise.
+/// How long a Store trusts a safe point from PD by default.
 pub const TRUST: Duration = Duration::from_secs(60);
 
 /// Why a timestamp is not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SafePointRefusal {
-    /// What it needs may have been collected ([`TxnError::SnapshotGone`]).
+    /// The required versions may have been garbage-collected ([`TxnError::SnapshotGone`]).
     Gone(TxnError),
     /// The Store has not heard from PD for too long: try again.
     Unknown,
 }
 
-/// See the module. Cheap to clone; clones share their state.
+/// The safe points that a Store has received from PD. Cheap to clone; clones share their state.
 #[derive(Clone, Debug)]
 pub struct TxnSafePoint(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     trust: Duration,
-    /// Only grows.
+    /// Never decreases.
     safe_point: AtomicU64,
-    /// When the newest answer was asked for; 0 = none was heard.
+    /// When the latest successful request was sent; 0 if there was none.
     asked: AtomicU64,
-    /// The GC safe point. Only grows.
+    /// Never decreases.
     gc_safe_point: AtomicU64,
 }
 
 impl TxnSafePoint {
-    /// Nothing is known yet. What will be heard is trusted for `trust`.
+    /// Starts with no safe point. Each one received is trusted for `trust`.
     #[must_use]
     pub fn unknown(trust: Duration) -> Self {
         Self(Arc::new(Shared {
@@ -59,43 +59,40 @@ impl TxnSafePoint {
         }))
     }
 
-    /// PD said that this is the safe point, when asked at `asked` or later.
+    /// Records the safe point that PD returned for a request sent at `asked` or later.
     pub fn heard(&self, safe_point: Timestamp, asked: Moment) {
-        // In this order, as `admit` looks in the other one.
+        // Order matters: `admit` loads these in the opposite order.
         self.0.safe_point.fetch_max(safe_point.get(), Ordering::SeqCst);
         self.0.asked.fetch_max(asked.0.max(1), Ordering::SeqCst);
     }
 
-    /// PD said that versions hidden at `gc_safe_point` may be collected. Heard behind the transaction
-    /// safe point of the same answer, which is no smaller.
+    /// Records that versions invisible at `gc_safe_point` may be garbage-collected. Call this after
+    /// recording the transaction safe point from the same reply, which is at least as high.
     pub fn heard_gc(&self, gc_safe_point: Timestamp) {
         self.0.gc_safe_point.fetch_max(gc_safe_point.get(), Ordering::SeqCst);
     }
 
-    /// The largest GC safe point that was heard; 0 = none. Nothing behind it is collected here before.
+    /// Returns the highest GC safe point received; 0 if none. Local GC never goes beyond it.
     #[must_use]
     pub fn gc(&self) -> Timestamp {
         Timestamp(self.0.gc_safe_point.load(Ordering::SeqCst))
     }
 
-    /// The largest that was heard; 0 = none.
+    /// Returns the highest transaction safe point received; 0 if none.
     #[must_use]
     pub fn get(&self) -> Timestamp {
         Timestamp(self.0.safe_point.load(Ordering::SeqCst))
     }
 
-    /// Is what was heard still trusted?
+    /// Returns whether PD's latest reply is still trusted at `now`.
     #[must_use]
     pub fn is_trusted(&self, now: Moment) -> bool {
         let asked = self.0.asked.load(Ordering::SeqCst);
         asked != 0 && now < Moment(asked).after(self.0.trust)
     }
 
-    /// May a read at `ts`, or a change of the transaction that began at `ts`, be served? A read of
-    /// the newest version ([`Timestamp::MAX`]) always: that is never collected.
-    ///
-    /// # Errors
-    /// [`SafePointRefusal`].
+    /// Checks that a read at `ts`, or a write by the transaction that started at `ts`, may be
+    /// served. [`Timestamp::MAX`] always passes, as the newest version is never garbage-collected.
     pub fn admit(&self, ts: Timestamp, now: Moment) -> Result<(), SafePointRefusal> {
         if ts == Timestamp::MAX {
             return Ok(());

@@ -1,9 +1,9 @@
-//! Serves region-scoped requests on the Stores of this node: the one way in, for the gateways of this
-//! node and for those of others.
+//! Serves Region-scoped requests on this node's Stores. This is the single entry point for both
+//! local and remote gateways.
 //!
-//! A read at the leader runs where it is asked, with no message to the replica, while the lease lasts
-//! (see `../router.rs`). Scans and checksums run on the read pool, and point reads of what is not in memory on a pool
-//! of their own, so that they wait for no scan. The caller's thread never waits for a disk.
+//! While the lease is valid, a leader read runs on the caller's thread without messaging the
+//! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
+//! disk have their own pool, so they never wait for a scan. The caller's thread never blocks on disk.
 use super::inbox::LocalStores;
 use super::{ReleaseReplica, StoreHandle};
 use crate::cell::{Message, On, Refused, ReplyTo};
@@ -34,9 +34,9 @@ mod txn;
 #[cfg(test)]
 mod tests;
 
-/// Point reads of at most so many keys run in place.
+/// Maximum number of keys in a point read that runs on the caller's thread.
 const KEYS_IN_PLACE: usize = 16;
-/// And only if their values may take no more than this: the caller's thread has other work.
+/// Maximum byte limit of a point read that runs on the caller's thread, which has other work.
 const BYTES_IN_PLACE: u64 = 1 << 20;
 
 impl RegionService for LocalStores {
@@ -92,7 +92,7 @@ impl RegionService for LocalStores {
     }
 }
 
-/// What is known of a request whose answer never came.
+/// The outcome to report for a request that got no reply.
 #[derive(Clone, Copy)]
 enum Outcome {
     NoEffect,
@@ -121,7 +121,7 @@ impl StoreHandle {
         self.router.get(region).ok_or(RegionError::RegionNotFound { region, store: self.id })
     }
 
-    /// Asks the replica and waits until the deadline.
+    /// Sends a request to the replica and waits for the reply until `deadline`.
     async fn ask<T, M: Message>(
         &self,
         handle: &PeerHandle,
@@ -168,8 +168,8 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        // A leader with a full disk steps down. Where another leads, the replica says so: an answer
-        // that names the disk would keep gateways from finding him.
+        // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:
+        // `DiskFull` would keep gateways from finding the new leader.
         let leads = handle.view.delegate().and_then(|d| d.leader).map(|leader| leader.id);
         if leads == Some(handle.peer.id) && self.space.refuses(command.stores_values()) {
             return Err(RegionError::DiskFull { store: self.id });
@@ -268,11 +268,11 @@ impl StoreHandle {
         }
     }
 
-    /// A view of the engine that shows the Region's data as of one applied index. While a snapshot is
-    /// installed the engine holds a mixture of old and new rows, and the replica's row says so in the
-    /// same view. The replica does not know: what it had applied before still counts as applied.
+    /// Returns an engine view with the Region's data as of a single applied index. During a
+    /// snapshot installation the engine mixes old and new rows, which the replica's state row in
+    /// the same view reveals. The replica itself cannot tell: its old applied index still stands.
     ///
-    /// A view under a lease needs no such look, as no leader installs a snapshot.
+    /// A view taken under a lease needs no such check, because a leader never installs a snapshot.
     fn whole_view(&self, region: RegionId) -> Result<Arc<dyn KvSnapshot>, RegionError> {
         let view = self.engine.snapshot();
         match replica_state_in(&*view, region) {
@@ -289,7 +289,7 @@ impl StoreHandle {
         }
     }
 
-    /// Reads `snapshot`, if the Region still has the shape that the request was routed by.
+    /// Reads from `snapshot`, provided the Region still has the epoch version the request was routed by.
     async fn read_snapshot(
         &self,
         handle: &PeerHandle,
@@ -327,7 +327,7 @@ impl StoreHandle {
                 return finish(found);
             }
         }
-        // Each works for a while, and scans would wait behind all of them.
+        // Limit checksums: each is slow, and scans would queue behind all of them.
         let turn = matches!(command, ReadCommand::RawChecksum { .. })
             .then(|| self.checksums.clone().try_acquire_owned())
             .transpose()
@@ -356,14 +356,15 @@ impl StoreHandle {
     }
 }
 
-/// What a read counts while it is queued or runs. One without limit of its own is internal, and rarely long.
+/// Returns the bytes charged to a queued or running read. A read with no limit of its own is
+/// internal and rarely large.
 fn queued_bytes(command: &ReadCommand) -> u32 {
     const MOST: u64 = 64 << 20;
     let bytes = command.max_bytes().unwrap_or(SMALL_READ).clamp(SMALL_READ, MOST);
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// An engine that cannot read is damaged: the process ends, and other replicas serve.
+/// An engine that fails to read is damaged, so the process aborts and other replicas take over.
 fn finish(result: Result<troupe_types::ReadReply, StorageError>) -> RegionResult {
     match result {
         Ok(reply) => Ok(RegionReply::Read(reply)),
@@ -378,7 +379,7 @@ fn busy(what: BusyReason) -> RegionError {
     RegionError::ServerIsBusy { what, backoff_ms: 10 }
 }
 
-/// What a message that was not taken means for its sender: it had no effect.
+/// Converts a mailbox rejection into an error that tells the sender the request had no effect.
 fn refused_by(refused: Refused, region: RegionId) -> RegionError {
     match refused {
         Refused::Full { .. } => busy(BusyReason::Mailbox),

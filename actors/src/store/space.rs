@@ -1,31 +1,33 @@
-//! Room on the disk of a Store.
+//! Manages the free space on a Store's disk.
 //!
-//! A Store keeps a reserve: a file that only takes up space. While less than another reserve is free
-//! beside it, clients may read and delete, but not store values. If others fill the disk all the same, the
-//! reserve is given back, so that votes can be persisted and the engine can write out what it has in
-//! memory. It is also given back when the engine may need it for a compaction: without one, deletes free no space.
-//! All of it ends by itself when there is room again.
+//! A Store keeps a reserve: a file that exists only to occupy space. While the free space is less
+//! than the reserve's size, clients may read and delete but not store values. If something else
+//! fills the disk anyway, the reserve is released, so that votes can be persisted and the engine
+//! can flush. It is also released when the engine may need it for a compaction, without which
+//! deletes free no space. Normal operation resumes automatically once there is enough space.
 //!
-//! | reserve | free beside it | room | effect |
+//! | reserve | free space | state | effect |
 //! |---|---|---|---|
-//! | held | one reserve, and what the engine wants | [`Room::Enough`] | none |
-//! | held | less than one reserve | [`Room::Short`] | a leader refuses to store values: `DISK_FULL` |
-//! | held | less than a quarter of one, or than the engine wants | [`Room::Short`] | the reserve is given back |
-//! | given back | at least a quarter of one | [`Room::Short`] | values are still refused |
-//! | given back | less than a quarter of one | [`Room::Exhausted`] | a follower that is far behind is also sent no values that are in the log already |
-//! | given back | one more than is enough while it is held | [`Room::Enough`] | the reserve is taken again |
+//! | held | at least one reserve, and at least what the engine needs | [`Room::Enough`] | none |
+//! | held | less than one reserve | [`Room::Short`] | a leader rejects values: `DISK_FULL` |
+//! | held | less than a quarter reserve, or than the engine needs | [`Room::Short`] | the reserve is released |
+//! | released | at least a quarter reserve | [`Room::Short`] | values are still rejected |
+//! | released | less than a quarter reserve | [`Room::Exhausted`] | a follower that is far behind is not even sent values already in the log |
+//! | released | one reserve more than is needed while it is held | [`Room::Enough`] | the reserve is recreated |
 //!
-//! Each Raft message says how much room there is, also for a snapshot. A leader also refuses values if too few of its followers have room, and
-//! spares them those that are in the log already: see `region_peer/core/room.rs`.
+//! Thus no values are added once a compaction depends on the reserve, and the compaction still fits
+//! after the engine has flushed.
 //!
-//! So no values are added once a compaction fits only thanks to the reserve, and it still fits when the engine has
-//! written out what it had in memory.
+//! Every Raft message reports this state and the space available for a snapshot. A leader also
+//! rejects values if too few followers have space, and withholds logged values from followers that
+//! are low on it; see `region_peer/core/room.rs`.
 //!
-//! With the next heartbeat after a refused write the Store hands its leaders over, in case that others have
-//! room: each Region once until there is room again (see [`super::core::HandOvers`]).
+//! On the first heartbeat after a rejected write, the Store transfers its leaders away in case
+//! other Stores have space. It does so once per Region until its own disk recovers (see
+//! [`super::core::HandOvers`]).
 //!
-//! When a write of the log finds the disk full, which may happen between two looks, the log waits, and
-//! nothing is accepted until it goes on. A write of the engine waits too (`engine/rocks.rs`).
+//! A log write may still hit a full disk between two checks. The log then blocks, and all writes
+//! are rejected until it resumes. Engine writes block too (`engine/rocks.rs`).
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -35,29 +37,29 @@ use troupe_types::pd::largest_snapshot;
 use troupe_types::raft_message::DiskRoom;
 pub use troupe_types::raft_message::Room;
 
-/// The disk counts as nearly full when less than so many reserves are free. Logs that are kept for slow replicas
-/// are cut then, before any value is refused.
+/// The disk is nearly full when the free space is below this multiple of the reserve. Logs kept for
+/// snapshot receivers are truncated at that point, before any value is rejected.
 const NEARLY_FULL: u64 = 4;
 
-/// Name of the reserve in the data directory.
+/// Name of the reserve file in the data directory.
 pub const RESERVE: &str = "RESERVE";
 
-/// A reserve takes at most this part of a disk.
+/// The reserve is capped at the disk's capacity divided by this.
 const LARGEST_PART: u64 = 50;
 
 /// What to do with the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Leave it as it is.
+    /// Do nothing.
     Keep,
     /// Remove the file.
     GiveBack,
-    /// Make the file.
+    /// Create the file.
     Take,
 }
 
-/// Decides by the free bytes of a disk, and those that the engine `wants` to be free; `is_held` says whether the
-/// `reserve` is taken.
+/// Determines the disk's state and what to do with the reserve. `wants` is the number of free bytes
+/// that the engine needs, and `is_held` is whether the reserve file exists.
 #[must_use]
 pub fn decide(
     (free, wants): (u64, u64),
@@ -66,7 +68,7 @@ pub fn decide(
     before: Room,
 ) -> (Room, Step) {
     let little = reserve / 4;
-    // More is needed to accept writes again than to go on with them.
+    // Hysteresis: resuming writes needs more space than continuing them.
     let enough = reserve.max(wants) + if before == Room::Enough { 0 } else { little };
     match is_held {
         _ if reserve == 0 => (Room::Enough, Step::Keep),
@@ -83,10 +85,10 @@ fn is_nearly_full(free: u64, reserve: u64) -> bool {
     free < reserve.saturating_mul(NEARLY_FULL)
 }
 
-/// Tells the bytes of the file system of a folder, and those free, if it can.
+/// Returns the total and free bytes of the file system that holds a directory, if known.
 pub type SpaceOf = fn(&Path) -> Option<(u64, u64)>;
 
-/// The disk of one Store.
+/// Tracks the free space on one Store's disk.
 #[derive(Debug)]
 pub struct DiskSpace {
     folder: PathBuf,
@@ -96,16 +98,16 @@ pub struct DiskSpace {
     largest_snapshot: AtomicU64,
     is_nearly_full: AtomicBool,
     log_waits: AtomicBool,
-    /// A write was refused since the Store last asked.
+    /// A write was rejected since the Store last checked.
     has_refused: AtomicBool,
-    /// The file system makes no reserves.
+    /// The file system cannot allocate a reserve.
     has_no_reserve: AtomicBool,
 }
 
 const ROOMS: [Room; 3] = [Room::Enough, Room::Short, Room::Exhausted];
 
 impl DiskSpace {
-    /// Of the data directory `folder`, with a reserve of `reserve` bytes; 0: none.
+    /// Tracks the data directory `folder`, with a reserve of `reserve` bytes; 0 disables it.
     #[must_use]
     pub fn new(folder: PathBuf, space_of: SpaceOf, reserve: u64) -> Self {
         Self {
@@ -121,26 +123,26 @@ impl DiskSpace {
         }
     }
 
-    /// As of the last look.
+    /// Returns the state as of the last check.
     #[must_use]
     pub fn room(&self) -> Room {
         ROOMS[usize::from(self.room.load(Ordering::Relaxed))]
     }
 
-    /// What other Stores are told.
+    /// Returns the free space to report to other Stores.
     #[must_use]
     pub fn disk_room(&self) -> DiskRoom {
         let snapshot = self.largest_snapshot.load(Ordering::Relaxed);
         DiskRoom { writes: self.room(), snapshot }
     }
 
-    /// Should logs that are kept for slow replicas be cut?
+    /// Returns whether logs kept for snapshot receivers should be truncated.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.is_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Is there no room for a command that stores values, or for one that does not?
+    /// Returns whether a command must be rejected for lack of space, and records the rejection.
     #[must_use]
     pub fn refuses(&self, stores_values: bool) -> bool {
         let is_short = stores_values && self.room() != Room::Enough;
@@ -151,24 +153,26 @@ impl DiskSpace {
         refuses
     }
 
-    /// Was a write refused since the last call? Then other Stores should lead: they may have room.
+    /// Returns whether a write was rejected since the last call. If so, leadership should move to
+    /// other Stores, which may have space.
     pub fn take_refused(&self) -> bool {
         self.has_refused.swap(false, Ordering::Relaxed)
     }
 
-    /// Does the log wait for room?
+    /// Returns whether the log is blocked on a full disk.
     #[must_use]
     pub fn log_waits(&self) -> bool {
         self.log_waits.load(Ordering::Relaxed)
     }
 
-    /// The log waits for room, or does not any more.
+    /// Records whether the log is blocked on a full disk.
     pub fn set_log_waits(&self, waits: bool) {
         self.log_waits.store(waits, Ordering::Relaxed);
     }
 
-    /// Looks at the disk, of which the engine `wants` so many bytes to be free, and does what [`decide`] says. Returns
-    /// the bytes of the file system and those free beside the reserve, 0 and 0 if it does not tell. Blocks.
+    /// Checks the disk and acts on [`decide`]; `wants` is the number of free bytes that the engine
+    /// needs. Returns the total bytes and the free bytes excluding the reserve, or `(0, 0)` if they
+    /// are unknown. Blocks.
     pub fn look(&self, wants: u64) -> (u64, u64) {
         let Some((capacity, free)) = (self.space_of)(&self.folder) else { return (0, 0) };
         let reserve = self.reserve.min(capacity / LARGEST_PART);
@@ -192,7 +196,7 @@ impl DiskSpace {
             self.has_no_reserve.store(!may_pass, Ordering::Relaxed);
             tracing::warn!(file = %file.display(), %error, "cannot create or remove the disk reserve");
         }
-        // Else PD would send replicas and leaders here as soon as the reserve is given back.
+        // Exclude a released reserve, or PD would immediately move replicas and leaders here.
         let space = (capacity, if is_held { free } else { free.saturating_sub(reserve) });
         self.largest_snapshot.store(largest_snapshot(space), Ordering::Relaxed);
         space
@@ -203,10 +207,10 @@ impl DiskSpace {
         match room {
             Room::Enough => tracing::info!(%folder, free, "disk space is sufficient again"),
             Room::Short => {
-                tracing::warn!(%folder, free, wants, "disk space is low: values are refused");
+                tracing::warn!(%folder, free, wants, "disk space is low: rejecting new values");
             }
             Room::Exhausted => {
-                tracing::warn!(%folder, free, "disk is full: only deletes and member changes are stored");
+                tracing::warn!(%folder, free, "disk is full: accepting only deletes and membership changes");
             }
         }
     }
@@ -217,17 +221,17 @@ fn take(file: &Path, bytes: u64) -> std::io::Result<()> {
         Ok(rustix::fs::fallocate(&open, rustix::fs::FallocateFlags::empty(), 0, bytes)?)
     });
     if taken.is_err() {
-        // An empty file would pass for a reserve.
+        // An empty file would be mistaken for a reserve.
         std::fs::remove_file(file)?;
     }
     taken
 }
 
-/// Gives the reserve of the data directory `folder` back if its disk is full: opening an engine and a log
-/// needs some room.
+/// Releases the reserve in the data directory `folder` if its disk is full, because opening the
+/// engine and the log needs some free space.
 ///
 /// # Errors
-/// The file cannot be removed.
+/// Fails if the reserve file cannot be removed.
 pub fn make_room(folder: &Path) -> std::io::Result<()> {
     let file = folder.join(RESERVE);
     let Ok(reserve) = file.metadata() else { return Ok(()) };

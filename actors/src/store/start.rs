@@ -38,44 +38,42 @@ use troupe_storage::read::Lengths;
 use troupe_storage::region_state::{ReplicaState, StoreIdent};
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
-/// Checksums that are queued or run at a Store at the same time: scans wait behind them.
+/// Maximum checksums queued or running on a Store, since scans queue behind them.
 const CHECKSUMS: usize = 4;
-/// Maximum bytes that all reads in one queue may return together. Further ones are refused for a moment.
+/// Maximum total bytes that the reads in one queue may return. Further reads are rejected as busy.
 const QUEUED_READ_BYTES: usize = 1 << 30;
 
-/// Limits and times of a Store.
+/// A Store's limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
-    /// Of its replicas.
     pub core: CoreOptions,
-    /// Of its own chores.
     pub times: ChoreTimes,
-    /// How often one replica may crash.
+    /// How often a replica may crash and be restarted.
     pub policy: Policy,
-    /// More crashes of replicas than this within `storm_window` end the process.
+    /// The process aborts if the replica crashes within `storm_window` exceed both this number and
+    /// 1% of the replicas.
     pub storm_min: usize,
     /// See `storm_min`.
     pub storm_window: Duration,
-    /// Time without a leader after which PD is asked whether a replica is still a member.
+    /// How long a replica may be leaderless before the Store checks its membership with PD.
     pub orphan_after: Duration,
-    /// Measures its disk.
+    /// Measures the disk's capacity and free space.
     pub space_of: SpaceOf,
-    /// Bytes of its disk that it keeps for the time when there are no others.
+    /// Size of the reserve file, which is released when the disk fills up.
     pub reserve_bytes: u64,
-    /// Threads for scans, and as many for point reads.
+    /// Number of scan threads, and also of point read threads.
     pub read_threads: usize,
-    /// Threads for commands of transactions.
+    /// Number of threads for transactional commands.
     pub txn_threads: usize,
-    /// How long it trusts what it heard of the transaction safe point: on all nodes the same.
+    /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
     pub trust: Duration,
-    /// When it collects garbage.
     pub collect: CollectOptions,
 }
 
-/// What a Store has collected since it started.
+/// Garbage collection statistics since the Store started.
 #[derive(Debug, Default)]
 pub struct GarbageFigures {
-    /// Runs that are over.
+    /// Completed runs.
     pub runs: AtomicU64,
     /// Records removed.
     pub records: AtomicU64,
@@ -84,52 +82,40 @@ pub struct GarbageFigures {
 /// Replicas found on disk.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
-    /// Those to start.
+    /// Replicas to start.
     pub replicas: Vec<RegionId>,
-    /// Those out of service, with the shape that they know.
+    /// Quarantined replicas and their last known epochs.
     pub quarantined: Vec<(RegionId, (PeerId, RegionEpoch))>,
 }
 
-/// What a Store is made of.
+/// A Store's data directory, engine and Raft log.
 #[derive(Clone)]
 pub struct StoreDisks {
-    /// Data directory.
     pub folder: PathBuf,
-    /// Applied data.
     pub engine: Arc<dyn KvEngine>,
-    /// Raft log.
     pub log: Arc<dyn RaftLog>,
 }
 
-/// What a Store is given by its node.
+/// The dependencies that a node provides to a Store.
 pub struct StoreSetup {
-    /// Environment.
     pub env: Env,
-    /// Who it is.
     pub ident: StoreIdent,
-    /// Its disks.
     pub disks: StoreDisks,
-    /// The network.
     pub transport: Arc<dyn Transport>,
     /// The cluster's nodes.
     pub directory: SharedDirectory,
-    /// PD.
     pub pd: Arc<dyn PdCaller>,
-    /// Makes snapshots.
     pub generate_snapshot: Port<GenerateSnapshot>,
-    /// Sends snapshots.
     pub send_snapshot: Port<SendSnapshot>,
-    /// Where snapshots lie.
     pub snapshot_folder: PathBuf,
-    /// Received snapshots that the clean-up shall leave alone.
+    /// Received snapshots that cleanup must not remove.
     pub snapshots_in_use: FoldersInUse,
     /// From [`find_replicas`].
     pub found: Found,
-    /// Limits and times.
     pub options: StoreOptions,
 }
 
-/// What the Store's actor holds.
+/// Dependencies of the Store actor.
 pub struct StoreParts {
     pub(super) env: Env,
     pub(super) ident: StoreIdent,
@@ -159,65 +145,54 @@ pub struct StoreParts {
     pub(super) options: StoreOptions,
 }
 
-/// A running Store, for those who ask it. Cheap to clone.
+/// A handle for making requests to a running Store. Cheap to clone.
 #[derive(Clone)]
 pub struct StoreHandle {
-    /// Which Store.
     pub id: StoreId,
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Its actor.
     pub mailbox: Mailbox<Store>,
-    /// Its replicas.
     pub router: Arc<Router>,
-    /// Its applied data.
     pub engine: Arc<dyn KvEngine>,
-    /// Its Raft log.
     pub log: Arc<dyn RaftLog>,
-    /// Runs its scans.
+    /// Runs scans.
     pub read_pool: Arc<dyn Worker>,
     /// One permit for each checksum that may be queued or run at the same time.
     pub checksums: Arc<Semaphore>,
     /// Runs point reads that may wait for the disk.
     pub point_reads: Arc<dyn Worker>,
-    /// Bytes that the reads queued for `read_pool` may return together.
+    /// Budget for the total bytes that the reads queued for `read_pool` may return.
     pub room_for_scans: Arc<Semaphore>,
-    /// The same for `point_reads`.
+    /// The equivalent budget for `point_reads`.
     pub room_for_points: Arc<Semaphore>,
-    /// Lengths of values that did not fit into an answer.
+    /// Lengths of values that did not fit in a response.
     pub lengths: Arc<Lengths>,
-    /// Environment.
     pub env: Env,
-    /// Where its snapshots lie.
     pub snapshot_folder: PathBuf,
-    /// Room on its disk.
     pub space: Arc<DiskSpace>,
-    /// Which versions of the transactional space it serves.
+    /// The lower bound on the timestamps that the Store serves.
     pub safe_point: TxnSafePoint,
-    /// Which timestamps of transactions it serves.
+    /// The upper bound on the timestamps that the Store serves.
     pub oracle_time: Arc<OracleTime>,
-    /// Executes commands of transactions.
+    /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
-    /// What its readers and committing transactions tell each other.
+    /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
-    /// The graph of waits, where it leads the system Region.
+    /// The wait-for graph, used while this Store leads the system Region.
     pub deadlocks: Arc<DetectorHost>,
     /// All Stores of the node, once they are started.
     pub siblings: WeakStores,
-    /// Reads served.
+    /// Number of reads served.
     pub reads: Arc<AtomicU64>,
-    /// What it applied.
     pub figures: Arc<ApplyFigures>,
-    /// What it collected.
     pub garbage: Arc<GarbageFigures>,
-    /// What its engine said last.
+    /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
 }
 
 /// Finds the replicas on disk.
 ///
 /// # Errors
-/// The disk failed or holds rows that do not decode.
+/// Fails on a disk error, or if a row cannot be decoded.
 pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
     let mut rows = Vec::new();
     let range = KeyRange::prefix(b"R");
@@ -229,12 +204,12 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
     for (key, value) in rows {
         let region = key.get(1..9).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
         let region = RegionId(region.ok_or_else(|| StorageError::Inconsistent {
-            detail: format!("a replica's row has the key {key:?}"),
+            detail: format!("invalid replica state key {key:?}"),
         })?);
         let state = codec::decode::<ReplicaState>(&value)
             .map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
         match state {
-            // What was being installed is finished before the replica's first life (see `PeerSpec`).
+            // An unfinished installation is completed before the replica starts (see `PeerSpec`).
             ReplicaState::Uninitialised { .. }
             | ReplicaState::Normal { .. }
             | ReplicaState::Applying { .. } => found.replicas.push(region),
@@ -247,7 +222,7 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
     Ok(found)
 }
 
-/// Starts the Store's actors on the arbiter of the caller, under `parent`.
+/// Starts the Store's actors under `parent`, on the caller's arbiter.
 pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let StoreSetup { env, ident, disks, options, .. } = setup;
     let name = |part: &str| format!("store-{}/{part}", ident.store);
@@ -259,7 +234,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let router = Arc::new(Router::default());
     let space = DiskSpace::new(disks.folder.clone(), options.space_of, options.reserve_bytes);
     let space = Arc::new(space);
-    // Otherwise its replicas would say at first that there is room.
+    // Check the disk now, or the replicas would initially report plenty of free space.
     space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
     let figures = Arc::new(ApplyFigures::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
@@ -365,10 +340,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     }
 }
 
-/// Creates the first replica of the system Region on a Store that founds a cluster.
-///
-/// # Errors
-/// The disk failed.
+/// Creates the system Region's first replica on the first Store of a new cluster.
 pub fn found_system_region(
     disks: &StoreDisks,
     store: StoreId,

@@ -1,4 +1,4 @@
-//! A Store's timetable, its answer to messages for unknown replicas, and what replicas start from.
+//! Tests of a Store's timetable, its handling of messages for unknown replicas, and recovery.
 use super::chores::decide_birth;
 use super::core::{
     Addressee, Chore, ChoreTimes, HandOvers, Timetable, Unrouted, addressee, unrouted,
@@ -77,11 +77,11 @@ mod hand_overs {
     use std::collections::BTreeMap;
     use troupe_types::SYSTEM_REGION;
 
-    /// Three Stores that all refuse values, and the leader of each Region.
+    /// Three Stores that all reject values, and the leader of each Region.
     struct Cluster {
         stores: [HandOvers; 3],
         leaders: BTreeMap<RegionId, (usize, Term)>,
-        /// How often each Store has handed each Region over.
+        /// How many times each Store has transferred each Region.
         moves: BTreeMap<(usize, RegionId), u32>,
     }
 
@@ -106,7 +106,7 @@ mod hand_overs {
         }
     }
 
-    /// All leaders, and PD with them, moved with each heartbeat for as long as a client went on writing.
+    /// Regression: every leader, including PD's, moved on each heartbeat while a client kept writing.
     #[test]
     fn leadership_does_not_go_round_among_stores_that_are_all_full() {
         for seed in 0..50_usize {
@@ -118,11 +118,11 @@ mod hand_overs {
             }
             assert!(cluster.moves.values().all(|count| *count <= 1), "{:?}", cluster.moves);
             assert_eq!(cluster.leaders[&SYSTEM_REGION], (1, Term(6)));
-            assert!(cluster.moves.len() > 8, "others may have had room");
+            assert!(cluster.moves.len() > 8, "leaders still move, in case others have space");
         }
     }
 
-    /// Nodes that stopped at the same time handed leadership to each other until their time was over.
+    /// Regression: nodes stopping together passed leadership back and forth until they timed out.
     #[test]
     fn stores_that_stop_hand_each_region_over_once() {
         let mut cluster = Cluster::new();
@@ -134,18 +134,18 @@ mod hand_overs {
         assert_eq!(
             cluster.moves.values().sum::<u32>(),
             3 * 9,
-            "each Store handed each Region over"
+            "each Store transferred each Region"
         );
         let leaders = cluster.leaders.clone();
         (0..3).for_each(|store| cluster.heartbeat(store, true, (store + 1) % 3));
-        assert_eq!(cluster.leaders, leaders, "nobody waits for leaders that stay");
+        assert_eq!(cluster.leaders, leaders, "no Region is transferred twice");
     }
 
     #[test]
     fn the_system_region_goes_if_the_log_waits_and_who_is_not_relieved_is_told_again() {
         let mut cluster = Cluster::new();
         cluster.heartbeat(1, true, 1);
-        assert_eq!(cluster.leaders[&SYSTEM_REGION], (1, Term(7)), "nobody took over");
+        assert_eq!(cluster.leaders[&SYSTEM_REGION], (1, Term(7)), "the transfer failed");
         cluster.heartbeat(1, true, 2);
         assert_eq!(cluster.leaders[&SYSTEM_REGION], (2, Term(8)));
     }
@@ -165,8 +165,8 @@ fn envelope(peer: u64, is_tombstone: bool) -> RaftEnvelope {
     }
 }
 
-/// Found by the simulator: a learner that was removed while it was cut off was in the way of the replica
-/// that PD added on its Store again, and PD destroys no orphan while it adds one.
+/// Found by the simulator: a learner removed during a partition blocked the new replica that PD
+/// added on the same Store, and PD does not destroy orphans while it is adding a replica.
 #[test]
 fn a_message_for_a_newer_replica_says_that_the_one_here_has_left() {
     let to = |peer, is_tombstone| addressee(PeerId(104), &envelope(peer, is_tombstone));
@@ -193,7 +193,7 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
         (Some(&dead), 103, Unrouted::Drop),
         (Some(&dead), 104, Unrouted::Drop),
         (Some(&dead), 105, Unrouted::Create(PeerId(105))),
-        // Whoever has data and does not run is in quarantine, and has left if there is a newer one.
+        // A stored replica that is not running is quarantined; a newer id means it was removed.
         (Some(&born), 105, Unrouted::Replace(peer)),
         (Some(&normal), 105, Unrouted::Replace(peer)),
         (Some(&applying), 105, Unrouted::Replace(peer)),
@@ -207,25 +207,25 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
     }
 }
 
-/// The Store asks its worker, one question after the other: the second message for a replica must find the
-/// first one's answer.
+/// The worker handles one decision at a time, so the second message for a replica must see the row
+/// written for the first.
 #[test]
 fn a_replica_is_born_once() {
     let disks = Disks::new();
     let born = |peer, tombstone| {
         decide_birth(&disks.engine, &envelope(peer, tombstone)) == Unrouted::Create(PeerId(peer))
     };
-    assert!(!born(104, true), "somebody says that it was removed");
+    assert!(!born(104, true), "a tombstone message creates no replica");
     assert!(born(104, false));
     assert!(!born(104, false));
-    assert!(!born(105, false), "the older one must leave first");
+    assert!(!born(105, false), "the older replica must be removed first");
     let dead = ReplicaState::Tombstone { peer: PeerId(104) };
     disks.put(replica_key(REGION), &dead, Durability::Synced);
     assert!(!born(104, false));
     assert!(born(105, false));
 }
 
-/// Both disks of a Store.
+/// A Store's engine and Raft log.
 struct Disks {
     engine: MemoryEngine,
     log: MemoryRaftLog,
@@ -248,7 +248,7 @@ impl Disks {
         self.put(apply_key(REGION), &state, durability);
     }
 
-    /// A log of entries in `indexes` of `term`, behind the entry in front of them.
+    /// Resets the log to hold exactly the entries `indexes`, all in `term`.
     fn log(&self, indexes: std::ops::RangeInclusive<u64>, term: u64, hard_state: HardState) {
         let reset_to = Some((LogIndex(indexes.start() - 1), Term(term)));
         let entries = indexes.map(|index| Entry { index, term, ..Entry::default() }).collect();
@@ -256,13 +256,13 @@ impl Disks {
         self.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
     }
 
-    /// A power cut, and what the replica starts from then.
+    /// Simulates a power cut and returns the recovered state.
     fn restart(&self) -> Result<super::recovery::Recovered, StorageError> {
         self.engine.crash();
         self.log.crash();
         let before = self.log.figures();
         let found = recover(REGION, STORE, &self.engine, &self.log)?;
-        assert_eq!(self.log.figures(), before, "the thread of all actors waits for no disk");
+        assert_eq!(self.log.figures(), before, "recovery must not block the actor thread on disk");
         if let Some(write) = found.new_log.clone() {
             self.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
         }
@@ -279,7 +279,7 @@ fn the_log_is_replayed_from_the_applied_index() {
     let disks = Disks::new();
     disks.applied(8, 6, Durability::Synced);
     disks.log(6..=12, 6, state(7, 102, 10));
-    // What was applied and not durable is applied again.
+    // Entries that were applied but not durable are applied again.
     disks.applied(11, 6, Durability::Buffered);
     let found = disks.restart().unwrap();
     assert_eq!(found.peer, shape().peers[0]);
@@ -289,7 +289,7 @@ fn the_log_is_replayed_from_the_applied_index() {
     assert_eq!(found.state.hard_state, state(7, 102, 10));
 }
 
-/// A commit index alone is not synced: what is applied was committed all the same.
+/// A commit index alone is not synced, but an applied entry must have been committed.
 #[test]
 fn what_is_applied_is_committed() {
     let disks = Disks::new();
@@ -298,7 +298,7 @@ fn what_is_applied_is_committed() {
     assert_eq!(disks.restart().unwrap().state.hard_state, state(6, 101, 11));
 }
 
-/// B10: the power goes between the installation of a snapshot in the engine and the write of the log.
+/// B10: a power cut between installing a snapshot in the engine and resetting the log.
 #[test]
 fn a_log_that_a_snapshot_has_overtaken_begins_anew() {
     let ends_before = |disks: &Disks| disks.log(6..=12, 6, state(6, 102, 12));
@@ -306,7 +306,7 @@ fn a_log_that_a_snapshot_has_overtaken_begins_anew() {
     let newer_vote = |disks: &Disks| disks.log(6..=12, 6, state(9, 103, 12));
     let same_vote = |disks: &Disks| disks.log(6..=12, 6, state(8, 103, 12));
     let none = |_: &Disks| {};
-    // (what the log holds, term and vote behind the recovery)
+    // (log contents, term and vote after recovery)
     type Fill = fn(&Disks);
     let table: [(Fill, (u64, u64)); 5] = [
         (ends_before, (8, 0)),
@@ -330,7 +330,7 @@ fn a_log_that_a_snapshot_has_overtaken_begins_anew() {
     }
 }
 
-/// Entries between the applied index and the start of the log are lost: nothing can be done here.
+/// The entries between the applied index and the start of the log cannot be recovered locally.
 #[test]
 fn a_log_that_begins_behind_the_applied_index_is_refused() {
     let disks = Disks::new();
@@ -354,8 +354,8 @@ fn an_uninitialised_replica_keeps_its_vote() {
     assert_eq!((found.state.applied, found.state.last_index), (LogIndex(0), LogIndex(0)));
 }
 
-/// A replica was destroyed and a new one of the same Region came, before the log of the first was
-/// forgotten: the new one took its commit index for its own, and could not be built.
+/// Regression: a Region got a new replica before its destroyed predecessor's log was deleted. The
+/// new replica adopted the old commit index and failed to start.
 #[test]
 fn a_new_replica_takes_nothing_from_the_log_of_an_earlier_one() {
     let disks = Disks::new();
@@ -364,13 +364,13 @@ fn a_new_replica_takes_nothing_from_the_log_of_an_earlier_one() {
     disks.put(replica_key(REGION), &born, Durability::Synced);
     let found = disks.restart().unwrap();
     assert_eq!(found.state.hard_state, HardState::default());
-    // Once it has voted itself, that counts, whatever else is left of the other.
+    // The new replica's own vote is kept, whatever else remains of the old log.
     let write = RegionLogWrite { hard_state: Some(state(9, 102, 0)), ..RegionLogWrite::default() };
     disks.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
     assert_eq!(disks.restart().unwrap().state.hard_state, state(9, 102, 0));
 }
 
-/// The process ended between the tombstone of a replica and the removal of its log, which stayed for ever.
+/// Regression: the process exited between writing a tombstone and deleting the log, leaking the log.
 #[test]
 fn a_log_whose_replica_was_destroyed_is_found() {
     let disks = Disks::new();
@@ -381,7 +381,7 @@ fn a_log_whose_replica_was_destroyed_is_found() {
     let tombstone = ReplicaState::Tombstone { peer: PeerId(101) };
     disks.put(replica_key(REGION), &tombstone, Durability::Synced);
     assert_eq!(left(), [REGION]);
-    // The next replica here has voted; its birth was not durable, its vote was.
+    // The next replica has voted. Its vote was durable, but its creation was not.
     let write = RegionLogWrite { hard_state: Some(state(9, 102, 0)), ..RegionLogWrite::default() };
     disks.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
     assert_eq!(left(), []);
@@ -422,8 +422,8 @@ fn first_replicas_are_created_once_and_only_where_they_belong() {
     assert_eq!(found.hard_state, state(5, 0, 5));
 }
 
-/// The creation wrote a new log over the vote, and the replica voted twice in one term. The row of a replica
-/// that was created by a message is only buffered, its vote is durable.
+/// Regression: bootstrap overwrote a vote with a new log, so the replica voted twice in one term. A
+/// replica created by a message has a durable vote but an unsynced row.
 #[test]
 fn a_vote_from_before_the_bootstrap_is_kept() {
     let disks = Disks::new();

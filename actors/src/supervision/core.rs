@@ -3,16 +3,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use troupe_types::Moment;
 
-/// How often a child may crash.
+/// A child's restart limit and backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Restarts within `window`; one crash more is too many.
+    /// Maximum number of restarts within `window`.
     pub restarts: u32,
-    /// Time that a crash counts.
+    /// How long a crash counts towards the limit.
     pub window: Duration,
-    /// Wait before the first restart; doubles with each further one in the window.
+    /// Delay before the first restart. Doubles with each further restart in the window.
     pub backoff_min: Duration,
-    /// Longest wait.
     pub backoff_max: Duration,
 }
 
@@ -31,9 +30,9 @@ impl Default for Policy {
 /// What to do after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Start again after this wait.
+    /// Restart after this delay.
     RestartAfter(Duration),
-    /// It crashed too often.
+    /// The restart limit is exceeded.
     GiveUp,
 }
 
@@ -45,13 +44,13 @@ pub struct RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// No crash so far.
+    /// Creates a counter with no recorded crashes.
     #[must_use]
     pub fn new(policy: Policy) -> Self {
         Self { policy, crashes: VecDeque::new() }
     }
 
-    /// A crash at `now`. `jitter` is a random number that spreads the waits by up to a quarter.
+    /// Records a crash. `jitter` is a random number, used to add up to 25% to the delay.
     pub fn on_crash(&mut self, now: Moment, jitter: u64) -> Decision {
         while self.crashes.front().is_some_and(|at| now.since(*at) > self.policy.window) {
             self.crashes.pop_front();
@@ -68,7 +67,7 @@ impl RestartPolicy {
     }
 }
 
-/// Watches for many children of one Store crashing at once: then the fault is not theirs.
+/// Detects many children of a Store crashing together, which points to a common cause.
 #[derive(Clone, Debug)]
 pub struct StormMeter {
     window: Duration,
@@ -77,13 +76,14 @@ pub struct StormMeter {
 }
 
 impl StormMeter {
-    /// More than `minimum` crashes, and more than 1 % of the children, within `window` are a storm.
+    /// Creates a meter that reports a storm when the crashes within `window` exceed both `minimum`
+    /// and 1% of the children.
     #[must_use]
     pub fn new(minimum: usize, window: Duration) -> Self {
         Self { window, minimum, crashes: VecDeque::new() }
     }
 
-    /// A crash at `now` of one of `children`. Answers whether this is a storm.
+    /// Records a crash of one of `children` and returns whether there is a storm.
     pub fn on_crash(&mut self, now: Moment, children: usize) -> bool {
         while self.crashes.front().is_some_and(|at| now.since(*at) > self.window) {
             self.crashes.pop_front();

@@ -1,4 +1,4 @@
-//! One life of an actor: polls its context and catches a panic. The only catch around an actor.
+//! Runs one incarnation of an actor. This is the only place where an actor's panics are caught.
 use crate::cell::{Acts, Cell};
 use actix::{ActorContext, Context};
 use std::any::Any;
@@ -7,18 +7,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::Poll;
 
-/// How a life ended.
+/// How an incarnation exited.
 #[derive(Debug)]
 pub enum Exit {
-    /// It stopped by itself, or nobody holds its address any more.
+    /// The actor stopped itself, or its last address was dropped.
     Stopped,
-    /// It panicked, with this message.
+    /// The actor panicked with this message.
     Panicked(String),
 }
 
 type ContextFuture<A> = actix::dev::ContextFut<Cell<A>, Context<Cell<A>>>;
 
-/// The running life.
+/// A future that runs one incarnation until it exits.
 pub struct Life<A: Acts, F: FnMut()> {
     future: Option<ContextFuture<A>>,
     fence: F,
@@ -38,11 +38,11 @@ impl<A: Acts, F: FnMut()> Life<A, F> {
 
     fn end(&mut self) {
         let Some(mut future) = self.future.take() else { return };
-        // Terminated, so that dropping it neither starts the actor, nor calls its stop hooks, nor
-        // runs queued messages on a broken struct.
+        // Terminate first. Otherwise dropping the context could start the actor, call its stop
+        // hooks or handle queued messages on corrupt state.
         future.ctx().terminate();
         if catch_unwind(AssertUnwindSafe(|| drop(future))).is_err() {
-            // The state behind a panicking Drop is anyone's guess.
+            // No state can be trusted after a panic in `Drop`.
             std::process::abort();
         }
     }
@@ -54,12 +54,12 @@ impl<A: Acts, F: FnMut()> Drop for Life<A, F> {
     }
 }
 
-/// The text of a panic.
+/// Extracts the message from a panic payload.
 #[must_use]
 pub fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| payload.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without text".to_owned())
+        .unwrap_or_else(|| "panic with no message".to_owned())
 }
 
 impl<A: Acts, F: FnMut() + Unpin> Future for Life<A, F> {

@@ -1,7 +1,7 @@
-//! Supervision: a crashed actor is fenced, dropped, and built anew from durable state.
+//! Supervision: a crashed actor is fenced, dropped and rebuilt from durable state.
 //!
-//! actix's own supervisor does not survive a panic, and on a clean stop it reuses the old struct. So
-//! a parent holds a [`ChildSpec`] and runs [`supervise`] for each child:
+//! actix's own supervisor does not survive a panic, and reuses the old struct after a clean stop.
+//! Instead, a parent calls [`supervise`] with a [`ChildSpec`] for each child:
 //!
 //! ```text
 //!           ┌────────────────────────── restart after a back-off ◄───────────────┐
@@ -9,17 +9,16 @@
 //!  start (from disk) ─► install in the router ─► Life: poll, catching panics ─► fence ─► drop
 //!           │ error                                      │ stopped                │ over intensity
 //!           ▼                                            ▼                        ▼
-//!      quarantine                                     Stopped         quarantine, or end the process
+//!      quarantine                                     Stopped         quarantine, or exit the process
 //! ```
-//! The order after a panic is fixed: (1) the fence closes what others still read of the dead life
-//! (read delegate, lease, router entry) and begins a new generation, (2) the context is terminated so
-//! that no queued message runs on the broken struct, (3) the actor is dropped; a second panic there
-//! ends the process.
+//! The order after a panic is fixed: (1) the fence withdraws what the dead incarnation published
+//! (read delegate, lease, router entry); (2) the context is terminated, so no queued message runs
+//! on corrupt state; (3) the actor is dropped. A second panic during the drop aborts the process.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: intensity window, back-off, storm of panics |
-//! | [`life`] | one life: the only `catch_unwind` around an actor |
+//! | [`core`] | pure: intensity window, backoff, crash storms |
+//! | [`life`] | one incarnation: the only `catch_unwind` around an actor |
 //! | [`supervisor`] | starts, watches, restarts, gives up |
 pub mod core;
 pub mod life;

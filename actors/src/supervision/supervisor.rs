@@ -1,4 +1,4 @@
-//! Starts a child, watches its life, restarts it, and gives up when it crashes too often.
+//! Starts a child, restarts it after crashes, and gives up if it crashes too often.
 use super::core::{Decision, Policy, RestartPolicy};
 use super::life::{Exit, Life, panic_message};
 use crate::cell::{Acts, Cell, Mailbox};
@@ -13,90 +13,85 @@ use std::time::Duration;
 use tokio::sync::watch;
 use troupe_types::Generation;
 
-/// Why a child could not be built from durable state.
+/// A failure to build a child from durable state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot start {name}: {why}")]
 pub struct StartFailure {
-    /// Which child.
     pub name: String,
-    /// Why, for people.
     pub why: String,
-    /// The cause lies outside of the child and may pass, such as a full disk.
+    /// Whether the cause is external and may be transient, such as a full disk.
     pub may_pass: bool,
 }
 
-/// How long a cause outside of a child is waited for before it is built again.
+/// Delay before retrying a build that failed for a transient reason.
 const OUTSIDE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How the supervision of a child ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It stopped as it should.
     Stopped,
-    /// It is out of service until someone takes it back.
+    /// The child is out of service until it is released.
     Quarantined {
-        /// Message of the last panic, or why it could not start.
+        /// The last panic message, or the reason the child could not start.
         reason: String,
     },
 }
 
-/// How to build a child, and what to do around its lives.
+/// A child's factory and lifecycle hooks.
 pub trait ChildSpec: 'static {
-    /// The actor.
     type Actor: Acts;
 
-    /// Its name in the registry.
+    /// Returns the child's name in the registry.
     fn name(&self) -> String;
 
-    /// How often it may crash.
+    /// Returns the child's restart policy.
     fn policy(&self) -> Policy;
 
-    /// Completes when nothing of an earlier life is under way any more: what it handed to others
-    /// has become durable, or never will.
+    /// Completes when no work from an earlier incarnation is in flight: everything it submitted is
+    /// either durable or never will be.
     fn settled(&mut self) -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(std::future::ready(()))
     }
 
-    /// Builds the next life from durable state.
+    /// Builds the next incarnation from durable state.
     ///
     /// # Errors
-    /// Durable state makes no sense: the child is quarantined. A cause that may pass is waited for.
+    /// A transient failure is retried. Any other, such as corrupt state, quarantines the child.
     fn build(&mut self, generation: Generation) -> Result<Self::Actor, StartFailure>;
 
-    /// The life is about to run: make it reachable.
+    /// Publishes the mailbox of an incarnation that is about to run.
     fn install(&mut self, mailbox: &Mailbox<Self::Actor>);
 
-    /// The life crashed: close everything that others still read of it, before it is dropped.
+    /// Withdraws everything the incarnation published. After a crash, runs before it is dropped.
     fn fence(&mut self);
 
-    /// Does an actor that ends by itself begin another life? Otherwise its supervision ends with it.
+    /// Returns whether to restart a child that stops itself. Otherwise supervision ends.
     fn begins_anew(&self) -> bool {
         false
     }
 
-    /// A crash was recorded. May end the process if the fault is not the child's alone.
+    /// Called after a crash is recorded. May terminate the process if the fault is more widespread.
     fn crashed(&mut self, _panic: &str) {}
 
-    /// Supervision ended.
+    /// Called when supervision ends.
     fn ended(&mut self, verdict: &Verdict);
 }
 
-/// Stops a supervised child.
+/// A handle for stopping a supervised child.
 #[derive(Debug)]
 pub struct ChildHandle {
     stop: watch::Sender<bool>,
-    /// Its number in the registry.
     pub id: ActorId,
 }
 
 impl ChildHandle {
-    /// Ends the child: no further message is handled and it is not started again.
+    /// Stops the child. It handles no further messages and is not restarted.
     pub fn stop(&self) {
         let _ = self.stop.send(true);
     }
 }
 
-/// Starts `spec`'s child under `parent` on the arbiter of the caller.
+/// Starts the child described by `spec` under `parent`, on the caller's arbiter.
 pub fn supervise<S: ChildSpec>(env: &Env, parent: ActorId, spec: S) -> ChildHandle {
     let kind = S::Actor::KIND;
     let entry = env.registry.register(kind, spec.name(), parent, env.cells.recorder_inputs);
@@ -186,7 +181,7 @@ async fn lives<S: ChildSpec>(
     spec.ended(&verdict);
 }
 
-/// Runs one life; answers the panic's message, or `None` if it stopped.
+/// Runs one incarnation. Returns the panic message, or `None` if it stopped normally.
 async fn one_life<S: ChildSpec>(
     env: &Env,
     entry: &Arc<ActorEntry>,
@@ -220,14 +215,14 @@ async fn one_life<S: ChildSpec>(
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
-    // An error means that the handle is gone, and with it whoever could stop the child.
+    // An error means the handle was dropped, so no stop request can arrive.
     if stopped.wait_for(|stop| *stop).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
 fn record(env: &Env, entry: &ActorEntry, verdict: &'static str, panic: &str) {
-    // A panic's text may quote a key.
+    // A panic message may contain a key.
     let panic = troupe_storage::failure::redact(panic);
     let panic = panic.as_str();
     tracing::error!(
@@ -248,8 +243,8 @@ fn record(env: &Env, entry: &ActorEntry, verdict: &'static str, panic: &str) {
     });
 }
 
-/// Starts an actor that its Store or node cannot live without: its crash ends the process, whose
-/// own supervisor starts it again from disk.
+/// Starts an actor that its Store or node depends on. If it crashes, the process exits and relies on
+/// the external process supervisor to restart it from disk.
 pub fn start_essential<A: Acts>(
     env: &Env,
     parent: ActorId,
@@ -260,8 +255,7 @@ pub fn start_essential<A: Acts>(
     start_essential_as(env, entry, build)
 }
 
-/// [`start_essential`] for an actor that was registered first, because its children are started
-/// before it.
+/// Like [`start_essential`], for an actor that was registered early because its children start first.
 pub fn start_essential_as<A: Acts>(
     env: &Env,
     entry: Arc<ActorEntry>,

@@ -1,4 +1,4 @@
-//! Lives, crashes and the end of a child, on one thread with paused time.
+//! Tests of child crashes, restarts and stops, on a single thread with a paused clock.
 use super::core::Decision;
 use super::{
     ChildHandle, ChildSpec, Policy, RestartPolicy, StartFailure, StormMeter, Verdict, supervise,
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::{Generation, Moment};
 
-/// How a child is built.
+/// What happens when the child is built.
 #[derive(Clone, Copy, PartialEq)]
 enum Building {
     Works,
@@ -28,7 +28,7 @@ struct Spec {
     slot: Slot,
     building: Building,
     env: Env,
-    /// When each life was built.
+    /// When each incarnation was built.
     built: Arc<Mutex<Vec<Moment>>>,
 }
 
@@ -135,7 +135,7 @@ fn a_panic_fences_first_drops_then_and_starts_a_new_life() {
         run(|env| async move {
             let child = Child::running(&env).await;
             child.tell(word);
-            until("a new life", || child.seen.has("started")).await;
+            until("a restart", || child.seen.has("started")).await;
             let seen = child.seen.take();
             let end: Vec<_> = seen.iter().skip_while(|what| *what != "fence").take(5).collect();
             let crashed = format!("crashed: {panic}");
@@ -147,7 +147,7 @@ fn a_panic_fences_first_drops_then_and_starts_a_new_life() {
             assert_eq!((records.len(), records[0].verdict), (1, "restart"));
             assert_eq!((records[0].generation, records[0].panic.as_str()), (Generation(1), panic));
             child.tell("alive");
-            until("an answer of the new life", || child.seen.has("alive")).await;
+            until("the restarted child to respond", || child.seen.has("alive")).await;
         });
     }
 }
@@ -159,7 +159,7 @@ fn what_was_queued_is_not_handled_by_the_broken_struct() {
         for word in ["break in handler", "queued"] {
             child.tell(word);
         }
-        until("a new life", || child.seen.has("started")).await;
+        until("a restart", || child.seen.has("started")).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(!child.seen.has("queued"));
         assert_eq!(child.entry.depth.load(std::sync::atomic::Ordering::SeqCst), 0);
@@ -192,7 +192,7 @@ fn crashes_that_lie_far_apart_do_not_add_up() {
         for life in 2..=8 {
             child.tell("break in handler");
             let started = format!("life {life}");
-            until("a new life", || child.seen.has(&started)).await;
+            until("a restart", || child.seen.has(&started)).await;
             tokio::time::sleep(Duration::from_secs(601)).await;
         }
         assert_eq!(child.entry.state(), ActorState::Running);
@@ -209,17 +209,17 @@ fn a_child_that_cannot_be_built_is_quarantined_at_once() {
     });
 }
 
-/// Found by the simulator: a replica that started while the disk was full was in quarantine for ever.
+/// Found by the simulator: a replica that started on a full disk was quarantined permanently.
 #[test]
 fn a_child_that_waits_for_the_world_outside_is_built_until_it_works() {
     run(|env| async move {
         let child = Child::start(&env, Building::FailsAtFirst);
         until("running", || child.entry.state() == ActorState::Running).await;
-        assert_eq!(child.entry.restarts(), 0, "no crash of its own");
+        assert_eq!(child.entry.restarts(), 0, "transient failures are not crashes");
     });
 }
 
-/// Durable state that cannot be read panics again at every start.
+/// Unreadable durable state would cause the same panic on every start.
 #[test]
 fn a_child_whose_building_panics_is_quarantined_at_once() {
     run(|env| async move {
@@ -235,7 +235,7 @@ fn a_stopped_child_handles_nothing_more_and_stays_down() {
         let child = Child::running(&env).await;
         child.tell("queued");
         child.handle.stop();
-        until("its end", || child.seen.has("Stopped")).await;
+        until("the child to stop", || child.seen.has("Stopped")).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(child.seen.take(), ["drop", "fence", "Stopped"]);
         assert_eq!(child.entry.state(), ActorState::Stopped);
@@ -245,13 +245,13 @@ fn a_stopped_child_handles_nothing_more_and_stays_down() {
     });
 }
 
-/// A child that is stopped before its first poll was started by actix while it was dropped.
+/// Regression test: if a child was stopped before its first poll, actix started it during the drop.
 #[test]
 fn a_child_that_is_stopped_at_once_never_starts() {
     run(|env| async move {
         let child = Child::start(&env, Building::Works);
         child.handle.stop();
-        until("its end", || child.seen.has("Stopped")).await;
+        until("the child to stop", || child.seen.has("Stopped")).await;
         assert!(!child.seen.has("started"));
     });
 }
@@ -263,7 +263,7 @@ fn a_child_that_is_stopped_while_it_waits_is_not_started_again() {
         child.tell("break in handler");
         until("the crash", || child.entry.state() == ActorState::BackingOff).await;
         child.handle.stop();
-        until("its end", || child.seen.has("Stopped")).await;
+        until("the child to stop", || child.seen.has("Stopped")).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert!(!child.seen.has("life 2"));
     });
@@ -275,21 +275,21 @@ fn a_power_cut_ends_everything_as_it_stands() {
         let child = Child::running(&env).await;
         child.tell("queued");
         env.power.cut();
-        until("its end", || child.seen.has("drop")).await;
+        until("the child to be dropped", || child.seen.has("drop")).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(child.seen.take(), ["drop"]);
     });
 }
 
-/// A handle of an earlier life took messages that nobody would ever see, and each of them stood in
-/// the depth of the new life for ever.
+/// Regression test: a stale mailbox accepted messages that were never handled, and each permanently
+/// inflated the new incarnation's mailbox depth.
 #[test]
 fn the_mailbox_of_an_earlier_life_takes_nothing() {
     run(|env| async move {
         let child = Child::running(&env).await;
         let earlier = child.mailbox();
         child.tell("break in handler");
-        until("a new life", || child.seen.has("started")).await;
+        until("a restart", || child.seen.has("started")).await;
         let refused = earlier.tell(Say("late")).map_err(|(refused, _)| refused);
         assert_eq!(refused, Err(Refused::Down { kind: "probe" }));
         assert_eq!(child.entry.depth.load(std::sync::atomic::Ordering::SeqCst), 0);
@@ -326,7 +326,7 @@ fn waits_double_up_to_their_limit_and_crashes_are_forgotten() {
     let jitter = u64::try_from(spread.as_nanos()).unwrap() % 500_000_000;
     let expected = Decision::RestartAfter(Duration::from_secs(2) + Duration::from_nanos(jitter));
     let jitter = u64::try_from(spread.as_nanos()).unwrap();
-    assert_eq!(crashes.on_crash(second(242), jitter), expected, "by a quarter at most");
+    assert_eq!(crashes.on_crash(second(242), jitter), expected, "jitter adds at most 25%");
 }
 
 #[test]
@@ -340,5 +340,5 @@ fn a_storm_is_more_than_the_minimum_and_more_than_one_in_a_hundred() {
         assert!(storm.on_crash(second(calm), children));
     }
     let mut slow = StormMeter::new(2, minute);
-    assert!((0..50).all(|n| !slow.on_crash(second(31 * n), 10)), "two a minute are no storm");
+    assert!((0..50).all(|n| !slow.on_crash(second(31 * n), 10)), "two per minute is not a storm");
 }

@@ -1,89 +1,81 @@
-//! One trace from what all nodes keep of it. Pure.
+//! Assembles a trace from the spans recorded on all nodes. Pure.
 //!
-//! Spans are ordered by time, and never stand before what caused them. Nodes tell the time by their own wall
-//! clocks. Where a message would arrive before it was sent, the clock of one of the two nodes is corrected:
-//! it is moved into the middle of what the messages in both directions allow.
+//! Spans are ordered by time, but never precede their causes. Each node uses its own wall clock. If
+//! a message appears to arrive before it was sent, one of the two clocks is shifted to the midpoint
+//! of the range allowed by the messages in both directions.
 use super::span::{MAX_TRACE_SPANS, Place, Span, SpanKind, WireSpan, micros_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use troupe_types::footprint::ITEM_BYTES;
 use troupe_types::{Footprint, NodeId};
 
-/// A trace over all nodes.
+/// A cluster-wide trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// In order.
+    /// Ordered by start time, with causes before effects.
     pub spans: Vec<TraceSpan>,
     /// Nodes whose clocks were corrected, and by how many microseconds.
     pub clocks: Vec<(NodeId, i64)>,
-    /// What is known to be missing.
+    /// Known gaps in the trace.
     pub missing: Vec<Missing>,
 }
 
 impl Footprint for Trace {
     fn footprint(&self) -> u64 {
-        // A span has several names, and as text it takes more than a row.
+        // A span holds several names, so its text form is larger than a row's.
         (self.spans.len() + self.missing.len()) as u64 * 4 * ITEM_BYTES
     }
 }
 
-/// Spans that are not in a trace.
+/// A gap in a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missing {
-    /// The node that should have them; `None` if that is not known.
+    /// The node that should have the missing spans, if known.
     pub node: Option<NodeId>,
-    /// For people.
     pub why: String,
 }
 
-/// Who sent or handled something, and on which node. A client is on none.
+/// The sender or handler in a span. Clients have no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Party {
-    /// Which node.
     pub node: Option<NodeId>,
-    /// Who.
     pub place: Place,
 }
 
 /// A span of a trace. Times are in microseconds since the trace began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceSpan {
-    /// Position in the trace, from 1 on.
+    /// Position in the trace, starting at 1.
     pub id: usize,
-    /// The span that caused it.
+    /// The span that caused this one.
     pub parent: Option<usize>,
-    /// Further spans that it served, or had to wait for.
+    /// Other spans that this one served or waited for.
     pub links: Vec<usize>,
-    /// Other traces that it belongs to.
+    /// Other traces that contain this span.
     pub shared_with: Vec<u64>,
-    /// What it measures.
     pub kind: SpanKind,
-    /// Name of the message, request or work.
+    /// Name of the message, request or operation.
     pub name: String,
-    /// What the message is about, if its name does not say.
+    /// A short description, where the name alone is not enough.
     pub about: String,
-    /// Who sent it.
     pub from: Party,
-    /// Who handled it.
     pub to: Party,
     /// Size of the message.
     pub bytes: u64,
-    /// When it was sent.
     pub sent_us: u64,
-    /// When it was taken up.
+    /// When handling started.
     pub began_us: u64,
-    /// When it was done.
     pub done_us: u64,
 }
 
-/// A span on the way into a trace; times are of corrected wall clocks.
+/// A span during assembly, with corrected wall-clock times.
 struct Draft {
     wire: WireSpan,
-    /// Spans of this trace that caused it, by id.
+    /// Ids of its causes within this trace.
     causes: Vec<u64>,
     times: [i64; 3],
 }
 
-/// Makes trace `id` from `spans` of all nodes. `silent` nodes did not answer, for these reasons.
+/// Builds trace `id` from all nodes' spans. `silent` lists the nodes that did not respond, and why.
 #[must_use]
 pub fn assemble(id: u64, spans: Vec<WireSpan>, silent: Vec<(NodeId, String)>) -> Trace {
     let clocks = corrections(&spans);
@@ -93,7 +85,7 @@ pub fn assemble(id: u64, spans: Vec<WireSpan>, silent: Vec<(NodeId, String)>) ->
         .collect();
     let mut missing: Vec<Missing> = silent
         .into_iter()
-        .map(|(node, why)| Missing { node: Some(node), why: format!("no answer: {why}") })
+        .map(|(node, why)| Missing { node: Some(node), why: format!("no response: {why}") })
         .collect();
     missing.extend(cut(&spans));
     missing.extend(lost_causes(id, &spans));
@@ -122,10 +114,10 @@ fn draft(id: u64, wire: WireSpan, bases: &BTreeMap<NodeId, i64>) -> Draft {
     Draft { causes: causes(id, &wire).collect(), wire, times: [sent.min(began), began, done] }
 }
 
-/// By how much each clock is to be moved forward, beginning at the node where the trace began.
+/// Computes the offset to add to each clock, relative to the node where the trace began.
 fn corrections(spans: &[WireSpan]) -> BTreeMap<NodeId, i64> {
     let clocks: BTreeMap<NodeId, i64> = spans.iter().map(|w| (w.node, w.clock_us)).collect();
-    // From where to where, and when it was sent and received by their own clocks.
+    // (sender, receiver, send time, receive time), each time by the local clock.
     let hops: Vec<(NodeId, NodeId, i64, i64)> = spans
         .iter()
         .filter_map(|wire| {
@@ -151,8 +143,8 @@ fn corrections(spans: &[WireSpan]) -> BTreeMap<NodeId, i64> {
     moved
 }
 
-/// By how much the clock of `node` is to be moved so that messages to and from `known`, whose clock is moved
-/// by `moved`, arrive after they were sent. `None` if there are no such messages.
+/// Returns an offset for `node`'s clock such that messages to and from `known` (whose offset is
+/// `moved`) arrive after they were sent. Returns `None` if the two exchanged no messages.
 fn correction(
     hops: &[(NodeId, NodeId, i64, i64)],
     (known, moved): (NodeId, i64),
@@ -171,7 +163,7 @@ fn correction(
     }
 }
 
-/// Nodes that have given as many spans as they do, and perhaps keep more.
+/// Reports nodes that reached the span limit and may have more spans.
 fn cut(spans: &[WireSpan]) -> impl Iterator<Item = Missing> + use<> {
     let mut by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
     for wire in spans {
@@ -184,7 +176,7 @@ fn cut(spans: &[WireSpan]) -> impl Iterator<Item = Missing> + use<> {
     })
 }
 
-/// Causes that no node keeps. The upper half of an id tells which node gave it.
+/// Reports causes that no node has. The upper half of a span id identifies its node.
 fn lost_causes(id: u64, spans: &[WireSpan]) -> Vec<Missing> {
     let origins: BTreeMap<u64, NodeId> =
         spans.iter().map(|wire| (wire.span.id >> 32, wire.node)).collect();
@@ -197,15 +189,15 @@ fn lost_causes(id: u64, spans: &[WireSpan]) -> Vec<Missing> {
     let missing = by_node.into_iter().map(|(node, count)| {
         let spans = if count == 1 { "1 span".to_owned() } else { format!("{count} spans") };
         let why = match node {
-            Some(_) => format!("{spans} not done yet, or overwritten by newer ones"),
-            None => format!("{spans} of a node that does not answer or was restarted"),
+            Some(_) => format!("{spans} still in progress or already evicted"),
+            None => format!("{spans} from a node that is unreachable or has restarted"),
         };
         Missing { node, why }
     });
     missing.collect()
 }
 
-/// By the time at which they began, but each behind its causes.
+/// Sorts spans by start time, keeping each after its causes.
 fn in_order(drafts: Vec<Draft>) -> Vec<Draft> {
     let ids: BTreeSet<u64> = drafts.iter().map(|draft| draft.wire.span.id).collect();
     let mut waits: BTreeMap<u64, usize> = BTreeMap::new();
@@ -244,7 +236,7 @@ fn number(id: u64, drafts: Vec<Draft>) -> Vec<TraceSpan> {
         drafts.iter().enumerate().map(|(i, draft)| (draft.wire.span.id, i + 1)).collect();
     let mut spans: Vec<TraceSpan> = Vec::with_capacity(drafts.len());
     for Draft { wire: WireSpan { node, span, .. }, causes, times } in drafts {
-        // The last one set it off; the others had come before.
+        // The latest cause triggered the span, so it becomes the parent.
         let mut links: Vec<usize> = causes.iter().map(|cause| numbers[cause]).collect();
         links.sort_unstable();
         let parent = links.pop();
@@ -269,7 +261,7 @@ fn number(id: u64, drafts: Vec<Draft>) -> Vec<TraceSpan> {
     spans
 }
 
-/// Who sent a span that `node` keeps. Whoever is no actor is known by the span that it was busy with.
+/// Returns the sender of a span on `node`. A non-actor sender is inferred from the parent span.
 fn sender(spans: &[TraceSpan], node: NodeId, span: &Span, parent: Option<usize>) -> Party {
     if span.kind == SpanKind::Request {
         return Party { node: None, place: "client".into() };

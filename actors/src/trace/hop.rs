@@ -1,28 +1,27 @@
-//! From one node to another.
+//! Trace propagation between nodes.
 use super::span::{OpenSpan, SpanKind};
 use crate::env::Env;
 use serde::{Deserialize, Serialize};
 use troupe_types::{Moment, NodeId, TraceTags};
 
-/// Travels with a traced message to another node.
+/// The trace context sent with a message to another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Postmark {
-    /// Traces of the message.
     pub tags: TraceTags,
     node: NodeId,
-    /// When, by the sender's monotonic clock.
+    /// Send time on the sender's monotonic clock.
     sent: Moment,
 }
 
 impl Postmark {
-    /// For a message of these traces that `node` sends now.
+    /// Creates the postmark for a message that `node` is about to send.
     #[must_use]
     pub fn new(env: &Env, node: NodeId, tags: TraceTags) -> Self {
         if tags.is_empty() { Self::default() } else { Self { tags, node, sent: env.now() } }
     }
 
-    /// Notes that the message `name` arrived. The span is done when it is dropped; `None` if the message
-    /// belongs to no trace.
+    /// Opens a span for the arrival of message `name`; it ends when dropped. Returns `None` if the
+    /// message is not traced.
     #[must_use]
     pub fn arrive(&self, env: &Env, name: &'static str, bytes: usize) -> Option<OpenSpan> {
         let mut open = OpenSpan::begin(env, &self.tags, SpanKind::Network, name, "transport")?;

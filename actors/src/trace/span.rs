@@ -1,4 +1,4 @@
-//! Spans: a message that was handled, or work that was done, for one trace or several.
+//! Spans: records of a handled message or other work, belonging to one or more traces.
 use crate::env::{Clock, Env};
 use crate::registry::ActorEntry;
 use serde::{Deserialize, Serialize};
@@ -11,25 +11,25 @@ use troupe_types::{Moment, NodeId, TraceTags};
 /// What a span measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpanKind {
-    /// An HTTP request, until its reply is made.
+    /// An HTTP request, until its response is ready.
     Request,
-    /// A call inside of a node, until it returns.
+    /// A call within a node, until it returns.
     Call,
     /// A message between actors, until it is handled.
     Message,
-    /// The way from one node to another. If it brings a request, the span lasts until that is answered.
+    /// A hop between nodes. For a request, the span lasts until the response is ready.
     Network,
     /// A sync of the Raft log.
     LogSync,
-    /// A majority has the entry. `sent` is when it was proposed.
+    /// An entry reaching a majority. `sent` is when it was proposed.
     Commit,
-    /// A read of the engine.
+    /// A read from the engine.
     EngineRead,
-    /// Committed entries are applied and written to the engine.
+    /// Applying committed entries and writing them to the engine.
     EngineWrite,
 }
 
-/// Who sends or handles something: an actor, or another part of a node.
+/// A sender or handler: an actor or another component of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// Kind, such as `region_peer` or `raft_log`.
@@ -50,7 +50,7 @@ impl From<&ActorEntry> for Place {
     }
 }
 
-/// Something that an actor of a Store works on: `store-1/engine` for `store-1` and `store-1/apply`.
+/// Names a component of the actor's Store, e.g. `store-1/engine` for `store-1` or `store-1/apply`.
 impl From<(&ActorEntry, &'static str)> for Place {
     fn from((entry, kind): (&ActorEntry, &'static str)) -> Self {
         let store = entry.name.split('/').next().unwrap_or_default();
@@ -58,47 +58,42 @@ impl From<(&ActorEntry, &'static str)> for Place {
     }
 }
 
-/// A step of one or several traces. Times are of its node's monotonic clock.
+/// A step in one or more traces. Times are on the recording node's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Unique over all nodes.
+    /// Unique across all nodes.
     pub id: u64,
-    /// Traces that it belongs to, and the spans that caused it.
+    /// The traces this span belongs to, and the spans that caused it.
     pub causes: TraceTags,
-    /// What it measures.
     pub kind: SpanKind,
-    /// Name of the message, request or work.
+    /// Name of the message, request or operation.
     pub name: Cow<'static, str>,
-    /// What the message is about, if its name does not say: the type of a Raft message.
+    /// A short description, where the name alone is not enough, e.g. a Raft message type.
     pub about: Cow<'static, str>,
-    /// Who sent it; `None` = whoever handled the cause.
+    /// The sender. `None` means the handler of the causing span.
     pub from: Option<Place>,
-    /// Who handled it.
     pub to: Place,
     /// Size of the message.
     pub bytes: u64,
-    /// The node that sent it, and when by that node's clock, if it came from another one.
+    /// For a message from another node: that node, and the send time on its clock.
     pub remote: Option<(NodeId, Moment)>,
-    /// When it was sent.
     pub sent: Moment,
-    /// When it was taken up.
+    /// When handling started.
     pub began: Moment,
-    /// When it was done.
     pub done: Moment,
 }
 
-/// A span as other nodes see it.
+/// A span as sent to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireSpan {
-    /// Node that keeps it.
+    /// The node that recorded the span.
     pub node: NodeId,
-    /// Microseconds since 1970 by the node's wall clock at the start of its monotonic clock.
+    /// Unix time, in microseconds, at which the node's monotonic clock was zero.
     pub clock_us: i64,
-    /// The span.
     pub span: Span,
 }
 
-/// `spans` of `node`, whose clock is `clock`.
+/// Attaches the node id and clock offset to `spans`, for sending to another node.
 #[must_use]
 pub fn to_wire(spans: &[Arc<Span>], node: NodeId, clock: &dyn Clock) -> Vec<WireSpan> {
     let (now, unix_us) = (clock.now(), clock.unix_micros());
@@ -106,26 +101,26 @@ pub fn to_wire(spans: &[Arc<Span>], node: NodeId, clock: &dyn Clock) -> Vec<Wire
     spans.iter().map(|span| WireSpan { node, clock_us, span: Span::clone(span) }).collect()
 }
 
-/// Microseconds from the start of a monotonic clock.
+/// Returns the microseconds since the monotonic clock's origin.
 pub(super) fn micros_of(moment: Moment) -> i64 {
     i64::try_from(moment.0 / 1000).unwrap_or(i64::MAX)
 }
 
-/// Maximum number of spans that a node gives of one trace. Clients choose the ids of traces, and may use one for all
-/// their requests.
+/// Maximum number of spans a node returns for one trace. Clients choose trace ids, and may reuse one
+/// for all their requests.
 pub const MAX_TRACE_SPANS: usize = 5000;
 
-/// The newest spans of a node. Bounded: old ones make room.
+/// A ring buffer of a node's most recent spans.
 pub struct TraceRing {
     capacity: usize,
-    /// Its lower half is the upper half of all ids that are given here.
+    /// Its lower 32 bits form the upper half of every span id issued here.
     origin: u64,
     given: AtomicU64,
     spans: Mutex<VecDeque<Arc<Span>>>,
 }
 
 impl TraceRing {
-    /// Keeps `capacity` spans. `origin` is a random number, so that no two nodes give the same ids.
+    /// Creates a ring of `capacity` spans. `origin` must be random, so ids differ between nodes.
     #[must_use]
     pub fn new(capacity: usize, origin: u64) -> Self {
         Self { capacity, origin, given: AtomicU64::new(0), spans: Mutex::new(VecDeque::new()) }
@@ -136,7 +131,7 @@ impl TraceRing {
         (self.origin << 32) | (number + 1)
     }
 
-    /// Adds a span.
+    /// Adds a span, evicting the oldest if the ring is full.
     pub fn push(&self, span: Span) {
         if self.capacity == 0 {
             return;
@@ -150,20 +145,20 @@ impl TraceRing {
         }
     }
 
-    /// The newest [`MAX_TRACE_SPANS`] spans of one trace, in the order in which they ended.
+    /// Returns the latest [`MAX_TRACE_SPANS`] spans of a trace, in order of completion.
     #[must_use]
     pub fn trace(&self, id: u64) -> Vec<Arc<Span>> {
         let is_in = |span: &Span| span.causes.tags().iter().any(|tag| tag.id == id);
         self.newest(MAX_TRACE_SPANS, is_in)
     }
 
-    /// All spans that are kept, in the order in which they ended.
+    /// Returns all retained spans, in order of completion.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Span>> {
         self.newest(usize::MAX, |_| true)
     }
 
-    /// Actors wait for the lock, so no span is copied under it.
+    /// Clones only `Arc`s while holding the lock, because actors block on it.
     fn newest(&self, limit: usize, wanted: impl Fn(&Span) -> bool) -> Vec<Arc<Span>> {
         let mut found: Vec<_> = match self.spans.lock() {
             Ok(spans) => spans.iter().rev().filter(|s| wanted(s)).take(limit).cloned().collect(),
@@ -174,11 +169,11 @@ impl TraceRing {
     }
 }
 
-/// A span under way. It is done, and kept, when this is dropped.
+/// A span in progress. Dropping it finishes and records the span.
 pub struct OpenSpan {
     clock: Arc<dyn Clock>,
     ring: Arc<TraceRing>,
-    /// What is known of it; `done` is set at the end.
+    /// `done` is set on drop.
     pub span: Span,
 }
 
@@ -212,14 +207,14 @@ impl OpenSpan {
         Some(Self { clock: env.clock.clone(), ring: env.traces.clone(), span })
     }
 
-    /// The same, for work that was queued at `queued`.
+    /// Sets the time at which the work was queued.
     #[must_use]
     pub fn queued_at(mut self, queued: Moment) -> Self {
         self.span.sent = queued;
         self
     }
 
-    /// Tags for what it causes.
+    /// Returns the tags for work caused by this span.
     #[must_use]
     pub fn tags(&self) -> TraceTags {
         self.span.causes.caused_by(self.span.id)
@@ -233,7 +228,7 @@ impl Drop for OpenSpan {
     }
 }
 
-/// Tags for what `span` causes; none without a span.
+/// Returns the tags for work caused by `span`, or empty tags if there is no span.
 #[must_use]
 pub fn tags_of(span: Option<&OpenSpan>) -> TraceTags {
     span.map_or(TraceTags::NONE, OpenSpan::tags)

@@ -1,4 +1,4 @@
-//! The ring of spans, and what acts on a thread.
+//! Tests of the span ring and the thread-local trace context.
 use super::*;
 use std::sync::Arc;
 use troupe_types::{Moment, NodeId};
@@ -32,8 +32,8 @@ fn the_ring_is_bounded_and_keeps_the_newest_in_order() {
     assert!(none.all().is_empty());
 }
 
-/// Found by review: a client that used one id for all its requests had each look at that trace copy all spans of all
-/// nodes.
+/// Regression test: if a client used one trace id for all its requests, each query for that trace
+/// copied every span on every node.
 #[test]
 fn a_node_gives_a_limited_number_of_spans_of_a_trace() {
     let ring = TraceRing::new(20_000, 1);

@@ -1,4 +1,4 @@
-//! Connections for requests that do not travel on a link: PD, traces and snapshots.
+//! Connections for requests that do not use a link: PD, traces and snapshots.
 use super::link::stream::{client, connect, describe};
 use super::options::TransportOptions;
 use super::port::TransportError;
@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// One connection an address, made when first needed. Only used on the network's runtime.
+/// One connection per address, opened on demand. Used only on the network runtime.
 pub(super) struct Channels {
     options: TransportOptions,
     open: Mutex<BTreeMap<String, Channel>>,
@@ -23,10 +23,10 @@ impl Channels {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client of `address`.
+    /// Returns a client for `address`, connecting if necessary.
     ///
     /// # Errors
-    /// [`TransportError::Unreachable`]: there is no connection, so nothing was sent.
+    /// [`TransportError::Unreachable`] if connecting fails, in which case nothing was sent.
     pub(super) async fn client(
         &self,
         address: &str,
@@ -44,7 +44,7 @@ impl Channels {
         Ok(client(channel))
     }
 
-    /// What a failed call means; a broken connection is forgotten.
+    /// Classifies a failed call, and discards the connection if it is broken.
     pub(super) fn failed(&self, address: &str, status: &tonic::Status) -> TransportError {
         let why = describe(status);
         match status.code() {

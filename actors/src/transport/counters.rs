@@ -1,16 +1,16 @@
-//! What the network of a node did and refused, for the metrics page.
+//! Network counters, exported as metrics.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counters of a node's network. All only grow.
+        /// A node's network counters. All are monotonic.
         #[derive(Debug, Default)]
         pub struct NetCounters {
             $($(#[$doc])* pub $name: AtomicU64,)*
         }
 
         impl NetCounters {
-            /// Names and values, in order of declaration.
+            /// Returns the names and values in declaration order.
             #[must_use]
             pub fn list(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Ordering::Relaxed)),)*]
@@ -22,48 +22,48 @@ macro_rules! counters {
 counters! {
     /// Raft messages written to a stream.
     raft_messages_sent,
-    /// Frames that carried them.
+    /// Raft frames written to a stream.
     raft_frames_sent,
-    /// Raft messages dropped: no connection, or a full out-box.
+    /// Raft messages dropped because there was no connection or the outbox was full.
     raft_messages_dropped,
-    /// Raft messages taken from streams.
+    /// Raft messages read from a stream.
     raft_messages_received,
-    /// Frames that carried them.
+    /// Raft frames read from a stream.
     raft_frames_received,
     /// Requests forwarded to other nodes.
     calls_sent,
-    /// Frames that carried them.
+    /// Frames of forwarded requests.
     call_frames_sent,
-    /// Requests of other nodes.
+    /// Requests received from other nodes.
     calls_received,
-    /// Snapshots sent whole.
+    /// Snapshots sent successfully.
     snapshots_sent,
     /// Snapshots that could not be sent.
     snapshots_failed,
-    /// Snapshots received whole and verified.
+    /// Snapshots fully received and verified.
     snapshots_received,
-    /// Snapshots refused: damaged, too many at once, or for another Store.
+    /// Snapshots rejected as corrupt, misdirected or over the concurrency limit.
     snapshots_refused,
     /// Bytes of snapshots sent.
     snapshot_bytes_sent,
-    /// Frames and requests of another cluster.
+    /// Frames and requests from another cluster.
     wrong_cluster,
     /// Frames, messages and requests for a Store that is not on this node.
     wrong_store,
-    /// Frames and messages that do not decode.
+    /// Frames and messages that could not be decoded.
     malformed,
-    /// Connections made to other nodes.
+    /// Connections established to other nodes.
     connections_made,
-    /// Connections lost or not made.
+    /// Lost connections and failed connection attempts.
     connections_lost,
 }
 
-/// Adds one.
+/// Increments `counter`.
 pub fn count(counter: &AtomicU64) {
     add(counter, 1);
 }
 
-/// Adds `by`.
+/// Adds `by` to `counter`.
 pub fn add(counter: &AtomicU64, by: usize) {
     counter.fetch_add(by as u64, Ordering::Relaxed);
 }

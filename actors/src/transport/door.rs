@@ -1,7 +1,8 @@
-//! The door of a node's gRPC server: who sends is known before a message takes memory.
+//! Admission control for the gRPC server: checks the sender before allocating for its message.
 //!
-//! Each request names its sender's cluster in a header. Strangers may send small messages, as a node does that
-//! joins. Of the connections that never brought a request of our cluster only the newest stay open.
+//! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
+//! send only small messages. Connections that have never carried a member's request are limited in
+//! number, and the oldest are closed first.
 use super::runtime::Identity;
 use super::service::NodeService;
 use super::wire::proto::node_server::NodeServer;
@@ -18,12 +19,13 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::transport::server::TcpConnectInfo;
 
-/// Largest message of a stranger.
+/// Maximum size of a message from a non-member.
 const STRANGERS_BYTES: usize = 64 << 10;
-/// Most connections that have not brought a request of our cluster.
+/// Maximum number of connections that have not yet carried a member's request.
 const MAX_GUESTS: usize = 64;
 
-/// Connections that have not brought a request of our cluster, oldest first, with a second handle of each socket.
+/// Connections that have not yet carried a member's request, oldest first. Each entry holds a
+/// duplicate handle to the socket.
 #[derive(Default)]
 pub(super) struct Guests(Mutex<VecDeque<(SocketAddr, std::net::TcpStream)>>);
 
@@ -35,7 +37,7 @@ impl Guests {
     /// Adds a new connection. If there are too many, the oldest is shut down.
     ///
     /// # Errors
-    /// The client has gone, or the process has no file descriptor left.
+    /// Fails if the client has disconnected or the process is out of file descriptors.
     pub(super) fn add(&self, socket: &TcpStream) -> std::io::Result<()> {
         let handle = socket.as_fd().try_clone_to_owned()?.into();
         let mut list = self.list();
@@ -43,7 +45,7 @@ impl Guests {
         if list.len() > MAX_GUESTS
             && let Some((_, oldest)) = list.pop_front()
         {
-            // Fails only if it has ended by itself.
+            // Fails only if the connection is already closed.
             let _ = oldest.shutdown(Shutdown::Both);
         }
         Ok(())
@@ -54,7 +56,7 @@ impl Guests {
     }
 }
 
-/// The service of a node behind its door.
+/// Wraps the node service with separate message size limits for members and non-members.
 #[derive(Clone)]
 pub(super) struct Door {
     identity: Identity,

@@ -1,4 +1,4 @@
-//! The real network: [`Transport`] over gRPC.
+//! The production [`Transport`], built on gRPC.
 use super::channels::Channels;
 use super::link::actor::{Abandon, Forward, LinkParts, LinkSpec, PeerLink, SendRaft};
 use super::link::calls::{Calls, PendingCall};
@@ -23,14 +23,14 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::{Moment, NodeId, StoreId, TraceTags};
 
-/// What is known of a link from outside.
+/// The transport's handle to a link actor.
 #[derive(Clone)]
 struct LinkHandle {
     calls: Arc<Calls>,
     slot: MailboxSlot<PeerLink>,
 }
 
-/// A forwarded request. If its asker goes away, the other node hears of it.
+/// A forwarded request. Notifies the remote node if the caller drops it while it is in flight.
 struct Forwarded<'a> {
     link: &'a LinkHandle,
     call: PendingCall,
@@ -47,11 +47,11 @@ impl Drop for Forwarded<'_> {
     }
 }
 
-/// See the module. Made by [`GrpcTransport::start`].
+/// Sends messages, requests and snapshots to other nodes. Created by [`GrpcTransport::start`].
 pub struct GrpcTransport {
     parts: LinkParts,
     links: DashMap<NodeId, LinkHandle>,
-    /// To the task on the arbiter that starts links.
+    /// Queue of the task that starts links on the arbiter.
     opener: mpsc::UnboundedSender<LinkSpec>,
     channels: Arc<Channels>,
     timestamps: TimestampStreams,
@@ -59,8 +59,8 @@ pub struct GrpcTransport {
 }
 
 impl GrpcTransport {
-    /// Starts the transport. Call it on an arbiter: the links (one actor a remote node, made when
-    /// first needed, children of `parent`) live there.
+    /// Starts the transport. Must be called on an arbiter, which will run the links: one actor per
+    /// remote node, created on demand as a child of `parent`.
     #[must_use]
     pub fn start(parts: LinkParts, parent: ActorId) -> Arc<Self> {
         let (opener, mut wanted) = mpsc::unbounded_channel::<LinkSpec>();
@@ -75,8 +75,8 @@ impl GrpcTransport {
         let channels = Arc::new(Channels::new(parts.options));
         Arc::new(Self {
             timestamps: TimestampStreams::new(&parts, channels.clone()),
-            // A receiver that waits for its disk stops reading and blocks the whole connection, so snapshots
-            // have their own.
+            // Snapshots use separate connections: a receiver waiting for its disk stops reading,
+            // which blocks the whole connection.
             snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(parts.options))),
             channels,
             links: DashMap::new(),
@@ -85,7 +85,7 @@ impl GrpcTransport {
         })
     }
 
-    /// Figures, also of the server if it was given the same.
+    /// Returns the network counters, which may be shared with the server.
     #[must_use]
     pub fn counters(&self) -> &Arc<super::NetCounters> {
         &self.parts.counters
@@ -104,7 +104,7 @@ impl GrpcTransport {
                 calls: link.calls.clone(),
                 slot: link.slot.clone(),
             };
-            // Fails only when the arbiter has ended, and the node with it.
+            // Fails only if the arbiter, and therefore the node, has stopped.
             let _ = self.opener.send(spec);
             link
         });
@@ -115,7 +115,7 @@ impl GrpcTransport {
         deadline.since(self.parts.env.now())
     }
 
-    /// Runs `work` on the network's runtime, until `deadline` at most.
+    /// Runs `work` on the network runtime, cancelling it at `deadline`.
     fn run<T: Send + 'static>(
         &self,
         deadline: Moment,
@@ -124,12 +124,12 @@ impl GrpcTransport {
         let left = self.left(deadline);
         let task = self.parts.runtime.handle().spawn(async move {
             tokio::time::timeout(left, work).await.unwrap_or_else(|_| {
-                Err(TransportError::Broken { why: "no answer by the deadline".to_owned() })
+                Err(TransportError::Broken { why: "the request timed out".to_owned() })
             })
         });
         async move {
             task.await.unwrap_or_else(|failed| {
-                Err(TransportError::Broken { why: format!("the network's task ended: {failed}") })
+                Err(TransportError::Broken { why: format!("the network task failed: {failed}") })
             })
         }
         .boxed()
@@ -189,9 +189,9 @@ impl Transport for GrpcTransport {
             tokio::select! {
                 biased;
                 answer = &mut forwarded.call.answer => {
-                    answer.unwrap_or_else(|_| Err(unreachable("the link to the node ended")))
+                    answer.unwrap_or_else(|_| Err(unreachable("the link to the node stopped")))
                 }
-                () = time_is_up => Err(forwarded.call.give_up("no answer by the deadline")),
+                () = time_is_up => Err(forwarded.call.give_up("the request timed out")),
             }
         }
         .boxed()
@@ -243,10 +243,10 @@ impl Transport for GrpcTransport {
     }
 }
 
-/// Decodes an answer; one that does not decode was sent, so its request counts as done.
+/// Decodes a response. A decoding failure is `Broken`, because the request did reach the receiver.
 pub(super) fn decode_answer<T: serde::de::DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, TransportError> {
     codec::decode(bytes)
-        .map_err(|error| TransportError::Broken { why: format!("unreadable answer: {error}") })
+        .map_err(|error| TransportError::Broken { why: format!("malformed response: {error}") })
 }

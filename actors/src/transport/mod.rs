@@ -1,25 +1,25 @@
-//! Node-to-node transport: gRPC streams, batched over Regions.
+//! Node-to-node transport: gRPC streams, batched across Regions.
 //!
 //! ```text
 //!             this node                                     remote node
 //!  Transport ── GrpcTransport ─┬─ PeerLink actor ═ Raft, Regions ═► NodeService ─► RaftInbox
-//!    (port)                    │    (one a node)                        │         ─► RegionService
+//!    (port)                    │    (one per node)                      │         ─► RegionService
 //!                              └─ Channels ═══ Pd, Timestamps, ════════►│         ─► LocalPd
 //!                                              Trace, Snapshot          └─ receive_snapshot
 //! ```
 //! | file | subject |
 //! |---|---|
-//! | [`port`] | the trait that the rest of a node sees |
-//! | [`grpc`] | the trait over gRPC |
+//! | [`port`] | the trait used by the rest of the node |
+//! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
-//! | `channels`, `stream_pd`, `send_snapshot` | what does not travel on a link |
-//! | [`server`], `door`, `service`, `receive_snapshot` | the other side |
-//! | [`runtime`] | threads of the network, identity of the node |
+//! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
+//! | [`server`], `door`, `service`, `receive_snapshot` | the server side |
+//! | [`runtime`] | network threads, node identity |
 //! | [`wire`] | frames of `proto/node.proto` |
-//! | [`options`], [`counters`] | limits, figures |
+//! | [`options`], [`counters`] | limits, statistics |
 //!
-//! Every frame names the sender's cluster, and whatever names a Store is checked against the Stores
-//! of the receiver: what does not match is dropped or refused, and counted.
+//! The receiver checks every frame's cluster id, and that any Store it addresses is local.
+//! Mismatches are dropped or rejected, and counted.
 mod channels;
 pub mod counters;
 mod door;

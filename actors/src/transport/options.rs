@@ -1,27 +1,25 @@
-//! Limits and habits of the network between nodes.
+//! Limits and timeouts for the network between nodes.
 use std::time::Duration;
 
-/// Limits of the link to one remote node. Decided on by the pure core of the link.
+/// Limits for the link to one remote node, enforced by its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkOptions {
-    /// Raft messages that may wait; further ones are dropped and counted.
+    /// Maximum number of queued Raft messages. Any more are dropped and counted.
     pub outbox_messages: usize,
-    /// Bytes of Raft messages that may wait.
+    /// Maximum total size of queued Raft messages.
     pub outbox_bytes: usize,
-    /// Forwarded requests that may wait; further ones are refused.
+    /// Maximum number of queued requests. Any more are rejected.
     pub waiting_calls: usize,
-    /// Most messages or requests in one frame.
+    /// Maximum number of messages or requests per frame.
     pub frame_items: usize,
-    /// Bytes after which a frame is closed. One larger item makes a frame of its own.
+    /// Maximum frame size. A larger item is sent in a frame of its own.
     pub frame_bytes: usize,
-    /// Frames that may be handed to a stream before it has taken one: what waits longer than that
-    /// makes the next frame larger.
+    /// Maximum number of frames buffered per stream. Further messages accumulate into larger frames.
     pub frames_ahead: usize,
-    /// Wait after the first lost connection; doubles with each further one.
+    /// Backoff after the first lost connection. Doubles with each further loss.
     pub backoff_min: Duration,
-    /// Longest wait.
     pub backoff_max: Duration,
-    /// At most one report that a Store is unreachable in this time.
+    /// Minimum interval between unreachable reports for a Store.
     pub unreachable_every: Duration,
 }
 
@@ -41,22 +39,20 @@ impl Default for LinkOptions {
     }
 }
 
-/// Limits of connections, both sides.
+/// Connection settings for both client and server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransportOptions {
-    /// See [`LinkOptions`].
     pub link: LinkOptions,
-    /// Longest wait for a TCP and HTTP/2 connection.
+    /// Timeout for establishing the TCP and HTTP/2 connection.
     pub connect_timeout: Duration,
-    /// A silent connection is probed after this time, and given up after as long again.
+    /// Idle time before a keepalive ping, and the timeout for its response.
     pub keepalive: Duration,
-    /// HTTP/2 flow-control window of a stream; a connection's is a multiple.
+    /// HTTP/2 flow-control window per stream. The connection window is a multiple of this.
     pub window_bytes: u32,
-    /// Bytes a second that all snapshots sent by this node may use together.
+    /// Combined rate limit for all snapshots sent by this node.
     pub snapshot_bytes_per_s: u64,
-    /// Bytes of one snapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// A snapshot that makes no progress for so long is given up.
+    /// A snapshot transfer is aborted if it makes no progress for this long.
     pub snapshot_stall: Duration,
 }
 
@@ -74,20 +70,20 @@ impl Default for TransportOptions {
     }
 }
 
-/// Limits of the server side.
+/// Server-side limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerOptions {
-    /// Streams that one connection may have open.
+    /// Maximum number of open streams per connection.
     pub concurrent_streams: u32,
-    /// Bytes of the headers of one request.
+    /// Maximum size of a request's headers.
     pub header_list_bytes: u32,
-    /// Requests of one forwarding stream that may be served at the same time.
+    /// Maximum number of concurrent requests per forwarding stream.
     pub calls_in_flight: usize,
-    /// Snapshots that may come in at the same time; further ones are refused.
+    /// Maximum number of snapshots received concurrently. Others wait briefly or are rejected.
     pub snapshots_in_flight: usize,
-    /// Longest time that a request may ask to be served.
+    /// Upper bound on the timeout that a request may specify.
     pub longest_call: Duration,
-    /// Connections, as on the client's side.
+    /// The same connection settings as on the client.
     pub transport: TransportOptions,
 }
 

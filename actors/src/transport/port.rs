@@ -1,4 +1,4 @@
-//! What the rest of a node knows of the network: one trait, so that the simulator brings its own.
+//! A node's interface to the network. It is a trait so the simulator can supply its own.
 use futures::future::BoxFuture;
 use std::path::PathBuf;
 use troupe_types::moment::Moment;
@@ -7,67 +7,57 @@ use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::{NodeId, StoreId, TraceTags};
 
-/// A snapshot on its way: Raft's message and the folder with the files of its manifest.
+/// A snapshot in transit: the Raft message, the manifest and the directory that holds the files.
 #[derive(Clone, Debug)]
 pub struct OutgoingSnapshot {
     /// Carries the `MsgSnapshot`; its snapshot data is the encoded manifest.
     pub envelope: RaftEnvelope,
-    /// What the files hold.
     pub manifest: SnapshotManifest,
-    /// Where the files lie, named `0`, `1`, … in the manifest's order.
+    /// The directory containing the files, named `0`, `1`, … in manifest order.
     pub folder: PathBuf,
 }
 
-/// A call or snapshot that did not get through.
+/// A failure to deliver a request or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// No address is known for the node or Store.
-    #[error("no address is known for it")]
+    #[error("the destination's address is unknown")]
     UnknownAddress,
-    /// Nothing was sent: no connection.
+    /// There is no connection, so nothing was sent.
     #[error("no connection: {why}")]
-    Unreachable {
-        /// Why.
-        why: String,
-    },
-    /// It was sent, and no answer came.
+    Unreachable { why: String },
+    /// The request was sent, but no response arrived.
     #[error("the connection broke after the request was sent: {why}")]
-    Broken {
-        /// Why.
-        why: String,
-    },
-    /// The receiver refused.
-    #[error("the receiver refused: {why}")]
-    Refused {
-        /// Why.
-        why: String,
-    },
+    Broken { why: String },
+    /// The receiver rejected the request.
+    #[error("the receiver rejected the request: {why}")]
+    Refused { why: String },
 }
 
-/// The network as a node sees it. All calls answer by `deadline` at the latest.
+/// Sends messages and requests to other nodes. Every call completes by its `deadline`.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends Raft messages to the Store `to`; order is kept, loss is allowed. Never waits: a full
-    /// out-box drops and counts. Loss is told to the peers by `Unreachable` reports.
+    /// Sends Raft messages to Store `to`, in order but unreliably. Never blocks: if the outbox is
+    /// full, messages are dropped and counted. Peers learn of losses through `Unreachable` reports.
     fn send_raft(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags);
 
-    /// Sends a snapshot; completes when the receiver has all files and has passed the Raft message
-    /// on to its replica.
+    /// Sends a snapshot. Completes when the receiver has all the files and has delivered the Raft
+    /// message to its replica.
     fn send_snapshot(
         &self,
         to: StoreId,
         snapshot: OutgoingSnapshot,
     ) -> BoxFuture<'static, Result<(), TransportError>>;
 
-    /// Asks the node of Store `request.store` (not this node).
+    /// Forwards `request` to the remote node that runs `request.store`.
     ///
-    /// A reply that never came is `OutcomeUnknown` for writes: the error tells whether it was sent.
+    /// The error shows whether the request was sent. If a write was sent, it is `OutcomeUnknown`.
     fn call_region(
         &self,
         request: RegionRequest,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<RegionResult, TransportError>>;
 
-    /// Asks the PD of another node by its gRPC address.
+    /// Sends a request to the PD at another node's gRPC address.
     fn call_pd(
         &self,
         address: &str,
@@ -75,7 +65,7 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<PdResult, TransportError>>;
 
-    /// The spans of trace `id` that `node` keeps.
+    /// Fetches the spans of trace `id` from `node`.
     fn fetch_trace(
         &self,
         node: NodeId,

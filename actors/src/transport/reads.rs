@@ -1,20 +1,20 @@
-//! Reads that are served for another node. They end early if that node says that nobody waits for them any more.
+//! Tracks reads served for another node, so they can be cancelled if that node abandons them.
 use futures::future::{AbortHandle, Abortable};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The reads of one stream, by the number of their request.
+/// One stream's in-flight reads, keyed by request id.
 #[derive(Clone, Default)]
 pub(super) struct Reads(Arc<Mutex<BTreeMap<u64, AbortHandle>>>);
 
 impl Reads {
     fn table(&self) -> MutexGuard<'_, BTreeMap<u64, AbortHandle>> {
-        // A panic inside leaves a map that is whole: no operation below is half done.
+        // Poisoning is harmless: no operation leaves the map partly updated.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns what `read` does, or `None` if it was abandoned.
+    /// Runs `read` and returns its result, or `None` if it is abandoned.
     pub(super) fn run<F: Future>(
         &self,
         id: u64,
@@ -29,7 +29,7 @@ impl Reads {
         }
     }
 
-    /// Nobody waits for these requests. Those that are no reads, or have ended, are not in the table.
+    /// Cancels these reads. Ignores requests that have finished or are not reads.
     pub(super) fn abandon(&self, ids: &[u64]) {
         let mut table = self.table();
         let abandoned: Vec<AbortHandle> = ids.iter().filter_map(|id| table.remove(id)).collect();
@@ -38,7 +38,7 @@ impl Reads {
     }
 }
 
-/// Removes a read from the table when it ends.
+/// Removes a read from the table on drop.
 struct Entry {
     reads: Reads,
     id: u64,

@@ -1,5 +1,5 @@
-//! Takes one snapshot in: files into a folder of the Store, verified and durable before the replica
-//! hears of it.
+//! Receives a snapshot into a directory of the Store. The files are verified and synced before the
+//! replica is notified.
 use super::port::OutgoingSnapshot;
 use super::server::ServerParts;
 use super::wire::{self, proto};
@@ -15,13 +15,13 @@ use troupe_types::StoreId;
 use troupe_types::codec;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotFile, SnapshotManifest};
 
-/// Most files of a snapshot: far more than column families times any sensible split of one.
+/// Maximum number of files in a snapshot; far more than any sensible split of the column families.
 const MAX_FILES: usize = 1024;
 
-/// Snapshots that may wait for a slot. Their senders push on: each fills a window of its connection.
+/// Maximum number of snapshots waiting for a slot. Each fills a flow-control window while it waits.
 pub(super) const MAX_WAITING: usize = 4;
 
-/// Limits the snapshots that come in at the same time.
+/// Limits the number of snapshots received concurrently.
 pub(super) struct Slots {
     free: Semaphore,
     places: Semaphore,
@@ -32,7 +32,7 @@ impl Slots {
         Self { free: Semaphore::new(count), places: Semaphore::new(MAX_WAITING) }
     }
 
-    /// Waits a little, so that small snapshots follow each other without pauses.
+    /// Waits briefly for a slot, so small snapshots can follow one another without a backoff.
     async fn take(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
         if let Ok(slot) = self.free.try_acquire() {
             return Some(slot);
@@ -48,7 +48,7 @@ struct Incoming {
     manifest: SnapshotManifest,
 }
 
-/// Receives one snapshot; `Ok` once its replica was told.
+/// Receives one snapshot. Returns `Ok` once it has been delivered to the replica.
 pub(super) async fn receive(
     parts: &ServerParts,
     slots: &Slots,
@@ -57,21 +57,21 @@ pub(super) async fn receive(
     let stall = parts.options.transport.snapshot_stall;
     let first = next(&mut chunks, stall).await?;
     let head = first.and_then(|chunk| chunk.head);
-    let head = head.ok_or_else(|| Status::invalid_argument("the first chunk has no head"))?;
+    let head = head.ok_or_else(|| Status::invalid_argument("the first chunk has no header"))?;
     let incoming = check(parts, head)?;
-    // Waits briefly for a slot, since a refused sender pauses for seconds. Well below the sender's time-out,
-    // `stall`.
+    // Wait briefly for a slot, since a rejected sender backs off for seconds. Stay well below the
+    // sender's timeout, `stall`.
     let Some(_slot) = slots.take(stall / 4).await else {
-        return Err(Status::resource_exhausted("too many snapshots come in; try again later"));
+        return Err(Status::resource_exhausted("too many incoming snapshots; try again later"));
     };
     let Some(parent) = parts.inbox.snapshot_folder(incoming.to) else {
-        return Err(Status::not_found("the store takes no snapshots now"));
+        return Err(Status::not_found("the store is not accepting snapshots"));
     };
     let Incoming { to, envelope, manifest } = incoming;
     if !has_room(&parent, manifest.bytes()) {
-        return Err(Status::resource_exhausted("the disk has no room for the snapshot"));
+        return Err(Status::resource_exhausted("not enough disk space for the snapshot"));
     }
-    // Removed again unless everything below succeeds.
+    // The directory is removed unless everything below succeeds.
     let (env, within, content) = (parts.env.clone(), parent.clone(), manifest.clone());
     let reserved = tokio::task::spawn_blocking(move || {
         let folder = Folder::create(&within, RECEIVED, content.region.id, content.index)?;
@@ -79,12 +79,12 @@ pub(super) async fn receive(
         folder.allocate(&content.files).map(|()| folder)
     });
     let folder = reserved.await.map_err(std::io::Error::other).flatten();
-    let folder = folder.map_err(|e| disk("reserve room", &e))?;
+    let folder = folder.map_err(|e| disk("reserve disk space", &e))?;
     for (number, meta) in manifest.files.iter().enumerate() {
         write_file(folder.path(), number, meta, &mut chunks, stall).await?;
     }
     if next(&mut chunks, stall).await?.is_some() {
-        return Err(Status::invalid_argument("more data than the manifest names"));
+        return Err(Status::invalid_argument("more data than the manifest lists"));
     }
     sync_folder(folder.path()).await?;
     sync_folder(&parent).await?;
@@ -101,7 +101,7 @@ fn check(parts: &ServerParts, head: proto::SnapshotHead) -> Result<Incoming, Sta
     }
     let envelope = head.envelope.ok_or_else(|| Status::invalid_argument("no envelope"))?;
     let undecodable =
-        |error| Status::invalid_argument(format!("the head does not decode: {error}"));
+        |error| Status::invalid_argument(format!("cannot decode the header: {error}"));
     let envelope = wire::unpack(envelope).map_err(undecodable)?;
     let manifest: SnapshotManifest = codec::decode(&head.manifest).map_err(undecodable)?;
     if !parts.regions.has_store(to) || envelope.to.store != to {
@@ -109,7 +109,7 @@ fn check(parts: &ServerParts, head: proto::SnapshotHead) -> Result<Incoming, Sta
         return Err(Status::failed_precondition("the store is not on this node"));
     }
     if envelope.cluster != parts.identity.cluster() || envelope.region != manifest.region.id {
-        return Err(Status::invalid_argument("envelope and manifest do not belong together"));
+        return Err(Status::invalid_argument("the envelope and manifest do not match"));
     }
     if manifest.files.len() > MAX_FILES {
         return Err(Status::invalid_argument("too many files"));
@@ -130,7 +130,7 @@ async fn write_file(
     let (mut bytes, mut synced, mut crc) = (0_u64, 0_u64, 0_u32);
     while bytes < meta.bytes {
         let chunk = next(chunks, stall).await?;
-        let chunk = chunk.ok_or_else(|| Status::data_loss("the stream ended within a file"))?;
+        let chunk = chunk.ok_or_else(|| Status::data_loss("the stream ended mid-file"))?;
         if u32::try_from(number) != Ok(chunk.file) || chunk.data.is_empty() {
             return Err(Status::data_loss("a chunk is out of order"));
         }
@@ -164,8 +164,8 @@ async fn next(
 }
 
 async fn sync_folder(path: &Path) -> Result<(), Status> {
-    let opened = tokio::fs::File::open(path).await.map_err(|e| disk("open the folder", &e))?;
-    opened.sync_all().await.map_err(|e| disk("sync the folder", &e))
+    let opened = tokio::fs::File::open(path).await.map_err(|e| disk("open the directory", &e))?;
+    opened.sync_all().await.map_err(|e| disk("sync the directory", &e))
 }
 
 fn disk(what: &str, error: &std::io::Error) -> Status {

@@ -1,14 +1,13 @@
-//! The runtime of the network, and who this node is.
+//! The network runtime and the node's identity.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::{ClusterId, NodeId};
 
-/// Where all gRPC work of a node runs, both sides: on threads of its own, or beside the actors.
+/// Runs all of a node's gRPC client and server work, on dedicated threads or on the actors' thread.
 ///
-/// HTTP/2 framing costs more than any actor, so with cores to spare it has a thread: it then never
-/// delays the actors of an arbiter. With few cores the wakes between the two threads cost more than
-/// that, four of them on the way of each write, and both run on one. One own thread is enough, since
-/// it carries whole batches.
+/// HTTP/2 framing costs more than any actor, so with spare cores it gets its own thread and never
+/// delays the arbiter. With few cores, the cross-thread wake-ups (four per write) cost more than
+/// that saves, so both share a thread. One dedicated thread is enough, since it handles batches.
 #[derive(Clone)]
 pub struct NetRuntime(Arc<Place>);
 
@@ -18,10 +17,10 @@ enum Place {
 }
 
 impl NetRuntime {
-    /// Starts `threads` threads; 0: runs on the caller's arbiter, which must be of actix or tokio.
+    /// Starts `threads` threads. With 0, uses the caller's actix or tokio runtime instead.
     ///
     /// # Errors
-    /// The system refused a thread.
+    /// Fails if the OS cannot create a thread.
     pub fn start(threads: usize) -> std::io::Result<Self> {
         if threads == 0 {
             return Ok(Self(Arc::new(Place::Beside(tokio::runtime::Handle::current()))));
@@ -35,12 +34,12 @@ impl NetRuntime {
         Ok(Self(Arc::new(Place::Own(Some(runtime)))))
     }
 
-    /// To spawn on it.
+    /// Returns a handle for spawning tasks.
     #[must_use]
     pub fn handle(&self) -> tokio::runtime::Handle {
         match &*self.0 {
             Place::Own(runtime) => {
-                runtime.as_ref().expect("invariant: the runtime goes only in drop").handle().clone()
+                runtime.as_ref().expect("invariant: only drop takes the runtime").handle().clone()
             }
             Place::Beside(handle) => handle.clone(),
         }
@@ -49,7 +48,7 @@ impl NetRuntime {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, which is a panic on another runtime's thread.
+        // Dropping a runtime blocks on its threads, which panics inside another runtime.
         if let Self::Own(runtime) = self
             && let Some(runtime) = runtime.take()
         {
@@ -58,7 +57,7 @@ impl Drop for Place {
     }
 }
 
-/// Who this node is; known only once it has joined its cluster. Cheap to clone.
+/// This node's cluster and node ids, known only once it has joined. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Identity(Arc<Ids>);
 
@@ -69,13 +68,13 @@ struct Ids {
 }
 
 impl Identity {
-    /// Not yet known.
+    /// Creates the identity of a node that has not joined yet.
     #[must_use]
     pub fn unknown() -> Self {
         Self::default()
     }
 
-    /// Known from the start.
+    /// Creates an identity with known ids.
     #[must_use]
     pub fn of(cluster: ClusterId, node: NodeId) -> Self {
         let identity = Self::default();
@@ -83,25 +82,25 @@ impl Identity {
         identity
     }
 
-    /// Sets both, once joined.
+    /// Sets both ids after the node has joined.
     pub fn set(&self, cluster: ClusterId, node: NodeId) {
         self.0.node.store(node.get(), Ordering::Release);
         self.0.cluster.store(cluster.get(), Ordering::Release);
     }
 
-    /// The cluster; 0 = not yet known.
+    /// Returns the cluster id, or 0 if it is not known yet.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.0.cluster.load(Ordering::Acquire))
     }
 
-    /// The node; 0 = not yet known.
+    /// Returns the node id, or 0 if it is not known yet.
     #[must_use]
     pub fn node(&self) -> NodeId {
         NodeId(self.0.node.load(Ordering::Acquire))
     }
 
-    /// Does `cluster` name ours? Never while ours is not known.
+    /// Returns whether `cluster` is this node's cluster. Always false before joining.
     #[must_use]
     pub fn is_ours(&self, cluster: u64) -> bool {
         cluster != 0 && cluster == self.cluster().get()

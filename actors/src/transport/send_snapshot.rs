@@ -1,4 +1,4 @@
-//! Sends one snapshot: its head, then the bytes of its files, no faster than allowed.
+//! Sends a snapshot: the header, then the file contents, subject to a rate limit.
 use super::channels::Channels;
 use super::counters::{NetCounters, add, count};
 use super::link::actor::LinkParts;
@@ -20,15 +20,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use troupe_types::StoreId;
 
-/// No snapshot takes longer, however slow the network; a stalled one is given up much earlier.
+/// Overall timeout for a transfer, however slow the network. A stalled one is aborted much sooner.
 pub(super) const LONGEST: Duration = Duration::from_secs(24 * 3600);
-/// Chunks that may wait for the stream: bounds the memory of one snapshot.
+/// Maximum number of chunks queued for the stream. Bounds the memory used per snapshot.
 const CHUNKS_AHEAD: usize = 4;
 
-/// Chunks that may still be on their way when the last one was handed to the connection.
+/// Number of chunks that may still be in flight after the last one is queued.
 const LAST_CHUNKS: u32 = 10;
 
-/// Sends the snapshots of a node. Cheap to clone.
+/// Sends a node's snapshots. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct SnapshotSender {
     env: Env,
@@ -92,11 +92,11 @@ impl SnapshotSender {
                 answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the receiver stalled")))
             }
         };
-        // The receiver verifies all files against the manifest: its word settles it.
+        // The receiver verifies all files against the manifest, so its response is authoritative.
         answer.map(|_| ()).map_err(|status| self.channels.failed(address, &status))
     }
 
-    /// Fails only for reasons on our side; a stream that the receiver closed is a normal end here.
+    /// Streams the chunks. It is not an error here if the receiver closes the stream.
     async fn feed(
         &self,
         to: StoreId,
@@ -137,7 +137,7 @@ impl SnapshotSender {
         Ok(())
     }
 
-    /// `false` if the receiver has closed the stream.
+    /// Queues a chunk. Returns `false` if the receiver has closed the stream.
     async fn push(
         &self,
         chunks: &mpsc::Sender<proto::SnapshotChunk>,
@@ -146,7 +146,7 @@ impl SnapshotSender {
         let bytes = chunk.data.len();
         let sent = tokio::time::timeout(self.options.snapshot_stall, chunks.send(chunk)).await;
         let Ok(sent) = sent else {
-            return Err(TransportError::Broken { why: "the receiver takes no more data".into() });
+            return Err(TransportError::Broken { why: "the receiver stopped reading".into() });
         };
         add(&self.counters.snapshot_bytes_sent, bytes);
         Ok(sent.is_ok())

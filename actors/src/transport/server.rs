@@ -12,53 +12,50 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// What the server hands requests to.
+/// The server's request handlers and settings.
 pub struct ServerParts {
-    /// The environment.
     pub env: Env,
-    /// Who this node is. Until that is known, everything is refused but questions to PD that need no
-    /// cluster (`Join`).
+    /// Until the identity is known, the server rejects everything except PD `Join` requests.
     pub identity: Identity,
-    /// Takes Raft messages and snapshots.
+    /// Receives Raft messages and snapshots.
     pub inbox: Arc<dyn RaftInbox>,
     /// Serves forwarded requests.
     pub regions: Arc<dyn RegionService>,
-    /// Answers for PD, if it leads here.
+    /// Serves PD requests while this node leads PD.
     pub pd: Arc<dyn LocalPd>,
-    /// Figures; the client side's may be shared.
+    /// May be shared with the client side.
     pub counters: Arc<NetCounters>,
-    /// Limits.
     pub options: ServerOptions,
 }
 
-/// How far the end of a server has come.
+/// The server's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Serving,
-    /// Nothing new is taken; what is under way is answered. The streams between nodes end here, since
-    /// they never end by themselves.
+    /// In-flight requests finish, but no new ones are accepted. Streams between nodes are closed in
+    /// this phase, since they never close on their own.
     Draining,
-    /// Everything ends at once.
+    /// All remaining work is aborted.
     Ended,
 }
 
-/// Completes when `phase` has come.
+/// Completes when the server reaches `phase`.
 pub(super) async fn reached(mut phases: watch::Receiver<Phase>, phase: Phase) {
-    // An error means that the handle is gone, and with it the server.
+    // An error means the handle was dropped, which stops the server.
     let _ = phases.wait_for(|now| *now >= phase).await;
 }
 
-/// A running server. Dropping it stops it at once.
+/// A handle to a running server. Dropping it stops the server immediately.
 pub struct ServerHandle {
-    /// Where it listens.
+    /// The address the server listens on.
     pub address: SocketAddr,
     phase: watch::Sender<Phase>,
     task: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
 }
 
 impl ServerHandle {
-    /// Takes no new connection and no new request; completes when what was under way is answered, or
-    /// after `patience`, which ends the rest.
+    /// Stops accepting connections and requests, waits up to `patience` for in-flight requests, then
+    /// aborts any that remain.
     pub async fn stop(mut self, env: &Env, patience: std::time::Duration) {
         self.phase.send_replace(Phase::Draining);
         tokio::select! {
@@ -70,24 +67,24 @@ impl ServerHandle {
 
 impl Drop for ServerHandle {
     fn drop(&mut self) {
-        // The connections are tasks of their own: they end because their streams do.
+        // Connections run as separate tasks, which exit when their streams close.
         self.phase.send_replace(Phase::Ended);
         self.task.abort();
     }
 }
 
-/// Bytes that a connection may hold unread. One node may send all snapshots that come in, and those that wait
-/// must not hold up the others.
+/// Returns the connection's flow-control window. All incoming snapshots may share one connection,
+/// and those waiting for a slot must not block the others.
 fn connection_window(options: &ServerOptions) -> u32 {
     const LARGEST: u32 = i32::MAX.unsigned_abs();
     let streams = u32::try_from(options.snapshots_in_flight + MAX_WAITING + 1);
     options.transport.window_bytes.saturating_mul(streams.unwrap_or(LARGEST)).min(LARGEST)
 }
 
-/// Serves `listener` on the network's runtime.
+/// Serves `listener` on the network runtime.
 ///
 /// # Errors
-/// The listener cannot be used.
+/// Fails if the listener cannot be configured.
 pub fn serve(
     runtime: &NetRuntime,
     listener: TcpListener,

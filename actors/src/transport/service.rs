@@ -1,4 +1,4 @@
-//! What the server does with each frame: checks whom it is for, and hands it on.
+//! The gRPC service: checks each frame's recipient and dispatches it.
 use super::counters::{add, count};
 use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
@@ -21,60 +21,59 @@ use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
 use troupe_types::txn::session::SessionRequest;
 use troupe_types::{Moment, StoreId, TraceTags};
 
-/// One for the whole server.
+/// The request handlers, shared by all connections.
 #[derive(Clone)]
 pub(super) struct NodeService {
     pub(super) parts: Arc<ServerParts>,
-    /// Snapshots that may still come in at the same time.
+    /// Limits the number of snapshots received concurrently.
     pub(super) slots: Arc<Slots>,
-    /// How far the end of the server has come.
     pub(super) phases: watch::Receiver<Phase>,
 }
 
-/// An answer that its client has not taken yet, and the room that it takes.
+/// A response that the client has not read yet, and the permit for its bytes.
 type Unread = (proto::RegionAnswer, OwnedSemaphorePermit);
 type Answers = mpsc::UnboundedReceiver<Unread>;
 
-/// Answers of one kind on their way to a client.
+/// A byte-limited queue of responses in one size class.
 #[derive(Clone)]
 struct Lane {
     room: Arc<Semaphore>,
     answers: mpsc::UnboundedSender<Unread>,
 }
 
-/// The lanes of a stream. Small answers overtake large ones.
+/// A stream's response queues. Small responses overtake large ones.
 #[derive(Clone)]
 struct Lanes {
     small: Lane,
     large: Lane,
 }
 
-/// What the requests of one stream share.
+/// State shared by the requests on one stream.
 #[derive(Clone)]
 struct Shared {
     lanes: Lanes,
-    /// Steps of interactive transactions that may be served at the same time.
+    /// Limits the number of concurrent interactive transaction steps.
     sessions: Arc<Semaphore>,
     reads: Reads,
 }
 
 type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The part of the requests in flight that may be steps of interactive transactions: one in so many. These may wait
-/// for locks, and leave the rest to others.
+/// Interactive transaction steps may use the in-flight limit divided by this. They can block on
+/// locks, so the remainder is reserved for other requests.
 const SESSIONS_SHARE: usize = 2;
-/// When a refused step may be sent again.
+/// Suggested backoff for a rejected step.
 const BUSY_MS: u64 = 100;
-/// Maximum bytes of large answers that a client may leave unread. Beyond it, no further request of its stream that may
-/// have one is served.
+/// Maximum bytes of unread large responses per stream. Beyond this, requests that may produce a large
+/// response are held back.
 const MAX_UNREAD_LARGE: usize = 60 << 20;
-/// Maximum bytes of small answers that a client may leave unread. Beyond it, no further request of its stream is served.
+/// Maximum bytes of unread small responses per stream. Beyond this, all requests are held back.
 const MAX_UNREAD_SMALL: usize = 4 << 20;
-/// Maximum bytes of a small answer: what a small read returns, and what comes with it.
+/// Maximum size of a small response: the data of a small read plus its metadata.
 const SMALL_ANSWER: usize = 2 * SMALL_READ as usize;
-/// What an answer takes beside its bytes.
+/// Size of a response in bytes, excluding its payload.
 const ANSWER_OVERHEAD: usize = 256;
-/// Answers that are sent in one frame, and bytes after which a frame is closed.
+/// Limits on the number and total size of responses in one frame.
 const ANSWERS_A_FRAME: usize = 512;
 const ANSWER_FRAME_BYTES: usize = 2 << 20;
 
@@ -102,13 +101,13 @@ impl proto::node_server::Node for NodeService {
         let received = tokio::select! {
             biased;
             received = receiving => received,
-            () = self.reached(Phase::Ended) => Err(Status::unavailable("this node stops")),
+            () = self.reached(Phase::Ended) => Err(Status::unavailable("this node is stopping")),
         };
         let counters = &self.parts.counters;
         match &received {
             Ok(()) => count(&counters.snapshots_received),
             Err(status) => {
-                tracing::warn!(why = status.message(), "a snapshot was refused");
+                tracing::warn!(why = status.message(), "rejected an incoming snapshot");
                 count(&counters.snapshots_refused);
             }
         }
@@ -156,7 +155,7 @@ impl proto::node_server::Node for NodeService {
         let call = request.into_inner();
         self.check_cluster(call.cluster)?;
         let (env, node) = (self.parts.env.clone(), self.parts.identity.node());
-        // This thread carries Raft's messages as well.
+        // Do not block this thread: it also carries Raft messages.
         let spans = tokio::task::spawn_blocking(move || {
             let spans = env.traces.trace(call.id);
             wire::to_bytes(&trace::to_wire(&spans, node, env.clock.as_ref()))
@@ -176,7 +175,9 @@ impl NodeService {
             return Ok(());
         }
         count(&self.parts.counters.wrong_cluster);
-        Err(Status::failed_precondition("this node belongs to another cluster, or to none yet"))
+        Err(Status::failed_precondition(
+            "this node belongs to another cluster or has not joined one",
+        ))
     }
 
     fn deadline(&self, timeout_us: u64) -> Moment {
@@ -213,7 +214,7 @@ impl NodeService {
         }
     }
 
-    /// Serves the requests of one stream, several at a time.
+    /// Serves one stream's requests concurrently.
     async fn take_calls(self, frames: Streaming<proto::RegionCalls>, lanes: Lanes) {
         let most = self.parts.options.calls_in_flight;
         let in_flight = Arc::new(Semaphore::new(most));
@@ -246,21 +247,21 @@ impl NodeService {
         }
     }
 
-    /// The span of a request, if it belongs to a trace.
+    /// Opens a span for a request, if it is traced.
     fn arrival(&self, is_ours: bool, call: &proto::RegionCall) -> Option<OpenSpan> {
         let postmark =
             if is_ours { wire::postmark_from_wire(&call.trace) } else { Postmark::default() };
         postmark.arrive(&self.parts.env, "Request", call.request.len())
     }
 
-    /// The postmark of the answer to a request, which is done.
+    /// Finishes the request's span and returns the postmark for its response.
     fn postmark(&self, arrival: Option<OpenSpan>) -> Bytes {
         let ServerParts { env, identity, .. } = &*self.parts;
         let tags = trace::tags_of(arrival.as_ref());
         wire::postmark_to_wire(&Postmark::new(env, identity.node(), tags))
     }
 
-    /// Checks a request of these traces and hands it on; the answer is in the future. `None`: nobody waits for it.
+    /// Validates and dispatches a request. The future yields `None` if the caller abandons it.
     fn begin(
         &self,
         is_ours: bool,
@@ -317,14 +318,14 @@ impl NodeService {
     async fn on_pd(&self, call: proto::PdCall) -> Result<proto::PdAnswer, Status> {
         let request: PdRequest = codec::decode(&call.request).map_err(|error| {
             count(&self.parts.counters.malformed);
-            Status::invalid_argument(format!("the request does not decode: {error}"))
+            Status::invalid_argument(format!("cannot decode the request: {error}"))
         })?;
         let is_joining = call.cluster == 0 && matches!(request, PdRequest::Join { .. });
         if !is_joining {
             self.check_cluster(call.cluster)?;
         } else if self.parts.identity.cluster().get() == 0 {
-            // Two fresh nodes that know only each other: the one asked cannot let anyone in.
-            let why = "this node has not joined a cluster itself".to_owned();
+            // Two new nodes may know only each other, and neither can admit the other.
+            let why = "this node has not joined a cluster yet".to_owned();
             let answer: PdResult = Err(PdError::Unavailable { why });
             return Ok(proto::PdAnswer { answer: wire::to_bytes(&answer) });
         }
@@ -333,7 +334,7 @@ impl NodeService {
     }
 }
 
-/// Is it a request to an interactive transaction that its owner may not answer before others release their locks?
+/// Returns whether this is an interactive transaction request that may block on a lock.
 fn may_wait_for_locks(request: &RegionRequest) -> bool {
     let RegionBody::Session(session) = &request.body else { return false };
     matches!(
@@ -344,7 +345,7 @@ fn may_wait_for_locks(request: &RegionRequest) -> bool {
     )
 }
 
-/// May its answer be larger than a small one?
+/// Returns whether the response may be too large for the small lane.
 fn may_have_large_answer(request: &RegionRequest) -> bool {
     let command = match &request.body {
         RegionBody::Read { command, .. } | RegionBody::ReadAt { command, .. } => command,
@@ -370,7 +371,7 @@ fn lane(bytes: usize) -> (Lane, Answers) {
 }
 
 impl Lane {
-    /// Waits behind every answer that waits for room.
+    /// Waits until every earlier response has been given space in the lane.
     async fn wait_for_room(&self) {
         drop(self.room.acquire().await);
     }
@@ -379,12 +380,12 @@ impl Lane {
         let bytes = (answer.answer.len() + ANSWER_OVERHEAD).min(MAX_UNREAD_LARGE);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let Ok(room) = self.room.acquire_many_owned(bytes).await else { return };
-        // If the stream is gone, the asker was told so by its own side.
+        // If the stream is closed, the caller's own link reports the failure.
         let _ = self.answers.send((answer, room));
     }
 }
 
-/// Waits for one answer, and takes with it what else is ready and small.
+/// Waits for one response and batches it with any small responses that are ready.
 async fn next_answers((small, large): &mut (Answers, Answers)) -> Option<proto::RegionAnswers> {
     let (first, _) = tokio::select! {
         biased;

@@ -1,9 +1,9 @@
-//! Where the mailbox of an actor that may be restarted is found.
+//! A stable reference to the mailbox of a restartable actor.
 use crate::cell::{Acts, Mailbox};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The mailbox of the present life, if there is one. Cheap to clone.
+/// Holds the current incarnation's mailbox, if any. Cheap to clone.
 pub(crate) struct MailboxSlot<A: Acts>(watch::Sender<Option<Mailbox<A>>>);
 
 impl<A: Acts> Clone for MailboxSlot<A> {
@@ -13,27 +13,23 @@ impl<A: Acts> Clone for MailboxSlot<A> {
 }
 
 impl<A: Acts> MailboxSlot<A> {
-    /// Without a life.
     pub(crate) fn empty() -> Self {
         Self(watch::Sender::new(None))
     }
 
-    /// A life has begun.
     pub(crate) fn install(&self, mailbox: &Mailbox<A>) {
         self.0.send_replace(Some(mailbox.clone()));
     }
 
-    /// The life has ended.
     pub(crate) fn clear(&self) {
         self.0.send_replace(None);
     }
 
-    /// The mailbox now.
     pub(crate) fn get(&self) -> Option<Mailbox<A>> {
         self.0.borrow().clone()
     }
 
-    /// The mailbox, waiting a moment for a first or next life.
+    /// Returns the mailbox, waiting briefly if the actor is starting or restarting.
     pub(crate) async fn wait(&self, env: &crate::env::Env) -> Option<Mailbox<A>> {
         if let Some(mailbox) = self.get() {
             return Some(mailbox);

@@ -1,5 +1,5 @@
-//! Timestamp requests: one long-lived stream an address, answered in order. A request costs one small
-//! message each way instead of a call of its own.
+//! Timestamp requests use one long-lived stream per address, with responses in order. Each costs one
+//! small message in each direction instead of a separate RPC.
 use super::channels::Channels;
 use super::grpc::decode_answer;
 use super::link::actor::LinkParts;
@@ -17,7 +17,7 @@ use troupe_types::pd::PdResult;
 type Reply = oneshot::Sender<Result<PdResult, TransportError>>;
 type Asks = mpsc::UnboundedSender<(proto::PdCall, Reply)>;
 
-/// The streams of a node. Cheap to clone.
+/// A node's open timestamp streams. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct TimestampStreams {
     runtime: NetRuntime,
@@ -32,7 +32,7 @@ impl TimestampStreams {
         Self { runtime, identity, channels, open: Arc::default() }
     }
 
-    /// Asks `address` on its stream, which is made if there is none.
+    /// Sends `call` on the stream to `address`, opening the stream if necessary.
     pub(super) fn call(
         &self,
         address: String,
@@ -63,7 +63,7 @@ impl TimestampStreams {
     }
 }
 
-/// Serves one stream until it breaks; whoever still waits then is told.
+/// Runs one stream until it breaks, then fails all pending requests.
 async fn run(
     channels: &Channels,
     (address, cluster): (&str, u64),
@@ -91,7 +91,7 @@ async fn run(
             ask = queue.recv() => {
                 let Some((call, reply)) = ask else { return };
                 waiting.push_back(reply);
-                // Fails only when the stream has ended, which its answers tell.
+                // Fails only if the stream has closed, which the other branch detects.
                 let _ = sender.send(call);
             }
             answer = answers.next() => match answer {
@@ -101,7 +101,7 @@ async fn run(
                     }
                 }
                 Some(Err(status)) => break channels.failed(address, &status),
-                None => break TransportError::Broken { why: "the stream was ended".to_owned() },
+                None => break TransportError::Broken { why: "the stream was closed".to_owned() },
             },
         }
     };

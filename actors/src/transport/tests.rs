@@ -1,4 +1,4 @@
-//! Two nodes over loopback: a transport on one side, a server with probes on the other.
+//! Tests over loopback, with a transport on one side and a server backed by probes on the other.
 use super::link::stream;
 use super::wire::{self, MAX_MESSAGE_BYTES, proto};
 use super::{
@@ -39,7 +39,7 @@ mod snapshots;
 const CLUSTER: ClusterId = ClusterId(77);
 const REMOTE: StoreId = StoreId(2);
 
-/// Everything that a node hands requests to.
+/// A fake for all of a node's request handlers.
 #[derive(Default)]
 struct Probe {
     raft: Mutex<Vec<(StoreId, RaftEnvelope)>>,
@@ -68,14 +68,14 @@ impl RaftInbox for Probe {
     }
 }
 
-/// The Region whose answer is as large as any may be.
+/// This Region returns the largest allowed response.
 const LARGE: u64 = 1000;
-/// The Region whose answers are as large as those of small reads.
+/// This Region returns a response the size of a small read.
 const MEDIUM: u64 = 1002;
-/// The Region whose answer no message holds.
+/// This Region returns a response that exceeds the message limit.
 const HUGE: u64 = 1001;
 
-/// Region 1 never answers; region n answers after n milliseconds with index n.
+/// Region 1 never responds; Region n responds with index n after n milliseconds.
 impl RegionService for Probe {
     fn has_store(&self, store: StoreId) -> bool {
         store == REMOTE
@@ -110,7 +110,7 @@ impl RegionService for Probe {
     }
 }
 
-/// A scan of as many bytes as `limits.txn-bytes` allows at most.
+/// Returns the largest scan result that `limits.txn-bytes` can allow.
 fn large_answer() -> RegionReply {
     let row = TxnRow {
         key: KeyRange::txn_space().start,
@@ -137,7 +137,7 @@ impl LocalPd for Probe {
     }
 }
 
-/// The two sides.
+/// A client and a server.
 struct Net {
     env: Env,
     transport: Arc<GrpcTransport>,
@@ -160,7 +160,7 @@ impl Net {
         theirs: ClusterId,
         edit: impl FnOnce(&mut TransportOptions, &mut ServerOptions),
     ) -> Self {
-        // The limit of a mailbox must not hide those of the network.
+        // The mailbox limit must not mask the network's limits.
         let cells = CellOptions { mailbox_bytes: 1 << 30, ..CellOptions::default() };
         let env = real_env(cells, 100);
         let runtime = NetRuntime::start(2).unwrap();
@@ -233,12 +233,12 @@ impl Net {
         self.transport.call_region(request, self.deadline(ms)).await
     }
 
-    /// The link is made when first needed, and Raft messages do not wait for that.
+    /// Opens the link. It is created on demand, and Raft messages sent before then are dropped.
     async fn connect(&self) {
         assert!(self.call(2, 5000).await.is_ok());
     }
 
-    /// Requests that are being served.
+    /// Returns the number of requests being served.
     fn serving(&self) -> usize {
         Arc::strong_count(&self.there.serving) - 1
     }
@@ -248,7 +248,7 @@ impl Net {
     }
 }
 
-/// Waits until `is_so`, at most some seconds.
+/// Waits a few seconds at most for `is_so` to return true.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     for _ in 0..1000 {
         if is_so() {
@@ -256,7 +256,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("it did not happen: {what}");
+    panic!("timed out waiting for: {what}");
 }
 
 fn envelope(cluster: ClusterId, store: StoreId, number: u64) -> RaftEnvelope {
@@ -286,7 +286,7 @@ async fn raft_messages_arrive_whole_and_in_order() {
     let expected = (0..5000).map(|n| (REMOTE, envelope(CLUSTER, REMOTE, n)));
     assert!(expected.eq(net.there.raft.lock().unwrap().iter().cloned()));
     let frames = net.wrong("raft_frames_received");
-    assert!(frames < 200, "{frames} frames are no batches");
+    assert!(frames < 200, "messages were not batched: {frames} frames");
 }
 
 #[actix::test]
@@ -300,7 +300,7 @@ async fn raft_messages_for_others_are_dropped_and_counted() {
     ];
     net.transport.send_raft(REMOTE, odd, TraceTags::NONE);
     net.transport.send_raft(StoreId(3), vec![envelope(CLUSTER, StoreId(3), 4)], TraceTags::NONE);
-    until("two for a wrong store", || net.wrong("wrong_store") == 2).await;
+    until("two misdirected messages", || net.wrong("wrong_store") == 2).await;
     assert_eq!(net.wrong("wrong_cluster"), 1);
     let taken = net.there.raft.lock().unwrap().clone();
     assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
@@ -320,7 +320,7 @@ async fn another_cluster_gets_nothing_done() {
     assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
 }
 
-/// A message took its memory before anybody asked who had sent it.
+/// Regression test: memory was allocated for a message before its sender was checked.
 #[actix::test]
 async fn a_stranger_sends_only_small_messages() {
     let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
@@ -341,10 +341,10 @@ async fn strangers_leave_room_for_members() {
     net.connect().await;
     let mut first = &strangers[0];
     first.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    first.read_to_end(&mut Vec::new()).expect("it is shut down");
+    first.read_to_end(&mut Vec::new()).expect("the oldest connection is closed");
 }
 
-/// A client that takes no answers by itself.
+/// A client that reads responses only on demand.
 struct Lazy {
     calls: UnboundedSender<proto::RegionCalls>,
     answers: tonic::Streaming<proto::RegionAnswers>,
@@ -362,7 +362,7 @@ impl Lazy {
         Self { calls, answers, asked: 0, there: net.there.clone() }
     }
 
-    /// Returns how many requests wait to be served.
+    /// Sends a request and returns the number of requests waiting to be served.
     fn ask(&mut self, region: u64, body: RegionBody) -> u64 {
         self.asked += 1;
         let target = RegionTarget { region: RegionId(region), epoch: RegionEpoch::INITIAL };
@@ -375,7 +375,7 @@ impl Lazy {
         self.asked - self.there.served.load(Ordering::SeqCst)
     }
 
-    /// Large answers fill the queue, and wait for room. So do requests that may have another one.
+    /// Fills the large lane, so that requests that may produce a large response are held back.
     async fn ask_for_too_much(&mut self) {
         let read = || {
             let command = ReadCommand::RawGet { keys: vec![Bytes::new()], max_bytes: 8 << 20 };
@@ -384,7 +384,7 @@ impl Lazy {
         for _ in 0..LARGE_ANSWERS {
             self.ask(LARGE, read());
         }
-        until("later requests for long answers wait", || self.ask(2, read()) > 50).await;
+        until("large reads to block", || self.ask(2, read()) > 50).await;
     }
 
     async fn take(&mut self) -> Vec<u64> {
@@ -395,7 +395,7 @@ impl Lazy {
 
 const LARGE_ANSWERS: u64 = 5;
 
-/// Answers waited without limit for a client that took none.
+/// Regression test: responses piled up without limit for a client that never read them.
 #[actix::test]
 async fn who_takes_no_answers_is_not_served_any_more() {
     let net = Net::start();
@@ -406,7 +406,7 @@ async fn who_takes_no_answers_is_not_served_any_more() {
         let steps = SessionRequest::OpsWithin { id, ops: Vec::new(), max_bytes: 8 << 20 };
         RegionBody::Session(Box::new(steps))
     };
-    until("so do steps with long answers", || client.ask(2, steps()) > 100).await;
+    until("large transaction steps to block", || client.ask(2, steps()) > 100).await;
     let swap = || {
         RegionBody::Write(WriteCommand::RawCompareAndSwap {
             key: Bytes::new(),
@@ -416,15 +416,15 @@ async fn who_takes_no_answers_is_not_served_any_more() {
             max_copied: 8 << 20,
         })
     };
-    until("so do swaps of large values", || client.ask(2, swap()) > 150).await;
-    until("all requests wait", || client.ask(MEDIUM, RegionBody::ReadIndex) > 200).await;
+    until("large swaps to block", || client.ask(2, swap()) > 150).await;
+    until("all requests to block", || client.ask(MEDIUM, RegionBody::ReadIndex) > 200).await;
     let mut taken = 0;
     while taken < client.asked {
         taken += client.take().await.len() as u64;
     }
 }
 
-/// Small requests waited until all large answers before them had been taken.
+/// Regression test: small requests waited until all earlier large responses had been read.
 #[actix::test]
 async fn small_answers_overtake_large_ones() {
     let command = ReadCommand::RawGet { keys: vec![Bytes::new()], max_bytes: SMALL_READ };
@@ -442,17 +442,17 @@ async fn small_answers_overtake_large_ones() {
             }
             large += taken.iter().filter(|id| **id <= LARGE_ANSWERS).count() as u64;
         }
-        assert!(large < LARGE_ANSWERS, "all of them came first");
+        assert!(large < LARGE_ANSWERS, "all large responses arrived first");
     }
 }
 
-/// The thread that encoded and decoded them neither answered probes nor carried Raft messages meanwhile. On a busy machine
-/// that lasted for seconds, and the connection was given up.
+/// Regression test: encoding and decoding large responses blocked keepalives and Raft messages. On a
+/// busy machine this took seconds, and the connection timed out.
 #[actix::test]
 async fn large_answers_leave_the_thread_of_the_network_to_others() {
     let small: RegionResult = Ok(RegionReply::ReadIndex(LogIndex(1)));
-    let bytes = wire::encode_answer(small.clone()).now_or_never().expect("at once").unwrap();
-    assert_eq!(wire::decode_answer(bytes).now_or_never().expect("at once").unwrap(), small);
+    let bytes = wire::encode_answer(small.clone()).now_or_never().expect("inline").unwrap();
+    assert_eq!(wire::decode_answer(bytes).now_or_never().expect("inline").unwrap(), small);
     let large: RegionResult = Ok(large_answer());
     let mut encoding = Box::pin(wire::encode_answer(large.clone()));
     assert!(encoding.as_mut().now_or_never().is_none(), "encoded on this thread");
@@ -461,20 +461,21 @@ async fn large_answers_leave_the_thread_of_the_network_to_others() {
     assert!(decoding.await.unwrap() == large);
 }
 
-/// Steps that waited for locks took all that a node serves for another one: for a minute it was cut off.
+/// Regression test: steps blocked on locks used every in-flight slot, cutting off the calling node
+/// for a minute.
 #[actix::test]
 async fn steps_that_wait_for_locks_leave_room_for_other_requests() {
     let net = Net::with(CLUSTER, CLUSTER, |_, server| server.calls_in_flight = 4);
     net.connect().await;
     let id = TxnId { store: REMOTE, start_ts: Timestamp(1), nonce: 1 };
-    // Nobody answers in Region 1.
+    // Region 1 never responds.
     let steps = || {
         let ops = SessionRequest::Ops { id, ops: Vec::new() };
         net.ask(REMOTE, 1, RegionBody::Session(Box::new(ops)), 60_000)
     };
     let mut waiting = futures::future::join_all((0..2).map(|_| steps()));
     let others = async {
-        until("both wait", || net.there.served.load(Ordering::SeqCst) == 3).await;
+        until("both steps to block", || net.there.served.load(Ordering::SeqCst) == 3).await;
         let busy = steps().await;
         assert!(matches!(busy, Ok(Err(RegionError::ServerIsBusy { .. }))), "{busy:?}");
         for _ in 0..4 {
@@ -522,29 +523,30 @@ async fn forwarded_requests_overtake_each_other() {
     );
 }
 
-/// An answer that was too large for the connection ended it, and with it all other requests and the Raft stream.
+/// Regression test: an oversized response closed the connection, failing all other requests and the
+/// Raft stream.
 #[actix::test]
 async fn the_largest_answer_arrives_and_breaks_nothing() {
     let net = Net::start();
     net.connect().await;
     let (large, small) = futures::join!(net.call(LARGE, 60_000), net.call(200, 60_000));
-    assert!(large == Ok(Ok(large_answer())), "{:?}", large.map(|_| "another answer"));
+    assert!(large == Ok(Ok(large_answer())), "{:?}", large.map(|_| "wrong response"));
     assert_eq!(small, Ok(Ok(RegionReply::ReadIndex(LogIndex(200)))));
 }
 
-/// What no message holds ended the connection, with other clients' writes on it.
+/// Regression test: an oversized message closed a connection that carried other clients' writes.
 #[actix::test]
 async fn what_is_too_large_to_send_is_refused_and_breaks_nothing() {
     let net = Net::start();
     net.connect().await;
     let (huge, small) = futures::join!(net.call(HUGE, 60_000), net.call(200, 60_000));
-    assert!(matches!(huge, Ok(Err(RegionError::ReplyTooLarge { .. }))), "it was sent");
+    assert!(matches!(huge, Ok(Err(RegionError::ReplyTooLarge { .. }))), "not rejected");
     assert_eq!(small, Ok(Ok(RegionReply::ReadIndex(LogIndex(200)))));
     let value = Bytes::from(vec![b'x'; MAX_MESSAGE_BYTES]);
     let changes = vec![(Bytes::new(), RawChange::Put { value, expires_at: None })];
     let write = net.ask(REMOTE, 2, RegionBody::Write(WriteCommand::RawWrite { changes }), 60_000);
     let (huge, small) = futures::join!(write, net.call(200, 60_000));
-    assert!(matches!(huge, Ok(Err(RegionError::EntryTooLarge { .. }))), "it was sent");
+    assert!(matches!(huge, Ok(Err(RegionError::EntryTooLarge { .. }))), "not rejected");
     assert_eq!(small, Ok(Ok(RegionReply::ReadIndex(LogIndex(200)))));
 }
 
@@ -556,7 +558,7 @@ async fn a_request_in_flight_breaks_and_a_later_one_does_not_reach() {
     let server = net.server.take().unwrap();
     let waiting = net.call(1, 20_000);
     let stop = async {
-        until("it is served", || net.there.served.load(Ordering::SeqCst) > before).await;
+        until("the request to arrive", || net.there.served.load(Ordering::SeqCst) > before).await;
         server.stop(&net.env, Duration::ZERO).await;
     };
     let (broken, ()) = futures::join!(waiting, stop);

@@ -1,4 +1,4 @@
-//! Between our types and the frames of `proto/node.proto`.
+//! Conversions between our types and the frames of `proto/node.proto`.
 use crate::trace::Postmark;
 use bytes::Bytes;
 use troupe_types::codec::{self, CodecError};
@@ -9,28 +9,28 @@ use troupe_types::trace::MAX_TAGS;
 use troupe_types::{ClusterId, StoreId};
 
 /// Generated from `proto/node.proto`.
-#[allow(missing_docs, clippy::all, reason = "generated code")]
+#[allow(clippy::all, reason = "generated code")]
 pub mod proto {
     tonic::include_proto!("troupe.node.v1");
 }
 
-/// Largest gRPC message that a node takes or sends. A larger one ends the connection, Raft stream included.
+/// Maximum size of a gRPC message. A larger one closes the connection, including the Raft stream.
 ///
-/// The configuration allows Raft entries and transactions' requests and answers of up to 64 MiB. The rest is
-/// for their encoding, and for smaller items in the same frame.
+/// The configuration allows up to 64 MiB for a Raft entry or a transaction's request or response.
+/// The rest is headroom for encoding and for smaller items in the same frame.
 pub const MAX_MESSAGE_BYTES: usize = 96 << 20;
 
-/// Largest forwarded request or reply. Small ones may share its message.
+/// Maximum size of a forwarded request or response. Leaves space for small ones in the same frame.
 pub const MAX_CALL_BYTES: usize = MAX_MESSAGE_BYTES - (4 << 20);
 
-/// Encoding or decoding a larger answer would keep the thread of the network from its other work: it carries Raft
-/// messages, and a connection whose probes are not answered is given up.
+/// Larger responses are encoded and decoded off the network thread. Blocking that thread delays Raft
+/// messages, and a connection that misses its keepalives is closed.
 const LARGE_ANSWER: usize = 1 << 20;
 
-/// Header of each request with the sender's cluster, so that the receiver knows it before it reads a message.
+/// The request header with the sender's cluster id, which the receiver checks before reading the body.
 pub const CLUSTER_HEADER: &str = "troupe-cluster";
 
-/// A request of a node of `cluster`.
+/// Wraps `message` in a request with the cluster header set.
 #[must_use]
 pub fn request<T>(cluster: u64, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
@@ -38,24 +38,24 @@ pub fn request<T>(cluster: u64, message: T) -> tonic::Request<T> {
     request
 }
 
-/// Packs an envelope: its head in our encoding, its Raft message raw.
+/// Packs an envelope, encoding its header and leaving the Raft message as is.
 #[must_use]
 pub fn pack(mut envelope: RaftEnvelope) -> proto::RaftItem {
     let message = std::mem::take(&mut envelope.message);
     proto::RaftItem { head: codec::encode(&envelope).into(), message }
 }
 
-/// Unpacks what [`pack`] made; the Raft message stays a slice of the receive buffer.
+/// Reverses [`pack`]. The Raft message remains a slice of the receive buffer.
 ///
 /// # Errors
-/// The head does not decode.
+/// Fails if the header cannot be decoded.
 pub fn unpack(item: proto::RaftItem) -> Result<RaftEnvelope, CodecError> {
     let mut envelope: RaftEnvelope = codec::decode(&item.head)?;
     envelope.message = item.message;
     Ok(envelope)
 }
 
-/// A frame of Raft messages for one Store.
+/// Builds a frame of Raft messages for one Store.
 #[must_use]
 pub fn raft_frame(
     cluster: ClusterId,
@@ -71,13 +71,13 @@ pub fn raft_frame(
     }
 }
 
-/// A postmark as it travels.
+/// Encodes a postmark. The result is empty for an untraced message.
 #[must_use]
 pub fn postmark_to_wire(postmark: &Postmark) -> Bytes {
     if postmark.tags.is_empty() { Bytes::new() } else { to_bytes(postmark) }
 }
 
-/// A postmark as it came; a malformed one is left out, since a trace is never worth an error.
+/// Decodes a postmark. A malformed one is ignored, since tracing must never fail a request.
 #[must_use]
 pub fn postmark_from_wire(postmark: &Bytes) -> Postmark {
     if postmark.is_empty() {
@@ -87,8 +87,8 @@ pub fn postmark_from_wire(postmark: &Bytes) -> Postmark {
     decoded.filter(|postmark| postmark.tags.tags().len() <= MAX_TAGS).unwrap_or_default()
 }
 
-/// A result as it travels. One that no message holds is refused here: sent, it would end the connection, and
-/// with it the requests of others. `None`: the runtime ends.
+/// Encodes a response. An oversized one is replaced by an error, because sending it would close the
+/// connection and fail other requests. Returns `None` if the runtime is shutting down.
 pub async fn encode_answer(result: RegionResult) -> Option<Bytes> {
     let bytes = codec::encoded_bytes(&result);
     if bytes > MAX_CALL_BYTES {
@@ -109,10 +109,7 @@ fn too_large(result: &RegionResult, bytes: usize) -> RegionError {
     }
 }
 
-/// What [`encode_answer`] made.
-///
-/// # Errors
-/// Why it cannot be read.
+/// Reverses [`encode_answer`].
 pub async fn decode_answer(answer: Bytes) -> Result<RegionResult, String> {
     let decode = |answer: &Bytes| codec::decode(answer).map_err(|error| error.to_string());
     if answer.len() <= LARGE_ANSWER {
@@ -122,7 +119,7 @@ pub async fn decode_answer(answer: Bytes) -> Result<RegionResult, String> {
     decoded.unwrap_or_else(|failed| Err(failed.to_string()))
 }
 
-/// Any value of ours as bytes of a frame.
+/// Encodes a value for a frame's byte field.
 #[must_use]
 pub fn to_bytes<T: serde::Serialize>(value: &T) -> Bytes {
     codec::encode(value).into()

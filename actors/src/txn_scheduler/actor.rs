@@ -1,5 +1,5 @@
-//! The thin actor around [`super::core::SchedulerCore`]. Messages: `messages.rs`. Guide: `mod.rs`.
-//! Execution: `execute.rs`.
+//! The actor that drives [`super::core::SchedulerCore`]. See `mod.rs` for an overview, `messages.rs`
+//! for its messages and `execute.rs` for command execution.
 use super::core::{Input, Output, SchedulerCore, SchedulerOptions, Task};
 use super::execute::{Execute, Executor, Job};
 use super::flights::Flights;
@@ -30,49 +30,40 @@ use troupe_types::{Generation, Moment, RegionId, StoreId, Term};
 
 const WAKE: u64 = 1;
 const DOUBTS: u64 = 2;
-/// Time between two looks at commands in doubt.
+/// Interval between checks of in-doubt commands.
 pub(super) const DOUBT_STEP: Duration = Duration::from_millis(50);
-/// Time that PD gets to answer.
+/// Timeout for a PD request.
 const PD_PATIENCE: Duration = Duration::from_secs(2);
-/// Time that the detector of deadlocks gets to answer; it is told again anyway.
+/// Timeout for a report to the deadlock detector. Waits are re-sent periodically anyway.
 const DETECT_PATIENCE: Duration = Duration::from_secs(1);
-/// Commands that one job of the worker executes at most.
+/// Maximum number of commands per worker job.
 const JOB_COMMANDS: usize = 16;
 
-/// What a scheduler is made of.
+/// The scheduler's dependencies and settings.
 #[derive(Clone)]
 pub struct SchedulerParts {
-    /// Environment.
     pub env: Env,
-    /// The Store.
     pub store: StoreId,
-    /// Where its replicas are.
     pub router: Arc<Router>,
-    /// Applied data.
     pub engine: Arc<dyn KvEngine>,
-    /// PD.
     pub pd: Arc<dyn PdCaller>,
-    /// The detector of deadlocks, wherever it is.
     pub detector: Arc<dyn DetectorCaller>,
-    /// What readers and commits tell each other.
     pub concurrency: Arc<ConcurrencyManager>,
-    /// Room on the disk.
     pub space: Arc<DiskSpace>,
-    /// Which versions the Store serves.
+    /// Determines which versions the Store serves.
     pub safe_point: TxnSafePoint,
     /// Runs a pure command.
     pub execute: Execute,
     /// Executes commands.
     pub worker: Arc<dyn Worker>,
-    /// Threads of `worker`.
+    /// Number of threads in `worker`.
     pub threads: usize,
-    /// Limits and times.
     pub options: SchedulerOptions,
-    /// How often it may crash before the process ends.
+    /// How often the scheduler may crash before the process exits.
     pub policy: Policy,
 }
 
-/// Starts the scheduler of a Store under `parent`, on the arbiter of the caller.
+/// Starts a Store's scheduler under `parent`, on the caller's arbiter.
 #[must_use]
 pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
     let slot = MailboxSlot::empty();
@@ -98,7 +89,7 @@ pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
         execute: parts.execute,
         executed: handle.executed.clone(),
     });
-    // It runs as long as its Store: nobody stops it alone.
+    // The scheduler runs as long as its Store, so no stop handle is needed.
     let _ = supervise(&env, parent, Spec { parts, executor, slot });
     handle
 }
@@ -114,21 +105,21 @@ where
     })
 }
 
-/// See `mod.rs`.
+/// The actor that orders and dispatches a Store's transaction commands.
 pub struct TxnScheduler {
     core: SchedulerCore<Waiter>,
     parts: SchedulerParts,
     executor: Arc<Executor>,
     slot: MailboxSlot<Self>,
     out: Vec<Output<Waiter>>,
-    /// To be executed, of this batch.
+    /// Commands to execute at the end of this batch.
     jobs: Vec<Job>,
-    /// To be told to the detector of deadlocks, of this batch.
+    /// Changes to report to the deadlock detector at the end of this batch.
     wait_changes: Vec<WaitChange>,
-    /// The earliest wake-up that was asked for.
+    /// The earliest scheduled wake-up.
     wake_at: Option<Moment>,
     looks_at_doubts: bool,
-    /// Number of the last message to the detector of deadlocks.
+    /// Sequence number of the last report to the deadlock detector.
     reports_sent: u64,
 }
 
@@ -168,7 +159,7 @@ impl TxnScheduler {
         let Some(next) = self.core.next_wake() else { return };
         if self.wake_at.is_none_or(|at| next < at) {
             self.wake_at = Some(next);
-            // A moment later rather than a moment too early.
+            // Add a margin so the timer never fires early.
             cx.wake_after(next.since(cx.now()) + Duration::from_millis(1), WAKE);
         }
     }
@@ -178,7 +169,7 @@ impl TxnScheduler {
         delegate.is_some_and(|delegate| delegate.may_serve)
     }
 
-    /// One request for all that has changed in this batch.
+    /// Reports all of this batch's wait changes in one request.
     fn tell_detector(&mut self, cx: &mut Cx<'_, Self>) {
         if self.wait_changes.is_empty() {
             return;
@@ -206,11 +197,11 @@ impl TxnScheduler {
                     true
                 }
                 Ok(other) => {
-                    tracing::error!(?other, "PD answers a question for a timestamp in another way");
+                    tracing::error!(?other, "unexpected response to a timestamp request");
                     false
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "PD gave no timestamp");
+                    tracing::debug!(%error, "cannot get a timestamp from PD");
                     false
                 }
             };
@@ -243,8 +234,7 @@ impl TxnScheduler {
     }
 }
 
-/// Is it over with `term` of `region` here: does the replica serve nothing in it any more, and never
-/// will again?
+/// Returns whether the local replica of `region` has permanently stopped serving in `term`.
 fn is_over(router: &Router, region: RegionId, term: Term) -> bool {
     let delegate = router.get(region).and_then(|peer| peer.view.delegate());
     delegate.is_none_or(|delegate| delegate.term > term || !delegate.may_serve)
@@ -253,7 +243,7 @@ fn is_over(router: &Router, region: RegionId, term: Term) -> bool {
 impl Acts for TxnScheduler {
     const KIND: &'static str = "txn_scheduler";
 
-    /// A life may begin after replicas have begun to lead.
+    /// Picks up replicas that became leader before this incarnation started.
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         for (region, handle) in self.parts.router.list() {
             let delegate = handle.view.delegate();
@@ -360,8 +350,8 @@ impl ChildSpec for Spec {
         self.parts.policy
     }
 
-    /// A new life has no latches of what the former one has under way: it begins when nothing is, and
-    /// nothing is in doubt. Bounded by the fate of proposals, as each latch is.
+    /// Waits until no command is in flight or in doubt, because the new incarnation holds no latches
+    /// for them. Like any latch wait, this lasts until the proposals' outcomes are known.
     fn settled(&mut self) -> Pin<Box<dyn Future<Output = ()>>> {
         let (executor, env) = (self.executor.clone(), self.parts.env.clone());
         Box::pin(async move {
@@ -375,7 +365,7 @@ impl ChildSpec for Spec {
     }
 
     fn build(&mut self, generation: Generation) -> Result<TxnScheduler, StartFailure> {
-        // Late news of a former life names ids that this one never has.
+        // Use a fresh id range, so late reports from earlier incarnations match no command.
         let first_id = generation.get() << 40;
         Ok(TxnScheduler {
             core: SchedulerCore::new(self.parts.options, first_id),
@@ -387,7 +377,7 @@ impl ChildSpec for Spec {
             wait_changes: Vec::new(),
             wake_at: None,
             looks_at_doubts: false,
-            // Above the numbers of former lives, also of those before the node started anew.
+            // Start above the numbers used by earlier incarnations, even across node restarts.
             reports_sent: self.parts.env.clock.unix().get() << 20,
         })
     }
@@ -402,11 +392,11 @@ impl ChildSpec for Spec {
 
     fn ended(&mut self, verdict: &Verdict) {
         self.slot.clear();
-        // Without it the Store serves no transaction, and its Regions would be led by others.
+        // The Store cannot serve transactions without a scheduler. Exit so that others take over.
         if let Verdict::Quarantined { reason } = verdict {
             let store = self.parts.store;
             troupe_storage::failure::end_process(&format!(
-                "the transaction scheduler of Store {store} crashes again and again: {reason}"
+                "the transaction scheduler of Store {store} keeps crashing: {reason}"
             ));
         }
     }

@@ -1,24 +1,24 @@
-//! What readers and committing transactions of a Store tell each other: the largest timestamp that was
-//! read at, and locks that are on their way into the engine.
+//! State shared by a Store's readers and committing transactions: the highest read timestamp, and
+//! locks that have not reached the engine yet.
 //!
-//! An asynchronous or one-phase commit takes its commit timestamp from here, without asking PD. It must
-//! not land below a snapshot that was read already and showed the key without it. Both sides write
-//! first and look then, so that at least one of them sees the other:
+//! An async or one-phase commit derives its commit timestamp from this state instead of from PD. It
+//! must not commit below a snapshot that has already read the key without seeing the write. Each
+//! side writes first and then checks, so at least one of them sees the other:
 //!
 //! ```text
 //!   reader at ts                            prewrite that chooses its commit timestamp
 //!   1. max_ts = max(max_ts, ts)             1. publish a lock on each key: blocks from start_ts on
-//!   2. look at published locks              2. read max_ts
+//!   2. check published locks                2. read max_ts
 //!   3. take the engine's snapshot           3. execute with it: min_commit_ts > max_ts
 //!                                           4. published locks now block from min_commit_ts on
 //!                                           5. withdraw them when the changes are in the engine
 //! ```
-//! If the reader's step 1 comes before the writer's step 2, the commit lands above `ts`. Otherwise the
-//! lock was published before the reader's step 2: it is blocked, or the lock says by then that it
-//! commits above `ts`, or it is withdrawn, and the snapshot of step 3 holds the stored lock or the
-//! commit. All four accesses are sequentially consistent.
+//! If the reader's step 1 precedes the writer's step 2, the commit lands above `ts`. Otherwise the
+//! lock was published before the reader's step 2. Then either it blocks the reader, or it shows that
+//! the commit will be above `ts`, or it has been withdrawn and the snapshot in step 3 contains the
+//! stored lock or the commit. All four accesses are sequentially consistent.
 //!
-//! A lock whose outcome is unknown stays until nobody reads here in its term; see `flights.rs`.
+//! A lock with an unknown outcome stays until the replica stops serving its term; see `flights.rs`.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -26,31 +26,31 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView};
 use troupe_types::{Key, KeyRange, Timestamp};
 
-/// See the module. One for each Store, shared by its readers and its transactional commands.
+/// A Store's `max_ts` and published locks, shared by its readers and transaction commands.
 #[derive(Debug, Default)]
 pub struct ConcurrencyManager {
     max_ts: AtomicU64,
-    /// Published locks: what a reader needs to see that there are none.
+    /// Number of published locks. Lets readers skip the mutex when there are none.
     count: AtomicUsize,
     locks: Mutex<BTreeMap<Key, LockInfo>>,
 }
 
 impl ConcurrencyManager {
-    /// The largest timestamp that was read at, or that PD had given when a replica here began to lead.
+    /// Returns the highest timestamp that was read at or fetched from PD for a new leader.
     #[must_use]
     pub fn max_ts(&self) -> Timestamp {
         Timestamp(self.max_ts.load(Ordering::SeqCst))
     }
 
-    /// No commit timestamp that is chosen from now on is `ts` or below. [`Timestamp::MAX`] is no
-    /// snapshot and leaves no trace.
+    /// Ensures that commit timestamps chosen from now on are above `ts`. [`Timestamp::MAX`] is
+    /// ignored, because it does not denote a snapshot.
     pub fn raise(&self, ts: Timestamp) {
         if ts != Timestamp::MAX {
             self.max_ts.fetch_max(ts.get(), Ordering::SeqCst);
         }
     }
 
-    /// The reader's step 1.
+    /// Raises `max_ts` for a snapshot read (the reader's step 1).
     pub fn note_read(&self, view: &ReadView) {
         match view.isolation {
             ReadIsolation::Snapshot => self.raise(view.ts),
@@ -58,7 +58,7 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Publishes `locks`, in place of what was published for their keys.
+    /// Publishes `locks`, replacing any published locks on the same keys.
     pub fn publish(&self, locks: impl IntoIterator<Item = LockInfo>) {
         let mut published = self.lock();
         for lock in locks {
@@ -67,7 +67,7 @@ impl ConcurrencyManager {
         self.count.store(published.len(), Ordering::SeqCst);
     }
 
-    /// Publishes `locks` in place of all that was published for `keys`.
+    /// Atomically replaces the published locks on `keys` with `locks`.
     pub fn replace(&self, keys: &[Key], locks: Vec<LockInfo>) {
         let mut published = self.lock();
         for key in keys {
@@ -77,12 +77,12 @@ impl ConcurrencyManager {
         self.count.store(published.len(), Ordering::SeqCst);
     }
 
-    /// Withdraws what was published for `keys`.
+    /// Withdraws the published locks on `keys`.
     pub fn withdraw(&self, keys: &[Key]) {
         self.replace(keys, Vec::new());
     }
 
-    /// The published lock on `key` that blocks a read with `view`.
+    /// Returns the published lock on `key` if it blocks a read with `view`.
     #[must_use]
     pub fn blocking(&self, key: &Key, view: &ReadView) -> Option<LockInfo> {
         if self.count.load(Ordering::SeqCst) == 0 {
@@ -91,7 +91,7 @@ impl ConcurrencyManager {
         self.lock().get(key).filter(|lock| blocks(lock, view)).cloned()
     }
 
-    /// The first published lock in `range`, from its end if `reverse`, that blocks a read with `view`.
+    /// Returns the first published lock in `range` (the last, if `reverse`) that blocks `view`.
     #[must_use]
     pub fn first_blocking(
         &self,
@@ -113,7 +113,7 @@ impl ConcurrencyManager {
         found.map(|(_, lock)| lock.clone())
     }
 
-    /// Locks that are published now.
+    /// Returns the number of published locks.
     #[must_use]
     pub fn published(&self) -> usize {
         self.count.load(Ordering::SeqCst)
@@ -124,8 +124,8 @@ impl ConcurrencyManager {
     }
 }
 
-/// Must a read with `view` wait for `lock`? A read of the newest waits for every lock, since it has no
-/// timestamp that a commit could be compared with.
+/// Returns whether `lock` blocks a read with `view`. A read of the latest version waits for every
+/// lock, because it has no timestamp to compare a commit with.
 #[must_use]
 pub fn blocks(lock: &LockInfo, view: &ReadView) -> bool {
     if view.isolation == ReadIsolation::ReadCommitted {

@@ -1,12 +1,12 @@
-//! Executes commands on the worker: looks at the Region's leader, takes a snapshot, runs the pure
-//! command, and hands what came of it to the replica as a proposal, or back to the scheduler.
+//! Executes commands on the worker: checks leadership, takes a snapshot, runs the pure command, and
+//! either proposes the resulting changes or reports back to the scheduler.
 //!
-//! Why the snapshot is right. It is taken after the command had its latches, at a replica that had
-//! been seen to lead in term *T* and to have applied an entry of *T*. So it holds everything that was
-//! committed in earlier terms, and everything that commands on the same keys did in *T*, since these
-//! kept the latches until it was applied. The proposal is valid in *T* only: no other leader's entry
-//! comes in between. A command that changes nothing proposes nothing, so its answer must be
-//! confirmed otherwise: by the lease around the snapshot, or by a ReadIndex in *T* behind it.
+//! The snapshot is taken after the command acquired its latches, on a replica known to lead in term
+//! *T* and to have applied an entry from *T*. It therefore contains everything committed in earlier
+//! terms, and every change to the same keys in *T*, because commands hold their latches until they
+//! are applied. The proposal is valid only in *T*, so no other leader's entry can intervene. A
+//! command that changes nothing proposes nothing, so its result must be confirmed another way: by a
+//! lease that covers the snapshot, or by a subsequent ReadIndex in *T*.
 use super::concurrency::ConcurrencyManager;
 use super::core::max_ts::may_choose_commit_ts;
 use super::core::waiting::locked;
@@ -39,50 +39,39 @@ use troupe_types::{Key, RegionError, StoreId, Term, Timestamp, WriteCommand};
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
 
-/// What executing needs. All of it lives as long as the Store.
+/// Executes commands. Everything it refers to lives as long as the Store.
 pub struct Executor {
-    /// The Store.
     pub store: StoreId,
-    /// Environment.
     pub env: Env,
-    /// Where the Store's replicas are.
     pub router: Arc<Router>,
-    /// Applied data.
     pub engine: Arc<dyn KvEngine>,
-    /// What readers and commits tell each other.
     pub concurrency: Arc<ConcurrencyManager>,
-    /// What is under way.
     pub flights: Arc<Flights>,
-    /// Room on the disk.
     pub space: Arc<DiskSpace>,
-    /// Nothing below it is served.
+    /// Commands below this timestamp are rejected.
     pub safe_point: TxnSafePoint,
-    /// Runs a command.
     pub execute: Execute,
-    /// The scheduler.
+    /// Reports results to the scheduler.
     pub executed: Port<CommandExecuted>,
 }
 
 /// A command to execute.
 pub struct Job {
-    /// Which.
     pub id: CommandId,
-    /// The command.
     pub task: Task<Waiter>,
-    /// What it may know of memory.
     pub memory: MemoryView,
-    /// It is under way.
+    /// Marks the command as in flight until dropped.
     pub flight: Flight,
 }
 
-/// Published locks of one command, withdrawn when this is dropped.
+/// A command's published locks, withdrawn on drop.
 struct Publication {
     concurrency: Arc<ConcurrencyManager>,
     keys: Vec<Key>,
 }
 
 impl Publication {
-    /// They stay: somebody else withdraws them.
+    /// Leaves the locks published. The caller becomes responsible for withdrawing them.
     fn keep(mut self) -> Vec<Key> {
         std::mem::take(&mut self.keys)
     }
@@ -96,16 +85,16 @@ impl Drop for Publication {
     }
 }
 
-/// Where a command executes.
+/// The replica, term and snapshot that a command executes on.
 struct Place {
     handle: PeerHandle,
     term: Term,
     snapshot: Arc<dyn KvSnapshot>,
-    /// Answers from the snapshot are linearizable.
+    /// Whether reads from the snapshot are known to be linearizable.
     is_confirmed: bool,
 }
 
-/// A command was executed.
+/// The result of executing a command.
 struct Attempt {
     place: Place,
     executed: Executed,
@@ -126,7 +115,7 @@ impl From<RegionError> for Refusal {
 }
 
 impl Executor {
-    /// Executes `jobs`, one after the other.
+    /// Executes `jobs` sequentially.
     pub fn run(self: &Arc<Self>, jobs: Vec<Job>) {
         for job in jobs {
             let current = job.task.waiter.current.clone();
@@ -139,7 +128,7 @@ impl Executor {
         let takes_locks =
             matches!(**command, TxnCommand::PessimisticLock(_) | TxnCommand::LockFirst { .. });
         if takes_locks && waiter.reply.is_abandoned() {
-            // It may have waited for long. Nobody would release what it locks.
+            // The caller is gone, perhaps after a long wait, and would never release the locks.
             return self.executed.cast(CommandExecuted { id: job.id, report: Report::NoEffect });
         }
         let region = target.region;
@@ -159,7 +148,7 @@ impl Executor {
                 self.end(job.id, job.task.waiter, Report::NotSynced { region, term }, Err(error));
             }
             Err(panic) => {
-                // Nothing was proposed: the command alone fails. Its keys stay out of the log.
+                // Nothing was proposed, so only this command fails. Do not log its keys.
                 let name = job.task.command.name();
                 let panic = failure::redact(&panic_message(panic.as_ref()));
                 tracing::error!(%region, command = name, %panic, "a command panicked");
@@ -169,7 +158,7 @@ impl Executor {
         }
     }
 
-    /// Tells the scheduler first: what the asker sends next comes behind that.
+    /// Reports to the scheduler before replying, so the report precedes the caller's next command.
     fn end(&self, id: CommandId, waiter: Waiter, report: Report, answer: RegionResult) {
         let Waiter { reply, current } = waiter;
         trace::with(current, || self.executed.cast(CommandExecuted { id, report }));
@@ -187,7 +176,7 @@ impl Executor {
         }
         self.concurrency.raise(command.read_ts());
         let publication = self.publish_provisional(command);
-        // Behind the publication: see `concurrency.rs`.
+        // This must come after publishing; see `concurrency.rs`.
         let max_ts = self.concurrency.max_ts();
         let place = self.snapshot(handle, term);
         let nothing = BTreeMap::new();
@@ -207,7 +196,7 @@ impl Executor {
             }
             Err(error) => failure::fatal(&error),
         };
-        // Behind the look at the engine: what it did not find may have been collected meanwhile.
+        // Check after reading the engine, since GC may have removed versions in the meantime.
         self.check_safe_point(job)?;
         self.check_absence(command, &executed)?;
         let locks = std::mem::take(&mut executed.published);
@@ -215,7 +204,7 @@ impl Executor {
         Ok(Attempt { place, executed, publication })
     }
 
-    /// The term in which the replica leads and may serve, if the command fits it.
+    /// Checks leadership, epoch and key range, and returns the leader's term.
     fn leading_term(&self, handle: &PeerHandle, task: &Task<Waiter>) -> Result<Term, RegionError> {
         let region = task.target.region;
         let not_ready = |why| RegionError::NotReady { region, why };
@@ -238,7 +227,7 @@ impl Executor {
         Ok(delegate.term)
     }
 
-    /// That a commit finds nothing of its transaction says nothing once its record may be collected.
+    /// Rejects a commit that finds no lock below the safe point: GC may have removed its record.
     fn check_absence(&self, command: &TxnCommand, executed: &Executed) -> Result<(), Refusal> {
         let safe_point = self.safe_point.get();
         match (command, &executed.result) {
@@ -304,7 +293,7 @@ impl Executor {
             (None, Some(lock)) => {
                 return self.end(id, task.waiter, Report::NoEffect, locked(lock));
             }
-            (None, None) => unreachable!("a command ends or waits"),
+            (None, None) => unreachable!("a command either finishes or waits"),
         };
         let effects = effects_of(&task, place.term, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
@@ -350,7 +339,7 @@ impl Executor {
     }
 }
 
-/// A command on its last way: to its answer, and back to the scheduler.
+/// An executed command that still has to report to the scheduler and reply to its caller.
 struct Landing {
     executor: Arc<Executor>,
     id: CommandId,
@@ -361,7 +350,7 @@ struct Landing {
 }
 
 impl Landing {
-    /// What is in the engine needs no published lock any more.
+    /// Completes the command. Its changes are in the engine, so its published locks are withdrawn.
     fn with_effect(self, answer: RegionResult) {
         drop(self.publication);
         self.executor.end(self.id, self.waiter, Report::Done(self.effects), answer);
@@ -421,13 +410,13 @@ impl Landing {
     }
 }
 
-/// Does `command` take a commit timestamp from this Store's memory?
+/// Returns whether `command` derives its commit timestamp from this Store's `max_ts`.
 #[must_use]
 pub fn chooses_commit_ts(command: &TxnCommand) -> bool {
     matches!(command, TxnCommand::Prewrite(p) if p.async_commit.is_some() || p.try_one_pc)
 }
 
-/// Locks that block every reader at or above the start timestamp, until more is known.
+/// Returns locks that block every reader at or above `start_ts`, until `min_commit_ts` is known.
 fn provisional(prewrite: &Prewrite) -> Vec<LockInfo> {
     let kind = |op: &MutationOp| match op {
         MutationOp::Put { .. } | MutationOp::Insert { .. } => LockKind::Put,
@@ -468,7 +457,7 @@ fn effects_of(
     })
 }
 
-/// Locks that a pessimistic lock command has taken.
+/// Returns the locks acquired by a pessimistic lock command.
 pub(super) fn locks_taken(
     command: &TxnCommand,
     result: &Result<TxnReply, TxnError>,
@@ -498,7 +487,7 @@ pub(super) fn locks_taken(
     taken.into_iter().map(|((key, _), got)| info(key, got)).collect()
 }
 
-/// Pessimistic locks that a rollback gave up, whether it found them or not.
+/// Returns the pessimistic locks that a rollback gave up, whether or not they existed.
 fn given_up(command: &TxnCommand, result: &Result<TxnReply, TxnError>) -> GivenUp {
     match (command, result) {
         (TxnCommand::PessimisticRollback { keys, for_update_ts, .. }, Ok(_)) => {

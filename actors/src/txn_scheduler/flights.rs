@@ -1,18 +1,17 @@
-//! What commands of a Store have under way outside of their scheduler: executions on the worker and
-//! proposals whose fate is not known yet.
+//! Tracks a Store's commands while they are outside the scheduler: executing on the worker, or
+//! proposed with no known outcome yet.
 //!
-//! A latch protects a key until the command's changes are in the engine, or surely never will be
-//! *in the term in which they were decided*. A proposal is answered when its fate is known, and
-//! without that only when
+//! A latch protects a key until the command's changes are in the engine, or are certain not to be
+//! applied *in the term in which the command ran*. A proposal completes with an unknown outcome only if
 //!
-//! * its replica halts: it serves no more in that term,
-//! * its replica crashes, is removed, or takes a snapshot: it leads no more in that term.
+//! * its replica halts, and so stops serving in that term; or
+//! * its replica crashes, is removed or installs a snapshot, and so stops leading in that term.
 //!
-//! So an unknown outcome comes with the end of the term here. Whether the entry takes effect is decided
-//! in a later term; and whoever executes a command in that has first applied an entry of it, and so
-//! everything that survived from before. It is therefore enough to keep the latches and the published
-//! locks of a command *in doubt* until the replica's view shows that it does not serve in the term any
-//! more: from then on no command can execute here in it, and no reader can take a snapshot.
+//! An unknown outcome thus implies that the term is over on this Store. A later term decides whether
+//! the entry takes effect. Before that term's leader executes a command, it applies one of its own
+//! entries, and therefore every entry that survived. So an *in-doubt* command only needs to keep its
+//! latches and published locks until the replica's view shows that it no longer serves in the term.
+//! After that, no command can execute here in that term, and no reader can take a snapshot.
 use super::concurrency::ConcurrencyManager;
 use super::core::CommandId;
 use std::collections::BTreeSet;
@@ -23,32 +22,30 @@ use troupe_types::{Key, RegionId, Term};
 /// A command whose outcome is unknown.
 #[derive(Debug)]
 pub struct Doubt {
-    /// Which.
     pub id: CommandId,
-    /// Where.
     pub region: RegionId,
-    /// The term that it was decided in.
+    /// The term in which the command ran.
     pub term: Term,
-    /// Keys that have a published lock of it.
+    /// Keys on which the command has published locks.
     pub published: Vec<Key>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Numbers of all that flies; later ones are larger.
+    /// Sequence numbers of the active flights.
     flying: BTreeSet<u64>,
     next: u64,
     doubts: Vec<Doubt>,
 }
 
-/// See the module. Outlives the scheduler's lives.
+/// A Store's in-flight and in-doubt commands. Survives scheduler restarts.
 #[derive(Debug, Default)]
 pub struct Flights {
     state: Mutex<State>,
     landed: Notify,
 }
 
-/// One execution or proposal. Dropped when nothing of it is under way any more.
+/// A guard held for the duration of a command's execution and proposal.
 #[derive(Debug)]
 pub struct Flight(Arc<Flights>, u64);
 
@@ -60,7 +57,7 @@ impl Drop for Flight {
 }
 
 impl Flights {
-    /// Something begins.
+    /// Registers a new flight.
     #[must_use]
     pub fn begin(self: &Arc<Self>) -> Flight {
         let mut state = self.lock();
@@ -70,18 +67,18 @@ impl Flights {
         Flight(self.clone(), number)
     }
 
-    /// The outcome of a command is unknown. Must be called before its flight ends.
+    /// Marks a command as in doubt. Must be called before its [`Flight`] is dropped.
     pub fn doubt(&self, doubt: Doubt) {
         self.lock().doubts.push(doubt);
     }
 
-    /// Is any outcome unknown?
+    /// Returns whether any command is in doubt.
     #[must_use]
     pub fn has_doubts(&self) -> bool {
         !self.lock().doubts.is_empty()
     }
 
-    /// Ends the doubts whose term `is_over`: their locks are withdrawn. Answers their commands.
+    /// Removes the in-doubt commands whose term `is_over`, withdraws their locks and returns their ids.
     pub fn settle_doubts(
         &self,
         concurrency: &ConcurrencyManager,
@@ -99,19 +96,19 @@ impl Flights {
         over.into_iter().map(|doubt| doubt.id).collect()
     }
 
-    /// Commands of `region` whose outcome is unknown.
+    /// Returns the in-doubt commands of `region`.
     #[must_use]
     pub fn doubts_of(&self, region: RegionId) -> BTreeSet<CommandId> {
         let state = self.lock();
         state.doubts.iter().filter(|doubt| doubt.region == region).map(|doubt| doubt.id).collect()
     }
 
-    /// Completes when nothing flies.
+    /// Waits until nothing is in flight.
     pub async fn until_landed(&self) {
         self.until(|state| state.flying.is_empty()).await;
     }
 
-    /// Completes when nothing flies any more that flies now.
+    /// Waits for the current flights to finish, ignoring any that start later.
     pub async fn until_earlier_landed(&self) {
         let next = self.lock().next;
         self.until(|state| state.flying.first().is_none_or(|first| *first >= next)).await;
@@ -119,7 +116,7 @@ impl Flights {
 
     async fn until(&self, is_so: impl Fn(&State) -> bool) {
         loop {
-            // Listens before it looks: an end in between is heard.
+            // Register before checking, so a concurrent completion is not missed.
             let landed = self.landed.notified();
             if is_so(&self.lock()) {
                 return;

@@ -1,4 +1,4 @@
-//! The messages that a TxnScheduler takes.
+//! The messages that a TxnScheduler accepts.
 use super::core::{CommandId, Effects, Task};
 use crate::cell::{Delivery, Message, ReplyTo};
 use crate::trace::Current;
@@ -7,26 +7,24 @@ use troupe_types::txn::deadlock::{LockWait, WaitEdge};
 use troupe_types::txn::{LockInfo, TxnCommand};
 use troupe_types::{KeyRange, Moment, Peer, RegionError, RegionId, Term, Timestamp};
 
-/// Who waits for a command, and the traces that it belongs to.
+/// A command's reply slot and trace context.
 #[derive(Debug)]
 pub struct Waiter {
-    /// Answered once.
     pub reply: ReplyTo<RegionResult>,
-    /// The actor and the traces it is executed for.
     pub current: Current,
 }
 
-/// Gateway, RegionPeer → TxnScheduler: execute a command of a transaction. Idempotent, as all these
-/// commands are. When it is refused or expires, it had no effect.
+/// Gateway, RegionPeer → TxnScheduler: execute a transaction command. All commands are idempotent. A
+/// rejected or expired command has no effect.
 #[derive(Debug)]
 pub struct SubmitTxn {
-    /// What to do; [`TxnCommand::ResolveLocks`] is broken up before.
+    /// [`TxnCommand::ResolveLocks`] is split into other commands before submission.
     pub command: Box<TxnCommand>,
-    /// Where, and the shape that it was routed by.
+    /// The Region, and the epoch the command was routed with.
     pub target: RegionTarget,
-    /// Not begun after that.
+    /// The command is not started after this time.
     pub deadline: Moment,
-    /// Answered by the worker, by Apply, or by the scheduler if it refuses.
+    /// Completed by the worker or Apply, or by the scheduler if it rejects the command.
     pub reply: ReplyTo<RegionResult>,
 }
 
@@ -52,32 +50,29 @@ impl Message for SubmitTxn {
     }
 }
 
-/// How an execution of a command went.
+/// The outcome of executing a command. The executor replies to the caller unless it is `Blocked`.
 #[derive(Debug)]
 pub enum Report {
-    /// It had its effect, or needed none, and was answered.
+    /// The command took effect or had nothing to write.
     Done(Box<Effects>),
-    /// It ended without effect and was answered.
+    /// The command finished with no effect.
     NoEffect,
-    /// It chooses a commit timestamp, and may not do so in this term yet. It was answered.
+    /// The command needs to choose a commit timestamp, which is not yet allowed in this term.
     NotSynced {
-        /// Which Region.
         region: RegionId,
         /// The leader's term.
         term: Term,
     },
-    /// It must wait for this lock.
+    /// The command must wait for this lock.
     Blocked(Task<Waiter>, Box<LockInfo>),
-    /// Its outcome is unknown, and it was answered so; see `flights.rs`.
+    /// The outcome is unknown; see `flights.rs`.
     InDoubt,
 }
 
 /// Worker, Apply → TxnScheduler: a command was executed.
 #[derive(Debug)]
 pub struct CommandExecuted {
-    /// Which.
     pub id: CommandId,
-    /// How that went.
     pub report: Report,
 }
 
@@ -97,15 +92,14 @@ impl Message for CommandExecuted {
     }
 }
 
-/// RegionPeer → TxnScheduler: the replica began or ceased to serve as leader. What is lost is found
-/// out when it matters.
+/// RegionPeer → TxnScheduler: the replica started or stopped serving as leader. If this is lost, the
+/// scheduler detects the change when it needs to.
 #[derive(Debug)]
 pub struct LeadChanged {
-    /// Which Region.
     pub region: RegionId,
-    /// The term in which the replica here leads and may serve; `None` = it does not.
+    /// The term in which the local replica serves as leader, or `None` if it does not.
     pub term: Option<Term>,
-    /// Who leads, if known.
+    /// The current leader, if known.
     pub leader: Option<Peer>,
 }
 
@@ -118,11 +112,11 @@ impl Message for LeadChanged {
     }
 }
 
-/// Detector of deadlocks → TxnScheduler: a wait would close a cycle. The wait is told again, and so is
-/// this.
+/// Deadlock detector → TxnScheduler: a wait would close a cycle. If this is lost, it is sent again
+/// the next time the wait is reported.
 #[derive(Debug)]
 pub struct DeadlockFound {
-    /// The wait, and all that lead from its holder back to its transaction.
+    /// The wait, followed by the chain of waits from its holder back to the waiter.
     pub cycle: Vec<WaitEdge>,
 }
 
@@ -131,18 +125,15 @@ impl Message for DeadlockFound {
     const DELIVERY: Delivery = Delivery::Droppable;
 }
 
-/// Gateway → TxnScheduler: which locks of a Region are only remembered? Idempotent.
+/// Gateway → TxnScheduler: list a Region's in-memory locks. Idempotent.
 #[derive(Debug)]
 pub struct RememberedLocksQuery {
-    /// Of this Region.
     pub region: RegionId,
-    /// On keys of this part of it.
     pub range: KeyRange,
-    /// Of transactions that began by then.
+    /// Only locks with `start_ts <= max_ts` are returned.
     pub max_ts: Timestamp,
-    /// At most so many.
     pub limit: usize,
-    /// Answered at once, in key order.
+    /// Receives the locks in key order.
     pub reply: ReplyTo<Vec<LockInfo>>,
 }
 
@@ -151,10 +142,9 @@ impl Message for RememberedLocksQuery {
     const DELIVERY: Delivery = Delivery::Ask;
 }
 
-/// Gateway → TxnScheduler: who waits for locks here? Idempotent.
+/// Gateway → TxnScheduler: list the lock waits on this Store. Idempotent.
 #[derive(Debug)]
 pub struct LockWaitsQuery {
-    /// Answered at once.
     pub reply: ReplyTo<Vec<LockWait>>,
 }
 

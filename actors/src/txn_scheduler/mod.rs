@@ -1,8 +1,8 @@
-//! TxnScheduler: executes the commands of transactions at the Regions that a Store leads.
+//! TxnScheduler: executes transaction commands for the Regions that a Store leads.
 //!
-//! Place: store → txn-scheduler, one for each Store. Restarted after a crash: what was under way is of
-//! unknown outcome then, and the next life begins when all of it has landed (see `flights.rs`). More
-//! than three crashes in ten minutes end the process.
+//! Place: store → txn-scheduler, one per Store. Restarted after a crash: the commands it held fail
+//! with an unknown outcome, and the next incarnation starts once nothing is in flight (see
+//! `flights.rs`). More than three crashes in ten minutes terminate the process.
 //!
 //! ```text
 //!  gateway ─ SubmitTxn ─► TxnScheduler ─ job ─► worker: snapshot, pure command
@@ -11,30 +11,29 @@
 //!                          ├─ CommandExecuted ────┤                                        │
 //!                          │                      └─ ReadIndex, if nothing changes and     │
 //!                          │                         there is no lease                     ▼
-//!  gateway ◄── answer ─────┴──────────────── CommandExecuted ◄───────────── Apply: it is in the engine
+//!  gateway ◄── reply ──────┴──────────────── CommandExecuted ◄───────────── Apply: written to the engine
 //! ```
-//! A command costs one message in, one job, one proposal and one message back; the answer goes to the
-//! gateway straight from where its fate becomes known.
+//! A command costs one message in, one job, one proposal and one message back. The component that
+//! learns the outcome replies directly to the gateway.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: latches, lock waits, locks in memory, room, deadlines |
-//! | [`concurrency`] | what readers and committing transactions tell each other |
-//! | [`execute`] | one command on the worker, and its landing |
-//! | [`flights`] | what is under way, and outcomes that are unknown |
+//! | [`core`] | pure: latches, lock waits, in-memory locks, admission, deadlines |
+//! | [`concurrency`] | state shared by readers and committing transactions |
+//! | [`execute`] | running and completing a command |
+//! | [`flights`] | in-flight commands and unknown outcomes |
 //! | `messages.rs`, `actor.rs` | messages, and the thin actor |
 //!
-//! Pessimistic locks may be held in memory only. A leader that hands over has them replicated first
-//! (`region_peer/actor/hand_over.rs`); they are lost when it crashes, or this actor does. A lost lock
-//! costs a transaction a conflict at most: its prewrite makes the lock anew if nobody has committed
-//! since.
+//! Pessimistic locks may be held only in memory. They are replicated before a leader transfer
+//! (`region_peer/actor/hand_over.rs`), but lost if the leader or this actor crashes. At worst, a lost
+//! lock causes a conflict: the prewrite recreates it if the key has no newer commit.
 //!
-//! | to change | look at |
+//! | to change | see |
 //! |---|---|
-//! | which commands run together | `core/latches.rs` |
-//! | who is woken when a lock is released | `core/waiting.rs`, `Executed::released` of the commands |
+//! | which commands run concurrently | `core/latches.rs` |
+//! | which waiter a released lock wakes | `core/waiting.rs`, the commands' `Executed::released` |
 //! | when a commit timestamp may be chosen | `core/max_ts.rs`, `concurrency.rs` |
-//! | what a region error means for latches | `execute.rs::Landing`, `flights.rs` |
+//! | how a Region error affects latches | `execute.rs::Landing`, `flights.rs` |
 mod actor;
 pub mod concurrency;
 pub mod core;
@@ -55,25 +54,25 @@ use crate::env::Env;
 use std::sync::Arc;
 use troupe_types::RegionId;
 
-/// Where to send the scheduler's messages. Stays valid over restarts.
+/// The scheduler's ports. They remain valid across restarts.
 #[derive(Clone, Debug)]
 pub struct SchedulerHandle {
     /// Executes a command.
     pub submit: Port<SubmitTxn>,
-    /// Hears of leaders.
+    /// Reports leadership changes.
     pub lead_changed: Port<LeadChanged>,
-    /// Lists who waits.
+    /// Lists lock waits.
     pub lock_waits: Port<LockWaitsQuery>,
     /// Lists locks that are not replicated.
     pub remembered: Port<RememberedLocksQuery>,
-    /// Takes reports of executions.
+    /// Reports execution results.
     executed: Port<CommandExecuted>,
     flights: Arc<flights::Flights>,
 }
 
 impl SchedulerHandle {
-    /// Completes when everything of `region` that was executing or proposed when this was called has
-    /// taken effect here, or can take effect in no term in which this Store leads.
+    /// Waits until every command now executing or proposed in `region` has either been applied here
+    /// or can no longer take effect in a term that this Store leads.
     pub async fn until_landed(&self, region: RegionId, env: &Env) {
         self.flights.until_earlier_landed().await;
         let doubtful = self.flights.doubts_of(region);

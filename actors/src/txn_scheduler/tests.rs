@@ -1,4 +1,4 @@
-//! The scheduler: its pure parts by scripts, and a whole Store with it.
+//! Scheduler tests: scripted tests of the pure parts, and tests against a complete Store.
 mod commands;
 mod concurrency;
 mod max_ts;
@@ -77,13 +77,13 @@ fn target() -> RegionTarget {
     RegionTarget { region: REGION, epoch: RegionEpoch::INITIAL }
 }
 
-/// A scheduler's core that a script drives; what it wants done is one line each.
+/// Drives a scheduler core and records each output as a line of text.
 struct Script {
     core: SchedulerCore<&'static str>,
     now: Moment,
-    /// Commands that run, by name.
+    /// Running commands, by name.
     running: Vec<(&'static str, CommandId, Task<&'static str>)>,
-    /// What was told of memory to the command that began last.
+    /// The memory view given to the most recently started command.
     memory: MemoryView,
     lines: Vec<String>,
 }
@@ -138,7 +138,7 @@ impl Script {
 
     fn take(&mut self, name: &str) -> (CommandId, Task<&'static str>) {
         let at = self.running.iter().position(|(who, ..)| *who == name);
-        let (_, id, task) = self.running.remove(at.expect("it runs"));
+        let (_, id, task) = self.running.remove(at.expect("the command is running"));
         (id, task)
     }
 
@@ -152,7 +152,7 @@ impl Script {
         self.step(Input::NoEffect(id));
     }
 
-    /// The command meets this lock. If others wait for the lock, it waits with them and does not run.
+    /// Blocks the command on `lock`, unless it already joined the lock's queue without running.
     fn blocked(&mut self, name: &str, lock: LockInfo) {
         let is_running = self.running.iter().any(|(who, ..)| *who == name);
         if !is_running && self.core.waits().holder(&lock.key) == Some(lock.start_ts) {
@@ -167,7 +167,7 @@ impl Script {
         self.step(Input::Wake);
     }
 
-    /// What happened since the last look.
+    /// Asserts the outputs since the previous call.
     #[track_caller]
     fn saw(&mut self, expected: &[&str]) {
         assert_eq!(std::mem::take(&mut self.lines), expected);

@@ -1,4 +1,4 @@
-//! The shell around one interactive transaction.
+//! The actor that runs one interactive transaction.
 use super::core::{CommitEnd, Figures, Input, Output, SessionCore, Ticket};
 use super::{GiveWay, SessionCall, SessionOver};
 use crate::cell::{Acts, Cx, Mailbox, On, Port, ReplyTo};
@@ -18,23 +18,23 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Generation, Moment, Timestamp};
 
-/// How long the actor of a transaction that is over takes what was already on its way to it.
+/// How long the actor outlives its transaction, to serve requests that were already in flight.
 const LINGER: Duration = Duration::from_secs(5);
-/// Longest wait for the answer to a heartbeat.
+/// Timeout for a heartbeat.
 const BEAT_PATIENCE: Duration = Duration::from_secs(3);
-/// Wake-up that ends the actor.
+/// The wake-up token that stops the actor.
 const LEAVE: u64 = 1;
 
-/// A request that is not answered yet.
+/// A request that is awaiting its reply.
 struct Pending {
     deadline: Moment,
     reply: ReplyTo<SessionResult>,
     ops: Vec<TxnOp>,
-    /// Maximum size of their answer.
+    /// Maximum size of the results of `ops`.
     answer_bytes: u64,
-    /// Counts `ops`, and the rows that they read.
+    /// The memory charged for `ops` and the rows that they read.
     memory: Arc<MemoryShare>,
-    /// Until they run.
+    /// Held until `ops` start to run.
     waiting: Option<Waiting>,
     idempotency: Option<Idempotency>,
 }
@@ -45,11 +45,11 @@ pub struct TxnActor {
     id: TxnId,
     service: KvService,
     over: Port<SessionOver>,
-    /// `None` while something that runs has it.
+    /// `None` while a running task owns the transaction.
     txn: Option<Transaction>,
     pending: BTreeMap<Ticket, Pending>,
     next: Ticket,
-    /// Cuts short the steps that run, when it is dropped.
+    /// Dropping this cancels the running steps.
     cut: Option<oneshot::Sender<()>>,
 }
 
@@ -62,7 +62,7 @@ impl TxnActor {
         }
     }
 
-    /// The only place with effects.
+    /// Performs an output of the core. All side effects happen here.
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         match output {
             Output::RunSteps(ticket) => self.run_steps(ticket, cx),
@@ -102,14 +102,14 @@ impl TxnActor {
         self.cut = Some(cut);
         let service = self.service.clone();
         let o = service.session_options(pending.deadline, trace::current().tags);
-        // Rows that a client asks for need room, unlike the node's own work.
+        // Unlike internal work, a client's reads are subject to the memory limit.
         let o = CallOptions { memory: pending.memory.clone(), ..o };
         let work = async move {
             let ran = tokio::select! {
                 biased;
                 ran = service.session_ops(&mut txn, &ops, &o) => ran.map_err(told),
                 _ = is_cut => {
-                    let detail = "the transaction was rolled back meanwhile; begin again".to_owned();
+                    let detail = "the transaction was rolled back mid-request; begin again".to_owned();
                     Err(SessionError { code: Code::TxnRolledBack, detail, txn: None })
                 }
             };
@@ -130,7 +130,7 @@ impl TxnActor {
         self.step(Input::StepsDone(ran, figures), cx);
     }
 
-    /// Commits beside this actor: once begun, a commit is brought to its end even if this crashes.
+    /// Commits in a separate task, so that the commit completes even if this actor crashes.
     fn run_commit(&mut self, ticket: Ticket, cx: &mut Cx<'_, Self>) {
         let Some((mut txn, pending)) = self.txn.take().zip(self.pending.get_mut(&ticket)) else {
             return;
@@ -145,7 +145,7 @@ impl TxnActor {
             let Ended { outcome, then } =
                 service.session_commit(&mut txn, &id, idempotency.as_ref(), &o).await;
             let is_known = !matches!(&outcome, Err(error) if error.code == Code::TxnOutcomeUnknown);
-            // An actor that has crashed hears nothing of it.
+            // The actor may have crashed.
             let _ = first.send(end_of(outcome));
             if is_known {
                 service.end_session(service.stray_locks(&txn));
@@ -170,7 +170,7 @@ impl TxnActor {
 
     fn settled(&mut self, commit_ts: Option<Timestamp>, cx: &mut Cx<'_, Self>) {
         let Some(commit_ts) = commit_ts else {
-            // Nobody will ever know; its record answers for it.
+            // The outcome can no longer be determined. Later requests fall back to the record.
             self.over.cast(SessionOver { id: self.id, ended: None });
             cx.stop();
             return;
@@ -192,7 +192,7 @@ impl TxnActor {
         let o = service.session_options(deadline, troupe_types::TraceTags::NONE);
         let work = async move {
             let beaten = service.session_beat(&mut txn, &o).await;
-            // A Region that does not answer says nothing of the transaction.
+            // An unresponsive Region does not mean that the transaction was rolled back.
             let is_lost = beaten.is_err_and(|error| error.txn.is_some());
             (txn, !is_lost)
         };
@@ -222,12 +222,11 @@ fn end_of(outcome: Result<Committed, ServiceError>) -> CommitEnd {
 }
 
 fn gone() -> SessionError {
-    let detail =
-        "the actor that committed the transaction crashed; it may have committed".to_owned();
+    let detail = "the commit task crashed; the transaction may have committed".to_owned();
     SessionError { code: Code::TxnOutcomeUnknown, detail, txn: None }
 }
 
-/// The error as it travels to the gateway.
+/// Converts `error` to the form that is sent to the gateway.
 pub(super) fn told(error: ServiceError) -> SessionError {
     SessionError { code: error.code, detail: error.detail, txn: error.txn }
 }
@@ -278,7 +277,7 @@ impl On<GiveWay> for TxnActor {
     }
 }
 
-/// A transaction that has just begun, and whoever waits to hear so.
+/// Builds the actor for a new transaction and replies to the request that began it.
 pub(super) struct Spec {
     pub(super) core: Option<SessionCore>,
     pub(super) txn: Option<Transaction>,
@@ -296,14 +295,14 @@ impl ChildSpec for Spec {
         format!("txn-{}", self.id.start_ts)
     }
 
-    /// Nothing of it is on disk.
+    /// Never restarts the actor, because its state is not on disk.
     fn policy(&self) -> Policy {
         Policy { restarts: 0, ..Policy::default() }
     }
 
     fn build(&mut self, _: Generation) -> Result<TxnActor, StartFailure> {
         let Some((core, txn)) = self.core.take().zip(self.txn.take()) else {
-            let why = "a transaction is not built twice".to_owned();
+            let why = "a transaction's actor cannot be restarted".to_owned();
             return Err(StartFailure { name: self.name(), why, may_pass: false });
         };
         Ok(TxnActor {

@@ -1,14 +1,14 @@
-//! One interactive transaction: what is done when. Pure.
+//! The pure state machine of one interactive transaction.
 //!
 //! ```text
-//!            steps fail for good · idle · asked to ──────────────► rolled back
+//!            fatal step error · idle · rollback request ─────────► rolled back
 //!           │                                                        ▲
-//!  open ────┴─ commit ─► committing ─┬─ refused ─────────────────────┤
+//!  open ────┴─ commit ─► committing ─┬─ rejected ────────────────────┤
 //!                                    ├─ done ─► committed ◄──────┐   │
-//!                                    └─ not answered ─► unknown ─┴───┘
+//!                                    └─ no reply ─────► unknown ─┴───┘
 //! ```
-//! Steps run one request at a time, in the order in which they came; a commit waits for them. A
-//! rollback does not: it cuts short what runs. Nothing is cut short once the commit was begun.
+//! Steps run one request at a time, in arrival order. A commit waits for running steps, whereas a
+//! rollback cancels them. Nothing is cancelled once the commit has begun.
 use super::ended::Ended;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,88 +18,82 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Moment, Timestamp, UnixMillis};
 
-/// A request, by number.
+/// Identifies a request within a transaction.
 pub type Ticket = u64;
 
-/// Requests that may wait for steps that run. With the default `limits.txn-open`, all of them fit into the share that
-/// `transport/service.rs` gives to sessions.
+/// Maximum number of requests queued behind running steps. With the default `limits.txn-open`, all
+/// queued requests fit in the share that `transport/service.rs` gives to sessions.
 const QUEUE: usize = 7;
-/// Time between two looks at the locks of an open transaction.
+/// Interval between heartbeats for the locks of an open transaction.
 pub const BEAT_EVERY: Duration = crate::kv_service::txn::BEAT_EVERY;
 
-/// What a transaction holds.
+/// A summary of the keys and locks that a transaction holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Keys written or guarded.
     pub keys: u64,
-    /// It holds locks, which must be kept alive.
+    /// If set, the transaction needs heartbeats.
     pub holds_locks: bool,
 }
 
-/// How a commit ended.
+/// The outcome of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommitEnd {
-    /// It committed.
     Committed {
-        /// When.
         commit_ts: Timestamp,
-        /// How.
         by: CommittedBy,
     },
-    /// It did not, and never will.
+    /// The transaction did not commit and never will.
     RolledBack(SessionError),
-    /// Not known so far; told again when it is.
+    /// Not known yet. Another `CommitDone` follows once it is.
     Unknown(SessionError),
 }
 
-/// What happens to a transaction.
+/// An event for the core to handle.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// Its client asks.
+    /// A request from the client.
     Call(Ticket, &'a SessionRequest),
-    /// Steps ended.
     StepsDone(Result<Vec<TxnOpResult>, SessionError>, Figures),
-    /// The commit ended.
     CommitDone(CommitEnd),
-    /// A heartbeat was answered. `false`: others rolled the transaction back.
+    /// A heartbeat completed. `false` means that another request rolled the transaction back.
     Beaten(bool),
-    /// Another transaction needs its place. It gives way if it has been idle for at least this long.
+    /// A new transaction needs this one's slot. Roll back if idle for at least this long.
     GiveWay(Duration),
-    /// A time asked for has come.
+    /// A timer set by [`Output::WakeAt`] fired.
     Woken,
 }
 
-/// What is to be done for it.
+/// An action for the actor to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Run the steps of this request. Answered [`Input::StepsDone`].
+    /// Run this request's steps, then report [`Input::StepsDone`].
     RunSteps(Ticket),
-    /// Cut the steps that run short. [`Input::StepsDone`] follows all the same.
+    /// Cancel the running steps. [`Input::StepsDone`] still follows.
     CutShort,
-    /// Commit. Answered [`Input::CommitDone`].
+    /// Commit, then report [`Input::CommitDone`].
     RunCommit(Ticket),
-    /// Take all locks away. Not answered.
+    /// Release all locks. Completion is not reported.
     RollBack,
-    /// Send a heartbeat. Answered [`Input::Beaten`].
+    /// Send a heartbeat, then report [`Input::Beaten`].
     Beat,
-    /// Answer this request.
     Answer(Ticket, SessionResult),
-    /// Come back then.
+    /// Deliver [`Input::Woken`] at this time.
     WakeAt(Moment),
-    /// It is over.
+    /// The transaction has finished.
     Over(Box<Ended>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// Requests that wait for the end of the commit.
+    /// Holds the requests that are waiting for the commit to finish.
     Committing(Vec<Ticket>),
     Unknown(SessionError),
     Over(Box<Ended>),
 }
 
-/// See the module.
+/// Orders a transaction's requests and tracks its phase, idle timeout and heartbeats.
 #[derive(Debug)]
 pub struct SessionCore {
     id: TxnId,
@@ -108,18 +102,18 @@ pub struct SessionCore {
     idle: Duration,
     phase: Phase,
     figures: Figures,
-    /// The request whose steps run.
+    /// The request whose steps are running.
     running: Option<Ticket>,
     is_beating: bool,
     queue: VecDeque<(Ticket, SessionRequest)>,
     idle_until: Moment,
     beat_at: Moment,
-    /// The next wake-up that was asked for.
+    /// The next scheduled wake-up.
     wakes_at: Option<Moment>,
 }
 
 impl SessionCore {
-    /// An open transaction that has begun `now`, and rolls back after `idle` without a request.
+    /// Creates an open transaction that rolls back after `idle` without a request.
     #[must_use]
     pub fn new(
         (id, settings): (TxnId, TxnSettings),
@@ -142,7 +136,7 @@ impl SessionCore {
         }
     }
 
-    /// How it stands.
+    /// Returns the state reported to clients.
     #[must_use]
     pub fn state(&self, now: Moment) -> SessionState {
         let phase = match &self.phase {
@@ -165,13 +159,13 @@ impl SessionCore {
         }
     }
 
-    /// Is it over?
+    /// Returns whether the transaction has committed or rolled back.
     #[must_use]
     pub fn is_over(&self) -> bool {
         matches!(self.phase, Phase::Over(_))
     }
 
-    /// Handles `input`.
+    /// Handles `input` and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Moment, input: Input<'_>, out: &mut Vec<Output>) {
         match input {
             Input::Call(ticket, request) => self.call(now, ticket, request, out),
@@ -221,7 +215,7 @@ impl SessionCore {
         }
     }
 
-    /// The commit was begun, and is not over.
+    /// Handles a request that arrives while the commit is in progress or its outcome is unknown.
     fn call_after_commit(
         &mut self,
         ticket: Ticket,
@@ -244,7 +238,7 @@ impl SessionCore {
                 out.push(Output::Answer(ticket, Err(error.clone())));
             }
             _ => {
-                let detail = "the transaction is being committed; ask for its state".to_owned();
+                let detail = "the transaction is being committed; check its status".to_owned();
                 let error = SessionError { code: Code::TxnOutcomeUnknown, detail, txn: None };
                 out.push(Output::Answer(ticket, Err(error)));
             }
@@ -264,7 +258,7 @@ impl SessionCore {
         self.go_on(out);
     }
 
-    /// Begins what waits, if nothing runs.
+    /// Starts the next queued request if nothing is running.
     fn go_on(&mut self, out: &mut Vec<Output>) {
         if self.running.is_some() || self.is_beating || self.phase != Phase::Open {
             return;
@@ -290,7 +284,7 @@ impl SessionCore {
         self.idle_until = now.after(self.idle);
         let Some(ticket) = self.running.take() else { return };
         if let Phase::Over(ended) = &self.phase {
-            // It was cut short: only now its locks are known.
+            // The steps were cancelled. Only now is the full set of locks known.
             let ended = ended.clone();
             let error = ended.why.clone().map_or_else(|| answer.err(), Some);
             out.extend(error.map(|error| Output::Answer(ticket, Err(error))));
@@ -349,11 +343,11 @@ impl SessionCore {
             Phase::Open if is_alive => self.go_on(out),
             Phase::Open => {
                 let detail =
-                    "the transaction was rolled back, because its locks had expired".to_owned();
+                    "the transaction was rolled back because its locks had expired".to_owned();
                 let why = SessionError { code: Code::TxnRolledBack, detail, txn: None };
                 self.give_up(why, out);
             }
-            // It was rolled back meanwhile.
+            // Rolled back while the heartbeat was in flight.
             Phase::Over(ended) => {
                 out.push(Output::RollBack);
                 out.push(Output::Over(ended));
@@ -394,7 +388,7 @@ impl SessionCore {
         }
     }
 
-    /// Rolls back what is open.
+    /// Rolls back the open transaction.
     fn give_up(&mut self, why: SessionError, out: &mut Vec<Output>) {
         self.finish(SessionPhase::RolledBack, Some(why));
         let Phase::Over(ended) = self.phase.clone() else { return };
@@ -436,12 +430,12 @@ impl SessionCore {
 }
 
 fn too_many() -> SessionError {
-    let detail = format!("{QUEUE} requests of this transaction are already waiting");
+    let detail = format!("{QUEUE} requests for this transaction are already waiting");
     SessionError { code: Code::ServerBusy, detail, txn: None }
 }
 
-/// Is a transaction over after steps that failed so? Else it can go on as if they had not been asked
-/// for.
+/// Returns whether a step error aborts the transaction. After any other error, the transaction
+/// continues as if the steps had never been sent.
 fn ends_it(code: Code) -> bool {
     matches!(
         code,

@@ -1,4 +1,4 @@
-//! What is answered about a transaction that is over, and how many of those are remembered. Pure.
+//! Remembers recently finished transactions and replies to requests about them. Pure.
 use crate::kv_service::txn::committed;
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::Code;
@@ -6,20 +6,20 @@ use troupe_types::txn::session::{
     SessionError, SessionPhase, SessionReply, SessionRequest, SessionResult, SessionState, TxnId,
 };
 
-/// A transaction that is over.
+/// The outcome of a finished transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Its last state: committed or rolled back.
+    /// The final state: committed or rolled back.
     pub state: SessionState,
     /// Why it was rolled back.
     pub why: Option<SessionError>,
 }
 
 impl Ended {
-    /// The answer to `request`. A commit and a rollback that are repeated are answered as before.
+    /// Returns the reply to `request`. A repeated commit or rollback gets the same reply as before.
     ///
     /// # Errors
-    /// Why it was rolled back, `TXN_ROLLED_BACK`, `TXN_EXPIRED`, or `TXN_COMMITTED`.
+    /// The cause of the rollback, `TXN_ROLLED_BACK`, `TXN_EXPIRED` or `TXN_COMMITTED`.
     pub fn answer(&self, request: &SessionRequest) -> SessionResult {
         let state = || Ok(SessionReply::State(self.state.clone()));
         let SessionPhase::Committed { commit_ts, .. } = self.state.phase else {
@@ -70,7 +70,7 @@ impl Ended {
     }
 }
 
-/// The latest transactions that ended.
+/// The most recently finished transactions.
 #[derive(Debug)]
 pub struct EndedLog {
     kept: usize,
@@ -79,13 +79,13 @@ pub struct EndedLog {
 }
 
 impl EndedLog {
-    /// Remembers `kept` of them.
+    /// Creates a log that holds up to `kept` transactions.
     #[must_use]
     pub fn new(kept: usize) -> Self {
         Self { kept, ended: BTreeMap::new(), order: VecDeque::new() }
     }
 
-    /// `ended` is over.
+    /// Records a finished transaction, evicting the oldest if the log is full.
     pub fn push(&mut self, ended: Ended) {
         let id = ended.state.id;
         if self.ended.insert(id, ended).is_none() {
@@ -98,7 +98,7 @@ impl EndedLog {
         }
     }
 
-    /// How `id` ended, if that is remembered.
+    /// Returns the outcome of `id` if it is still in the log.
     #[must_use]
     pub fn get(&self, id: &TxnId) -> Option<&Ended> {
         self.ended.get(id)

@@ -1,6 +1,6 @@
-//! Interactive transactions. Each open one is an actor, which holds what it has read, written and
-//! locked, works its client's requests off one by one, keeps its locks alive, and rolls back when
-//! its client goes away.
+//! Interactive transactions. Each open transaction is an actor that holds its reads, writes and
+//! locks, processes its client's requests one at a time, keeps its locks alive, and rolls back when
+//! the client goes away.
 //!
 //! ```text
 //! any node: KvService::session ─► owner's node: TxnSessions ─┬─► TxnActor ─► coordinator (kv_service/txn)
@@ -13,15 +13,15 @@
 //! | [`GiveWay`] | [`TxnSessions`], to a [`TxnActor`] that has been idle | Ask |
 //! | [`SessionOver`] | a [`TxnActor`] or its supervisor, to [`TxnSessions`] | Must |
 //!
-//! Nothing of an open transaction is on disk but its locks. So an actor that crashes is not built
-//! anew: its transaction is lost, its locks die by their time to live, and the record of the
-//! transaction tells whether it had committed.
+//! An open transaction has nothing on disk except its locks, so a crashed actor is not restarted.
+//! Its transaction is lost, its locks expire, and the transaction's record shows whether it had
+//! committed.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: one transaction: queue, phases, idle time, heartbeats |
-//! | [`ended`] | pure: answers about transactions that are over |
-//! | [`actor`] | the shell around one transaction |
+//! | [`core`] | pure: one transaction's queue, phases, idle timeout and heartbeats |
+//! | [`ended`] | pure: replies about finished transactions |
+//! | [`actor`] | the actor for one transaction |
 //! | [`sessions`] | all transactions of a node |
 pub mod actor;
 pub mod core;
@@ -38,19 +38,16 @@ use std::time::Duration;
 use troupe_types::Moment;
 use troupe_types::txn::session::{SessionRequest, SessionResult, TxnId};
 
-/// Gateway → TxnSessions → TxnActor: a request of a client. Commit, rollback and questions may be
-/// repeated.
+/// Gateway → TxnSessions → TxnActor: a client request. Commits, rollbacks and queries are safe to
+/// repeat.
 #[derive(Debug)]
 pub struct SessionCall {
-    /// What is asked for.
     pub request: Box<SessionRequest>,
-    /// When the asker gives up.
     pub deadline: Moment,
-    /// Where the answer goes.
     pub reply: ReplyTo<SessionResult>,
-    /// Counts the steps for as long as they are kept. Their client may be gone by then.
+    /// The memory charged for the steps for as long as they are kept, even if the client is gone.
     pub memory: Arc<MemoryShare>,
-    /// Steps may wait behind others, which wait for locks.
+    /// Counts the steps as waiting for a lock, since they may be queued behind steps that are.
     pub waiting: Option<Waiting>,
 }
 
@@ -77,13 +74,13 @@ impl Message for SessionCall {
     }
 }
 
-/// TxnSessions → TxnActor: another transaction needs the place of this one. Rolls it back if it has been idle for
-/// long enough.
+/// TxnSessions → TxnActor: roll back to free a slot for a new transaction, if this one has been idle
+/// for long enough.
 #[derive(Debug)]
 pub struct GiveWay {
     /// Minimum idle time.
     pub idle: Duration,
-    /// Was it rolled back?
+    /// Whether the transaction was rolled back.
     pub reply: ReplyTo<bool>,
 }
 
@@ -92,12 +89,10 @@ impl Message for GiveWay {
     const DELIVERY: Delivery = Delivery::Ask;
 }
 
-/// TxnActor → TxnSessions: it is over, or (`None`) lost with its actor.
+/// TxnActor → TxnSessions: the transaction has finished, or was lost with its actor (`None`).
 #[derive(Debug)]
 pub struct SessionOver {
-    /// Which.
     pub id: TxnId,
-    /// How it ended.
     pub ended: Option<Box<ended::Ended>>,
 }
 

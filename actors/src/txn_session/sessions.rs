@@ -1,4 +1,4 @@
-//! All interactive transactions of a node: begins them, and passes requests on to them.
+//! Begins a node's interactive transactions and routes requests to them.
 use super::actor::{Spec, TxnActor, told};
 use super::core::SessionCore;
 use super::ended::EndedLog;
@@ -25,30 +25,28 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis};
 
-/// Transactions that are over and still answered from memory.
+/// Number of finished transactions whose outcomes are kept in memory.
 const REMEMBERED: usize = 4096;
 
-/// Limits of the interactive transactions of a node.
+/// Limits on a node's interactive transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionOptions {
-    /// Most open transactions.
+    /// Maximum number of open transactions.
     pub open: usize,
-    /// When there are so many, one that has been idle for this time gives way to a new one.
+    /// At that limit, a transaction idle for this long is evicted in favour of a new one.
     pub idle: Duration,
-    /// Most bytes that each may write, and most bytes of keys that a serializable one may have read.
+    /// Maximum size of each transaction's writes, and of its read set if serializable.
     pub bytes: usize,
-    /// Most bytes that all may hold together.
+    /// Maximum memory held by all open transactions together.
     pub open_bytes: usize,
 }
 
-/// What the interactive transactions of a node need.
+/// Dependencies and limits of [`TxnSessions`].
 #[derive(Clone)]
 pub struct SessionsParts {
-    /// Runs their steps.
     pub service: KvService,
-    /// A Store of this node: names the node in their ids.
+    /// A local Store, which identifies this node in transaction ids.
     pub store: StoreId,
-    /// Limits.
     pub options: SessionOptions,
 }
 
@@ -56,12 +54,12 @@ pub struct SessionsParts {
 pub struct Sessions {
     slot: MailboxSlot<TxnSessions>,
     env: crate::env::Env,
-    /// Counts the steps that transactions have not done yet.
+    /// The limit that pending steps are charged to.
     steps: Arc<MemoryLimit>,
     _child: ChildHandle,
 }
 
-/// Starts the actor of a node's interactive transactions under `parent`, on the arbiter of the caller.
+/// Starts the [`TxnSessions`] actor under `parent`, on the caller's arbiter.
 #[must_use]
 pub fn start(parts: SessionsParts, parent: ActorId) -> Arc<Sessions> {
     let slot = MailboxSlot::empty();
@@ -116,25 +114,25 @@ impl SessionService for Sessions {
     }
 }
 
-/// Time beyond the deadline that a transaction gets to say what became of a request.
+/// How long past the deadline a transaction may take to report a request's outcome.
 const GRACE: Duration = Duration::from_millis(100);
 
 struct Open {
     slot: MailboxSlot<TxnActor>,
     handle: ChildHandle,
-    /// When its client last asked for something, or it was last asked to give way.
+    /// The time of the last client request or eviction attempt.
     asked: Moment,
 }
 
-/// The actor of all interactive transactions of a node.
+/// The actor that manages all interactive transactions on a node.
 pub struct TxnSessions {
     parts: SessionsParts,
     memory: Arc<MemoryLimit>,
-    /// This life began then: what began later and is not known here never was.
+    /// When this incarnation started. An unknown transaction with a later start never existed.
     since: UnixMillis,
     nonces: Box<dyn Rng>,
     open: BTreeMap<TxnId, Open>,
-    /// Transactions that ask for their timestamp.
+    /// Number of transactions waiting for their start timestamp.
     beginning: usize,
     ended: EndedLog,
 }
@@ -156,12 +154,12 @@ impl TxnSessions {
         };
         cx.spawn(gives_way, move |actor, gave_way, cx| match gave_way {
             Ok(true) => actor.begin_now((settings, idle), (reply, deadline), cx),
-            // It is at work, or over. Perhaps another one gives way.
+            // That transaction is busy or has finished. Try to evict another.
             Ok(false) | Err(_) => actor.begin((settings, idle), (reply, deadline), cx),
         });
     }
 
-    /// Asks the transaction that seems to have been idle for longest, if that is long enough.
+    /// Tries to evict the transaction that appears to have been idle longest, if that is long enough.
     fn ask_to_give_way(
         &mut self,
         deadline: Moment,
@@ -174,7 +172,7 @@ impl TxnSessions {
         }
         longest.asked = now;
         let (reply, answer) = ReplyTo::channel();
-        // If it is gone, the answer says so.
+        // If the actor is gone, the reply channel closes.
         if let Some(mailbox) = longest.slot.get() {
             let _ = mailbox.tell_by(GiveWay { idle, reply }, deadline);
         }
@@ -247,12 +245,13 @@ impl TxnSessions {
                 let detail = refused.to_string();
                 call.reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
             }
-            // It has crashed, and this actor will hear so.
+            // The transaction's actor has crashed; `SessionOver` will follow.
             Refused::Down { .. } => self.ask_record(id, call, cx),
         }
     }
 
-    /// Not known here: it is long over, or was lost with an earlier life of the node or its actor.
+    /// Falls back to the record for an unknown transaction, which either finished long ago or was
+    /// lost when the node or its actor crashed.
     fn ask_record(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
         let SessionCall { request, deadline, reply, .. } = call;
         let (service, since) = (self.parts.service.clone(), self.since);
@@ -264,7 +263,7 @@ impl TxnSessions {
         cx.spawn(work, |_, (), _| {});
     }
 
-    /// Asks all open transactions how they stand, and answers once all have answered.
+    /// Queries the state of every open transaction and replies once all have responded.
     fn list(&self, deadline: Moment, reply: ReplyTo<SessionResult>, cx: &mut Cx<'_, Self>) {
         let asked: Vec<_> = self
             .open
@@ -293,8 +292,8 @@ impl TxnSessions {
     }
 }
 
-/// Requests reach a transaction only through this actor. One that outlived it would keep its locks alive
-/// for a client that cannot come back.
+/// Stops all transactions. Requests reach them only through this actor, so a survivor would keep its
+/// locks alive for a client that can no longer reach it.
 impl Drop for TxnSessions {
     fn drop(&mut self) {
         self.open.values().for_each(|open| open.handle.stop());
@@ -331,7 +330,7 @@ impl On<SessionOver> for TxnSessions {
 
 struct SessionsSpec {
     parts: SessionsParts,
-    /// Outlives a crash of the actor, as commits do that are under way.
+    /// Survives a crash of the actor, as in-flight commits do.
     memory: Arc<MemoryLimit>,
     slot: MailboxSlot<TxnSessions>,
 }

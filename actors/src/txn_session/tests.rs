@@ -1,4 +1,4 @@
-//! One interactive transaction by its core alone: order of requests, phases, idle time, heartbeats.
+//! Tests of the session core: request order, phases, idle timeout and heartbeats.
 use super::core::{BEAT_EVERY, CommitEnd, Figures, Input, Output, SessionCore, Ticket};
 use super::ended::{Ended, EndedLog};
 use std::time::Duration;
@@ -62,7 +62,7 @@ fn error(code: Code) -> SessionError {
     SessionError { code, detail: "for a test".to_owned(), txn: None }
 }
 
-/// The code or phase of the one answer to `ticket`.
+/// Returns the phase or error code in the single reply to `ticket`.
 fn answer(out: &[Output], ticket: Ticket) -> Result<Option<SessionPhase>, Code> {
     let mut found: Vec<&SessionResult> = out
         .iter()
@@ -71,7 +71,7 @@ fn answer(out: &[Output], ticket: Ticket) -> Result<Option<SessionPhase>, Code> 
             _ => None,
         })
         .collect();
-    assert_eq!(found.len(), 1, "one answer to {ticket} in {out:?}");
+    assert_eq!(found.len(), 1, "expected one reply to {ticket} in {out:?}");
     match found.remove(0) {
         Ok(SessionReply::State(state)) => Ok(Some(state.phase)),
         Ok(_) => Ok(None),
@@ -103,7 +103,7 @@ fn steps_run_one_request_at_a_time_and_the_commit_waits_for_them() {
     let phase = SessionPhase::Committed { commit_ts: Timestamp(9), by };
     assert_eq!(answer(&out, 3), Ok(Some(phase)));
     assert!(is_over(&out));
-    assert_eq!(answer(&bench.call(&COMMIT), 4), Ok(Some(phase)), "it may be repeated");
+    assert_eq!(answer(&bench.call(&COMMIT), 4), Ok(Some(phase)), "commit is idempotent");
     assert_eq!(answer(&bench.call(&ROLLBACK), 5), Err(Code::TxnCommitted), "too late");
     assert_eq!(answer(&bench.call(&ops()), 6), Err(Code::TxnCommitted));
 }
@@ -114,13 +114,13 @@ fn a_rollback_cuts_short_what_runs_and_takes_its_locks_away_when_it_has_ended() 
     bench.call(&ops());
     bench.call(&ops());
     let out = bench.call(&ROLLBACK);
-    assert_eq!(answer(&out, 2), Err(Code::TxnRolledBack), "it waited in vain");
+    assert_eq!(answer(&out, 2), Err(Code::TxnRolledBack), "the queued request fails");
     assert_eq!(answer(&out, 3), ROLLED_BACK);
     assert!(out.contains(&Output::CutShort) && !out.contains(&Output::RollBack), "{out:?}");
     let out = bench.step(Input::StepsDone(Err(error(Code::TxnRolledBack)), LOCKS));
     assert_eq!(answer(&out, 1), Err(Code::TxnRolledBack));
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
-    assert_eq!(answer(&bench.call(&ROLLBACK), 4), ROLLED_BACK, "it may be repeated");
+    assert_eq!(answer(&bench.call(&ROLLBACK), 4), ROLLED_BACK, "rollback is idempotent");
     assert_eq!(answer(&bench.call(&COMMIT), 5), Err(Code::TxnRolledBack));
 }
 
@@ -129,10 +129,10 @@ fn nobody_asks_and_it_is_rolled_back_and_says_so_later() {
     let mut bench = Bench::new();
     assert_eq!(bench.pass(IDLE / 2), []);
     bench.call(&KEEPALIVE);
-    assert_eq!(bench.pass(IDLE * 3 / 4), [], "the idle time began anew");
+    assert_eq!(bench.pass(IDLE * 3 / 4), [], "the idle timer was reset");
     bench.call(&STATUS);
     let out = bench.pass(IDLE / 4);
-    assert!(out.contains(&Output::RollBack) && is_over(&out), "a look keeps nobody: {out:?}");
+    assert!(out.contains(&Output::RollBack) && is_over(&out), "status is not a keepalive: {out:?}");
     for request in [ops(), COMMIT, KEEPALIVE] {
         let out = bench.call(&request);
         assert_eq!(answer(&out, bench.last), Err(Code::TxnExpired), "{request:?}");
@@ -181,7 +181,7 @@ fn it_goes_on_after_steps_that_were_refused_but_not_after_a_conflict() {
         assert_eq!(answer(&out, 1), Err(code));
         assert!(out.contains(&Output::RollBack) && is_over(&out), "{code:?}");
         assert_eq!(answer(&bench.call(&ops()), 2), Err(Code::TxnRolledBack));
-        assert_eq!(answer(&bench.call(&COMMIT), 3), Err(code), "why it cannot commit");
+        assert_eq!(answer(&bench.call(&COMMIT), 3), Err(code), "commit reports the cause");
     }
 }
 
@@ -193,7 +193,7 @@ fn locks_are_kept_alive_and_what_others_rolled_back_is_over() {
     assert_eq!(bench.pass(BEAT_EVERY), [], "steps send heartbeats themselves");
     bench.steps_done(LOCKS);
     assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
-    assert_eq!(bench.call(&ops()), [], "waits for the answer");
+    assert_eq!(bench.call(&ops()), [], "steps wait for the heartbeat");
     assert_eq!(bench.step(Input::Beaten(true)), [Output::RunSteps(2)]);
     bench.steps_done(LOCKS);
     assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
@@ -210,7 +210,7 @@ fn a_rollback_during_a_heartbeat_takes_the_locks_away_after_it() {
     assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
     let out = bench.call(&ROLLBACK);
     assert_eq!(answer(&out, 2), ROLLED_BACK);
-    assert!(!out.contains(&Output::RollBack), "its locks are with the heartbeat");
+    assert!(!out.contains(&Output::RollBack), "the heartbeat task still owns the transaction");
     let out = bench.step(Input::Beaten(true));
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
 }
@@ -267,15 +267,15 @@ fn only_an_idle_transaction_gives_way_to_another() {
         bench.step(Input::GiveWay(wanted))
     };
     bench.call(&ops());
-    assert_eq!(give_way(&mut bench), [], "steps run");
+    assert_eq!(give_way(&mut bench), [], "steps are running");
     bench.steps_done(LOCKS);
-    assert_eq!(bench.step(Input::GiveWay(wanted)), [], "it has just worked");
+    assert_eq!(bench.step(Input::GiveWay(wanted)), [], "recently active");
     let out = give_way(&mut bench);
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
     assert_eq!(answer(&bench.call(&COMMIT), 2), Err(Code::TxnExpired));
     let mut bench = Bench::new();
     bench.call(&COMMIT);
-    assert_eq!(give_way(&mut bench), [], "it commits");
+    assert_eq!(give_way(&mut bench), [], "a commit is in progress");
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn only_the_latest_ends_are_remembered() {
     assert_eq!(known, [false, true, true]);
 }
 
-/// Heartbeats keep its locks alive, and were taken for a sign of its client.
+/// Regression: lock heartbeats were mistaken for client activity.
 #[test]
 fn a_transaction_that_holds_locks_ends_when_nobody_asks() {
     let mut bench = Bench::new();
@@ -330,5 +330,5 @@ fn a_transaction_that_holds_locks_ends_when_nobody_asks() {
             bench.step(Input::Beaten(true));
         }
     }
-    panic!("still open after {idle:?}; its idle time is {IDLE:?}");
+    panic!("still open after {idle:?}; the idle timeout is {IDLE:?}");
 }

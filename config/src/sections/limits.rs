@@ -1,10 +1,10 @@
-//! What a request may ask for, and how the HTTP gateway listens.
+//! Request limits and HTTP gateway settings.
 use crate::table::section;
 use crate::units::ByteSize;
 use std::time::Duration;
 
 section! {
-    /// Limits of single requests, and of all requests together. Sizes are in decoded bytes.
+    /// Limits per request and across all requests. Sizes are in decoded bytes.
     LimitsConfig as "limits" {
         /// Maximum size of a key. Up to 64KiB.
         key: ByteSize = ByteSize::kib(8),
@@ -14,66 +14,68 @@ section! {
         batch_keys: usize = 1024,
         /// Maximum size of the keys and values in a batch.
         batch_bytes: ByteSize = ByteSize::mib(8),
-        /// Maximum size of the keys and values that a batch or the steps of a transaction may read; in a transaction,
-        /// each row counts as 128 bytes more. Scans are split into pages instead. `value` to 64MiB.
+        /// Maximum size of the keys and values that a batch or a transaction's steps may read. In a
+        /// transaction, each row counts an extra 128 bytes. Scans are paginated instead. Between
+        /// `value` and 64MiB.
         read_bytes: ByteSize = ByteSize::mib(32),
-        /// Default number of rows in a page of a scan.
+        /// Default number of rows per scan page.
         scan_rows_default: usize = 100,
-        /// Maximum number of rows in a page of a scan.
+        /// Maximum number of rows per scan page.
         scan_rows_max: usize = 10_000,
-        /// Size of the keys and values at which a page of a scan ends; the last row may exceed it. Each row counts as
-        /// 128 bytes more.
+        /// A scan page ends once its keys and values reach this size; the last row may exceed it.
+        /// Each row counts an extra 128 bytes.
         scan_bytes: ByteSize = ByteSize::mib(8),
-        /// Maximum number of conditions and steps of a transaction in one request.
+        /// Maximum number of transaction conditions and steps per request.
         txn_ops: usize = 4096,
-        /// Maximum size of the keys and values of a transaction in one request. Up to 64MiB.
+        /// Maximum size of a transaction's keys and values per request. Up to 64MiB.
         txn_bytes: ByteSize = ByteSize::mib(16),
         /// Maximum size of the keys and values that an interactive transaction writes, and of the keys that a
         /// serializable one reads.
         txn_session_bytes: ByteSize = ByteSize::mib(64),
-        /// An interactive transaction is rolled back after this time without a request, unless it asks for another
-        /// time.
+        /// Default idle timeout: an interactive transaction is rolled back after this long without
+        /// a request.
         #[serde(with = "crate::units::duration")]
         txn_idle: Duration = Duration::from_secs(30),
-        /// Longest such time that a transaction may ask for.
+        /// Maximum idle timeout that a transaction may request.
         #[serde(with = "crate::units::duration")]
         txn_idle_max: Duration = Duration::from_secs(600),
-        /// Maximum number of interactive transactions open on a node. When another one begins, the one that has
-        /// been idle the longest is rolled back; if none has been idle for `txn-idle`, the new one is refused as
-        /// busy.
+        /// Maximum number of open interactive transactions per node. At the limit, beginning a new
+        /// one rolls back the longest-idle one; if none has been idle for `txn-idle`, the new one
+        /// is rejected as busy.
         txn_open: usize = 256,
-        /// Maximum size of all open interactive transactions of a node together, counted as for
-        /// `txn-session-bytes`; beyond that, steps that need more memory are refused as busy. At least
-        /// `txn-session-bytes`.
+        /// Maximum total size of a node's open interactive transactions, counted as for
+        /// `txn-session-bytes`. At the limit, steps that need more memory are rejected as busy. At
+        /// least `txn-session-bytes`.
         txn_open_bytes: ByteSize = ByteSize::mib(256),
-        /// Maximum size of an HTTP body that is not streamed. At least `batch-bytes`, and 4/3 of `txn-bytes`, for
-        /// base64.
+        /// Maximum size of a non-streamed HTTP body. At least `batch-bytes`, and at least 4/3 of
+        /// `txn-bytes` to allow for base64.
         body: ByteSize = ByteSize::mib(24),
-        /// Maximum size of a line of an import. At least twice `key` and `value`, for hexadecimal digits and escaped
-        /// text, and 4KiB.
+        /// Maximum size of an import line. At least 2 * (`key` + `value`) + 4KiB, to allow for hex
+        /// encoding and escapes.
         import_line: ByteSize = ByteSize::mib(13),
-        /// Default timeout of a request.
+        /// Default request timeout.
         #[serde(with = "crate::units::duration")]
         deadline_default: Duration = Duration::from_secs(10),
-        /// Longest timeout that a request may ask for.
+        /// Maximum timeout that a request may specify.
         #[serde(with = "crate::units::duration")]
         deadline_max: Duration = Duration::from_secs(60),
-        /// Time that a client has to send a body or to receive a reply. Large ones get more time, by
-        /// `body-min-rate`.
+        /// Time allowed for a client to send a request body or receive a response. Large bodies get
+        /// extra time according to `body-min-rate`.
         #[serde(with = "crate::units::duration")]
         body_base: Duration = Duration::from_secs(10),
-        /// Bytes per second that a client must send or receive. At least 1.
+        /// Minimum rate at which a client must send or receive, in bytes per second. At least 1.
         body_min_rate: ByteSize = ByteSize::kib(64),
-        /// How long a client may pause while it receives an export, as a pager does. Pauses of more than a second
-        /// end early if another client needs the connection.
+        /// How long a client may stop reading an export, as a pager does. After one second, the
+        /// export may be cut short if another client needs the connection.
         #[serde(with = "crate::units::duration")]
         export_pause: Duration = Duration::from_secs(600),
-        /// Maximum number of requests that the node works on at the same time; more are refused as busy.
+        /// Maximum number of concurrent requests per node; further ones are rejected as busy.
         in_flight_requests: usize = 4096,
-        /// Maximum memory of all requests together: bodies, rows that are read, transactions in one request, and
-        /// replies until the client has received them. Large reads wait for memory; other requests are refused as
-        /// busy. Requests that wait for locks may hold a quarter of it. A request that needs at most 64KiB is
-        /// never refused for this. At least `body`, and 4/3 of `read-bytes`, for base64.
+        /// Memory budget shared by all requests: bodies, rows read, single-request transactions,
+        /// and responses not yet delivered. When it runs out, large reads wait and other requests
+        /// are rejected as busy, unless they need 64KiB or less. Requests waiting for locks may
+        /// hold a quarter of the budget. At least `body`, and at least 4/3 of `read-bytes` to allow
+        /// for base64.
         in_flight_bytes: ByteSize = ByteSize::mib(256),
     }
 }
@@ -81,20 +83,21 @@ section! {
 section! {
     /// HTTP gateway.
     HttpConfig as "http" {
-        /// Threads that serve HTTP. 1 to 256.
+        /// Number of HTTP worker threads. 1 to 256.
         workers: usize = 2,
-        /// Maximum number of connections of a worker. Another one replaces a connection that is idle, or whose
-        /// client has kept the node waiting for a second. If all are busy, 16 more are served, 4 for each address;
-        /// beyond these, only `/livez`, `/readyz` and `/metrics` are.
+        /// Maximum number of connections per worker. At the limit, a new connection evicts one that
+        /// is idle or whose client has stalled for a second. If all are busy, 16 more are accepted,
+        /// 4 per address; beyond that, only `/livez`, `/readyz` and `/metrics` are served.
         max_connections: usize = 1024,
-        /// An idle connection is closed after this time.
+        /// How long an idle connection stays open.
         #[serde(with = "crate::units::duration")]
         keep_alive: Duration = Duration::from_secs(15),
-        /// Time within which the head of a request must arrive.
+        /// Timeout for receiving the request headers.
         #[serde(with = "crate::units::duration")]
         header_timeout: Duration = Duration::from_secs(5),
-        /// Names that clients may use in `Host`, besides `localhost`, `127.0.0.1`, `[::1]` and the node's own
-        /// addresses. This keeps foreign web pages from reaching a local node.
+        /// Names accepted in the `Host` header, in addition to `localhost`, `127.0.0.1`, `[::1]`
+        /// and the node's own addresses. The check stops third-party web pages from reaching a
+        /// local node.
         allowed_hosts: Vec<String> = Vec::new(),
     }
 }

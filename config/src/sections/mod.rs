@@ -1,5 +1,5 @@
-//! All keys, by section. A new key is one entry here; sample file, suggestions, environment and
-//! `explain` follow by themselves.
+//! All keys, by section. To add a key, declare it here: the sample file, suggestions, environment
+//! variables and `explain` pick it up automatically.
 mod actors;
 mod gc;
 mod limits;
@@ -19,31 +19,20 @@ pub use storage::{SnapshotConfig, StorageConfig};
 use crate::table::SectionInfo;
 use serde::{Deserialize, Serialize};
 
-/// The whole configuration of a node.
+/// The complete configuration of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Config {
-    /// This node: addresses, data directories, labels.
     pub node: NodeConfig,
-    /// The cluster that it founds or joins.
     pub cluster: ClusterConfig,
-    /// Consensus.
     pub raft: RaftConfig,
-    /// Engines and logs on disk.
     pub storage: StorageConfig,
-    /// Snapshots between Stores.
     pub snapshot: SnapshotConfig,
-    /// Limits of requests.
     pub limits: LimitsConfig,
-    /// Mailboxes, traces and supervision.
     pub actors: ActorsConfig,
-    /// Placement Driver.
     pub pd: PdConfig,
-    /// Collection of old versions.
     pub gc: GcConfig,
-    /// HTTP gateway.
     pub http: HttpConfig,
-    /// Logs.
     pub log: LogConfig,
 }
 
@@ -63,13 +52,13 @@ impl Config {
         LogConfig::INFO,
     ];
 
-    /// The text of a file that has this configuration, every key present.
+    /// Renders the configuration as a TOML file that contains every key.
     #[must_use]
     pub fn to_toml(&self) -> String {
         crate::layers::as_table(self).to_string()
     }
 
-    /// The section with this name.
+    /// Looks up a section by name.
     #[must_use]
     pub fn section(name: &str) -> Option<SectionInfo> {
         Self::SECTIONS.into_iter().find(|section| section.name == name)

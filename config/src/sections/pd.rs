@@ -3,12 +3,12 @@ use crate::table::section;
 use std::time::Duration;
 
 section! {
-    /// Placement Driver: reports of Stores, timestamps, and changes of replicas.
+    /// Placement Driver: heartbeats, timestamps and replica changes.
     PdConfig as "pd" {
         /// How often a Store reports to the Placement Driver.
         #[serde(with = "crate::units::duration")]
         store_heartbeat: Duration = Duration::from_secs(10),
-        /// How often the leader of a Region reports it if nothing changes. Changes are reported at once.
+        /// How often a leader reports on an unchanged Region. Changes are reported immediately.
         #[serde(with = "crate::units::duration")]
         region_heartbeat: Duration = Duration::from_secs(60),
         /// A Store that has been silent for this long counts as down. At least twice `store-heartbeat`.
@@ -18,8 +18,8 @@ section! {
         /// reserved time has passed.
         #[serde(with = "crate::units::duration")]
         tso_window: Duration = Duration::from_secs(3),
-        /// A change of a Region that takes longer is cancelled. Copying a large Region may take one more second
-        /// for every 8 MiB.
+        /// Timeout after which a change to a Region is cancelled. Copying a large Region is allowed
+        /// an extra second per 8 MiB.
         #[serde(with = "crate::units::duration")]
         operator_timeout: Duration = Duration::from_secs(600),
     }

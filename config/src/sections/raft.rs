@@ -4,47 +4,47 @@ use crate::units::ByteSize;
 use std::time::Duration;
 
 section! {
-    /// Consensus. `tick`, `heartbeat-ticks` and `election-ticks` must be equal on all nodes.
+    /// Consensus. `tick`, `heartbeat-ticks` and `election-ticks` must be the same on all nodes.
     RaftConfig as "raft" {
         /// Length of a tick, the unit of the timeouts below. 10ms to 10s.
         #[serde(with = "crate::units::duration")]
         tick: Duration = Duration::from_secs(1),
-        /// Ticks between two heartbeats of a leader. At least 1.
+        /// Ticks between leader heartbeats. At least 1.
         heartbeat_ticks: u32 = 2,
-        /// Ticks without a leader before a follower starts an election; chosen at random, up to twice
-        /// this. More than `heartbeat-ticks`.
+        /// Ticks without a leader before a follower starts an election. The actual timeout is
+        /// randomised, up to twice this value. Must be greater than `heartbeat-ticks`.
         election_ticks: u32 = 10,
-        /// How long a leader may serve reads after a majority confirmed it. At most 90 % of `tick` times
-        /// `election-ticks`, since the clocks of different machines may run up to 10 % apart.
+        /// How long a leader may serve reads after a majority has confirmed it. At most 90% of
+        /// `tick` times `election-ticks`, because clock rates may differ by up to 10%.
         #[serde(with = "crate::units::duration")]
         lease: Duration = Duration::from_secs(9),
         /// Maximum size of a Raft log entry. 64KiB to 64MiB, more than `limits.value`.
         max_entry_bytes: ByteSize = ByteSize::mib(8),
         /// Maximum size of the entries in one message to a follower; a single entry may be larger.
         max_message_bytes: ByteSize = ByteSize::mib(1),
-        /// Maximum number of messages with entries that a follower has not yet confirmed.
+        /// Maximum number of unacknowledged append messages per follower.
         max_inflight_messages: usize = 256,
-        /// Maximum size of the uncommitted entries of a Region; more are refused as busy.
+        /// Maximum size of a Region's uncommitted entries; further ones are rejected as busy.
         max_uncommitted_bytes: ByteSize = ByteSize::mib(64),
         /// Maximum number of commands in a Raft entry.
         batch_commands: usize = 128,
         /// Maximum size of the commands that share a Raft entry.
         batch_bytes: ByteSize = ByteSize::kib(64),
-        /// Maximum number of pending proposals of a Region; more are refused as busy.
+        /// Maximum number of pending proposals per Region; further ones are rejected as busy.
         proposals_per_region: usize = 1024,
-        /// Number of applied entries to keep for followers that lag behind. A follower that needs older ones gets
-        /// a snapshot.
+        /// Number of applied entries to keep for lagging followers. A follower that needs older
+        /// entries gets a snapshot.
         log_keep_entries: u64 = 4096,
-        /// Maximum size of these entries. At least `max-entry-bytes`.
+        /// Maximum size of the entries kept for lagging followers. At least `max-entry-bytes`.
         log_keep_bytes: ByteSize = ByteSize::mib(64),
-        /// Memory for log entries of all Regions of a Store that are not yet written to disk, sent or applied.
-        /// Beyond this, writes are slowed down. At least `max-entry-bytes`.
+        /// Memory budget per Store for log entries not yet persisted, sent or applied. Above it,
+        /// writes are throttled. At least `max-entry-bytes`.
         log_memory: ByteSize = ByteSize::mib(256),
     }
 }
 
 impl RaftConfig {
-    /// The shortest time after which a silent leader can be replaced.
+    /// Returns the minimum time before a silent leader can be replaced.
     #[must_use]
     pub fn election_timeout(&self) -> Duration {
         self.tick.saturating_mul(self.election_ticks)

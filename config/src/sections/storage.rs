@@ -1,4 +1,4 @@
-//! Engines and logs on disk, and snapshots between Stores.
+//! Storage engine, Raft log and snapshot settings.
 use crate::table::section;
 use crate::units::ByteSize;
 use std::time::Duration;
@@ -10,14 +10,14 @@ section! {
         block_cache: ByteSize = ByteSize::mib(256),
         /// Size at which writes buffered in memory are flushed to a file. At least 1MiB.
         write_buffer: ByteSize = ByteSize::mib(32),
-        /// Threads that flush buffers and compact files. 1 to 64.
+        /// Number of threads for flushes and compactions. 1 to 64.
         background_jobs: u32 = 2,
-        /// Disk space held in reserve, at most 2% of the disk. If the free space besides it is smaller than
-        /// the reserve, only reads and deletes are served. 0: none.
+        /// Disk space held in reserve, capped at 2% of the disk. When the remaining free space
+        /// drops below this amount, only reads and deletes are served. 0 disables the reserve.
         reserve: ByteSize = ByteSize::mib(512),
-        /// Size of a file of the Raft log. 1MiB to 1GiB.
+        /// Size of each Raft log file. 1MiB to 1GiB.
         log_file: ByteSize = ByteSize::mib(64),
-        /// How often Raft log files that are no longer needed are deleted.
+        /// How often obsolete Raft log files are deleted.
         #[serde(with = "crate::units::duration")]
         log_purge_interval: Duration = Duration::from_secs(10),
         /// How often the storage engine flushes its memory, so that the Raft log can be truncated.
@@ -31,11 +31,11 @@ section! {
     SnapshotConfig as "snapshot" {
         /// Maximum number of bytes per second that a Store sends. At least `chunk`.
         rate_per_second: ByteSize = ByteSize::mib(100),
-        /// Size of a message with snapshot data. 4KiB to 8MiB.
+        /// Size of each snapshot data message. 4KiB to 8MiB.
         chunk: ByteSize = ByteSize::mib(1),
-        /// Maximum number of snapshots on their way to a Store; further ones wait. At least 1.
+        /// Maximum number of snapshots in flight to a Store; further ones wait. At least 1.
         concurrent_send: usize = 4,
-        /// Maximum number of snapshots that a Store receives at the same time. At least 1.
+        /// Maximum number of snapshots that a Store receives concurrently. At least 1.
         concurrent_receive: usize = 4,
         /// A snapshot that has made no progress for this long is deleted.
         #[serde(with = "crate::units::duration")]

@@ -1,4 +1,4 @@
-//! Sizes and durations read back as they were written, and say what is wrong with others.
+//! Tests for parsing and printing sizes and durations.
 use super::{ByteSize, SizeError, duration};
 use proptest::prelude::*;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Cursors come back whole, and any change is found.
+//! Cursors round-trip, and any modification is detected.
 use super::{Place, Question, decode, encode, flags};
 use proptest::prelude::*;
 use troupe_types::{ClusterId, Code, KeyRange, Timestamp};

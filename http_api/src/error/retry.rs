@@ -1,21 +1,21 @@
-//! What a client does after a problem, and what TiKV calls it.
+//! Retry advice for each error code, and the equivalent TiKV codes.
 use serde::Serialize;
 use troupe_types::{Class, Code};
 
-/// How to go on after a problem.
+/// How a client should retry after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// The same request may succeed later, as it is.
+    /// The same request may succeed later, unchanged.
     SameRequest,
-    /// The transaction is over: begin a new one and repeat its steps. A transaction in one request is
-    /// a new one each time that it is sent.
+    /// The transaction has ended: begin a new one and repeat its steps. A one-shot request starts a
+    /// new transaction every time it is sent.
     NewTransaction,
-    /// Not at all, before the request or what is stored has changed.
+    /// Retrying is pointless until the request or the stored data changes.
     None,
 }
 
-/// The transaction is over; its work may succeed in another.
+/// Codes that end the transaction, although its work may succeed in a new one.
 const OVER: [Code; 5] = [
     Code::WriteConflict,
     Code::Deadlock,
@@ -24,7 +24,7 @@ const OVER: [Code; 5] = [
     Code::SnapshotGone,
 ];
 
-/// What TiKV calls the same error.
+/// TiKV's names for the same errors.
 const TIKV: [(Code, &str); 12] = [
     (Code::WriteConflict, "KV:Storage:WriteConflict"),
     (Code::Deadlock, "KV:Storage:Deadlock"),
@@ -40,7 +40,7 @@ const TIKV: [(Code, &str); 12] = [
     (Code::DeadlineExceeded, "KV:Storage:DeadlineExceeded"),
 ];
 
-/// How to go on after `code`.
+/// Returns how to retry after `code`.
 #[must_use]
 pub fn how(code: Code) -> How {
     if OVER.contains(&code) {
@@ -52,12 +52,12 @@ pub fn how(code: Code) -> How {
     }
 }
 
-/// A pause that is long enough for what is usually in the way, where the server knows no better.
+/// Returns the default retry delay: long enough for the usual cause of `code` to clear.
 #[must_use]
 pub fn usual_pause_ms(code: Code) -> u64 {
     match code.class() {
         Class::Retry => 1000,
-        // It moves replicas.
+        // Moving replicas takes a while.
         Class::Conflict if code == Code::OperatorRunning => 1000,
         Class::Conflict if code.is_retryable() => 100,
         Class::Conflict => 10,
@@ -65,7 +65,7 @@ pub fn usual_pause_ms(code: Code) -> u64 {
     }
 }
 
-/// The code that TiKV has for the same thing, if it has one.
+/// Returns the equivalent TiKV error code, if there is one.
 #[must_use]
 pub fn tikv_code(code: Code) -> Option<&'static str> {
     TIKV.iter().find(|(ours, _)| *ours == code).map(|(_, theirs)| *theirs)

@@ -1,4 +1,4 @@
-//! Every code has a status, and what it promises fits its class.
+//! Every code has a status and retry advice that match its class.
 use super::retry::{How, how};
 use super::{Effect, Problem, status_of};
 use actix_web::http::StatusCode;
@@ -17,7 +17,7 @@ fn the_status_fits_the_class() {
             Class::Fatal => status == StatusCode::INTERNAL_SERVER_ERROR,
         };
         assert!(fits, "{code:?} is {status}");
-        // Somebody else was in the way: the state refused it, and yet the same request may succeed.
+        // Transient conflicts: the same request may succeed once the other party has finished.
         let waits = [
             Code::OperatorRunning,
             Code::LockWaitTimeout,
@@ -86,7 +86,7 @@ fn a_problem_has_all_its_fields() {
     assert_eq!(
         shown,
         json!({
-            "type": "/docs/errors/SERVER_BUSY", "title": "The node is busy: a limit is reached", "status": 503,
+            "type": "/docs/errors/SERVER_BUSY", "title": "The node is too busy to handle the request", "status": 503,
             "code": "SERVER_BUSY", "detail": "full", "retryable": true, "outcome": "not_applied",
             "tikv_code": "KV:Raftstore:ServerIsBusy",
             "retry": {"how": "same_request", "after_ms": 1500},
@@ -108,8 +108,8 @@ fn a_read_has_no_outcome() {
     assert_eq!(outcome(Code::DeadlineExceeded, Effect::Write), "not_applied");
 }
 
-/// An earlier sending of the request may have taken effect or still run, unless the error holds for all of
-/// them.
+/// An earlier attempt may have taken effect or may still be running, unless the error applies to
+/// every attempt.
 #[test]
 fn a_request_that_may_have_taken_effect_before_has_an_unknown_outcome() {
     let cases = [
@@ -119,12 +119,12 @@ fn a_request_that_may_have_taken_effect_before_has_an_unknown_outcome() {
         (Code::AlreadyExists, "not_applied", "not_applied"),
         (Code::NotAnInteger, "not_applied", "not_applied"),
         (Code::TxnNotFound, "unknown", "not_applied"),
-        // The first sending may have had a shorter `timeout`, or gone to a node that knows its name.
+        // The first attempt may have had a shorter `timeout`, or reached a node that allows its Host.
         (Code::BadParameter, "unknown", "unknown"),
         (Code::BadEncoding, "unknown", "unknown"),
         (Code::BadHost, "unknown", "unknown"),
         (Code::IdempotencyMismatch, "unknown", "unknown"),
-        // It may have gone to a newer node, or to one with higher limits.
+        // The first attempt may have reached a newer node, or one with higher limits.
         (Code::UnknownField, "unknown", "unknown"),
         (Code::BadJson, "unknown", "unknown"),
         (Code::TooLarge, "unknown", "unknown"),

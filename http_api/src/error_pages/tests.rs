@@ -1,4 +1,4 @@
-//! `docs/ERRORS.md` is what the code says; `UPDATE_GOLDEN=1` writes it anew.
+//! Checks that `docs/ERRORS.md` is up to date; `UPDATE_GOLDEN=1` regenerates it.
 use super::{index, markdown, page};
 use std::path::Path;
 use troupe_types::Code;

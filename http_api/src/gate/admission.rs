@@ -1,8 +1,8 @@
-//! Admission: how many requests a node works on at the same time, and what they hold in memory.
+//! Admission control: limits the number of concurrent requests and the memory they hold.
 //!
-//! What does not fit is refused at once: a client that waits in a queue for longer than its
-//! deadline costs the same work and gets nothing. Only what has arrived counts, and clients that keep the node
-//! waiting make room for others ([`super::waiting`]).
+//! Excess requests are rejected immediately, because a request that queues past its deadline costs
+//! just as much and achieves nothing. Only bytes that have arrived are counted, and slow clients
+//! are evicted in favour of others ([`super::waiting`]).
 use super::waiting::Waiting;
 use crate::error::Problem;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use troupe_actors::memory::{MemoryLimit, MemoryShare};
 use troupe_config::LimitsConfig;
 use troupe_types::Code;
 
-/// When a refused client is asked to try again.
+/// Retry delay suggested to a rejected client.
 const RETRY_AFTER_MS: u64 = 100;
 
-/// The limits of a node.
+/// Enforces a node's request and memory limits.
 pub struct Admission {
     max_requests: u64,
     max_bytes: u64,
-    /// What all requests hold.
+    /// The memory budget shared by all requests.
     pub memory: Arc<MemoryLimit>,
     refused: AtomicU64,
     pub(super) waiting: Arc<Waiting>,
-    /// One permit for each long piece of work, such as a large reply, that may be done at the same time.
+    /// Limits the concurrency of expensive work, such as encoding a large response.
     pub(crate) making: Arc<Semaphore>,
 }
 
 impl Admission {
-    /// The limits that `limits` give; requests share `memory`.
+    /// Creates admission control for `limits`. Requests are charged to `memory`.
     #[must_use]
     pub fn new(limits: &LimitsConfig, memory: Arc<MemoryLimit>, env: Env) -> Self {
         let waiting = Arc::new(Waiting::default());
@@ -47,18 +47,18 @@ impl Admission {
         }
     }
 
-    /// Requests refused since the start.
+    /// Returns the number of requests rejected since startup.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// Admits a request, which counts until its share is dropped.
+    /// Admits a request. It counts as in flight until the returned share is dropped.
     ///
     /// # Errors
     /// `SERVER_BUSY`.
     pub fn admit(&self) -> Result<Arc<MemoryShare>, Problem> {
-        // It counts before the check, and a refusal gives it back.
+        // Count the request before checking. On rejection, dropping it undoes the count.
         let request = self.memory.request();
         if self.memory.requests() > self.max_requests {
             return Err(self.refuse("requests", self.max_requests));
@@ -66,7 +66,7 @@ impl Admission {
         Ok(request)
     }
 
-    /// The problem of a request beyond `limit`.
+    /// Counts a rejection for exceeding `limit` and returns the error.
     pub(super) fn refuse(&self, what: &'static str, limit: u64) -> Problem {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let detail = format!("the node has reached its limit of {limit} {what} in progress");
@@ -75,7 +75,7 @@ impl Admission {
         problem.with("limit", limit)
     }
 
-    /// The problem of a request for which there is no memory.
+    /// Counts a rejection for lack of memory and returns the error.
     pub(super) fn refuse_bytes(&self) -> Problem {
         self.refuse("bytes", self.max_bytes)
     }

@@ -1,5 +1,5 @@
-//! Large answers: they go out in parts, no slower than a client may be, and count as bytes in flight meanwhile.
-//! Streams hold only a page at a time, so their clients may pause for longer.
+//! Sends large responses in chunks, enforcing a minimum client speed and counting the bytes as in
+//! flight. A stream holds only one page at a time, so its client may pause for longer.
 use super::body::Pace;
 use super::call::Call;
 use super::connection::{Phase, Turn};
@@ -18,26 +18,26 @@ use std::task::{Context, Poll, ready};
 use troupe_actors::memory::MemoryShare;
 use troupe_types::{Footprint, Moment};
 
-/// Answers up to this size go out at once, larger ones in parts of it. A worker neither makes a larger one nor decodes
-/// a larger body.
+/// Larger responses are sent in chunks of this size. It is also the most that an HTTP worker
+/// encodes or decodes on its own thread.
 pub(super) const PART_BYTES: usize = 64 << 10;
 
-/// A body that its client takes in parts.
+/// A response body that is sent in chunks.
 struct Parts {
     body: BoxBody,
-    /// What is left of the piece that `body` gave last.
+    /// The unsent remainder of the last piece that `body` yielded.
     piece: Bytes,
     pace: Pace,
     turn: Turn,
     state: web::Data<HttpState>,
-    /// Counts the answer, or the present piece of a stream, until the client has taken it.
+    /// Accounts for the response, or a stream's current piece, until the client has read it.
     memory: Arc<MemoryShare>,
-    /// The client has not taken the last part yet.
+    /// Set while the client has yet to read the last chunk.
     wait: Option<Wait>,
 }
 
 impl Parts {
-    /// How long the client may take for the next part.
+    /// Returns the phase with the client's deadlines for reading the next chunk.
     fn sending(&mut self, now: Moment) -> Phase {
         let limits = &self.state.parts.config.limits;
         if matches!(self.body.size(), BodySize::Stream) {
@@ -62,7 +62,7 @@ impl MessageBody for Parts {
     ) -> Poll<Option<Result<Bytes, Self::Error>>> {
         let this = self.get_mut();
         let now = this.state.parts.env.now();
-        // Asked for more, so the client has taken the last part.
+        // Being polled again means that the client has accepted the last chunk.
         this.pace.pause(now);
         let was_taken = this.wait.take().is_some();
         if this.piece.is_empty() {
@@ -91,7 +91,7 @@ impl MessageBody for Parts {
     }
 }
 
-/// Sends `response` in parts if it is large. A read is refused if the node holds too much already.
+/// Sends `response`, in chunks if it is large. Rejects a read if the memory budget is exhausted.
 pub(super) fn send(
     response: ServiceResponse<BoxBody>,
     turn: Option<Turn>,
@@ -112,7 +112,7 @@ pub(super) fn send(
             let refusal = problem.response(&Hex64(passport.id).to_string(), Effect::ReadOnly);
             return response.into_response(refusal);
         }
-        // What was done must be answered.
+        // The request has been executed, so the client must get its response.
         memory.hold(bytes);
     }
     let (pace, state) = (Pace::default(), state.clone());
@@ -122,22 +122,22 @@ pub(super) fn send(
     })
 }
 
-/// Waits for memory for the next part of a stream.
+/// Waits until memory is available for the next part of a stream.
 ///
 /// # Errors
-/// `SERVER_BUSY` if there is none before the deadline.
+/// `SERVER_BUSY` if the deadline passes first.
 pub async fn wait_for_room(call: &Call, bytes: u64) -> Result<(), Problem> {
     let memory = &call.passport.memory;
     let room = memory.wait_for(bytes, &call.state.parts.env, call.deadline()).await;
     room.map_err(|_| call.state.admission.refuse_bytes())
 }
 
-/// Makes an answer, or a part of one, from `rows`, which count from now on. Another thread does it if they take much
-/// memory, since a worker serves many connections.
+/// Charges `rows` to the request and builds all or part of a response from them. Large results are
+/// encoded on another thread, because a worker serves many connections.
 ///
 /// # Errors
-/// The error of `work`, or `SERVER_BUSY` if there is no memory for `rows`. A request that may have changed something is
-/// never refused for want of memory.
+/// Any error from `work`, or `SERVER_BUSY` if there is no memory for `rows`. A request that may
+/// have changed something is never rejected for lack of memory.
 pub async fn make<R, T>(
     call: &Call,
     rows: R,
@@ -153,7 +153,7 @@ where
         if !call.writes {
             return Err(admission.refuse_bytes());
         }
-        // What was done must be answered.
+        // The request has been executed, so the client must get its response.
         memory.hold(bytes);
     }
     if bytes <= PART_BYTES as u64 {
@@ -162,10 +162,8 @@ where
     aside(call, move || work(rows)).await
 }
 
-/// Has another thread do `work`, a few at a time: a worker serves many connections.
-///
-/// # Errors
-/// The error of `work`.
+/// Runs `work` on the blocking pool, with limited concurrency, so that it does not stall the
+/// worker's other connections.
 pub async fn aside<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
@@ -173,9 +171,9 @@ pub async fn aside<T: Send + 'static>(
     let turn = call.state.admission.making.clone().acquire_owned().await;
     let memory = call.passport.memory.clone();
     let done = web::block(move || {
-        // The work goes on if the client leaves, and counts until it ends.
+        // The work continues if the client disconnects, so hold both until it finishes.
         let _held = (turn, memory);
         work()
     });
-    done.await.map_err(|_| Problem::internal("the thread that worked on the request crashed"))?
+    done.await.map_err(|_| Problem::internal("the thread processing the request crashed"))?
 }

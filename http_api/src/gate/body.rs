@@ -1,8 +1,8 @@
-//! Reading bodies within limits of size and time.
+//! Reads request bodies within size and time limits.
 //!
-//! A client may take `limits.body-base`, and beyond that must send `limits.body-min-rate` bytes a
-//! second. Only the time spent waiting for the client counts: while a streamed body is not read
-//! because the cluster is slow, that is not the client's fault. The same holds for taking answers.
+//! A client gets a grace period of `limits.body-base`, after which it must sustain
+//! `limits.body-min-rate` bytes per second. Only time spent waiting for the client counts, so it is
+//! not penalised when a slow cluster stalls a streamed body. The same rules apply to responses.
 use crate::error::Problem;
 use crate::gate::call::{passport_of, state_of};
 use crate::gate::connection::{BodyWait, Connection};
@@ -22,55 +22,55 @@ use troupe_actors::memory::{MemoryShare, SMALL};
 use troupe_config::LimitsConfig;
 use troupe_types::{Code, Moment};
 
-/// How long a client has kept the node waiting for the parts of a body.
+/// Tracks how long a client has kept the node waiting while transferring a body.
 #[derive(Default)]
 pub(super) struct Pace {
-    /// Bytes of the parts so far.
+    /// Bytes transferred so far.
     bytes: u64,
     waited: Duration,
-    /// How far it is behind a usual client.
+    /// How far this client lags behind a typical one.
     behind: Duration,
     waiting_since: Option<Moment>,
 }
 
 impl Pace {
-    /// Time that the parts so far may have taken.
+    /// Returns the time allowed for the bytes transferred so far.
     fn by_size(&self, limits: &LimitsConfig) -> Duration {
         let rate = limits.body_min_rate.bytes().max(1);
         Duration::from_secs_f64(self.bytes as f64 / rate as f64)
     }
 
-    /// The node waits for the client, who may take so long for the next part.
+    /// Starts or continues a wait, and returns how long the client has left for the next chunk.
     pub(super) fn left(&mut self, limits: &LimitsConfig, now: Moment) -> Duration {
         let since = *self.waiting_since.get_or_insert(now);
         (limits.body_base + self.by_size(limits)).saturating_sub(self.waited + now.since(since))
     }
 
-    /// From then on the client, which the node waits for, may lose its connection to another one.
+    /// Returns the time after which this client's connection may be evicted in favour of another.
     pub(super) fn late(&self, limits: &LimitsConfig) -> Moment {
         let patience = PATIENCE + self.by_size(limits);
         self.since(self.waited).map_or(Moment::NEVER, |since| since.after(patience))
     }
 
-    /// Since when the node has waited for the client, had it waited for all that time at once. What usual clients need
-    /// for the parts does not count, or a long import would seem to be slow.
+    /// Returns the start of the current wait, backdated by earlier waits. The time that a typical
+    /// client would need is excluded; otherwise a long import would look slow.
     pub(super) fn waits_since(&self) -> Option<Moment> {
         self.since(self.behind)
     }
 
-    /// When the present wait would have begun if it had lasted for longer by `before`.
+    /// Returns the start of the current wait, backdated by `before`.
     fn since(&self, before: Duration) -> Option<Moment> {
         let before = u64::try_from(before.as_nanos()).unwrap_or(u64::MAX);
         self.waiting_since.map(|since| Moment(since.0.saturating_sub(before)))
     }
 
-    /// A part of so many bytes. A usual client needs less than a microsecond for each.
+    /// Records a chunk. A typical client needs less than a microsecond per byte.
     pub(super) fn add(&mut self, bytes: u64) {
         self.bytes += bytes;
         self.behind = self.behind.saturating_sub(Duration::from_micros(bytes));
     }
 
-    /// The node does not wait any more.
+    /// Ends the current wait.
     pub(super) fn pause(&mut self, now: Moment) {
         if let Some(since) = self.waiting_since.take() {
             self.waited += now.since(since);
@@ -79,19 +79,19 @@ impl Pace {
     }
 }
 
-/// A body whose arrival is watched.
+/// A request body that must arrive at a minimum rate.
 pub struct PacedBody {
     payload: Payload,
     state: web::Data<HttpState>,
     pace: Pace,
-    /// Counts what has arrived.
+    /// Accounts for the bytes received.
     memory: Arc<MemoryShare>,
     /// `None` without a socket, as in tests.
     connection: Option<Arc<Connection>>,
 }
 
 impl PacedBody {
-    /// Watches the body of `request`, which counts in `memory`.
+    /// Wraps the body of `request` and charges it to `memory`.
     fn new(request: &HttpRequest, payload: &mut Payload, memory: Arc<MemoryShare>) -> Self {
         let state = state_of(request);
         let connection = request.conn_data::<Arc<Connection>>().cloned();
@@ -99,16 +99,16 @@ impl PacedBody {
         Self { payload, state, pace, memory, connection }
     }
 
-    /// From now on only `kept` bytes of the parts so far count here.
+    /// Sets the memory charged for this body to `kept` bytes.
     pub fn keep(&self, kept: usize) {
         self.memory.hold(kept as u64);
     }
 
-    /// The next part, for a reader that has kept `kept` bytes of the others; `None` at the end. The client is asked
-    /// for no more before there is room for it. May be dropped and asked again: nothing is lost, and the time counts.
+    /// Waits for memory, then returns the next chunk, or `None` at the end. `kept` is the number of
+    /// bytes the caller still holds. Cancel safe: no data is lost and the timeout keeps running.
     ///
     /// # Errors
-    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, `BAD_PARAMETER` if the body breaks off or its framing is wrong.
+    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, or `BAD_PARAMETER` for a truncated or malformed body.
     pub async fn next_with_room(&mut self, kept: usize) -> Result<Option<Bytes>, Problem> {
         self.keep(kept);
         let (env, limits) = (&self.state.parts.env, &self.state.parts.config.limits);
@@ -116,16 +116,16 @@ impl PacedBody {
         let room = self.memory.wait_for(kept as u64 + SMALL, env, deadline).await;
         room.map_err(|_| self.state.admission.refuse_bytes())?;
         let part = self.next().await?;
-        // It is in memory, even if it is larger than usual.
+        // The chunk is already in memory, so charge it even if it is larger than expected.
         self.keep(kept + part.as_ref().map_or(0, Bytes::len));
         Ok(part)
     }
 
-    /// The next part; `None` at the end. May be dropped and asked again: nothing is lost, and the
-    /// time counts.
+    /// Returns the next chunk, or `None` at the end. Cancel safe: no data is lost and the timeout
+    /// keeps running.
     ///
     /// # Errors
-    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, `BAD_PARAMETER` if the body breaks off or its framing is wrong.
+    /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, or `BAD_PARAMETER` for a truncated or malformed body.
     async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         let limits = &self.state.parts.config.limits;
         let left = self.pace.left(limits, self.state.parts.env.now());
@@ -176,7 +176,7 @@ impl PacedBody {
             .with("min_rate", rate.bytes())
     }
 
-    /// The next part, behind `before` bytes. Refused if there is no room.
+    /// Returns the next chunk, charging it on top of `before` bytes. Fails if memory runs out.
     async fn next_counted(&mut self, before: usize) -> Result<Option<Bytes>, Problem> {
         let part = self.next().await?;
         let bytes = before + part.as_ref().map_or(0, Bytes::len);
@@ -185,7 +185,7 @@ impl PacedBody {
         Ok(part)
     }
 
-    /// All of it.
+    /// Reads the whole body.
     ///
     /// # Errors
     /// As [`PacedBody::next`]; `TOO_LARGE`; `SERVER_BUSY`.
@@ -208,7 +208,7 @@ impl PacedBody {
     }
 }
 
-/// How large a body may be, and how large it says it is.
+/// A body's size limit and its declared length.
 struct Limit {
     what: &'static str,
     max: u64,
@@ -224,27 +224,26 @@ impl Limit {
         }
     }
 
-    /// What is worth allocating at once: an announcement is not yet a byte.
+    /// Returns how much to preallocate. Capped, because the declared bytes may never arrive.
     fn size_hint(&self) -> u64 {
         const AT_ONCE: u64 = 1 << 20;
         self.announced.unwrap_or(0).min(self.max).min(AT_ONCE)
     }
 }
 
-/// What a body is.
+/// The kind of request body that an operation expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyKind {
-    /// None is read.
+    /// The body is not read.
     None,
-    /// JSON.
     Json,
-    /// A value, as it is.
+    /// The bytes of a value, unencoded.
     Value,
     /// A stream of lines, read by the handler itself.
     Lines,
 }
 
-/// The whole body, read within the limits of the operation.
+/// The whole request body, read within the operation's limits.
 pub struct Body(pub Bytes);
 
 impl FromRequest for Body {
@@ -281,7 +280,8 @@ impl FromRequest for BodyStream {
     type Future = std::future::Ready<Result<Self, Problem>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        // It is read while the answer is sent, which counts by itself, as batches do that are being written.
+        // The body is read while the response is sent, so it needs its own share, as does each
+        // batch being written.
         let memory = state_of(request).admission.memory.share();
         std::future::ready(Ok(Self(PacedBody::new(request, payload, memory))))
     }

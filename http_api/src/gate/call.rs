@@ -1,6 +1,6 @@
-//! What a request says of itself: parameters, deadline, consistency, trace.
+//! Parses the options common to all requests: query parameters, deadline, consistency and tracing.
 //!
-//! Each `Kv-…` header has a twin in the query, for browsers; the query counts more.
+//! Each `Kv-…` header has an equivalent query parameter for browsers, which takes precedence.
 use crate::error::Problem;
 use crate::gate::Passport;
 use crate::gate::answer::{PART_BYTES, aside};
@@ -26,34 +26,31 @@ use troupe_types::{Code, Key, Moment, TraceTags};
 
 /// Names of [`Consistency`].
 pub const CONSISTENCIES: &[&str] = &["leader", "linearizable", "follower"];
-/// Headers of ours that requests may have.
+/// The `Kv-…` headers allowed in a request.
 const HEADERS: &[&str] = &["kv-consistency", "kv-timeout", "kv-trace"];
 /// Parameters that every operation takes.
 const COMMON: &[&str] = &["timeout", "trace"];
-/// The parameter that operations on data take besides.
+/// An additional parameter accepted by data operations.
 const CONSISTENCY: &str = "consistency";
 
-/// The state that all handlers share.
+/// Returns the state shared by all handlers.
 pub(crate) fn state_of(request: &HttpRequest) -> web::Data<HttpState> {
     let state = request.app_data::<web::Data<HttpState>>().cloned();
     state.expect("invariant: the app has its state")
 }
 
-/// What the gate noted.
+/// Returns the context that the gate attached to `request`.
 pub(crate) fn passport_of(request: &HttpRequest) -> Rc<Passport> {
     let passport = request.extensions().get::<Rc<Passport>>().cloned();
-    passport.expect("invariant: the gate is around every handler")
+    passport.expect("invariant: the gate wraps every handler")
 }
 
-/// A request that its handler may work on.
+/// An admitted request whose common options have been validated.
 pub struct Call {
-    /// Shared state.
     pub state: web::Data<HttpState>,
-    /// What the gate noted.
     pub passport: Rc<Passport>,
-    /// Parameters.
     pub query: Query,
-    /// May it change something? Then it must be answered.
+    /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
     timeout: Duration,
     consistency: Consistency,
@@ -63,7 +60,7 @@ impl Call {
     fn read(request: &HttpRequest) -> Result<Self, Problem> {
         let (state, passport) = (state_of(request), passport_of(request));
         let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
-        let placed = placed.ok_or_else(|| Problem::internal("a handler without an operation"))?;
+        let placed = placed.ok_or_else(|| Problem::internal("the handler has no operation"))?;
         let query = read_query(request.query_string(), placed.operation)?;
         check_forms(&query, placed.operation)?;
         check_headers(request.headers())?;
@@ -83,19 +80,19 @@ impl Call {
         Ok(Self { state, passport, query, writes: placed.operation.writes, timeout, consistency })
     }
 
-    /// The service layer.
+    /// Returns the service that executes data requests.
     #[must_use]
     pub fn service(&self) -> &KvService {
         &self.state.parts.service
     }
 
-    /// When the request is given up, counted from now: what its body took does not count.
+    /// Returns the deadline, measured from now so that time spent reading the body is excluded.
     #[must_use]
     pub fn deadline(&self) -> Moment {
         self.state.parts.env.now().after(self.timeout)
     }
 
-    /// Options for the service layer.
+    /// Returns this request's options for the service layer.
     #[must_use]
     pub fn options(&self) -> CallOptions {
         let trace = self.passport.trace.borrow();
@@ -108,8 +105,8 @@ impl Call {
         }
     }
 
-    /// Decodes a body that may hold as many keys or steps as the limits allow; a large one on another thread. From then
-    /// on the request only holds what was decoded.
+    /// Decodes a JSON body, enforcing the limits on keys and steps. A large body is decoded on
+    /// another thread. Afterwards, the request is charged only for the decoded value.
     ///
     /// # Errors
     /// `BAD_JSON`, `UNKNOWN_FIELD` or `TOO_LARGE`.
@@ -127,7 +124,7 @@ impl Call {
         Ok(read)
     }
 
-    /// How the reply shows bytes.
+    /// Returns the encoding requested for bytes in the response.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -135,7 +132,7 @@ impl Call {
         Ok(self.query.choice("enc", ENCODINGS, Enc::from_name)?.unwrap_or_default())
     }
 
-    /// How keys stand in the URL.
+    /// Returns the encoding of keys in the URL.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -143,7 +140,7 @@ impl Call {
         Ok(self.query.choice("kenc", KEY_ENCODINGS, KeyEnc::from_name)?.unwrap_or_default())
     }
 
-    /// A parameter that is a key.
+    /// Decodes the query parameter `name` as a key.
     ///
     /// # Errors
     /// `BAD_ENCODING`, `TOO_LARGE`.
@@ -154,7 +151,7 @@ impl Call {
         Ok(Some(key))
     }
 
-    /// A user key that something is stored under.
+    /// Validates the user key of a row.
     ///
     /// # Errors
     /// `BAD_PARAMETER` if it is empty, `TOO_LARGE`.
@@ -162,13 +159,13 @@ impl Call {
         if key.is_empty() {
             return Err(Problem::bad_parameter(
                 "key",
-                "the key is empty; a key has at least one byte",
+                "the key is empty; keys must be at least one byte long",
             ));
         }
         self.check_key_size(key)
     }
 
-    /// A user key or a bound of a range.
+    /// Checks the size of a user key or range bound.
     ///
     /// # Errors
     /// `TOO_LARGE`.
@@ -200,8 +197,8 @@ fn read_query(text: &str, operation: &Operation) -> Result<Query, Problem> {
     Query::parse(text, &known)
 }
 
-/// Some parameters take no part in an answer, such as the limit where one row is asked for. They must be right all
-/// the same.
+/// Validates parameters even if the handler will not use them, such as `limit` when a single row is
+/// requested.
 fn check_forms(query: &Query, operation: &Operation) -> Result<(), Problem> {
     for Param { name, holds, .. } in operation.params {
         match holds {
@@ -217,7 +214,7 @@ fn check_forms(query: &Query, operation: &Operation) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A mistyped header would be ignored silently, and with it what it asked for.
+/// Rejects unknown `Kv-…` headers, so that a typo is not silently ignored.
 fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
     let ours = headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("kv-"));
     for name in ours {
@@ -232,19 +229,19 @@ fn check_idempotency_key(headers: &HeaderMap, operation: &Operation) -> Result<(
     if !headers.contains_key(idempotency::NAME) || !operation.refuses_idempotency_key() {
         return Ok(());
     }
-    let detail = "this operation does not support Idempotency-Key: if it is sent again, it is done again; leave \
-                  the header out";
+    let detail = "this operation does not support Idempotency-Key, so a retry would be applied again; omit \
+                  the header";
     Err(Problem::new(Code::IdempotencyUnsupported, detail))
 }
 
-/// What was given, by parameter or header.
+/// Options that can be given as a query parameter or as a header.
 struct Given<'a> {
     query: &'a Query,
     headers: &'a HeaderMap,
 }
 
 impl Given<'_> {
-    /// The parameter, else the header. A wrong header is refused even if the parameter replaces it.
+    /// Parses the parameter, or else the header. An invalid header is rejected even if overridden.
     fn read<T>(
         &self,
         parameter: &str,
@@ -300,15 +297,15 @@ impl Given<'_> {
     }
 }
 
-/// An id of 16 hexadecimal digits, not 0.
+/// Parses a non-zero trace id of 16 hexadecimal digits.
 #[must_use]
 pub fn trace_id(text: &str) -> Option<u64> {
     let digits = text.len() == 16 && text.bytes().all(|c| c.is_ascii_hexdigit());
     digits.then(|| u64::from_str_radix(text, 16).ok())?.filter(|id| *id != 0)
 }
 
-/// The lower 64 bits of the trace id of a W3C `traceparent` whose sender samples it. One that is
-/// malformed is ignored, as the recommendation says.
+/// Returns the low 64 bits of the trace id in a sampled W3C `traceparent`. A malformed header is
+/// ignored, as the specification says.
 fn sampled_parent(text: &str) -> Option<u64> {
     let mut parts = text.split('-');
     let (version, trace, _span, flags) =
@@ -318,7 +315,7 @@ fn sampled_parent(text: &str) -> Option<u64> {
     if known && sampled { trace_id(&trace[16..]) } else { None }
 }
 
-/// A header as text.
+/// Returns the value of a header as text.
 ///
 /// # Errors
 /// `BAD_PARAMETER` if it is not visible ASCII, or given twice.
@@ -332,7 +329,7 @@ pub fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a 
     value.to_str().map(Some).map_err(|_| bad("is not visible ASCII"))
 }
 
-/// A duration above 0, such as `250ms`.
+/// Parses a non-zero duration, such as `250ms`.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -344,7 +341,7 @@ pub fn read_duration(name: &str, text: &str) -> Result<Duration, Problem> {
     Ok(read)
 }
 
-/// A duration that may be 0.
+/// Parses a duration that may be zero.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.

@@ -1,10 +1,10 @@
-//! Connections: each has a limited time to bring its next request and to take its answer, and a new one always
-//! gets in.
+//! Connection timeouts and eviction. Clients have limited time to send a request and read its
+//! response, and a new connection is always accepted.
 //!
-//! actix limits the time for the head of the first request, and the time until the next one begins, but neither
-//! the rest of that nor the time for taking an answer. So the gate notes what each connection waits for, and a
-//! sweep shuts down those whose client is too slow. When all places are taken, a client that keeps the node waiting
-//! loses its connection to a new one: idle, in the middle of a body, or while it does not take an answer.
+//! actix limits the time for the first request's headers and the gap before the next request, but
+//! not the time for later headers or for reading a response. The gate therefore records each
+//! connection's phase, and a periodic sweep closes those that are too slow. When all slots are
+//! taken, a new connection evicts one that is idle or has stalled on a request or response body.
 use super::places::{Place, Places};
 use actix_web::dev::ServiceRequest;
 use actix_web::rt::net::TcpStream;
@@ -20,44 +20,44 @@ use troupe_types::Moment;
 
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-/// Time that a displaced connection has to end by itself.
+/// How long an evicted connection has to close by itself.
 const DISPLACED_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Connections that serve only probes and stay open although others come.
+/// Number of probe-only connections that can be open before new ones evict them.
 const MAX_PROBING: usize = 32;
 
-/// Connections beyond the limit for clients that are not to blame for it, and how many each address may have.
+/// Spare slots for clients that did not cause the overload: in total, and per address.
 const MAX_SPARE: usize = 16;
 const MAX_SPARE_EACH: usize = 4;
 
-/// What a connection waits for.
+/// What a connection is waiting for.
 #[derive(Clone, Copy, Debug)]
 pub enum Phase {
-    /// For a request, since then.
+    /// Waiting for a request since the given time.
     Idle(Moment),
-    /// For the node.
+    /// Waiting for the node.
     Working,
-    /// For its client, who must take more of an answer.
+    /// Waiting for the client to read more of a response.
     Sending {
-        /// From then on the connection may go to another client that needs one.
+        /// After this time, the connection may be evicted in favour of another.
         late: Moment,
-        /// Then it is cut off in any case.
+        /// After this time, the connection is closed regardless.
         until: Moment,
     },
 }
 
-/// One connection.
+/// The gate's state for one client connection.
 pub struct Connection {
-    /// A second handle of the socket, to shut it down from outside.
+    /// A duplicate socket handle, used to shut the connection down from outside.
     socket: std::net::TcpStream,
     phase: Mutex<Phase>,
-    /// While a handler waits for the rest of a body: when its client is late with that, in nanoseconds.
+    /// When the body that a handler is waiting for becomes overdue, in nanoseconds.
     body_late: AtomicU64,
     env: Env,
     client: Option<IpAddr>,
-    /// All others were at work when it came: it serves only probes.
+    /// Serves only probes, because all other connections were busy when it was accepted.
     is_extra: bool,
-    /// `None` once another one has taken it.
+    /// `None` once the connection has been evicted.
     place: Mutex<Option<Place>>,
 }
 
@@ -70,7 +70,7 @@ impl Connection {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Since when another client may have its place.
+    /// Returns when the connection became eligible for eviction, or `None` if it is not eligible.
     pub(super) fn waits_since(&self, now: Moment) -> Option<Moment> {
         let since = match *self.phase() {
             Phase::Idle(since) => since,
@@ -88,18 +88,18 @@ impl Connection {
         self.place().is_none()
     }
 
-    /// Ends it for the sake of another one.
+    /// Evicts this connection to free its slot.
     pub(super) fn displace(&self) {
         drop(self.place().take());
         let how = match *self.phase() {
             Phase::Sending { .. } => Shutdown::Both,
-            // A request that has just arrived is still answered, and one whose body is missing is refused.
+            // A request that has just arrived is still served; one with an incomplete body fails.
             Phase::Idle(_) | Phase::Working => Shutdown::Read,
         };
         let _ = self.socket.shutdown(how);
     }
 
-    /// Has its client taken too long?
+    /// Returns whether the client has timed out.
     fn is_late(&self, now: Moment, patience: Duration) -> bool {
         let patience = if self.is_displaced() { DISPLACED_PATIENCE } else { patience };
         match *self.phase() {
@@ -110,16 +110,16 @@ impl Connection {
     }
 
     pub(super) fn shut_down(&self) {
-        // Fails only if the client was quicker.
+        // Fails only if the client has already closed the connection.
         let _ = self.socket.shutdown(Shutdown::Both);
     }
 }
 
-/// A handler waits for the rest of a body, until this is dropped.
+/// A guard held while a handler waits for more of the request body.
 pub(super) struct BodyWait<'a>(&'a Connection);
 
 impl<'a> BodyWait<'a> {
-    /// Begins. From `late` on another client may have the connection.
+    /// Starts the wait. The connection may be evicted from `late` onwards.
     pub(super) fn begin(connection: &'a Connection, late: Moment) -> Self {
         connection.body_late.store(late.0, Ordering::Relaxed);
         Self(connection)
@@ -132,11 +132,11 @@ impl Drop for BodyWait<'_> {
     }
 }
 
-/// A request's hold on its connection, until its answer is on its way.
+/// A guard that marks a connection as in use until the response has been sent.
 pub struct Turn(Arc<Connection>);
 
 impl Turn {
-    /// Begins. `None` without a socket, as in tests.
+    /// Marks the request's connection as busy. Returns `None` if there is no socket, as in tests.
     #[must_use]
     pub fn begin(request: &ServiceRequest) -> Option<Self> {
         let turn = Self(request.conn_data::<Arc<Connection>>()?.clone());
@@ -144,7 +144,7 @@ impl Turn {
         Some(turn)
     }
 
-    /// Does the connection serve only probes?
+    /// Returns whether the connection serves only probes.
     #[must_use]
     pub fn is_extra(&self) -> bool {
         self.0.is_extra
@@ -154,7 +154,7 @@ impl Turn {
         self.0.clone()
     }
 
-    /// Notes what the connection waits for.
+    /// Records what the connection is waiting for.
     pub fn enter(&self, phase: Phase) {
         *self.0.phase() = phase;
     }
@@ -166,11 +166,11 @@ impl Drop for Turn {
     }
 }
 
-/// The connections of a server.
+/// Tracks and limits a server's open connections.
 pub struct Connections {
-    /// A further one takes the place of one whose client keeps the node waiting.
+    /// Beyond this limit, a new connection evicts an idle or slow one.
     pub max: usize,
-    /// Longest time between two requests, the head of the second included.
+    /// Maximum time between two requests, including the second request's headers.
     patience: Duration,
     env: Env,
     usual: Arc<Places>,
@@ -179,7 +179,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates an empty set with the limits in `config`.
     #[must_use]
     pub fn new(config: &HttpConfig, env: Env) -> Self {
         let max = config.max_connections * config.workers;
@@ -197,10 +197,10 @@ impl Connections {
         place.unwrap_or_else(|| self.probing.add())
     }
 
-    /// Adds a connection. If there are too many, the one whose client has been waited for longest is shut down.
+    /// Adds a connection. At the limit, evicts the one that has kept the node waiting longest.
     ///
     /// # Errors
-    /// The process has no file descriptor left.
+    /// Fails if the process has run out of file descriptors.
     pub fn add(&self, socket: &TcpStream) -> io::Result<Arc<Connection>> {
         let client = socket.peer_addr().ok().map(|peer| peer.ip());
         let socket = socket.as_fd().try_clone_to_owned()?.into();
@@ -220,7 +220,7 @@ impl Connections {
         Ok(connection)
     }
 
-    /// Shuts down connections whose client takes too long, for as long as the server runs.
+    /// Periodically closes connections that have timed out. Runs for as long as the server does.
     pub async fn sweep(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SWEEP_EVERY);
         loop {

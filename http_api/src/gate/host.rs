@@ -1,9 +1,9 @@
-//! Which hosts and origins are ours: keeps foreign web pages away from a node on this machine.
+//! Host and origin checks, which stop third-party web pages from reaching a node on this machine.
 //!
-//! A page can make a browser send requests to `127.0.0.1` in two ways. Its own name may be made to
-//! resolve to it (DNS rebinding): then `Host` has a foreign name. Or it sends a cross-origin
-//! request whose answer it cannot read: then `Sec-Fetch-Site` or `Origin` tells. Programs such as
-//! curl send neither.
+//! A page can make a browser send requests to `127.0.0.1` in two ways. With DNS rebinding, the
+//! page's own name resolves to that address, and `Host` gives it away. Alternatively, it can send a
+//! cross-origin request whose response it cannot read, which `Sec-Fetch-Site` or `Origin` reveals.
+//! Programs such as curl send neither of these two headers.
 use crate::error::Problem;
 use actix_web::dev::RequestHead;
 use actix_web::http::Method;
@@ -13,21 +13,21 @@ use troupe_config::Config;
 use troupe_types::Code;
 use troupe_types::pd::NodeInfo;
 
-/// Set by browsers: how the page that asks relates to this server.
+/// Set by browsers: how the requesting page's origin relates to this server.
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-/// Set by browsers: whether the user follows a link, or a page fetches something.
+/// Set by browsers: distinguishes navigation from a fetch by the page.
 static SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 
-/// Names of this machine that everybody knows.
+/// The standard loopback names.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 
-/// The allow list.
+/// The allowlist of host names.
 pub struct HostRule {
     allowed: BTreeSet<String>,
 }
 
 impl HostRule {
-    /// Local names, the node's own addresses, and what the configuration adds.
+    /// Allows loopback names, the node's own addresses and `http.allowed-hosts`.
     #[must_use]
     pub fn new(config: &Config, node: &NodeInfo) -> Self {
         let own = [&node.http_address[..], &config.node.http_address, config.node.reachable_http()];
@@ -37,7 +37,7 @@ impl HostRule {
         Self { allowed: local.chain(own).chain(configured).collect() }
     }
 
-    /// Checks the head of a request.
+    /// Checks the host and origin of a request.
     ///
     /// # Errors
     /// `BAD_HOST`.
@@ -62,10 +62,10 @@ impl HostRule {
     }
 }
 
-/// Refuses requests from web pages of other origins, reads included: an export is a read.
+/// Rejects cross-origin requests from web pages. This includes reads, since an export is a read.
 ///
-/// `Sec-Fetch-Site` is the browser's own comparison, which also holds behind a TLS proxy. Browsers send it
-/// to loopback addresses and over TLS; elsewhere `Origin` must do.
+/// Prefers `Sec-Fetch-Site`, the browser's own verdict, which is also correct behind a TLS proxy.
+/// Browsers send it only to loopback addresses and over TLS, so `Origin` is the fallback.
 fn check_page(head: &RequestHead, host: &str) -> Result<(), Problem> {
     let origin = text(head, &header::ORIGIN);
     let is_own = match text(head, &SEC_FETCH_SITE) {
@@ -75,7 +75,7 @@ fn check_page(head: &RequestHead, host: &str) -> Result<(), Problem> {
     if is_own {
         return Ok(());
     }
-    let detail = "a web page of another origin may not send requests to this server";
+    let detail = "web pages from another origin may not send requests to this server";
     Err(Problem::new(Code::BadHost, detail).with("origin", origin.unwrap_or("unknown")))
 }
 
@@ -83,13 +83,13 @@ fn follows_link(head: &RequestHead) -> bool {
     head.method == Method::GET && text(head, &SEC_FETCH_MODE) == Some("navigate")
 }
 
-/// Is `origin` (scheme, host and port) that of pages at `http://host/`?
+/// Returns whether `origin` (scheme, host and port) is the origin of `http://host/`.
 fn is_origin_of(origin: &str, host: &str) -> bool {
     let short = |address: &str| address.strip_suffix(":80").unwrap_or(address).to_ascii_lowercase();
     origin.strip_prefix("http://").is_some_and(|page| short(page) == short(host))
 }
 
-/// A header as text. One that is not text is no name of ours, and so is a second one.
+/// Returns a header as text. A non-text or repeated header yields `?`, which matches nothing.
 fn text<'a>(head: &'a RequestHead, name: &HeaderName) -> Option<&'a str> {
     let mut all = head.headers.get_all(name);
     let first = all.next()?;
@@ -99,7 +99,7 @@ fn text<'a>(head: &'a RequestHead, name: &HeaderName) -> Option<&'a str> {
     }
 }
 
-/// The host of `host:port`; brackets of an IPv6 address stay.
+/// Returns the host part of `host:port`, keeping the brackets of an IPv6 address.
 fn host_of(address: &str) -> &str {
     match address.rsplit_once(':') {
         Some((host, port)) if port.bytes().all(|c| c.is_ascii_digit()) => host,

@@ -1,17 +1,17 @@
-//! The gate: the one middleware around all handlers.
+//! The gate: a single middleware that wraps all handlers.
 //!
 //! In order: request id → Host and Origin → admission → handler (panics caught) → problem rendered
-//! → headers and metrics. One middleware, since each costs a boxed future a request.
+//! → headers and metrics. They are combined because each middleware boxes a future per request.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`host`] | which hosts and origins are ours |
+//! | [`host`] | host and origin checks |
 //! | [`admission`] | requests and bytes in flight |
-//! | [`connection`] | connections: time-outs |
-//! | `places` | connections that share a limit: room for new ones |
-//! | [`body`] | reading bodies within limits of size and time |
-//! | `answer` | sending large answers within the same limits |
-//! | [`call`] | what a request says of itself: parameters, deadline, consistency, trace |
+//! | [`connection`] | connection timeouts |
+//! | `places` | connection slots and eviction |
+//! | [`body`] | reading bodies within size and time limits |
+//! | `answer` | sending large responses within the same limits |
+//! | [`call`] | common request options: parameters, deadline, consistency, tracing |
 pub mod admission;
 pub(crate) mod answer;
 pub mod body;
@@ -45,31 +45,30 @@ use troupe_actors::memory::MemoryShare;
 use troupe_actors::trace::{OpenSpan, micros};
 use troupe_types::Moment;
 
-/// Number of the request, in every reply.
+/// Set on every response.
 static REQUEST_ID: HeaderName = HeaderName::from_static("kv-request-id");
-/// Where the trace is, in the reply to a traced request.
+/// Set on the response to a traced request.
 static TRACE_URL: HeaderName = HeaderName::from_static("kv-trace-url");
-/// Where the time went.
+/// A breakdown of the request's latency.
 static SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// What the gate knows of a request; handlers find it in the request's extensions.
+/// Per-request state, created by the gate and passed to handlers in the request's extensions.
 pub struct Passport {
-    /// Number of the request.
     pub id: u64,
-    /// When its head had arrived.
+    /// When the headers arrived.
     pub started: Moment,
-    /// When its handler began, set by [`call::Call`].
+    /// When the handler started. Set by [`call::Call`].
     pub admitted: Cell<Moment>,
-    /// The trace that it belongs to, set by [`call::Call`], and its span in that.
+    /// The trace id and the request's span, if it is traced. Set by [`call::Call`].
     pub trace: RefCell<Option<(u64, OpenSpan)>>,
-    /// What it holds in memory.
+    /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
 }
 
-/// The middleware.
+/// Admits a request, runs its handler and finalises the response.
 ///
 /// # Errors
-/// [`Crashed`] if the handler panicked, which actix renders as its problem.
+/// [`Crashed`] if the handler panicked. actix renders it as a problem.
 pub async fn gate<B: MessageBody + 'static>(
     request: ServiceRequest,
     next: Next<B>,
@@ -105,7 +104,7 @@ pub async fn gate<B: MessageBody + 'static>(
     Ok(response)
 }
 
-/// Refuses what needs no handler for that; else answers the request's share of the memory.
+/// Runs the checks that precede the handler, and returns the request's memory share.
 fn pass(
     request: &ServiceRequest,
     state: &HttpState,
@@ -121,12 +120,12 @@ fn pass(
     state.admission.admit()
 }
 
-/// An operator must be able to look at a node that is full.
+/// Returns whether `path` is a probe, which must stay reachable on an overloaded node.
 fn is_probe(path: &str) -> bool {
     matches!(path, "/livez" | "/readyz" | "/metrics")
 }
 
-/// Gives the reply of a failed request its final form, with the request id.
+/// Renders the error of a failed request as a problem that includes the request id.
 fn render_problem<B: MessageBody + 'static>(
     response: ServiceResponse<B>,
     id: u64,
@@ -145,7 +144,7 @@ fn render_problem<B: MessageBody + 'static>(
     response.into_response(reply)
 }
 
-/// What a request may change. Found by path, since `ResourceOps` is set only once the request is routed.
+/// Returns what `request` may change. Uses the path, as `ResourceOps` is only set after routing.
 fn effect_of(request: &HttpRequest) -> Effect {
     let path = request.match_pattern().unwrap_or_default();
     let operation = routes::find(&path, request.method()).filter(|operation| operation.writes);
@@ -168,7 +167,7 @@ fn operation_of<B>(response: &ServiceResponse<B>) -> Option<Placed> {
     request.app_data::<ResourceOps>()?.find(request.method())
 }
 
-/// Headers, metrics and the end of the request's span.
+/// Sets the response headers, records metrics and closes the request's span.
 fn finish(state: &HttpState, passport: &Passport, response: &mut ServiceResponse<BoxBody>) {
     let now = state.parts.env.now();
     let placed = operation_of(response);
@@ -192,14 +191,14 @@ fn finish(state: &HttpState, passport: &Passport, response: &mut ServiceResponse
     }
 }
 
-/// Whole microseconds, written as milliseconds: without floating point, whose digits cost more than
-/// all other headers together.
+/// Formats `Server-Timing` in milliseconds with three decimals. Uses integers, because formatting
+/// floats would cost more than all the other headers together.
 fn server_timing(admit: std::time::Duration, total: std::time::Duration) -> Bytes {
     let mut text = Vec::with_capacity(64);
     let serve = total.saturating_sub(admit);
     for (name, part) in [("admit", admit), (", serve", serve), (", total", total)] {
         let us = micros(part);
-        // Writing into memory does not fail.
+        // Writing to a `Vec` cannot fail.
         let _ = write!(text, "{name};dur={}.{:03}", us / 1000, us % 1000);
     }
     text.into()
@@ -208,13 +207,13 @@ fn server_timing(admit: std::time::Duration, total: std::time::Duration) -> Byte
 fn set_hex(headers: &mut HeaderMap, name: &HeaderName, number: u64) {
     let mut digits = [0; 16];
     let written = hex::encode_to_slice(number.to_be_bytes(), &mut digits);
-    written.expect("invariant: 8 bytes have 16 digits");
+    written.expect("invariant: 8 bytes encode to 16 digits");
     if let Ok(value) = HeaderValue::from_bytes(&digits) {
         headers.insert(name.clone(), value);
     }
 }
 
-/// A handler that panicked. The request is gone with it, so actix makes the reply from this.
+/// A handler panic. The request is lost in the unwind, so actix builds the response from this error.
 #[derive(Debug)]
 pub struct Crashed {
     id: u64,
@@ -222,7 +221,7 @@ pub struct Crashed {
 
 impl Crashed {
     fn problem() -> Problem {
-        Problem::internal("a handler of the HTTP gateway panicked; the log has its message")
+        Problem::internal("an HTTP handler panicked; see the node's log for the message")
     }
 }
 

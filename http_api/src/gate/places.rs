@@ -1,8 +1,9 @@
-//! Places for connections. When all are taken, the connection whose client has kept the node waiting for longest
-//! loses its place to a new one.
+//! Connection slots. When all are taken, a new connection evicts the one whose client has kept the
+//! node waiting longest.
 //!
-//! Connections are not kept in order: each request would need a lock that all workers share. Instead, each one is
-//! noted under a moment up to which it was at work. Only the first is looked at, and noted anew if it has worked since.
+//! Keeping connections sorted would make every request take a lock shared by all workers. Instead,
+//! each is indexed by the last time it was known to be busy. Eviction checks only the first entry,
+//! and reinserts it if that connection has been active since.
 use super::connection::Connection;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,21 +12,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use troupe_types::Moment;
 
-/// Time until the next look at a connection that was found at work.
+/// Delay before a busy connection is checked again.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// A moment up to which a connection was at work, and its address in memory.
+/// The last time a connection was known to be busy, and its memory address.
 type Note = (Moment, usize);
 
 /// Connections that share a limit.
 pub(super) struct Places {
     max: usize,
     taken: AtomicUsize,
-    /// All that are open, also without a place.
+    /// All open connections, including evicted ones.
     open: Mutex<BTreeMap<Note, Weak<Connection>>>,
 }
 
-/// The place of a connection. Free again when it is dropped.
+/// A connection's slot, released on drop.
 pub(super) struct Place(pub(super) Arc<Places>);
 
 impl Drop for Place {
@@ -43,7 +44,7 @@ impl Places {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place that is free, or that another connection loses. `None` if all are at work.
+    /// Takes a slot, evicting another connection if necessary. Returns `None` if all are busy.
     pub(super) fn take(self: &Arc<Self>, now: Moment) -> Option<Place> {
         let grown = |taken: usize| (taken < self.max).then_some(taken + 1);
         while self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_err() {
@@ -54,19 +55,19 @@ impl Places {
         Some(Place(self.clone()))
     }
 
-    /// A place beyond the limit.
+    /// Takes a slot regardless of the limit.
     pub(super) fn add(self: &Arc<Self>) -> Place {
         self.taken.fetch_add(1, Ordering::Relaxed);
         Place(self.clone())
     }
 
-    /// Notes a new connection.
+    /// Registers a new connection.
     pub(super) fn note(&self, now: Moment, connection: &Arc<Connection>) {
         let address = Arc::as_ptr(connection) as usize;
         self.open().insert((now, address), Arc::downgrade(connection));
     }
 
-    /// Takes its place from the connection whose client has been waited for longest. `false` if there is none.
+    /// Evicts the connection that has kept the node waiting longest. Returns `false` if none has.
     fn displace_one(&self, now: Moment) -> bool {
         let mut open = self.open();
         while let Some(first) = open.first_entry().filter(|first| first.key().0 <= now) {
@@ -85,14 +86,14 @@ impl Places {
         false
     }
 
-    /// Connections of `client` that have places.
+    /// Returns the number of slots held by `client`.
     pub(super) fn of_client(&self, client: Option<IpAddr>) -> usize {
         let open = self.open();
         let connections = open.values().filter_map(Weak::upgrade);
         connections.filter(|it| it.client() == client && !it.is_displaced()).count()
     }
 
-    /// Forgets connections that have ended, and those that `ends` says to.
+    /// Removes closed connections, and those for which `ends` returns true.
     pub(super) fn sweep(&self, ends: impl Fn(&Connection) -> bool) {
         self.open().retain(|_, connection| connection.upgrade().is_some_and(|it| !ends(&it)));
     }

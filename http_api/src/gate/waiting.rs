@@ -1,5 +1,5 @@
-//! Clients that the node waits for while it holds bytes of theirs: the rest of a body has not come, or an answer is
-//! not taken. When the node has no memory left, the client that has kept it waiting for longest is cut off.
+//! Tracks clients that hold memory while the node waits for them to send a body or read a response.
+//! When memory runs out, the client that has kept the node waiting longest is evicted.
 use super::connection::Connection;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,19 +7,19 @@ use std::time::Duration;
 use troupe_actors::memory::MemoryShare;
 use troupe_types::Moment;
 
-/// Nobody is cut off who has kept the node waiting for less.
+/// A client must have stalled for at least this long before it can be evicted.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Since when, and the address of what the client holds.
+/// The start of the wait, and the address of the client's memory share.
 type Since = (Moment, usize);
 
 struct Client {
     memory: Arc<MemoryShare>,
-    /// Shut down if it does not take its answer; a body ends by itself.
+    /// The connection to close if a response is not being read. A body read aborts by itself.
     connection: Option<Arc<Connection>>,
 }
 
-/// All of them, by the time that they have kept the node waiting.
+/// Stalled clients, longest wait first.
 #[derive(Default)]
 pub(super) struct Waiting(Mutex<BTreeMap<Since, Client>>);
 
@@ -28,7 +28,7 @@ impl Waiting {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Cuts off the client that has been waited for longest. False if there is none to cut off.
+    /// Evicts the client that has stalled longest. Returns `false` if none is eligible.
     pub(super) fn cut_off(&self, now: Moment) -> bool {
         let longest = {
             let mut clients = self.clients();
@@ -47,14 +47,14 @@ impl Waiting {
     }
 }
 
-/// The node waits for a client, until this is dropped.
+/// A guard held while the node waits for a client.
 pub(super) struct Wait {
     waiting: Arc<Waiting>,
     since: Since,
 }
 
 impl Wait {
-    /// Begins. `None` if the client holds no memory: to cut it off would help nobody.
+    /// Starts a wait. Returns `None` if the client holds no memory, as eviction would free nothing.
     pub(super) fn begin(
         waiting: &Arc<Waiting>,
         memory: &Arc<MemoryShare>,

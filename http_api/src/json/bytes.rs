@@ -1,7 +1,8 @@
 //! Keys and values in JSON and in URLs.
 //!
-//! In: a JSON string is its UTF-8 bytes; other bytes are `{"b64":"…"}` or `{"hex":"…"}`; values
-//! also `{"json":…}`, stored exactly as written. Out: as the request's `enc` says.
+//! In requests, a JSON string stands for its UTF-8 bytes, and binary data is `{"b64":"…"}` or
+//! `{"hex":"…"}`. A value may also be `{"json":…}`, which is stored verbatim. Responses use the
+//! encoding selected by `enc`.
 use crate::error::Problem;
 use crate::json::strict::shortened;
 use base64::Engine as _;
@@ -20,15 +21,15 @@ use utoipa::openapi::schema::{
 use utoipa::openapi::{Ref, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-/// What a value may be, and a key.
+/// The accepted forms of a value and of a key, for error messages.
 pub(super) const A_VALUE: &str = "a string, {\"b64\":…}, {\"hex\":…} or {\"json\":…}";
 pub(super) const A_KEY: &str = "a string, {\"b64\":…} or {\"hex\":…}";
 
-/// Tags of bytes in JSON.
+/// The field names that select an encoding.
 const TAGS: &[&str] = &["b64", "hex", "json"];
 
-/// Bytes as they stand in a request. Encodings are checked by [`BytesIn::key`] and
-/// [`BytesIn::value`], so that a wrong one is told from wrong JSON.
+/// Bytes as given in a request. Decoding is deferred to [`BytesIn::key`] and [`BytesIn::value`], so
+/// that a bad encoding can be distinguished from bad JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BytesIn {
     /// A JSON string.
@@ -42,7 +43,7 @@ pub enum BytesIn {
 }
 
 impl BytesIn {
-    /// The bytes of a value.
+    /// Decodes a value.
     ///
     /// # Errors
     /// `BAD_ENCODING`.
@@ -54,10 +55,10 @@ impl BytesIn {
         }
     }
 
-    /// The bytes of a key.
+    /// Decodes a key.
     ///
     /// # Errors
-    /// `BAD_ENCODING`, also for `{"json":…}`: a key has no JSON form.
+    /// `BAD_ENCODING`, including for `{"json":…}`, which is only valid for values.
     pub fn key(self) -> Result<Bytes, Problem> {
         match self {
             Self::Json(_) => Err(Problem::new(
@@ -139,13 +140,13 @@ impl ToSchema for BytesIn {
     }
 }
 
-/// Name of the schema of bytes that are no string.
+/// Schema name for the object form of bytes.
 const TAGGED: &str = "TaggedBytes";
 
 fn bytes_schema() -> RefOr<Schema> {
     let text = ObjectBuilder::new().schema_type(SchemaType::new(Type::String));
     OneOfBuilder::new()
-        .description(Some("Bytes: a string stands for its UTF-8 bytes, an object for other bytes."))
+        .description(Some("Bytes: a string for UTF-8 text, or an object for other encodings."))
         .item(text.description(Some("The UTF-8 bytes of this string.")))
         .item(Ref::from_schema_name(TAGGED))
         .into()
@@ -169,23 +170,23 @@ fn tagged_schema() -> RefOr<Schema> {
     RefOr::T(object.into())
 }
 
-/// How a reply shows bytes.
+/// How bytes are encoded in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Enc {
     /// Printable UTF-8 as a string, other bytes as `{"b64":…}`.
     #[default]
     Auto,
-    /// A string; other bytes are refused.
+    /// Always a string; fails on invalid UTF-8.
     Utf8,
     /// Always `{"b64":…}`.
     Base64,
     /// Always `{"hex":…}`.
     Hex,
-    /// Values as `{"json":…}`; other bytes are refused. Keys as with `auto`.
+    /// Values as `{"json":…}`; fails on invalid JSON. Keys use `auto`.
     Json,
-    /// As `Utf8`, but other bytes are shown as with `auto`.
+    /// Like `Utf8`, but falls back to `auto`.
     Utf8OrAuto,
-    /// As `Json`, but other bytes are shown as with `auto`.
+    /// Like `Json`, but falls back to `auto`.
     JsonOrAuto,
 }
 
@@ -193,7 +194,7 @@ pub enum Enc {
 pub const ENCODINGS: &[&str] = &["auto", "utf8", "b64", "hex", "json"];
 
 impl Enc {
-    /// The encoding of this name.
+    /// Parses the value of the `enc` parameter.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -206,7 +207,7 @@ impl Enc {
         }
     }
 
-    /// How keys are shown.
+    /// Returns the encoding to use for keys, which have no JSON form.
     #[must_use]
     pub fn for_keys(self) -> Self {
         match self {
@@ -215,7 +216,8 @@ impl Enc {
         }
     }
 
-    /// For replies to requests that may have changed something: they must not fail because a value does not fit.
+    /// Adds a fallback to `auto`. The response to a request that may have changed something must
+    /// not fail because of a value's encoding.
     #[must_use]
     pub fn or_auto(self) -> Self {
         match self {
@@ -226,31 +228,29 @@ impl Enc {
     }
 }
 
-/// Bytes in a reply. Serializing fails (only) if they do not fit the encoding that was asked for.
+/// Bytes in a response. Serialisation fails only if the requested encoding cannot represent them.
 #[derive(Clone, Debug)]
 pub struct BytesOut {
-    /// The bytes.
     pub bytes: Bytes,
-    /// How they are shown.
     pub enc: Enc,
-    /// The user key whose value they are; `None` if they are a key.
+    /// The user key that this value belongs to; `None` if the bytes are themselves a key.
     of: Option<Key>,
 }
 
 impl BytesOut {
-    /// A key.
+    /// Wraps a key for output.
     #[must_use]
     pub fn key(bytes: Bytes, enc: Enc) -> Self {
         Self { bytes, enc: enc.for_keys(), of: None }
     }
 
-    /// The value of the user key `of`.
+    /// Wraps a value for output. `of` is its user key, for error messages.
     #[must_use]
     pub fn value(of: &Key, bytes: Bytes, enc: Enc) -> Self {
         Self { bytes, enc, of: Some(of.clone()) }
     }
 
-    /// Says that the bytes do not fit the encoding that was asked for.
+    /// Returns the error message for bytes that `encoding` cannot represent.
     fn misfit(&self, encoding: &str) -> String {
         match &self.of {
             Some(key) => format!("value of {} is not {encoding}; use enc=auto", key_in_words(key)),
@@ -259,7 +259,7 @@ impl BytesOut {
     }
 }
 
-/// A user key inside a sentence: bare where that is clear, else as JSON; cut if it is long.
+/// Formats a user key for a message: bare if unambiguous, otherwise as JSON, and truncated if long.
 #[must_use]
 pub fn key_in_words(key: &Key) -> String {
     let is_word = |text: &&str| {
@@ -311,7 +311,7 @@ fn tagged<S: Serializer, T: Serialize + ?Sized>(
     map.end()
 }
 
-/// Is it text that a terminal shows as it is?
+/// Returns whether a terminal can display `text` verbatim.
 fn is_printable(text: &str) -> bool {
     text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\r' | '\t'))
 }
@@ -332,15 +332,15 @@ impl ToSchema for BytesOut {
     }
 }
 
-/// How a key stands in a URL.
+/// How a key is encoded in a URL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyEnc {
     /// Percent-encoded UTF-8.
     #[default]
     Text,
-    /// Two hexadecimal digits a byte.
+    /// Two hexadecimal digits per byte.
     Hex,
-    /// Base64 with the alphabet of URLs, padding optional.
+    /// URL-safe base64, with optional padding.
     Base64Url,
 }
 
@@ -348,7 +348,7 @@ pub enum KeyEnc {
 pub const KEY_ENCODINGS: &[&str] = &["hex", "b64url"];
 
 impl KeyEnc {
-    /// The encoding of this name.
+    /// Parses the value of the `kenc` parameter.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -358,7 +358,7 @@ impl KeyEnc {
         }
     }
 
-    /// The bytes of `text`, from which percent-encoding was already removed.
+    /// Decodes a key from `text`, which must already be percent-decoded.
     ///
     /// # Errors
     /// `BAD_ENCODING`.
@@ -377,10 +377,10 @@ impl KeyEnc {
     }
 }
 
-/// Removes percent-encoding. Unlike browsers it refuses a `%` that no two hexadecimal digits follow.
+/// Decodes percent-encoding. Unlike a browser, rejects a `%` not followed by two hexadecimal digits.
 ///
 /// # Errors
-/// `BAD_ENCODING`: such a `%`, or bytes that are not UTF-8.
+/// `BAD_ENCODING` for an invalid escape or invalid UTF-8.
 pub fn percent_decode(text: &[u8]) -> Result<Cow<'_, str>, Problem> {
     let mut escapes = text.iter().enumerate().filter(|(_, byte)| **byte == b'%');
     let broken = escapes.find(|(at, _)| {
@@ -398,7 +398,7 @@ pub fn percent_decode(text: &[u8]) -> Result<Cow<'_, str>, Problem> {
     };
     text.ok_or_else(|| {
         let detail =
-            "the URL has bytes that are not UTF-8; send such keys as hex or b64url, with kenc=";
+            "the URL contains bytes that are not UTF-8; send binary keys with kenc=hex or kenc=b64url";
         Problem::new(Code::BadEncoding, detail)
     })
 }

@@ -1,4 +1,4 @@
-//! Bodies of replies about the cluster: Stores, Regions, operators.
+//! Response bodies that describe the cluster: Stores, Regions and operators.
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::Decimal;
 use serde::Serialize;
@@ -14,13 +14,13 @@ use utoipa::ToSchema;
 /// A node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeOut {
-    /// Id.
+    /// Node id.
     pub id: u64,
     /// Address of its HTTP server.
     pub http: String,
     /// Address of its gRPC server.
     pub grpc: String,
-    /// Version of its build.
+    /// Software version.
     pub version: String,
 }
 
@@ -47,14 +47,14 @@ pub struct PdLeaderOut {
 /// The cluster.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClusterOut {
-    /// Id, as a decimal string.
+    /// Cluster id, as a decimal string.
     #[schema(value_type = String)]
     pub id: Decimal,
-    /// Name. Dangerous operations ask for it as a confirmation.
+    /// Cluster name. Dangerous operations require it as confirmation.
     pub name: String,
     /// Node that leads the Placement Driver.
     pub pd_leader: PdLeaderOut,
-    /// Whether the first Regions have been created.
+    /// Whether the initial Regions have been created.
     pub bootstrapped: bool,
     /// Number of replicas that each Region should have.
     pub replicas: u32,
@@ -86,7 +86,7 @@ impl From<&ClusterView> for ClusterOut {
 /// A Store.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StoreOut {
-    /// Id.
+    /// Store id.
     pub id: u64,
     /// Id of its node.
     pub node: u64,
@@ -99,10 +99,10 @@ pub struct StoreOut {
     pub silent_ms: Option<u64>,
     /// Labels of its node.
     pub labels: BTreeMap<String, String>,
-    /// Size of its file system in bytes. This and what follows is null until the Store has reported it to the
-    /// Placement Driver's current leader.
+    /// Size of its file system in bytes. This and the other statistics are null until the Store has
+    /// reported to the Placement Driver's current leader.
     pub capacity_bytes: Option<u64>,
-    /// Free space of its file system in bytes.
+    /// Free space on its file system in bytes.
     pub available_bytes: Option<u64>,
     /// Number of replicas.
     pub regions: Option<u64>,
@@ -117,7 +117,7 @@ pub struct StoreOut {
 }
 
 impl StoreOut {
-    /// `view`, alive if it was not silent for longer than `silence_ms`.
+    /// Converts `view`. The Store counts as alive if it has reported within `silence_ms`.
     #[must_use]
     pub fn new(view: &StoreView, silence_ms: u64) -> Self {
         let StoreView { info, stats, silent_ms } = view;
@@ -141,7 +141,7 @@ impl StoreOut {
     }
 }
 
-/// Name of a Store's state.
+/// Returns the API's name for `state`.
 #[must_use]
 pub fn store_state(state: StoreState) -> &'static str {
     match state {
@@ -154,14 +154,14 @@ pub fn store_state(state: StoreState) -> &'static str {
 /// All Stores.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StoresOut {
-    /// Stores, by id.
+    /// Stores, ordered by id.
     pub items: Vec<StoreOut>,
 }
 
 /// A Store whose state was changed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StoreChanged {
-    /// Id.
+    /// Store id.
     pub id: u64,
     /// Its new state.
     pub state: &'static str,
@@ -170,9 +170,9 @@ pub struct StoreChanged {
 /// A replica.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PeerOut {
-    /// Id.
+    /// Replica id.
     pub id: u64,
-    /// Its Store.
+    /// Id of the Store that holds the replica.
     pub store: u64,
     /// `voter`, `learner`, `incoming_voter` or `demoting_voter`.
     pub role: &'static str,
@@ -190,12 +190,12 @@ impl From<&Peer> for PeerOut {
     }
 }
 
-/// A range of stored keys, in hexadecimal. They begin with the prefix of their key space.
+/// A range of stored keys, in hexadecimal. Stored keys include their key space prefix.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RangeOut {
     /// Start of the range, inclusive.
     pub start: BytesOut,
-    /// End of the range, exclusive. Empty: no upper bound.
+    /// End of the range, exclusive. Empty means no upper bound.
     pub end: BytesOut,
 }
 
@@ -206,12 +206,12 @@ impl From<&KeyRange> for RangeOut {
     }
 }
 
-/// Version of a Region's members and range.
+/// Version of a Region's membership and range.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EpochOut {
-    /// Grows with every change of the members.
+    /// Increases with every membership change.
     pub conf_ver: u64,
-    /// Grows with every change of the range, as a decimal string.
+    /// Increases with every range change. A decimal string.
     #[schema(value_type = String)]
     pub version: Decimal,
 }
@@ -225,21 +225,23 @@ impl From<RegionEpoch> for EpochOut {
 /// A Region.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RegionOut {
-    /// Id.
+    /// Region id.
     pub id: u64,
-    /// Range of its keys.
+    /// Key range.
     pub range: RangeOut,
-    /// Version of its members and range.
+    /// Version of its membership and range.
     pub epoch: EpochOut,
     /// Its replicas.
     pub peers: Vec<PeerOut>,
-    /// Replica that leads, as last reported.
+    /// The leader replica, as last reported.
     pub leader: Option<PeerOut>,
-    /// Ids of replicas that are down. They are replaced if this lasts and another Store can take their place.
+    /// Ids of replicas that are down. They are replaced if they stay down and another Store is
+    /// available.
     pub down: Vec<u64>,
-    /// Ids of replicas in `down` that need a new copy of the data, for which their Stores have too little free space.
+    /// Ids of replicas in `down` that need a new copy of the data, but whose Stores lack the free
+    /// space for it.
     pub without_room: Vec<u64>,
-    /// Ids of replicas that are far behind.
+    /// Ids of replicas that lag far behind the leader.
     pub pending: Vec<u64>,
     /// Approximate size of its data in bytes.
     pub approximate_bytes: u64,
@@ -280,20 +282,20 @@ pub struct RegionsOut {
 pub struct MatchedOut {
     /// Id of the replica.
     pub peer: u64,
-    /// Its Store.
+    /// Id of the Store that holds the replica.
     pub store: u64,
-    /// Last index that it has.
+    /// Last log index that the replica is known to have.
     #[schema(value_type = String)]
     pub index: Decimal,
 }
 
-/// State of a replica, as it reports it.
+/// A replica's self-reported state.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum ReplicaOut {
-    /// The replica answered.
+    /// The replica responded.
     Known {
-        /// Its Store.
+        /// Id of the Store that holds the replica.
         store: u64,
         /// Current term.
         #[schema(value_type = String)]
@@ -310,15 +312,15 @@ pub enum ReplicaOut {
         /// Last index that it has applied.
         #[schema(value_type = String)]
         applied: Decimal,
-        /// Whether it leads and its lease is valid.
+        /// Whether it is the leader and holds a valid lease.
         lease_valid: bool,
         /// Leader only: progress of each replica.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         matched: Vec<MatchedOut>,
     },
-    /// The replica did not answer.
+    /// The replica did not respond.
     Failed {
-        /// Its Store.
+        /// Id of the Store that holds the replica.
         store: u64,
         /// What went wrong.
         error: String,
@@ -383,10 +385,10 @@ pub struct OperatorAsked {
     /// Id of the Store; absent for `move-peer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<u64>,
-    /// `move-peer` only: Store that loses its replica.
+    /// `move-peer` only: id of the source Store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// `move-peer` only: Store that gets the replica.
+    /// `move-peer` only: id of the destination Store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
 }
@@ -407,10 +409,10 @@ impl From<&OperatorRequest> for OperatorAsked {
     }
 }
 
-/// An operator: a change of a Region's replicas, made in steps.
+/// An operator: a step-by-step change to a Region's replicas.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OperatorOut {
-    /// Id.
+    /// Operator id.
     pub id: u64,
     /// Id of the Region.
     pub region: u64,
@@ -455,12 +457,12 @@ pub struct OperatorsOut {
     pub items: Vec<OperatorOut>,
 }
 
-/// Timestamps of the oracle.
+/// A block of timestamps allocated by the timestamp oracle.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TimestampsOut {
-    /// The largest timestamp.
+    /// The largest timestamp in the block.
     #[schema(value_type = String)]
     pub ts: Decimal,
-    /// Number of timestamps. The others are the numbers directly below `ts`.
+    /// Number of timestamps. They are consecutive and end at `ts`.
     pub count: u32,
 }

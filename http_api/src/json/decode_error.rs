@@ -1,5 +1,5 @@
-//! What is wrong with a JSON body, said in terms of JSON. Serde speaks of Rust's types, and tells what it means
-//! only by its messages.
+//! Rewrites serde's errors in terms of JSON instead of Rust types. Serde exposes the details only
+//! as text, so this module parses its messages.
 use super::bytes::{A_KEY, A_VALUE};
 use super::objects::ONE_FIELD;
 use super::strict::{shortened, unknown};
@@ -7,7 +7,7 @@ use crate::error::Problem;
 use serde_json::error::Category;
 use troupe_types::Code;
 
-/// Arrays by the fields that hold them.
+/// Descriptions of arrays, by field name.
 const ARRAYS: [(&[&str], &str); 4] = [
     (&["then", "else", "ops"], "an array of steps"),
     (&["if"], "an array of conditions"),
@@ -16,10 +16,10 @@ const ARRAYS: [(&[&str], &str); 4] = [
 ];
 /// Fields that hold keys.
 const KEYS: [&str; 5] = ["key", "keys", "prefix", "start", "end"];
-/// Longest text of a client that is repeated to it.
+/// Maximum length of a client's string that is echoed in an error.
 const LONGEST: usize = 40;
 
-/// The problem of `error`, which was met at `place`.
+/// Converts `error`, which occurred at the JSON path `place`.
 pub(super) fn problem(error: &serde_json::Error, place: &str) -> Problem {
     let (message, place) = (error.to_string(), &*shortened(place));
     if error.classify() != Category::Data {
@@ -36,7 +36,7 @@ pub(super) fn problem(error: &serde_json::Error, place: &str) -> Problem {
     if place.is_empty() { problem } else { problem.with("field", place) }
 }
 
-/// `rest` is ``a`, expected `b` or `c`` or the like.
+/// Reports an unknown name. `rest` has the form ``a`, expected `b` or `c``.
 fn unknown_name(what: &'static str, rest: &str, place: &str) -> Problem {
     let (name, rest) = rest.split_once("`, ").unwrap_or((rest, ""));
     let known: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
@@ -72,7 +72,7 @@ fn quoted<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {
     message.strip_prefix(prefix)?.strip_suffix('`')
 }
 
-/// What was expected at `place`.
+/// Describes what was expected at `place`.
 fn wanted<'a>(expected: &'a str, place: &str) -> &'a str {
     let field = place.rsplit('.').next().unwrap_or_default();
     match expected {
@@ -89,7 +89,7 @@ fn wanted<'a>(expected: &'a str, place: &str) -> &'a str {
     }
 }
 
-/// What was found: a value as it stands in the body if it is short, else its type.
+/// Describes what was found: the literal value if it is short, otherwise its type.
 fn given(found: &str) -> String {
     let bare = ["boolean `", "integer `", "floating point `"];
     if let Some(number) = bare.into_iter().find_map(|prefix| quoted(found, prefix)) {

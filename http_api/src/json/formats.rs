@@ -1,4 +1,4 @@
-//! Strings with a format of their own, as the OpenAPI document describes them.
+//! OpenAPI schemas for strings with a special format.
 use utoipa::ToSchema;
 
 /// A duration, e.g. `250ms`, `30s` or `5m`.

@@ -1,4 +1,4 @@
-//! Lines of streams, as the OpenAPI document describes them.
+//! OpenAPI schemas for the lines of streamed responses.
 use super::reply::{ExportEnd, ExportRow, ImportEnd, Progress};
 use crate::openapi::ProblemBody;
 use utoipa::ToSchema;
@@ -18,7 +18,8 @@ pub enum ExportLine {
     },
 }
 
-/// A line of the reply to an import: progress. The last line has `done`, or `error` if the import failed.
+/// A line of an import's response, reporting progress. The last line has `done`, or `error` if the
+/// import failed.
 #[derive(ToSchema)]
 #[serde(untagged)]
 pub enum ImportLine {
@@ -28,11 +29,11 @@ pub enum ImportLine {
     End(ImportEnd),
     /// The last line of an import that failed.
     Broken {
-        /// Why it failed. `outcome` is that of the line that failed.
+        /// Why the import failed. `outcome` refers to the failed line.
         error: ProblemBody,
         /// Number of rows written.
         rows: u64,
-        /// Number of the line that failed, counted from 1; if a write failed, the first line of its batch.
+        /// Number of the failed line, starting at 1. For a failed write, the first line of its batch.
         line: u64,
     },
 }

@@ -1,16 +1,16 @@
-//! JSON as clients see it; nothing of it is used inside.
+//! The API's JSON types. They are not used inside the database.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`bytes`] | keys and values in JSON and in URLs, in all encodings |
-//! | [`strict`], `objects` | decoding that names what it does not know, and takes no array for an object |
-//! | `decode_error` | what is wrong with a body, in terms of JSON |
-//! | [`request`] | bodies of requests |
-//! | [`formats`] | durations and times, for the documentation |
-//! | [`reply`] | what replies are made of; bodies of the raw space |
-//! | [`lines`] | lines of streams, for the documentation |
-//! | [`txn`] | bodies of the transactional space |
-//! | [`cluster`], [`node`], [`trace`] | bodies of replies about the cluster, this node and traces |
+//! | [`strict`], `objects` | decoding that rejects unknown names, and arrays in place of objects |
+//! | `decode_error` | decoding errors, phrased in terms of JSON |
+//! | [`request`] | request bodies |
+//! | [`formats`] | OpenAPI schemas for durations and times |
+//! | [`reply`] | common response types; responses for the raw space |
+//! | [`lines`] | OpenAPI schemas for streamed lines |
+//! | [`txn`] | requests and responses for the transactional space |
+//! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 pub mod bytes;
 pub mod cluster;
 mod decode_error;

@@ -1,4 +1,4 @@
-//! Bodies of replies about this node: actors, limits, health.
+//! Response bodies that describe this node: actors, limits and health.
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 /// An actor.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ActorOut {
-    /// Id on this node.
+    /// Actor id, unique on this node.
     pub id: u64,
     /// Kind, such as `region_peer`.
     pub kind: &'static str,
@@ -18,11 +18,11 @@ pub struct ActorOut {
     pub parent: u64,
     /// `starting`, `running`, `backing_off`, `quarantined` or `stopped`.
     pub state: &'static str,
-    /// Grows with each restart.
+    /// Increases with each restart.
     pub generation: u64,
     /// Number of messages in its mailbox.
     pub depth: usize,
-    /// Size of the messages in its mailbox.
+    /// Total size of the messages in its mailbox, in bytes.
     pub bytes: usize,
     /// Number of restarts after a crash.
     pub restarts: u64,
@@ -30,11 +30,11 @@ pub struct ActorOut {
     pub handled: u64,
     /// Number of messages dropped.
     pub dropped: u64,
-    /// Number of requests refused as busy.
+    /// Number of requests rejected because the actor was busy.
     pub refused: u64,
     /// Kind of the last message.
     pub last_message: &'static str,
-    /// Longest wait of a message, in microseconds.
+    /// Longest time that a message has waited, in microseconds.
     pub max_wait_us: u64,
     /// Time spent in handlers, in microseconds.
     pub busy_us: u64,
@@ -62,7 +62,7 @@ impl From<&ActorEntry> for ActorOut {
     }
 }
 
-/// Actors of this node.
+/// Actors on this node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ActorsOut {
     /// Id of the node.
@@ -73,30 +73,30 @@ pub struct ActorsOut {
     pub total: usize,
 }
 
-/// An actor and its last inputs.
+/// An actor and its most recent inputs.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ActorDetail {
     /// The actor.
     #[serde(flatten)]
     pub actor: ActorOut,
-    /// Its last inputs, oldest first.
+    /// Its most recent inputs, oldest first.
     pub recording: Vec<String>,
 }
 
-/// A crash of an actor.
+/// An actor crash.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RestartOut {
-    /// When, in milliseconds since 1970.
+    /// Time of the crash, in Unix milliseconds.
     pub at_ms: u64,
     /// Id of the actor.
     pub actor: u64,
-    /// Its kind.
+    /// Kind of actor.
     pub kind: &'static str,
-    /// Its name.
+    /// Name of the actor.
     pub name: String,
     /// The generation that crashed.
     pub generation: u64,
-    /// What was done: `restart`, `quarantine` or `escalate`.
+    /// Action taken: `restart`, `quarantine` or `escalate`.
     pub verdict: &'static str,
     /// Panic message.
     pub panic: String,
@@ -116,14 +116,14 @@ impl From<&RestartRecord> for RestartOut {
     }
 }
 
-/// Recent crashes of actors on this node.
+/// Recent actor crashes on this node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RestartsOut {
     /// Crashes, newest last.
     pub items: Vec<RestartOut>,
 }
 
-/// Limits of requests. Sizes are in decoded bytes.
+/// Request limits. Sizes are in bytes, after decoding.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LimitsOut {
     /// Maximum size of a key.
@@ -136,45 +136,46 @@ pub struct LimitsOut {
     pub batch_bytes: u64,
     /// Maximum size of the rows that one request may read. Scans are split into pages instead.
     pub read_bytes: u64,
-    /// Default number of rows in a page of a scan.
+    /// Default number of rows per scan page.
     pub scan_rows_default: usize,
-    /// Maximum number of rows in a page of a scan.
+    /// Maximum number of rows per scan page.
     pub scan_rows_max: usize,
-    /// Size at which a page of a scan ends.
+    /// Size at which a scan page ends.
     pub scan_bytes: u64,
-    /// Maximum number of conditions and steps of a transaction in one request.
+    /// Maximum number of conditions and steps in a single-request transaction.
     pub txn_ops: usize,
-    /// Maximum size of these conditions and steps.
+    /// Maximum total size of the conditions and steps in a single-request transaction.
     pub txn_bytes: u64,
-    /// Maximum size of what an interactive transaction writes, and of the keys that a serializable one reads.
+    /// Maximum size of an interactive transaction's writes and, if it is serializable, of the keys
+    /// it reads.
     pub txn_session_bytes: u64,
     /// Default time after which an idle interactive transaction is rolled back, in milliseconds.
     pub txn_idle_ms: u64,
-    /// Longest such time that a client may ask for, in milliseconds.
+    /// Longest idle timeout that a client may request, in milliseconds.
     pub txn_idle_max_ms: u64,
     /// Maximum number of interactive transactions open on a node.
     pub txn_open: usize,
-    /// Maximum size of what these hold together.
+    /// Maximum total size of the interactive transactions open on a node.
     pub txn_open_bytes: u64,
     /// Maximum size of a body that is not streamed.
     pub body_bytes: u64,
-    /// Maximum size of a line of an import.
+    /// Maximum size of one line in an import.
     pub import_line_bytes: u64,
-    /// Default timeout of a request, in milliseconds.
+    /// Default request timeout, in milliseconds.
     pub deadline_default_ms: u64,
-    /// Longest timeout that a request may ask for, in milliseconds.
+    /// Maximum request timeout, in milliseconds.
     pub deadline_max_ms: u64,
-    /// Time that a client has to send a body or to receive a reply, in milliseconds. Large ones get more time, by
-    /// `body_min_rate`.
+    /// Time allowed for a client to send a body or read a response, in milliseconds. Large bodies
+    /// get extra time according to `body_min_rate`.
     pub body_base_ms: u64,
-    /// Bytes per second that a client must send or receive.
+    /// Minimum rate at which a client must send or read, in bytes per second.
     pub body_min_rate: u64,
-    /// How long a client may pause while it receives an export, in milliseconds.
+    /// How long a client may pause while reading an export, in milliseconds.
     pub export_pause_ms: u64,
-    /// Maximum number of requests that the node works on at the same time.
+    /// Maximum number of concurrent requests on the node.
     pub in_flight_requests: usize,
-    /// Maximum memory of all requests together: bodies, rows that are read, transactions in one request, and replies
-    /// until the client has received them.
+    /// Maximum total memory for requests: bodies, rows read, single-request transactions, and
+    /// responses that clients have not yet received.
     pub in_flight_bytes: u64,
 }
 
@@ -183,7 +184,7 @@ pub struct LimitsOut {
 pub struct VersionOut {
     /// Name of the program.
     pub name: &'static str,
-    /// Its version.
+    /// Version of the program.
     pub version: String,
     /// Version of this API.
     pub api: &'static str,
@@ -199,9 +200,9 @@ pub struct LiveOut {
 /// The node is ready for requests.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ReadyOut {
-    /// Always true; otherwise the reply is a problem.
+    /// Always true; a node that is not ready returns an error.
     pub ready: bool,
-    /// Name and state of each check, with `verbose`.
+    /// Name and state of each check; only with `verbose`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, String>,
 }
@@ -211,7 +212,7 @@ pub struct ReadyOut {
 pub struct RootOut {
     /// Name of the program.
     pub name: &'static str,
-    /// Its version.
+    /// Version of the program.
     pub version: String,
     /// Links by name.
     pub links: BTreeMap<&'static str, &'static str>,

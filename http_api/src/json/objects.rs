@@ -1,11 +1,11 @@
-//! Decoding as JSON means it, for whatever type serde decodes.
+//! A deserialiser wrapper that applies stricter JSON rules to any type.
 //!
-//! * A struct is an object. Serde takes an array of its fields as well, and so a body such as `[[]]` for a
-//!   request that nobody meant.
-//! * An enum is an object with one field, the name of its variant.
-//! * An error has a place: `then[0].put.ttl`. Serde knows only line and column.
-//! * The elements of all arrays are counted: `{"key":""}` takes ten times its length in memory.
-//! * So are the bytes of strings. What else a body has, such as spaces, is gone once it is decoded.
+//! * A struct must be an object. Serde also accepts an array of its fields, which would turn a body
+//!   such as `[[]]` into an unintended request.
+//! * An enum must be an object with a single field, named after the variant.
+//! * Errors carry a path, such as `then[0].put.ttl`. Serde reports only line and column.
+//! * Array elements are counted, because `{"key":""}` takes ten times its length in memory.
+//! * String bytes are counted too. Everything else, such as whitespace, is dropped by decoding.
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, IntoDeserializer, MapAccess, SeqAccess,
@@ -14,35 +14,35 @@ use serde::de::{
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Write as _};
 
-/// What is wrong with an object that should name a variant.
+/// The error for an enum object with no fields or more than one.
 pub(super) const ONE_FIELD: &str = "must have exactly one field";
 
-/// Where the decoder is; after an error, where that was.
+/// The decoder's current JSON path and size counters. After an error, the path is its location.
 #[derive(Debug)]
 pub(super) struct Place {
     path: RefCell<String>,
-    /// Array elements that may still follow. Decoding fails with the one that makes it 0.
+    /// Remaining budget of array elements. Decoding fails when it reaches 0.
     left: Cell<usize>,
-    /// What was decoded takes about so many bytes.
+    /// Approximate size in memory of the data decoded so far.
     bytes: Cell<u64>,
 }
 
-/// What an array element takes beside its strings.
+/// Estimated size of an array element, excluding its strings.
 const ELEMENT_BYTES: usize = 128;
 
 impl Place {
-    /// The begin of a document whose arrays have at most `max` elements together.
+    /// Starts a document that may contain at most `max` array elements in total.
     pub(super) fn new(max: usize) -> Self {
         let left = Cell::new(max.saturating_add(1));
         Self { path: RefCell::default(), left, bytes: Cell::default() }
     }
 
-    /// Did it have more elements?
+    /// Returns whether the element limit was exceeded.
     pub(super) fn is_full(&self) -> bool {
         self.left.get() == 0
     }
 
-    /// About how much memory the document takes, as far as it was decoded.
+    /// Returns the approximate size in memory of the data decoded so far.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.get()
     }
@@ -57,7 +57,7 @@ impl Place {
         !self.is_full()
     }
 
-    /// As people write it; empty for the whole document.
+    /// Returns the path in readable form. The root is the empty string.
     pub(super) fn into_text(self) -> String {
         let text = self.path.into_inner();
         text.strip_prefix('.').map(str::to_owned).unwrap_or(text)
@@ -67,18 +67,18 @@ impl Place {
         self.path.borrow().len()
     }
 
-    /// Back to a place that was `len` long.
+    /// Returns to the enclosing path of length `len`.
     fn leave(&self, len: usize) {
         self.path.borrow_mut().truncate(len);
     }
 
     fn enter(&self, part: fmt::Arguments<'_>) {
-        // Writing into a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = self.path.borrow_mut().write_fmt(part);
     }
 }
 
-/// Wraps a deserializer, and with it all that it hands out, so that the rules hold at any depth.
+/// Wraps a deserialiser and everything it produces, so that the rules apply at every depth.
 pub(super) struct AsJson<'p, T>(pub(super) T, pub(super) &'p Place);
 
 macro_rules! forward {
@@ -180,7 +180,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for AsJson<'_, S> {
     }
 }
 
-/// The visitor of an enum, which is shown an object.
+/// Feeds a single-field object to an enum's visitor.
 struct OneField<'p, V>(V, &'p Place);
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for OneField<'_, V> {
@@ -206,9 +206,9 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for OneField<'_, V> {
 struct Inside<'p, A> {
     inner: A,
     place: &'p Place,
-    /// Length of the place around them.
+    /// Length of the enclosing path.
     outside: usize,
-    /// Items so far.
+    /// Number of items read so far.
     count: usize,
 }
 
@@ -265,7 +265,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Inside<'_, A> {
     }
 }
 
-/// Reads the name of a field to the end of the place.
+/// Reads a field name and appends it to the path.
 struct Name<'p>(&'p Place);
 
 impl<'de> DeserializeSeed<'de> for Name<'_> {
@@ -280,7 +280,7 @@ impl Visitor<'_> for Name<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the name of a field")
+        f.write_str("a field name")
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<(), E> {

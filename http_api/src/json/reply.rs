@@ -1,4 +1,4 @@
-//! Bodies of replies of the raw space, and what all replies are made of.
+//! Common response types, and response bodies for the raw space.
 use crate::error::Problem;
 use crate::json::bytes::{BytesOut, Enc};
 use bytes::Bytes;
@@ -10,23 +10,23 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key, UnixMillis};
 use utoipa::ToSchema;
 
-/// Serializes a reply.
+/// Serialises a response to JSON.
 ///
 /// # Errors
-/// `NOT_UTF8`: bytes do not fit the encoding that was asked for, the only thing that can fail.
+/// `NOT_UTF8` if the requested encoding cannot represent some bytes. Nothing else can fail.
 pub fn to_json<T: Serialize>(reply: &T) -> Result<Vec<u8>, Problem> {
     serde_json::to_vec(reply).map_err(|error| Problem::new(Code::NotUtf8, error.to_string()))
 }
 
-/// The same as the body of a reply, which ends with a newline, for terminals. It has no spare memory: slow clients keep
-/// bodies for long, and only their length counts.
+/// Serialises a response body, with a trailing newline for terminals. The buffer has no spare
+/// capacity, because a slow client can hold it for a long time and only its length is accounted for.
 ///
 /// # Errors
 /// As [`to_json`].
 pub fn to_body<T: Serialize>(reply: &T) -> Result<Bytes, Problem> {
     let mut text = to_json(reply)?;
     text.push(b'\n');
-    // Copied, as allocators keep a block that is to shrink by less than half.
+    // Copy rather than shrink: allocators keep a block that shrinks by less than half.
     Ok(Bytes::copy_from_slice(&text))
 }
 
@@ -56,13 +56,13 @@ impl Serialize for Hex64 {
     }
 }
 
-/// The user's part of a stored key.
+/// Returns the user key within a stored key.
 #[must_use]
 pub fn user_part(key: &Key) -> Key {
     user_key(key).unwrap_or_default()
 }
 
-/// Milliseconds that a row has left at `now`.
+/// Returns the row's remaining TTL at `now`, in milliseconds.
 #[must_use]
 pub fn ttl_ms(row: &RawRow, now: UnixMillis) -> Option<u64> {
     row.expires_at.map(|at| at.get().saturating_sub(now.get()))
@@ -86,7 +86,7 @@ pub struct RowOut {
 }
 
 impl RowOut {
-    /// `row` as it is shown at `now`.
+    /// Converts `row`, computing its remaining TTL at `now`.
     #[must_use]
     pub fn new(row: RawRow, enc: Enc, keys_only: bool, now: UnixMillis) -> Self {
         let key = user_part(&row.key);
@@ -116,7 +116,7 @@ pub struct KeyWritten {
 pub enum ItemOut {
     /// The row.
     Found(RowOut),
-    /// There is none.
+    /// The key does not exist.
     Missing {
         /// Key.
         key: BytesOut,
@@ -128,7 +128,7 @@ pub enum ItemOut {
 /// Results of a batch read.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ItemsOut {
-    /// One result for each key, in the order of the request.
+    /// One result per key, in request order.
     pub items: Vec<ItemOut>,
 }
 
@@ -140,12 +140,12 @@ pub struct FailedKey {
     /// Stable error code.
     #[schema(value_type = String)]
     pub code: Code,
-    /// What went wrong, for people.
+    /// Human-readable error message.
     pub detail: String,
 }
 
 impl FailedKey {
-    /// For the stored `key`.
+    /// Converts a stored key and its error.
     #[must_use]
     pub fn new((key, error): (Key, ServiceError)) -> Self {
         let key = BytesOut::key(user_part(&key), Enc::Auto);
@@ -166,7 +166,7 @@ pub struct WrittenOut {
 /// Result of a batch delete.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeletedOut {
-    /// Number of keys that have no value now, including those that had none before.
+    /// Number of keys that are now absent, including any that did not exist.
     pub keys: u64,
     /// Keys that were not deleted, or may not have been.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -178,7 +178,7 @@ pub struct DeletedOut {
 pub struct TouchedOut {
     /// Number of keys that were changed.
     pub touched: usize,
-    /// Keys that have no value. They were not changed.
+    /// Keys that were skipped because they do not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<BytesOut>,
     /// New version of the keys; transactional space only.
@@ -193,20 +193,20 @@ pub struct TouchedOut {
 /// A page of rows.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PageOut {
-    /// Rows, in scan order. A page may have fewer than `limit`, or none, without being the last.
+    /// Rows, in scan order. A short or empty page is not necessarily the last.
     pub items: Vec<RowOut>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
-    /// Why the page ends: the `end` of the range, the `limit` on rows, the limit on `bytes`, or the `time`: half of
-    /// the request's `timeout` is over.
+    /// Why the page ended: `end` (end of the range), `limit` (row limit), `bytes` (size limit) or
+    /// `time` (half of the request's `timeout` has elapsed).
     pub stopped_by: &'static str,
 }
 
 /// Result of a compare-and-swap.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SwappedOut {
-    /// Whether the key was as expected, and therefore changed.
+    /// Whether the key matched `expect` and was changed.
     pub succeeded: bool,
     /// Previous value; null if there was none.
     pub previous: Option<BytesOut>,
@@ -215,7 +215,7 @@ pub struct SwappedOut {
 /// Result of a range deletion or its dry run.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RangeDeletedOut {
-    /// Number of Regions that deleted their part, or would.
+    /// Number of Regions that deleted their part of the range, or would in a dry run.
     pub regions: u64,
     /// Number of rows that would be deleted; only with `dry_run`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -230,7 +230,7 @@ pub struct RangeDeletedOut {
 pub struct ChecksumOut {
     /// Number of rows.
     pub rows: u64,
-    /// Bytes of keys and values.
+    /// Total size of the keys and values, in bytes.
     pub bytes: u64,
     /// XOR over rows of XXH3-64 of (key length as 4 bytes little endian, key, value).
     #[schema(value_type = String, example = "0a1b2c3d4e5f6071")]
@@ -251,7 +251,7 @@ pub struct ExportRow {
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<BytesOut>,
-    /// When the row expires, in milliseconds since 1970; absent if it never does.
+    /// When the row expires, in Unix milliseconds; absent if it never does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
 }
@@ -263,7 +263,7 @@ pub struct ExportEnd {
     pub done: bool,
     /// Number of rows in the export.
     pub rows: u64,
-    /// Checksum of all rows, computed as by `POST /v1/raw/checksum`.
+    /// Checksum of all rows, using the same algorithm as `POST /v1/raw/checksum`.
     #[schema(value_type = String)]
     pub checksum: Hex64,
     /// Timestamp of the read; transactional space only.
@@ -277,7 +277,7 @@ pub struct ExportEnd {
 pub struct Progress {
     /// Number of rows written so far.
     pub rows: u64,
-    /// Bytes of their keys and values.
+    /// Total size of the keys and values written, in bytes.
     pub bytes: u64,
 }
 
@@ -288,14 +288,14 @@ pub struct ImportEnd {
     pub done: bool,
     /// Number of rows written.
     pub rows: u64,
-    /// Bytes of their keys and values.
+    /// Total size of the keys and values written, in bytes.
     pub bytes: u64,
     /// Checksum of the imported rows.
     #[schema(value_type = String)]
     pub checksum: Hex64,
     /// Number of rows skipped because they had expired.
     pub expired: u64,
-    /// Whether the rows match the closing line of an export. False if there was no such line: a body that was cut
-    /// off between two lines then looks complete.
+    /// Whether the rows matched an export's closing line. False if there was no such line, in which
+    /// case truncation between two lines cannot be detected.
     pub verified: bool,
 }

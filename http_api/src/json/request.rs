@@ -1,4 +1,4 @@
-//! Bodies of requests.
+//! Request bodies for the raw space and the cluster, and those shared by both key spaces.
 use crate::json::bytes::BytesIn;
 use crate::json::formats::Duration;
 use serde::Deserialize;
@@ -8,30 +8,31 @@ use utoipa::ToSchema;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeysBody {
-    /// Keys, in the order of the reply.
+    /// Keys. Results are returned in the same order.
     #[schema(min_items = 1)]
     pub keys: Vec<BytesIn>,
 }
 
-/// Keys that get a new time to live.
+/// A new time to live for a set of keys.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TouchBody {
     /// Keys.
     pub keys: Vec<BytesIn>,
-    /// Time to live from now on, e.g. `30s`; `none`: the rows never expire.
+    /// New time to live, measured from now, e.g. `30s`, or `none` for no expiry.
     pub ttl: String,
 }
 
-/// Keys of the transactional space that get a new time to live.
+/// A new time to live for a set of keys in the transactional space.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KvTouchBody {
     /// Keys.
     pub keys: Vec<BytesIn>,
-    /// Time to live from now on, e.g. `30s`; `none`: the rows never expire.
+    /// New time to live, measured from now, e.g. `30s`, or `none` for no expiry.
     pub ttl: String,
-    /// Id of a lease: the rows are deleted when the lease ends. Without it, they no longer belong to any lease.
+    /// Id of a lease. The rows are deleted when it expires or is revoked. If omitted, they are
+    /// detached from any lease.
     pub lease: Option<String>,
 }
 
@@ -39,7 +40,7 @@ pub struct KvTouchBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PutBody {
-    /// Rows. If a key appears more than once, the last value counts.
+    /// Rows. If a key appears more than once, the last value wins.
     #[schema(min_items = 1)]
     pub items: Vec<RowIn>,
 }
@@ -57,7 +58,7 @@ pub struct RowIn {
     pub ttl: Option<String>,
 }
 
-/// A line of an import: a row of an export, or one written by hand.
+/// A line of an import: an exported or handwritten row.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRow {
@@ -65,10 +66,10 @@ pub struct ImportRow {
     pub key: BytesIn,
     /// Value.
     pub value: BytesIn,
-    /// Time to live, e.g. `30s`. Not together with `expires_at_ms`.
+    /// Time to live, e.g. `30s`. Cannot be combined with `expires_at_ms`.
     #[schema(value_type = Option<Duration>)]
     pub ttl: Option<String>,
-    /// When the row expires, in milliseconds since 1970. Expired rows are skipped.
+    /// When the row expires, in Unix milliseconds. Expired rows are skipped.
     pub expires_at_ms: Option<u64>,
 }
 
@@ -90,7 +91,7 @@ pub struct Trailer {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanBody {
-    /// Keys with this prefix. Not together with `start` and `end`.
+    /// Key prefix. Cannot be combined with `start` or `end`.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -98,7 +99,7 @@ pub struct ScanBody {
     pub end: Option<BytesIn>,
     /// Maximum number of rows.
     pub limit: Option<u64>,
-    /// Scan from the end of the range to its start.
+    /// Scan in descending key order.
     #[serde(default)]
     pub reverse: bool,
     /// Return keys without values.
@@ -117,7 +118,7 @@ pub struct ScanBody {
 pub struct CasBody {
     /// Key.
     pub key: BytesIn,
-    /// What the key must hold.
+    /// Expected state of the key.
     pub expect: Expect,
     /// The new value.
     pub put: Option<BytesIn>,
@@ -133,41 +134,41 @@ pub struct CasBody {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Expect {
-    /// No value.
+    /// The key must not exist.
     #[serde(default)]
     pub absent: bool,
-    /// Any value.
+    /// The key must exist, with any value.
     #[serde(default)]
     pub present: bool,
-    /// Exactly this value.
+    /// The key must have exactly this value.
     pub value: Option<BytesIn>,
 }
 
-/// A range to delete: `prefix`, or `start` and `end`. To leave out a bound, send `all` and `confirm`.
+/// A range to delete: `prefix`, or `start` and `end`. To omit a bound, send `all` and `confirm`.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteRangeBody {
-    /// Keys with this prefix.
+    /// Key prefix.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
     /// End of the range, exclusive.
     pub end: Option<BytesIn>,
-    /// Allow a range without `start` or `end`, which then reaches to that end of the key space.
+    /// Allow `start` or `end` to be omitted, leaving the range unbounded on that side.
     #[serde(default)]
     pub all: bool,
-    /// Name of the cluster, needed with `all`.
+    /// The cluster name. Required with `all`.
     pub confirm: Option<String>,
-    /// Only count the rows.
+    /// Count the rows without deleting them.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// A range: `prefix`, or `start` and `end`, or everything.
+/// A range: `prefix`, or `start` and `end`. Default: all keys.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RangeBody {
-    /// Keys with this prefix.
+    /// Key prefix.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -175,7 +176,7 @@ pub struct RangeBody {
     pub end: Option<BytesIn>,
 }
 
-/// The Store that gets a replica, loses its replica, or takes over leadership.
+/// The Store to add a replica to, remove a replica from, or transfer leadership to.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoreBody {
@@ -187,17 +188,17 @@ pub struct StoreBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveBody {
-    /// Store that loses its replica.
+    /// Id of the source Store.
     pub from: u64,
-    /// Store that gets the replica.
+    /// Id of the destination Store.
     pub to: u64,
 }
 
-/// A change of a Store.
+/// A change to a Store's state.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StorePatch {
-    /// `leaving`: move all its replicas away. `up`: let it take replicas again.
+    /// `leaving` moves all replicas off the Store; `up` lets it accept replicas again.
     #[schema(pattern = "^(up|leaving)$")]
     pub state: String,
 }

@@ -1,4 +1,4 @@
-//! Strict decoding: what is not known is refused, with the known name that looks most like it.
+//! Strict decoding: unknown names are rejected, and the closest known name is suggested.
 use crate::error::Problem;
 use crate::json::bytes::percent_decode;
 use crate::json::decode_error;
@@ -7,10 +7,10 @@ use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use troupe_types::Code;
 
-/// Names closer than this (0 to 1) are suggested.
+/// Minimum similarity (0 to 1) for a name to be suggested.
 const SIMILAR: f64 = 0.7;
 
-/// Array elements of a line.
+/// Maximum number of array elements in a line.
 const FEW_ELEMENTS: usize = 1024;
 
 /// Decodes a line of JSON. For bodies see [`crate::gate::call::Call::json`].
@@ -21,8 +21,8 @@ pub fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     from_json_within(body, FEW_ELEMENTS).map(|(read, _)| read)
 }
 
-/// Decodes a JSON body whose arrays have at most `max` elements together. Also returns about how many bytes the
-/// result takes in memory.
+/// Decodes a JSON body with at most `max` array elements in total. Also returns the result's
+/// approximate size in memory, in bytes.
 ///
 /// # Errors
 /// `BAD_JSON`, `UNKNOWN_FIELD` or `TOO_LARGE`.
@@ -37,7 +37,7 @@ pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<
     let place = Place::new(max);
     let read = T::deserialize(AsJson(&mut json, &place));
     if place.is_full() {
-        let detail = format!("the arrays of the body have more than {max} elements");
+        let detail = format!("the body has more than {max} array elements");
         let problem = Problem::new(Code::TooLarge, detail).with("what", "array_elements");
         return Err(problem.with("limit", max));
     }
@@ -45,7 +45,7 @@ pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<
     read.map_err(|error| decode_error::problem(&error, &place.into_text()))
 }
 
-/// The problem of a name that is not known.
+/// Returns the error for an unknown name, suggesting a similar one if possible.
 #[must_use]
 pub fn unknown(what: &'static str, name: &str, known: &[&str]) -> Problem {
     let name = &*shortened(name);
@@ -63,7 +63,7 @@ pub fn unknown(what: &'static str, name: &str, known: &[&str]) -> Problem {
     }
 }
 
-/// What a client sent, as far as it is worth repeating.
+/// Truncates client input for quoting in an error message.
 #[must_use]
 pub fn shortened(text: &str) -> Cow<'_, str> {
     const LONGEST: usize = 100;
@@ -79,12 +79,12 @@ fn similar<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     (best.0 >= SIMILAR).then_some(best.1)
 }
 
-/// The parameters of a URL's query, each at most once.
+/// A URL's query parameters, without duplicates.
 #[derive(Debug, Default)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Decodes `text` (what stands behind the `?`). As in forms, `+` is a space.
+    /// Parses the part of a URL after the `?`. As in HTML forms, `+` stands for a space.
     ///
     /// # Errors
     /// `BAD_ENCODING`, `UNKNOWN_FIELD` for a name that is not in `known`, `BAD_PARAMETER` for a name
@@ -105,13 +105,13 @@ impl Query {
         Ok(Self(all))
     }
 
-    /// The value of `name`, if it was given.
+    /// Returns the value of `name`, if it was given.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
-    /// The number `name`, from `low` to `high`.
+    /// Parses `name` as an integer in `low..=high`.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -120,7 +120,7 @@ impl Query {
         in_range(name, text.parse().ok(), low, high).map(Some)
     }
 
-    /// The switch `name`: absent, or given with no value, `true`, `1`, `false` or `0`.
+    /// Parses `name` as a flag: true for no value, `true` or `1`; false if absent, `false` or `0`.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -135,7 +135,7 @@ impl Query {
         }
     }
 
-    /// One of several names, turned into a value by `from_name`.
+    /// Parses `name` as one of `known`, converting it with `from_name`.
     ///
     /// # Errors
     /// `BAD_PARAMETER` with a suggestion.
@@ -150,7 +150,7 @@ impl Query {
     }
 }
 
-/// The problem of a value that is none of `known`.
+/// Returns the error for a value that is not in `known`.
 #[must_use]
 pub fn not_one_of(name: &str, text: &str, known: &[&str]) -> Problem {
     let mut detail =
@@ -161,7 +161,7 @@ pub fn not_one_of(name: &str, text: &str, known: &[&str]) -> Problem {
     Problem::bad_parameter(name, detail)
 }
 
-/// Checks that a number was given and lies in its range.
+/// Checks that `number` is present and in `low..=high`.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.

@@ -1,4 +1,4 @@
-//! Bodies of replies about traces.
+//! Response bodies for traces.
 use crate::json::reply::Hex64;
 use serde::Serialize;
 use troupe_actors::trace::assemble::{Missing, Party, TraceSpan};
@@ -6,13 +6,13 @@ use troupe_actors::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 use utoipa::ToSchema;
 
-/// A trace that this node has spans of.
+/// A trace with spans on this node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TraceSummary {
-    /// Id.
+    /// Trace id.
     #[schema(value_type = String)]
     pub id: Hex64,
-    /// When its first span began, in milliseconds since 1970.
+    /// When its first span began, in Unix milliseconds.
     pub started_ms: u64,
     /// Number of its spans on this node.
     pub spans: usize,
@@ -50,7 +50,7 @@ pub struct PartyOut {
 impl From<&Party> for PartyOut {
     fn from(party: &Party) -> Self {
         let Party { node, place } = party;
-        // Actors of a Store are called `store-1/region-7`.
+        // A Store's actors have names such as `store-1/region-7`.
         let number = |kind: &str| {
             let mut parts = place.name.split('/');
             parts.find_map(|part| part.strip_prefix(kind)?.strip_prefix('-')?.parse().ok())
@@ -65,7 +65,7 @@ impl From<&Party> for PartyOut {
     }
 }
 
-/// A message, or work done for it.
+/// A span: one message, or work done on its behalf.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SpanOut {
     /// Position in the trace.
@@ -76,7 +76,7 @@ pub struct SpanOut {
     /// Ids of other spans that it also served.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<usize>,
-    /// Other traces that it also served, as one disk sync serves many writes.
+    /// Other traces that it also served. For example, one disk sync serves many writes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub shared_with: Vec<Hex64>,
@@ -85,7 +85,7 @@ pub struct SpanOut {
     pub kind: &'static str,
     /// Name of the message, request or work.
     pub name: String,
-    /// Details that the name does not show.
+    /// Additional details.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub about: String,
     /// Sender.
@@ -98,7 +98,7 @@ pub struct SpanOut {
     pub sent_us: u64,
     /// When work on it began, in microseconds since the trace began.
     pub began_us: u64,
-    /// When it was done, in microseconds since the trace began.
+    /// When work on it finished, in microseconds since the trace began.
     pub done_us: u64,
 }
 
@@ -135,19 +135,19 @@ const fn kind_name(kind: SpanKind) -> &'static str {
     }
 }
 
-/// A node whose clock had to be corrected: messages seemed to arrive before they were sent.
+/// A node whose clock was corrected because messages appeared to arrive before they were sent.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClockOut {
     /// Id of the node.
     pub node: u64,
-    /// Microseconds added to its times.
+    /// Microseconds added to the node's timestamps.
     pub corrected_us: i64,
 }
 
-/// Spans that should be in the trace.
+/// Spans that are missing from the trace.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MissingOut {
-    /// The node that should have them, if that is known.
+    /// The node that should have them, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
     /// Why they are missing.
@@ -163,10 +163,10 @@ impl From<&Missing> for MissingOut {
 /// A trace.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TraceOut {
-    /// Id.
+    /// Trace id.
     #[schema(value_type = String)]
     pub id: Hex64,
-    /// Spans in the order in which they began. Each comes after its cause.
+    /// Spans, ordered by start time. A span always follows its cause.
     pub spans: Vec<SpanOut>,
     /// Nodes whose clocks were corrected.
     pub clocks: Vec<ClockOut>,
@@ -175,7 +175,7 @@ pub struct TraceOut {
 }
 
 impl TraceOut {
-    /// The trace `id`.
+    /// Converts an assembled trace.
     #[must_use]
     pub fn new(id: u64, trace: &Trace) -> Self {
         let clock = |(node, by): &(NodeId, i64)| ClockOut { node: node.get(), corrected_us: *by };

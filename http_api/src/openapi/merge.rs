@@ -1,14 +1,15 @@
-//! Makes schemas plainer than they are derived, for clients and their generators.
+//! Flattens derived schemas for the benefit of clients and code generators.
 //!
-//! Serde's enums of objects become `oneOf`. That does not help clients: a missing row also fits the schema of a
-//! row, and generators make unions of nameless classes. One object with the fields of all is plain to everybody.
+//! An enum of objects derives to `oneOf`, which is awkward: a missing row also matches the row
+//! schema, and generators emit unions of anonymous classes. A single object with the fields of all
+//! variants is easier to use.
 use std::collections::BTreeMap;
 use utoipa::openapi::schema::{AdditionalProperties, Object, ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{RefOr, Schema};
 
 pub(super) type ByName = BTreeMap<String, RefOr<Schema>>;
 
-/// Merges each schema that is a `oneOf` of objects, and describes fields that may be null.
+/// Merges each `oneOf` of objects into one object, and exposes descriptions of nullable fields.
 pub(super) fn merge(schemas: &ByName) -> ByName {
     let merged = |(name, schema): (&String, &RefOr<Schema>)| {
         let schema = one_object(schema, schemas).map_or_else(|| schema.clone(), RefOr::from);
@@ -17,8 +18,8 @@ pub(super) fn merge(schemas: &ByName) -> ByName {
     schemas.iter().map(merged).collect()
 }
 
-/// A reference that may be null is a `oneOf`, which has the description of the field inside, where generators do
-/// not look for it.
+/// Moves the description of each nullable reference up to its enclosing `oneOf`, where generators
+/// look for it.
 fn describe_nullable_fields(mut schema: RefOr<Schema>) -> RefOr<Schema> {
     if let RefOr::T(Schema::Object(object)) = &mut schema {
         for field in object.properties.values_mut() {
@@ -46,7 +47,7 @@ fn one_object(schema: &RefOr<Schema>, all: &ByName) -> Option<Object> {
             whole = whole.required(name);
         }
     }
-    // An enum whose variants are named by their one field.
+    // An externally tagged enum: each variant is identified by its only field.
     if parts.iter().all(|part| part.properties.len() == 1 && part.required.len() == 1) {
         let closed = AdditionalProperties::<Schema>::FreeForm(false);
         whole = whole.min_properties(Some(1)).max_properties(Some(1));

@@ -1,4 +1,4 @@
-//! The document is complete, because it comes from the table of routes; the rest is checked here.
+//! Checks the properties of the OpenAPI document that generating it does not already guarantee.
 use super::{described, document, shown_path};
 use crate::routes;
 use serde_json::Value;
@@ -18,7 +18,7 @@ fn every_operation_is_described() {
         let path = shown_path(operation.path);
         let shown = &document["paths"][&path][operation.verb.as_str().to_ascii_lowercase()];
         assert_eq!(shown["operationId"], operation.name, "{path}");
-        assert!(names.insert(operation.name), "{} is there twice", operation.name);
+        assert!(names.insert(operation.name), "duplicate operation {}", operation.name);
         for field in ["summary", "description", "x-curl"] {
             assert!(shown[field].as_str().is_some_and(|text| text.len() > 5), "{path}: {field}");
         }
@@ -32,7 +32,7 @@ fn every_operation_is_described() {
         let path_params = path.matches('{').count();
         let parameters = shown["parameters"].as_array().unwrap();
         let in_path = parameters.iter().filter(|parameter| parameter["in"] == "path").count();
-        assert_eq!(path_params, in_path, "{path}: parameters of the path");
+        assert_eq!(path_params, in_path, "{path}: path parameters");
     }
     let shown: usize =
         document["paths"].as_object().unwrap().values().map(|i| i.as_object().unwrap().len()).sum();
@@ -64,7 +64,7 @@ fn every_reference_leads_somewhere() {
     }
 }
 
-/// The same idea has the same name in every reply: what stands here has another one.
+/// Each concept has one name in every response, so the retired synonyms must not reappear.
 #[test]
 fn fields_have_the_names_that_were_agreed() {
     let document = json();
@@ -89,7 +89,7 @@ fn properties(schema: &Value, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Steps of transactions were described as steps of operators, which had the same name.
+/// Regression test: transaction steps got the schema of operator steps, which had the same name.
 #[test]
 fn a_name_stands_for_one_schema() {
     let mut schemas = Vec::new();
@@ -103,7 +103,7 @@ fn a_name_stands_for_one_schema() {
     }
 }
 
-/// Generators make one class of each, with fields that may be absent.
+/// Generators then emit one class per enum, with optional fields.
 #[test]
 fn objects_of_which_one_holds_are_one_object() {
     let schemas = &json()["components"]["schemas"];

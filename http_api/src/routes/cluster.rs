@@ -16,14 +16,13 @@ use troupe_types::{Code, StoreId};
 
 const STORE: Param = path("id", Holds::Number, "Id of the Store.");
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/cluster",
         name: "cluster",
         tag: "cluster",
-        summary: "The cluster",
-        about: "Its nodes, and the leader of the Placement Driver.",
+        summary: "Describe the cluster",
+        about: "Returns the cluster's nodes and the Placement Driver's leader.",
         replies: &[Reply {
             status: 200,
             about: "The cluster.",
@@ -38,8 +37,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/stores",
         name: "stores",
         tag: "cluster",
-        summary: "All Stores",
-        about: "Each Store with its last report.",
+        summary: "List Stores",
+        about: "Returns every Store with its latest statistics.",
         replies: &[Reply {
             status: 200,
             about: "The Stores.",
@@ -54,8 +53,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/stores/{id}",
         name: "store",
         tag: "cluster",
-        summary: "One Store",
-        about: "The Store with its last report.",
+        summary: "Get a Store",
+        about: "Returns the Store with its latest statistics.",
         params: &[STORE],
         replies: &[Reply {
             status: 200,
@@ -74,8 +73,8 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "cluster",
         summary: "Drain a Store, or stop draining it",
         about: "`{\"state\":\"leaving\"}` moves all its replicas to other Stores; GET shows how many are left. \
-                It is refused if too few nodes would remain for the replicas of a Region. `{\"state\":\"up\"}` \
-                lets the Store take replicas again.",
+                The request is rejected if too few nodes would remain for a Region's replicas. `{\"state\":\"up\"}` \
+                lets the Store accept replicas again.",
         params: &[STORE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<StorePatch>),
@@ -96,7 +95,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "store_remove",
         tag: "cluster",
         summary: "Remove a Store",
-        about: "The Store must have been drained and hold no replicas. Its id is never used again.",
+        about: "The Store must have been drained and hold no replicas. Its id is never reused.",
         params: &[STORE],
         replies: &[Reply {
             status: 200,
@@ -114,7 +113,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "timestamps",
         tag: "cluster",
         summary: "Get timestamps",
-        about: "Each timestamp is larger than all that were issued before, even after a failover.",
+        about: "Timestamps are strictly increasing, even across a failover.",
         params: &[query(
             "count",
             Holds::Range(1, 1024),
@@ -136,7 +135,7 @@ async fn cluster(call: Call) -> Answer {
     ok(&ClusterOut::from(&pd::cluster(&call).await?))
 }
 
-/// A Store that was silent for longer is not alive.
+/// Returns how long a Store may go without reporting and still count as alive.
 fn silence_ms(call: &Call) -> u64 {
     let silence = call.state.parts.config.pd.store_silent_after;
     u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! Documentation that works offline: the OpenAPI document, its page, and a page for each code.
+//! Offline documentation: the OpenAPI document, Swagger UI and a page for each error code.
 use super::Answer;
 use super::operation::{Content, Holds, Operation, READ, Reply, path};
 use crate::error::Problem;
@@ -10,10 +10,10 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use std::sync::Arc;
 use troupe_types::Code;
 
-/// Policy of our own pages: nothing but their own styles.
+/// Content security policy for our own pages: inline styles only.
 const CSP_PLAIN: &str = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; \
      form-action 'none'; frame-ancestors 'none'";
-/// Policy of Swagger UI, which sets styles from its scripts and draws from `data:` URLs.
+/// Content security policy for Swagger UI, which sets styles from scripts and uses `data:` images.
 const CSP_SWAGGER: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
      img-src 'self' data:; font-src 'self'; connect-src 'self'; base-uri 'none'; \
      form-action 'none'; frame-ancestors 'none'";
@@ -23,7 +23,7 @@ const PAGE: Reply = Reply { status: 200, about: "A page.", content: Content::Tex
 
 const FILE: Reply = Reply {
     status: 200,
-    about: "The page, or one of its files.",
+    about: "The page, or one of its assets.",
     content: Content::OneOf(&[
         Content::Text("text/html"),
         Content::Text("text/css"),
@@ -32,14 +32,13 @@ const FILE: Reply = Reply {
     ]),
 };
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/openapi.json",
         name: "openapi",
         tag: "docs",
-        summary: "This document",
-        about: "OpenAPI 3.1, generated from the table of routes.",
+        summary: "Get this document",
+        about: "Returns the OpenAPI 3.1 document, which is generated from the route table.",
         replies: &[Reply { status: 200, about: "The document.", content: Content::Document }],
         curl: "curl localhost:20180/openapi.json",
         route: || web::get().to(openapi),
@@ -65,7 +64,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "docs_errors",
         tag: "docs",
         summary: "List error codes",
-        about: "All error codes. Each links to its cause and remedy.",
+        about: "Lists all error codes, with links to their causes and remedies.",
         replies: &[PAGE],
         curl: "curl localhost:20180/docs/errors",
         route: || web::get().to(all_errors),
@@ -88,9 +87,9 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/docs/{file:.*}",
         name: "docs",
         tag: "docs",
-        summary: "The documentation",
+        summary: "Browse the documentation",
         about: "Swagger UI, served from the binary, so it works offline.",
-        params: &[path("file", Holds::Text, "A file of the page; empty for the page itself.")],
+        params: &[path("file", Holds::Text, "Name of an asset; empty for the page itself.")],
         replies: &[FILE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/",
@@ -108,7 +107,7 @@ async fn to_docs(_call: Call) -> Answer {
     Ok(HttpResponse::PermanentRedirect().insert_header((header::LOCATION, "/docs/")).finish())
 }
 
-/// A page with the headers that keep others from using it.
+/// Starts a page response with security headers.
 fn page(policy: &'static str) -> HttpResponseBuilder {
     let mut reply = HttpResponse::Ok();
     reply.insert_header((header::CONTENT_SECURITY_POLICY, policy));

@@ -1,4 +1,4 @@
-//! `/v1/gc`: which old versions may be collected.
+//! `/v1/gc`: the safe points and barriers that control garbage collection.
 use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, path, schema};
 use super::{Answer, ok};
 use crate::error::Problem;
@@ -27,15 +27,14 @@ const STATE: &[Reply] = &[Reply {
     content: Content::Json(schema::<GcOut>),
 }];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/gc",
         name: "gc",
         tag: "gc",
-        summary: "Safe points and barriers",
-        about: "Reads before `txn_safe_point` are refused. Versions that were replaced before `gc_safe_point` \
-                may have been collected.",
+        summary: "Get safe points and barriers",
+        about: "Reads before `txn_safe_point` are rejected. Versions that were replaced before `gc_safe_point` \
+                may have been garbage-collected.",
         replies: STATE,
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/gc",
@@ -47,10 +46,10 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/gc",
         name: "gc_advance",
         tag: "gc",
-        summary: "Move the safe point",
-        about: "Lets versions be collected that were replaced before this time, unless a barrier keeps them. The \
-                safe point never moves back. Collection begins once every Store knows the new safe point and no \
-                older lock is left.",
+        summary: "Advance the safe point",
+        about: "Allows versions replaced before this time to be garbage-collected, unless a barrier protects \
+                them. The safe point never moves back. Collection begins once every Store has the new safe \
+                point and no older locks remain.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<GcBody>),
         replies: STATE,
@@ -66,8 +65,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "gc_barrier_put",
         tag: "gc",
         summary: "Keep old versions",
-        about: "Sets a barrier: versions from `at` on are kept until `ttl` has passed or the barrier is removed. \
-                Refused if `at` is before the safe point.",
+        about: "Sets a barrier: versions from `at` onwards are kept until `ttl` elapses or the barrier is \
+                removed. Rejected if `at` is before the safe point.",
         params: &[SERVICE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<BarrierBody>),
@@ -142,6 +141,6 @@ fn service_of(request: &HttpRequest) -> Result<String, Problem> {
     if (1..=LONGEST_NAME).contains(&name.len()) && name.bytes().all(plain) {
         return Ok(name.to_owned());
     }
-    let detail = "the name of a service must have 1 to 64 letters, digits, `-`, `_` or `.`";
+    let detail = "a service name must consist of 1 to 64 letters, digits, `-`, `_` or `.`";
     Err(Problem::bad_parameter("service", detail))
 }

@@ -1,4 +1,4 @@
-//! `/v1/kv/{get,put,delete,import}`: several keys of the transactional space.
+//! `/v1/kv/{get,put,delete,import}`: batch operations on the transactional space.
 use super::kv_key::{IDEMPOTENCY, TXN_ERRORS};
 use super::operation::{Content, ENC, Operation, READ, Reply, Verb, schema};
 use super::{Answer, VERSION, decimal, json_rows, json_with, raw_import};
@@ -16,7 +16,6 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Code, Key};
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -24,7 +23,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_batch_get",
         tag: "kv",
         summary: "Read several keys",
-        about: "All keys are read from the same snapshot, `read_ts`. Results are in the order of the request.",
+        about: "All keys are read from the same snapshot, `read_ts`. Results are in request order.",
         params: &[ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KvGetBody>),
@@ -75,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_batch_delete",
         tag: "kv",
         summary: "Delete several keys",
-        about: "Atomic. `keys` counts all keys that have no value now, including those that had none before.",
+        about: "Atomic. `keys` counts all keys that are now absent, including any that did not exist.",
         params: &[IDEMPOTENCY],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KeysBody>),
@@ -96,14 +95,14 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_import",
         tag: "kv",
         summary: "Import rows",
-        about: "Works like the import into the raw space, and accepts exports of both spaces. Rows are written \
-                in transactions of up to 512; the import as a whole is not atomic.",
+        about: "Works like the raw import, and accepts exports from either key space. Rows are written \
+                in transactions of up to 512 rows; the import as a whole is not atomic.",
         params: &[raw_import::VERIFY],
         body: BodyKind::Lines,
         takes: Content::Lines(schema::<ImportRow>),
         replies: &[Reply {
             status: 200,
-            about: "Lines of progress, and the result.",
+            about: "Progress lines, followed by the result.",
             content: Content::Lines(schema::<ImportLine>),
         }],
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],

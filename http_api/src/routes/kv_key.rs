@@ -1,4 +1,4 @@
-//! `/v1/kv/keys/{key}`: one key of the transactional space. Each write is a transaction of its own.
+//! `/v1/kv/keys/{key}`: a single key in the transactional space. Each write is its own transaction.
 use super::operation::{
     Content, ENC, Holds, Operation, Param, READ, Reply, Verb, header_like as head, path, query,
     schema,
@@ -23,7 +23,6 @@ use troupe_types::txn::session::{
 use troupe_types::{Code, Key, Timestamp};
 
 pub(super) const PATH: &str = "/v1/kv/keys/{key:.*}";
-/// What stands in front of the key.
 pub(super) const BEFORE_KEY: &str = "/v1/kv/keys/";
 
 pub(super) const KEY: Param =
@@ -33,19 +32,19 @@ pub(super) const KENC: Param = query(
     Holds::Choice(KEY_ENCODINGS),
     "Encoding of the key, if not percent-encoded UTF-8.",
 );
-/// A version, with or without its quotes, or any.
+/// Matches `*` or a version, optionally quoted.
 const A_VERSION: &str = r#"^(\*|"?[0-9]{1,20}"?)$"#;
-/// A name for a request, with or without quotes.
+/// Matches an idempotency key, optionally quoted.
 const KEY_ONCE: &str = r#"^("[!#-~]{1,255}"|[!#-~]{1,255})$"#;
 pub(super) const IF_MATCH: Param =
-    head("If-Match", A_VERSION, "Only if the key has this version. `*`: only if it has a value.");
-/// Of operations that take effect once.
+    head("If-Match", A_VERSION, "Require the key to have this version or, with `*`, to exist.");
+/// Listed by the operations that deduplicate retries.
 pub(super) const IDEMPOTENCY: Param = head(
     "Idempotency-Key",
     KEY_ONCE,
-    "A request takes effect once, even if it is sent several times with the same key within 24 hours.",
+    "Makes the request take effect only once, even if it is retried with the same key within 24 hours.",
 );
-/// Codes that every transaction may end with.
+/// Codes that any transaction may fail with.
 pub(super) const TXN_ERRORS: &[Code] = &[
     Code::BadJson,
     Code::BadEncoding,
@@ -80,7 +79,7 @@ const WRITE_ERRORS: &[Code] = &[
     Code::PdUnavailable,
 ];
 
-/// The same, where the key must have a value.
+/// The write errors, plus `KEY_NOT_FOUND` because the key must exist.
 pub(super) const TOUCH_ERRORS: &[Code] = &[
     Code::KeyNotFound,
     Code::CasMismatch,
@@ -95,7 +94,6 @@ pub(super) const TOUCH_ERRORS: &[Code] = &[
     Code::PdUnavailable,
 ];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Get,
@@ -103,16 +101,16 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_key_get",
         tag: "kv",
         summary: "Read a key",
-        about: "Returns the current value, or with `at` the value at that time; as JSON, or with `raw` (or \
-                `Accept: application/octet-stream`) as bytes. HEAD returns only the headers. `ETag` is the \
-                version.",
+        about: "Returns the current value, or the value as of `at`. The response is JSON unless `raw` or \
+                `Accept: application/octet-stream` selects the bare value. HEAD returns only the headers. \
+                `ETag` is the version.",
         params: &[
             KEY,
             KENC,
             query(
                 "at",
                 Holds::Time,
-                "Read the past: a timestamp, an RFC 3339 time, or an age such as `-5s`.",
+                "Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`.",
             ),
             query("raw", Holds::Switch, "Return the bytes of the value instead of JSON."),
             ENC,
@@ -153,17 +151,17 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_key_put",
         tag: "kv",
         summary: "Write a key",
-        about: "The body is the value, whatever its content type. The reply is 200 even if the key is new, since \
-                a write without a condition does not read the key first. With `created` or `If-None-Match: *`, \
-                it is 201 for a new key.",
+        about: "The body is the value, regardless of content type. The status is 200 even for a new key, because \
+                an unconditional write does not read the key first. With `created` or `If-None-Match: *`, \
+                a new key returns 201.",
         params: &[
             KEY,
             KENC,
             query("ttl", Holds::Duration, "Time to live, e.g. `30s`."),
-            query("lease", Holds::Text, "Id of a lease: the row is deleted when the lease ends."),
+            query("lease", Holds::Text, "Id of a lease. The row is deleted along with the lease."),
             query("created", Holds::Switch, "Return 201 if the key is new. This costs a read."),
             IF_MATCH,
-            head("If-None-Match", A_VERSION, "`*`: only if the key has no value."),
+            head("If-None-Match", A_VERSION, "With `*`, write only if the key does not exist."),
             IDEMPOTENCY,
         ],
         body: BodyKind::Value,
@@ -188,11 +186,11 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_key_delete",
         tag: "kv",
         summary: "Delete a key",
-        about: "Succeeds even if the key has no value. `version` is the commit timestamp of the deletion.",
+        about: "Succeeds even if the key does not exist. `version` is the commit timestamp of the deletion.",
         params: &[KEY, KENC, IF_MATCH, IDEMPOTENCY],
         replies: &[Reply {
             status: 200,
-            about: "The key has no value now.",
+            about: "The key is now absent.",
             content: Content::Json(schema::<KvWritten>),
         }],
         errors: WRITE_ERRORS,
@@ -274,7 +272,7 @@ pub(super) fn written(
     json_with(reply, &KvWritten { key, version, committed_at: at.into() })
 }
 
-/// What the first step, a `get`, has found; `None`: the key has no value.
+/// Returns the version read by the first step, a `get`, or `None` if the key does not exist.
 fn found_version(outcome: &OneShotOutcome) -> Option<Timestamp> {
     match outcome.results.first() {
         Some(TxnOpResult::Value(Some(row))) => Some(row.commit_ts),
@@ -282,14 +280,14 @@ fn found_version(outcome: &OneShotOutcome) -> Option<Timestamp> {
     }
 }
 
-/// A transaction under a condition, which reads the version that is there if it does not hold.
+/// Builds a transaction guarded by `condition`, which reads the current version if that fails.
 pub(super) fn conditional(key: Key, condition: Option<Condition>) -> OneShot {
     let Some(condition) = condition else { return OneShot::default() };
     let otherwise = vec![TxnOp::Get { key: key.clone(), for_update: false, keys_only: true }];
     OneShot { conditions: vec![TxnCompare { key, condition }], otherwise, ..OneShot::default() }
 }
 
-/// Runs `one`, whose condition is about `key`.
+/// Runs `one`, reporting a failed condition as a mismatch on `key`.
 pub(super) async fn write(call: &Call, key: &Key, one: OneShot) -> Result<OneShotOutcome, Problem> {
     let outcome = call.service().txn_once(one, &call.options()).await?;
     if outcome.succeeded {
@@ -303,7 +301,7 @@ fn quoted(version: Timestamp) -> HeaderValue {
     HeaderValue::try_from(format!("\"{version}\"")).expect("invariant: decimal digits")
 }
 
-/// What a condition names.
+/// The value of an `If-Match` or `If-None-Match` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Named {
     Any,
@@ -316,7 +314,7 @@ impl Named {
     }
 }
 
-/// One version, with or without its quotes.
+/// Parses a header that holds `*` or a single version, optionally quoted.
 fn read_version(headers: &HeaderMap, name: &'static str) -> Result<Option<Named>, Problem> {
     let Some(text) = header_text(headers, name)? else { return Ok(None) };
     let bare = text.trim();
@@ -341,7 +339,7 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Option<Condition>, Proble
         (None, Some(Named::Any)) => Ok(Some(Condition::Exists(false))),
         (None, Some(Named::Version(at))) => Ok(Some(Condition::Version(Comparison::Ne, at))),
         (Some(_), Some(_)) => {
-            let detail = "give either If-Match or If-None-Match";
+            let detail = "specify either If-Match or If-None-Match, not both";
             Err(Problem::bad_parameter("if-match", detail))
         }
     }

@@ -19,12 +19,10 @@ use troupe_types::key::successor;
 use troupe_types::txn::MvccHistory;
 use troupe_types::{Code, KeyRange, Timestamp};
 
-/// What stands in front of the key.
 const BEFORE_KEY: &str = "/v1/kv/history/";
 /// Rows counted at a time.
 const PAGE_ROWS: u32 = 10_000;
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -32,8 +30,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_delete_range",
         tag: "kv",
         summary: "Delete a range",
-        about: "Needs `prefix`, or both `start` and `end`. To delete without one of these bounds, or the whole \
-                transactional space, add `\"all\":true` and the cluster's name as `confirm`. With `dry_run`, \
+        about: "Requires `prefix`, or both `start` and `end`. To delete an unbounded range or the whole \
+                transactional space, add `\"all\":true` and set `confirm` to the cluster name. With `dry_run`, \
                 rows are only counted. Rows are deleted in several transactions; the deletion as a whole is not \
                 atomic.",
         body: BodyKind::Json,
@@ -41,12 +39,12 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[
             Reply {
                 status: 200,
-                about: "Deleted, or counted.",
+                about: "Deleted, or counted in a dry run.",
                 content: Content::Json(schema::<KvRangeDeleted>),
             },
             Reply {
                 status: 207,
-                about: "Partly deleted; send the request again for the rest.",
+                about: "Partly deleted; retry to delete the rest.",
                 content: Content::Json(schema::<KvRangeDeleted>),
             },
         ],
@@ -71,9 +69,9 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/kv/history/{key:.*}",
         name: "kv_history",
         tag: "kv",
-        summary: "Versions and lock of a key",
-        about: "Everything that is stored about the key: its lock, and its commit records, newest first, unless \
-                they have been collected.",
+        summary: "Get a key's history",
+        about: "Returns everything stored for the key: its lock, and the commit records that have not been \
+                garbage-collected, newest first.",
         params: &[
             path("key", Holds::Text, "The key, as in `/v1/kv/keys/{key}`."),
             query(
@@ -112,7 +110,7 @@ async fn delete_range(call: Call, body: Body) -> Answer {
     batch_reply(outcome, |rows, failed| json(status(&failed), &KvRangeDeleted { rows, failed }))
 }
 
-/// Rows of one moment.
+/// Counts the rows in `range` in a single snapshot.
 async fn count(call: &Call, mut range: KeyRange) -> Result<u64, Problem> {
     let scan = ScanOptions {
         limit: PAGE_ROWS,
@@ -150,7 +148,7 @@ async fn history(request: HttpRequest, call: Call) -> Answer {
     json_rows(&call, HttpResponse::Ok(), history, show).await
 }
 
-/// Where the versions that were left out begin.
+/// Returns the timestamp at which the next page starts, if the history was truncated.
 fn older(history: &MvccHistory) -> Option<Timestamp> {
     let last = history.versions.last().filter(|_| history.is_cut)?;
     last.commit_ts.get().checked_sub(1).map(Timestamp)

@@ -1,4 +1,4 @@
-//! `/v1/kv/scan`: rows of a range of the transactional space, all of one moment; by pages or as a stream.
+//! `/v1/kv/scan`: reads a range of the transactional space from one snapshot, paged or streamed.
 use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, query, schema};
 use super::raw_scan::NDJSON;
 use super::{Answer, READ_TS, accepts, decimal, json_rows};
@@ -18,8 +18,8 @@ use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;
 
-const ABOUT: &str = "Keys are sorted by their bytes. All pages read the snapshot of the first one, `read_ts`; \
-                     once that is older than the safe point (`GET /v1/gc`), the reply is 410. With `Accept: \
+const ABOUT: &str = "Keys are sorted in byte order. All pages read the same snapshot, `read_ts`; \
+                     once it is older than the safe point (`GET /v1/gc`), the status is 410. With `Accept: \
                      application/x-ndjson`, the whole range is returned as a stream with one row per line, which \
                      an import accepts; the last line is \
                      `{\"done\":true,\"rows\":…,\"checksum\":…,\"read_ts\":…}`, or `{\"error\":{…}}` if the \
@@ -47,17 +47,17 @@ const REPLIES: &[Reply] = &[Reply {
 }];
 
 const PARAMS: &[Param] = &[
-    query("prefix", Holds::Text, "Keys with this prefix."),
+    query("prefix", Holds::Text, "Only keys with this prefix."),
     query("start", Holds::Text, "Start of the range, inclusive."),
     query("end", Holds::Text, "End of the range, exclusive."),
     query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
     query("limit", Holds::Number, "Maximum number of rows."),
-    query("reverse", Holds::Switch, "Scan from the end of the range to its start."),
+    query("reverse", Holds::Switch, "Scan in descending key order."),
     query("keys_only", Holds::Switch, "Return keys without values."),
     query(
         "at",
         Holds::Time,
-        "Read the past: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.",
+        "Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.",
     ),
     query(
         "cursor",
@@ -67,7 +67,6 @@ const PARAMS: &[Param] = &[
     ENC,
 ];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Get,

@@ -1,4 +1,4 @@
-//! `/v1/leases`: keys that end together.
+//! `/v1/leases`: groups of keys that expire together.
 use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, path, schema};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::{Answer, json_rows, json_with, ok};
@@ -23,7 +23,6 @@ const WRITE_ERRORS: &[Code] =
     &[Code::LeaseNotFound, Code::LockWaitTimeout, Code::TxnOutcomeUnknown, Code::PdUnavailable];
 const READ_ERRORS: &[Code] = &[Code::LeaseNotFound, Code::BadCursor, Code::PdUnavailable];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -31,8 +30,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_grant",
         tag: "lease",
         summary: "Grant a lease",
-        about: "It ends `ttl` after the last keepalive. Keys that are written with `lease` belong to it and are \
-                deleted when it ends.",
+        about: "The lease expires `ttl` after its last keepalive. Keys written with `lease` are attached to it, \
+                and are deleted when it expires or is revoked.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<LeaseBody>),
         replies: &[Reply {
@@ -52,7 +51,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_list",
         tag: "lease",
         summary: "List leases",
-        about: "Lists all leases that have not ended.",
+        about: "Lists all active leases.",
         params: &[LIMIT, CURSOR],
         replies: &[Reply {
             status: 200,
@@ -70,7 +69,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_get",
         tag: "lease",
         summary: "Get a lease",
-        about: "Its time to live, and how much of it is left.",
+        about: "Returns the lease's granted and remaining time to live.",
         params: &[ID],
         replies: LEASE,
         errors: READ_ERRORS,
@@ -85,12 +84,12 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_revoke",
         tag: "lease",
         summary: "Revoke a lease",
-        about: "The lease ends at once, and its keys are deleted. If the request ends first, the cluster deletes \
-                the rest.",
+        about: "Revokes the lease immediately and deletes its keys. Any keys left when the request ends are \
+                deleted in the background.",
         params: &[ID],
         replies: &[Reply {
             status: 200,
-            about: "The lease has ended.",
+            about: "Revoked.",
             content: Content::Json(schema::<RevokedOut>),
         }],
         errors: WRITE_ERRORS,
@@ -104,8 +103,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/leases/{id}/keys",
         name: "leases_keys",
         tag: "lease",
-        summary: "List the keys of a lease",
-        about: "Lists the keys that would be deleted if the lease ended now.",
+        summary: "List a lease's keys",
+        about: "Lists the keys that would be deleted if the lease expired now.",
         params: &[ID, LIMIT, CURSOR, ENC],
         replies: &[Reply {
             status: 200,
@@ -124,7 +123,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "leases_keepalive",
         tag: "lease",
         summary: "Keep a lease alive",
-        about: "Resets it to its full time to live.",
+        about: "Resets the lease to its full time to live.",
         params: &[ID],
         replies: LEASE,
         errors: WRITE_ERRORS,
@@ -140,7 +139,7 @@ fn id_of(request: &HttpRequest) -> Result<Timestamp, Problem> {
     lease::id(request.match_info().get("id").unwrap_or_default())
 }
 
-/// Names the list of the keys of a lease in its cursors; 0: the list of all leases.
+/// Identifies the listing that a cursor is bound to: the keys of lease `id`, or all leases if 0.
 fn list_of(id: Timestamp) -> Question {
     let name = txn_key(0, id.to_string().as_bytes());
     Question { range: KeyRange::prefix(&name), flags: flags::LEASES }

@@ -1,4 +1,4 @@
-//! `/v1/locks` and `/v1/deadlocks`: what transactions hold and wait for.
+//! `/v1/locks` and `/v1/deadlocks`: the locks that transactions hold and wait for.
 use super::operation::{Content, Holds, Operation, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::{Answer, json_rows, ok};
@@ -17,15 +17,14 @@ use actix_web::{HttpResponse, web};
 use troupe_types::Code;
 use troupe_types::txn::LockInfo;
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/locks",
         name: "locks",
         tag: "txn",
         summary: "List locks",
-        about: "Lists locks of transactions in key order, including pessimistic locks that a leader holds only \
-                in memory. `GET /v1/deadlocks` shows who is waiting for them.",
+        about: "Lists transaction locks in key order, including pessimistic locks that a leader holds only \
+                in memory. `GET /v1/deadlocks` shows which transactions are waiting for them.",
         params: &[
             query("prefix", Holds::Text, "Only keys with this prefix."),
             query("start", Holds::Text, "Start of the range, inclusive."),
@@ -57,14 +56,14 @@ pub const OPERATIONS: &[Operation] = &[
         name: "locks_resolve",
         tag: "txn",
         summary: "Resolve locks left by finished transactions",
-        about: "Commits or rolls back what finished and expired transactions have left. Locks of live \
-                transactions are kept. Requests that meet such a lock resolve it by themselves, so this is for \
-                ranges that nobody reads.",
+        about: "Commits or rolls back the locks of finished and expired transactions. Locks of live \
+                transactions are kept. Requests resolve any stale lock they encounter, so this is only needed \
+                for ranges that are not being read.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<ResolveBody>),
         replies: &[Reply {
             status: 200,
-            about: "Numbers of locks.",
+            about: "How many locks were resolved, and how many were kept.",
             content: Content::Json(schema::<ResolvedOut>),
         }],
         errors: &[
@@ -85,7 +84,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "deadlocks",
         tag: "txn",
         summary: "List lock waits and deadlocks",
-        about: "Transactions that are waiting for locks, and recent deadlocks.",
+        about: "Lists transactions that are waiting for locks, and recent deadlocks.",
         replies: &[Reply {
             status: 200,
             about: "Lock waits and deadlocks.",

@@ -1,15 +1,15 @@
-//! Routes by resource. A file lists its operations on top and has their handlers below; a handler
-//! reads its input, makes one call of the service layer, and shows what came back.
+//! Routes, grouped by resource. Each file lists its operations first, followed by their handlers. A
+//! handler parses its input, makes one call to the service layer and renders the result.
 //!
 //! | file | paths |
 //! |---|---|
-//! | [`operation`] | what an operation is |
-//! | `pages` | `limit`, `cursor` and `next_cursor` of lists |
+//! | [`operation`] | the types that describe an operation |
+//! | `pages` | pagination: `limit`, `cursor` and `next_cursor` |
 //! | [`kv_key`] | `/v1/kv/keys/{key}` |
 //! | [`kv_batch`] | `/v1/kv/{get,put,delete,import}` |
 //! | [`kv_scan`] | `/v1/kv/scan`, also as a stream (export) |
 //! | [`kv_range`] | `/v1/kv/{delete-range,history}` |
-//! | [`touch`] | `PATCH /v1/{kv,raw}/keys/{key}`, `/v1/{kv,raw}/touch`: times to live |
+//! | [`touch`] | `PATCH /v1/{kv,raw}/keys/{key}`, `/v1/{kv,raw}/touch`: TTL updates |
 //! | [`txn`], [`txns`] | `/v1/txn`, `/v1/txns` |
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
@@ -62,18 +62,17 @@ use serde::Serialize;
 use troupe_actors::kv_service::ServedBy;
 use troupe_types::{Code, Footprint, Timestamp};
 
-/// Which replica answered.
+/// Identifies the replica that served the request.
 static SERVED_BY: HeaderName = HeaderName::from_static("kv-served-by");
-/// Timestamp of a read.
 static READ_TS: HeaderName = HeaderName::from_static("kv-read-ts");
-/// When something was committed.
+/// The commit timestamp of a write.
 static VERSION: HeaderName = HeaderName::from_static("kv-version");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// What a handler answers.
+/// The return type of every handler.
 pub type Answer = Result<HttpResponse, Problem>;
 
-/// Every operation, in the order in which paths are tried.
+/// Returns every operation, in the order in which paths are matched.
 #[must_use]
 pub fn all() -> Vec<&'static Operation> {
     [
@@ -105,13 +104,13 @@ pub fn all() -> Vec<&'static Operation> {
     .collect()
 }
 
-/// The operation at a path as [`Operation::path`] has it.
+/// Finds the operation for a method and a route pattern, as written in [`Operation::path`].
 #[must_use]
 pub fn find(path: &str, method: &Method) -> Option<&'static Operation> {
     all().into_iter().find(|operation| operation.path == path && operation.verb.answers(method))
 }
 
-/// Adds all paths to an app.
+/// Registers all routes with an app.
 pub fn configure(config: &mut web::ServiceConfig) {
     for operations in by_path() {
         let mut resource = web::resource(operations.all()[0].operation.path);
@@ -136,7 +135,7 @@ fn by_path() -> Vec<ResourceOps> {
     groups.into_iter().map(|(_, group)| ResourceOps::new(group)).collect()
 }
 
-/// OPTIONS, or a method that the path does not have.
+/// Handles OPTIONS and any method that the path does not support.
 async fn other_method(request: HttpRequest) -> HttpResponse {
     let allow = request.app_data::<ResourceOps>().map(ResourceOps::allow).unwrap_or_default();
     if *request.method() == Method::OPTIONS {
@@ -154,7 +153,7 @@ async fn other_method(request: HttpRequest) -> HttpResponse {
 
 async fn other_path(request: HttpRequest) -> Answer {
     let detail =
-        format!("there is nothing at {}; GET / has links to begin with", shortened(request.path()));
+        format!("there is nothing at {}; GET / has links to start from", shortened(request.path()));
     Err(Problem::new(Code::NotFound, detail))
 }
 
@@ -162,12 +161,12 @@ fn json<T: Serialize>(status: StatusCode, reply: &T) -> Answer {
     json_with(HttpResponse::build(status), reply)
 }
 
-/// A JSON reply with headers.
+/// Builds a JSON response with the status and headers in `builder`.
 fn json_with<T: Serialize>(builder: HttpResponseBuilder, reply: &T) -> Answer {
     Ok(json_body(builder, to_body(reply)?))
 }
 
-/// The same with what `show` makes of `rows`, which may be many or large.
+/// Builds a JSON response from `show(rows)`, for results that may be large.
 async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
     call: &Call,
     builder: HttpResponseBuilder,
@@ -175,8 +174,8 @@ async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
     show: impl FnOnce(R) -> T + Send + 'static,
 ) -> Answer {
     let body = answer::make(call, rows, |rows| to_body(&show(rows))).await?;
-    // An answer of up to twice the memory held for its rows is always sent (hexadecimal digits). A larger one must find
-    // memory like any other.
+    // Hex encoding doubles the size, so a response up to twice the memory held for its rows is always
+    // sent. A larger one is subject to the usual memory limit.
     let (memory, bytes) = (&call.passport.memory, body.len() as u64);
     if bytes > memory.bytes() && bytes / 2 <= memory.bytes() {
         memory.hold(bytes);
@@ -184,7 +183,7 @@ async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
     Ok(json_body(builder, body))
 }
 
-/// A JSON reply of what `look` finds among all that the node knows.
+/// Builds a JSON response from `look`, which scans node-wide state and so runs on another thread.
 async fn json_found<T: Serialize>(
     call: &Call,
     look: impl FnOnce() -> T + Send + 'static,
@@ -201,7 +200,7 @@ fn ok<T: Serialize>(reply: &T) -> Answer {
     json(StatusCode::OK, reply)
 }
 
-/// A timestamp as a header.
+/// Formats a timestamp as a header value.
 fn decimal(ts: Timestamp) -> HeaderValue {
     HeaderValue::try_from(ts.to_string()).expect("invariant: decimal digits")
 }
@@ -213,7 +212,7 @@ fn served_by(builder: &mut HttpResponseBuilder, by: ServedBy) {
     }
 }
 
-/// Does the request accept (only) this media type?
+/// Returns whether the `Accept` header explicitly lists `media`.
 fn accepts(request: &HttpRequest, media: &str) -> bool {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     accept.is_some_and(|accept| accept.split([',', ';']).any(|part| part.trim() == media))

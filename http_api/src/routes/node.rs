@@ -1,4 +1,4 @@
-//! `/v1/actors`: every actor of this node.
+//! `/v1/actors`: the actors on this node.
 use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
 use super::{Answer, json_found, ok, path_id};
 use crate::error::Problem;
@@ -10,28 +10,25 @@ use std::sync::atomic::Ordering;
 use troupe_actors::registry::{ActorEntry, ActorId};
 use troupe_types::Code;
 
-/// Actors of a reply, if the request does not say.
 const LIMIT_DEFAULT: u64 = 200;
-/// Actors of a reply at most.
 const LIMIT_MAX: u64 = 10_000;
 const STATES: &[&str] = &["starting", "running", "backing_off", "quarantined", "stopped"];
 const ORDERS: &[&str] = &["depth", "restarts", "handled", "max_wait"];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/actors",
         name: "actors",
         tag: "node",
-        summary: "Actors of this node",
-        about: "Lists actors with their state and mailbox.",
+        summary: "List actors",
+        about: "Lists the actors on this node, with their state and mailbox statistics.",
         params: &[
             query("kind", Holds::Text, "Only actors of this kind, e.g. `region_peer`."),
             query("state", Holds::Choice(STATES), "Only actors in this state."),
             query(
                 "sort",
                 Holds::Choice(ORDERS),
-                "Sort by this figure, largest first. Default: by id.",
+                "Sort by this statistic, largest first. Default: by id.",
             ),
             query(
                 "limit",
@@ -52,8 +49,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/actors/restarts",
         name: "actor_restarts",
         tag: "node",
-        summary: "Crashes of actors",
-        about: "Recent crashes on this node, with their panic messages.",
+        summary: "List actor crashes",
+        about: "Lists recent crashes on this node, with their panic messages.",
         replies: &[Reply {
             status: 200,
             about: "The crashes, newest last.",
@@ -67,8 +64,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/actors/{id}",
         name: "actor",
         tag: "node",
-        summary: "One actor",
-        about: "The actor and its last inputs.",
+        summary: "Get an actor",
+        about: "Returns the actor and its most recent inputs.",
         params: &[path("id", Holds::Number, "Id of the actor on this node.")],
         replies: &[Reply {
             status: 200,
@@ -98,7 +95,7 @@ async fn list(call: Call) -> Answer {
                 && state.as_ref().is_none_or(|state| actor.state().as_str() == state)
         });
         if let Some(figure) = sort {
-            // Figures change meanwhile, so each is read once.
+            // The statistics can change during the sort, so read each one only once.
             all.sort_by_cached_key(|actor| Reverse(figure(actor)));
         }
         let items = all.iter().take(limit).map(|actor| ActorOut::from(&**actor)).collect();
@@ -107,7 +104,7 @@ async fn list(call: Call) -> Answer {
     json_found(&call, look).await
 }
 
-/// The figure that actors are sorted by.
+/// Returns the sort key called `name`.
 fn order(name: &str) -> Option<fn(&ActorEntry) -> u64> {
     match name {
         "depth" => Some(|actor| actor.depth.load(Ordering::Relaxed) as u64),

@@ -1,5 +1,5 @@
-//! Operations: one entry each, from which routing, strictness of parameters, metrics and the
-//! OpenAPI document all follow. What is not in an entry does not exist.
+//! Operation descriptors. Each is the single source for an operation's routing, parameter
+//! validation, metrics and OpenAPI documentation.
 use crate::gate::body::BodyKind;
 use crate::json::bytes::ENCODINGS;
 use crate::txn::idempotency;
@@ -10,23 +10,18 @@ use troupe_types::Code;
 use utoipa::ToSchema;
 use utoipa::openapi::{Ref, RefOr, Schema};
 
-/// A method that operations use. GET answers HEAD as well.
+/// An operation's HTTP method. GET also matches HEAD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// Reads.
     Get,
-    /// Sets.
     Put,
-    /// Does.
     Post,
-    /// Removes.
     Delete,
-    /// Changes in part.
     Patch,
 }
 
 impl Verb {
-    /// As it stands in a request.
+    /// Returns the upper-case method name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -43,33 +38,29 @@ impl Verb {
     }
 }
 
-/// Where a parameter stands.
+/// Where a parameter appears in the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// In the path.
     Path,
-    /// In the query.
     Query,
-    /// A header.
     Header,
 }
 
-/// What a parameter holds.
+/// The type of a parameter's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holds {
-    /// Text.
     Text,
-    /// Text that fits a regular expression.
+    /// Text that matches a regular expression.
     Like(&'static str),
     /// A duration, e.g. `250ms`.
     Duration,
     /// A timestamp, an RFC 3339 time, or an age.
     Time,
-    /// A whole number.
+    /// A non-negative integer.
     Number,
-    /// A whole number from the first to the second.
+    /// An integer in this inclusive range.
     Range(u64, u64),
-    /// A switch.
+    /// A boolean flag.
     Switch,
     /// One of these names.
     Choice(&'static [&'static str]),
@@ -78,17 +69,14 @@ pub enum Holds {
 /// A parameter of an operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Param {
-    /// Name.
     pub name: &'static str,
-    /// Where it stands.
     pub place: Place,
-    /// What it holds.
     pub holds: Holds,
-    /// Meaning, and the default if there is one.
+    /// Description, including any default.
     pub about: &'static str,
 }
 
-/// A parameter of the query.
+/// Declares a query parameter.
 #[must_use]
 pub const fn query(name: &'static str, holds: Holds, about: &'static str) -> Param {
     Param { name, place: Place::Query, holds, about }
@@ -101,101 +89,94 @@ pub const ENC: Param = query(
     "Encoding of keys and values in the reply. Default: auto.",
 );
 
-/// A parameter of the path.
+/// Declares a path parameter.
 #[must_use]
 pub const fn path(name: &'static str, holds: Holds, about: &'static str) -> Param {
     Param { name, place: Place::Path, holds, about }
 }
 
-/// A header.
+/// Declares a request header.
 #[must_use]
 pub const fn header(name: &'static str, about: &'static str) -> Param {
     Param { name, place: Place::Header, holds: Holds::Text, about }
 }
 
-/// Adds the schemas that a type needs, and answers a reference to it.
+/// Registers the schemas that a type needs and returns a reference to the type's own.
 pub type SchemaOf = fn(&mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema>;
 
-/// The [`SchemaOf`] of a type.
+/// Implements [`SchemaOf`] for `T`.
 pub fn schema<T: ToSchema>(all: &mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema> {
     T::schemas(all);
     all.push((T::name().into_owned(), T::schema()));
     RefOr::Ref(Ref::from_schema_name(T::name()))
 }
 
-/// A header that fits a regular expression.
+/// Declares a request header whose value matches a regular expression.
 #[must_use]
 pub const fn header_like(name: &'static str, pattern: &'static str, about: &'static str) -> Param {
     Param { name, place: Place::Header, holds: Holds::Like(pattern), about }
 }
 
-/// What a body or reply is.
+/// The format of a request or response body.
 #[derive(Clone, Copy)]
 pub enum Content {
-    /// Nothing.
     Nothing,
-    /// JSON.
     Json(SchemaOf),
-    /// A JSON document of a form of its own.
+    /// A JSON document without a schema.
     Document,
-    /// One JSON document a line.
+    /// One JSON document per line.
     Lines(SchemaOf),
-    /// Bytes.
     Bytes,
     /// Text of this media type.
     Text(&'static str),
-    /// One of these, as the request's `Accept` or its parameters say.
+    /// One of these, selected by `Accept` or by a parameter.
     OneOf(&'static [Content]),
 }
 
-/// A reply that is no problem.
+/// A documented non-error response.
 #[derive(Clone, Copy)]
 pub struct Reply {
-    /// Status.
     pub status: u16,
-    /// When it is given.
+    /// When this response is returned.
     pub about: &'static str,
-    /// Its body.
     pub content: Content,
 }
 
 /// One operation of the API.
 #[derive(Clone, Copy)]
 pub struct Operation {
-    /// Method.
     pub verb: Verb,
-    /// Path, as actix takes it.
+    /// An actix route pattern.
     pub path: &'static str,
-    /// Unique name, used in metrics and as operation id.
+    /// Unique name, used as the metrics label and the OpenAPI operation id.
     pub name: &'static str,
     /// Group in the documentation.
     pub tag: &'static str,
     /// What it does, in a few words.
     pub summary: &'static str,
-    /// What one must know to use it.
+    /// The description shown in the documentation.
     pub about: &'static str,
-    /// Parameters besides `timeout`, `trace` and (with `data`) `consistency`.
+    /// Parameters other than `timeout`, `trace` and (with `data`) `consistency`.
     pub params: &'static [Param],
-    /// What its body is.
     pub body: BodyKind,
-    /// Schema of the body.
+    /// Schema of the request body.
     pub takes: Content,
-    /// Replies that are no problems.
+    /// Non-error responses.
     pub replies: &'static [Reply],
-    /// Codes of problems, besides those that every operation may answer.
+    /// Error codes, in addition to those common to all operations.
     pub errors: &'static [Code],
-    /// A command that a reader can try.
+    /// An example command.
     pub curl: &'static str,
-    /// Does it change anything?
+    /// Whether it changes anything.
     pub writes: bool,
-    /// Does it read or write rows of users?
+    /// Whether it reads or writes user data.
     pub data: bool,
-    /// Its handler.
+    /// Builds the route to its handler.
     pub route: fn() -> Route,
 }
 
 impl Operation {
-    /// Would an `Idempotency-Key` be ignored, although the client relies on it?
+    /// Returns whether this is a write that cannot honour `Idempotency-Key`, and so must reject it.
     #[must_use]
     pub fn refuses_idempotency_key(&self) -> bool {
         let takes = |param: &Param| param.name.eq_ignore_ascii_case(idempotency::NAME);
@@ -203,7 +184,7 @@ impl Operation {
     }
 }
 
-/// What most operations have in common.
+/// Defaults for an operation: a GET with no parameters or body.
 pub const READ: Operation = Operation {
     verb: Verb::Get,
     path: "",
@@ -222,39 +203,38 @@ pub const READ: Operation = Operation {
     route: Route::new,
 };
 
-/// An operation and its number.
+/// An operation and its index.
 #[derive(Clone, Copy)]
 pub struct Placed {
     /// Position in [`super::all`].
     pub index: usize,
-    /// The operation.
     pub operation: &'static Operation,
 }
 
-/// The operations of one path.
+/// The operations that share a path.
 #[derive(Clone)]
 pub struct ResourceOps(Arc<[Placed]>);
 
 impl ResourceOps {
-    /// Of these operations.
+    /// Groups `operations`, which must share a path.
     #[must_use]
     pub fn new(operations: Vec<Placed>) -> Self {
         Self(operations.into())
     }
 
-    /// All of them.
+    /// Returns every operation on this path.
     #[must_use]
     pub fn all(&self) -> &[Placed] {
         &self.0
     }
 
-    /// The one that answers `method`.
+    /// Returns the operation that handles `method`.
     #[must_use]
     pub fn find(&self, method: &Method) -> Option<Placed> {
         self.0.iter().copied().find(|placed| placed.operation.verb.answers(method))
     }
 
-    /// For the header `Allow`.
+    /// Returns the value of the `Allow` header.
     #[must_use]
     pub fn allow(&self) -> String {
         let mut methods: Vec<&str> = self.0.iter().map(|p| p.operation.verb.as_str()).collect();

@@ -1,4 +1,4 @@
-//! `/v1/operators`: changes of replicas that are under way, or were of late.
+//! `/v1/operators`: running and recent replica changes.
 use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
 use super::{Answer, json_with, ok, path_id};
 use crate::error::Problem;
@@ -12,18 +12,17 @@ use troupe_config::units::duration;
 use troupe_types::pd::{OperatorState, OperatorView};
 use troupe_types::{Code, RegionId};
 
-/// How often an operator that is waited for is looked at.
+/// How often to poll PD while waiting for an operator.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/operators",
         name: "operators",
         tag: "regions",
         summary: "List operators",
-        about: "Running and recent changes of replicas, newest first.",
-        params: &[query("region", Holds::Number, "Only operators of this Region.")],
+        about: "Lists running and recent replica changes, newest first.",
+        params: &[query("region", Holds::Number, "Only operators for this Region.")],
         replies: &[Reply {
             status: 200,
             about: "The operators.",
@@ -38,8 +37,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/operators/{id}",
         name: "operator",
         tag: "regions",
-        summary: "One operator",
-        about: "Its state, step by step.",
+        summary: "Get an operator",
+        about: "Returns the operator's state and the progress of each step.",
         params: &[path("id", Holds::Number, "Id of the operator.")],
         replies: &[Reply {
             status: 200,
@@ -71,7 +70,7 @@ async fn find(call: &Call, id: u64) -> Result<Option<OperatorView>, Problem> {
     Ok(pd::operators(call).await?.into_iter().find(|view| view.id == id))
 }
 
-/// How long the request wants to wait for the end of an operator.
+/// Parses `wait`: how long to wait for the operator to finish.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -85,11 +84,8 @@ pub fn wait_of(call: &Call) -> Result<Duration, Problem> {
     Ok(wait)
 }
 
-/// The reply to a request that made an operator. If PD cannot be asked how it is getting on, the reply is
-/// what was last heard: the operator is made all the same.
-///
-/// # Errors
-/// None but those of any reply.
+/// Waits up to `wait` for a new operator to finish, then responds. If polling PD fails, the response
+/// has the last known state rather than an error, because the operator has been created.
 pub async fn added(call: &Call, mut operator: OperatorView, wait: Duration) -> Answer {
     let env = &call.state.parts.env;
     let until = env.now().after(wait);

@@ -1,4 +1,4 @@
-//! Lists that come in pages: `limit` and `cursor` of a request, `next_cursor` of its reply.
+//! Pagination for lists: `limit` and `cursor` in the request, `next_cursor` in the response.
 use super::operation::{Holds, Param, query};
 use crate::cursor::{self, Place, Question};
 use crate::error::Problem;
@@ -16,18 +16,18 @@ pub(super) const LIMIT: Param = query(
 pub(super) const CURSOR: Param =
     query("cursor", Holds::Text, "`next_cursor` of the previous page.");
 
-/// The page of a list that a request asks for.
+/// The requested page of a list.
 pub(super) struct Page {
     cluster: ClusterId,
     list: Question,
     /// Maximum number of items.
     pub(super) limit: u32,
-    /// What earlier pages have left of the list; `None` for the first page.
+    /// The range remaining after earlier pages; `None` for the first page.
     pub(super) rest: Option<KeyRange>,
 }
 
 impl Page {
-    /// Reads `limit` and `cursor`. The cursor must have been made for the same `list`.
+    /// Parses `limit` and `cursor`. The cursor must have been issued for the same `list`.
     pub(super) fn requested(call: &Call, list: Question) -> Result<Self, Problem> {
         let limit = call.query.number("limit", 1, MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT);
         let cluster = call.state.parts.cluster;
@@ -36,12 +36,12 @@ impl Page {
         Ok(Self { cluster, list, limit: u32::try_from(limit).unwrap_or(1), rest })
     }
 
-    /// Keys of this and all later pages.
+    /// Returns the key range of this and all later pages.
     pub(super) fn range(&self) -> KeyRange {
         self.rest.as_ref().unwrap_or(&self.list.range).clone()
     }
 
-    /// The cursor for what this page leaves.
+    /// Returns a cursor for the remaining range, if there is one.
     pub(super) fn next_cursor(&self, rest: Option<KeyRange>) -> Option<String> {
         rest.map(|rest| cursor::encode(self.cluster, &self.list, &Place::new(rest)))
     }

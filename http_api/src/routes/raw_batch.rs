@@ -1,4 +1,4 @@
-//! `/v1/raw/{get,put,delete,cas}`: several keys, or one under a condition.
+//! `/v1/raw/{get,put,delete,cas}`: batch operations and compare-and-swap on the raw space.
 use super::operation::{Content, ENC, Operation, READ, Reply, Verb, schema};
 use super::{Answer, json, json_rows, served_by};
 use crate::error::Problem;
@@ -20,7 +20,6 @@ use troupe_actors::kv_service::{ServiceError, WriteOutcome};
 use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::{Class, Code, Key};
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -28,7 +27,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_get",
         tag: "raw",
         summary: "Read several keys",
-        about: "Results are in the order of the request. Keys of different Regions may be read at different \
+        about: "Results are in request order. Keys in different Regions may be read at different \
                 times.",
         params: &[ENC],
         body: BodyKind::Json,
@@ -50,8 +49,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_put",
         tag: "raw",
         summary: "Write several keys",
-        about: "Atomic only for keys of the same Region. If some Regions fail, the reply is 207 and names their \
-                keys; if all fail, it is an error.",
+        about: "Atomic only within each Region. If some Regions fail, the status is 207 and the response lists \
+                their keys. If all fail, it is an error.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<PutBody>),
         replies: &[
@@ -76,8 +75,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_delete",
         tag: "raw",
         summary: "Delete several keys",
-        about: "Atomic only for keys of the same Region, like the batch put. `keys` counts all keys that have no \
-                value now, including those that had none before.",
+        about: "Atomic only within each Region, like the batch put. `keys` counts all keys that are now \
+                absent, including any that did not exist.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<KeysBody>),
         replies: &[
@@ -101,8 +100,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_cas",
         tag: "raw",
         summary: "Compare and swap",
-        about: "Changes a key only if its value is as expected. If it is not, the reply is 200 with `succeeded` \
-                false.",
+        about: "Changes a key only if it matches `expect`. Otherwise, the status is still 200 and `succeeded` \
+                is false.",
         params: &[ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<CasBody>),
@@ -157,7 +156,7 @@ pub(crate) fn status(failed: &[FailedKey]) -> StatusCode {
     if failed.is_empty() { StatusCode::OK } else { StatusCode::MULTI_STATUS }
 }
 
-/// Nothing was written: a problem. Otherwise what was, and what was not.
+/// Returns an error if every key failed; otherwise reports both successes and failures.
 pub(crate) fn batch_reply(
     outcome: WriteOutcome,
     show: impl FnOnce(u64, Vec<FailedKey>) -> Answer,
@@ -168,7 +167,7 @@ pub(crate) fn batch_reply(
     show(outcome.written, outcome.failed.into_iter().map(FailedKey::new).collect())
 }
 
-/// The error that promises least: if one outcome is unknown, the whole is.
+/// Picks the error with the weakest guarantee: if any outcome is unknown, so is the batch's.
 pub(crate) fn worst(mut failed: Vec<(Key, ServiceError)>) -> ServiceError {
     let is_unknown = |code: Code| matches!(code.class(), Class::Unknown | Class::Fatal);
     let unknown = failed.iter().position(|(_, error)| is_unknown(error.code));
@@ -223,10 +222,10 @@ fn cas_change(
         }
         (None, true, None) => Ok(RawChange::Delete),
         (None, true, Some(_)) => {
-            Err(Problem::bad_parameter("ttl", "`ttl` is for `put`; leave it out with `delete`"))
+            Err(Problem::bad_parameter("ttl", "`ttl` applies only to `put`; omit it with `delete`"))
         }
         (Some(_), true, _) | (None, false, _) => {
-            let detail = "give either `put` with the new value, or \"delete\":true";
+            let detail = "specify either `put` with the new value, or \"delete\":true";
             Err(Problem::bad_parameter("put", detail))
         }
     }

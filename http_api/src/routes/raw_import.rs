@@ -1,4 +1,4 @@
-//! `/v1/raw/import`: rows as a stream of lines in, lines of progress out.
+//! `/v1/raw/import`: streams rows in and progress lines out.
 use super::Answer;
 use super::operation::{Content, Holds, Operation, Param, Reply, Verb, query, schema};
 use super::raw_scan::NDJSON;
@@ -26,7 +26,6 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 pub(crate) const VERIFY: Param =
     query("verify", Holds::Switch, "Fail unless the body ends with the closing line of an export.");
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[Operation {
     verb: Verb::Post,
     path: "/v1/raw/import",
@@ -34,18 +33,18 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     tag: "raw",
     summary: "Import rows",
     about: "The body has one row per line, as written by an export (`GET /v1/raw/scan` with `Accept: \
-            application/x-ndjson`), and may have any length. The reply has a line of progress about every \
+            application/x-ndjson`), and may be of any length. The response has a progress line about every \
             second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
             `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
-            written, and `rows` counts them. If a key appears more than once, its last row counts. Expired rows \
+            written, and `rows` counts them. If a key appears more than once, its last row wins. Expired rows \
             are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
-            without such a line, `verified` is false, or with `verify` the import fails.",
+            if there is no such line, `verified` is false, and the import fails if `verify` is set.",
     params: &[VERIFY],
     body: BodyKind::Lines,
     takes: Content::Lines(schema::<ImportRow>),
     replies: &[Reply {
         status: 200,
-        about: "Lines of progress, and the result.",
+        about: "Progress lines, followed by the result.",
         content: Content::Lines(schema::<ImportLine>),
     }],
     errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
@@ -59,14 +58,14 @@ async fn import(call: Call, body: BodyStream) -> Answer {
     answer(call, Space::Raw, body).await
 }
 
-/// Imports into `space`.
+/// Starts an import into `space` and returns the streaming response.
 ///
 /// # Errors
-/// Those of the first line; later ones stand in the last line.
+/// Fails if the first line does. Later errors are reported in the last line of the response.
 pub(crate) async fn answer(call: Call, space: Space, body: BodyStream) -> Answer {
     let request = call.passport.id;
     let import = Import::start(call, space, body.0).await?;
-    // The import must run on while the client does not yet read the reply: most read it at the end.
+    // Run in a separate task: most clients do not read the response until they finish sending.
     let (lines, receiver) = mpsc::channel(4);
     actix_web::rt::spawn(run(import, lines, request));
     let lines = stream::unfold(receiver, |mut receiver| async move {
@@ -78,7 +77,7 @@ pub(crate) async fn answer(call: Call, space: Space, body: BodyStream) -> Answer
         .streaming(lines))
 }
 
-/// Works, and tells the progress meanwhile.
+/// Runs the import, reporting progress periodically.
 async fn run(mut import: Import, lines: mpsc::Sender<Bytes>, request: u64) {
     let done = import.done.clone();
     let work = async {
@@ -92,12 +91,12 @@ async fn run(mut import: Import, lines: mpsc::Sender<Bytes>, request: u64) {
         tokio::select! {
             _ = ticks.tick() => {
                 let RawChecksum { rows, bytes, .. } = done.get();
-                // A client that does not read gets fewer lines; the import does not wait for it.
+                // If the client is not reading, drop the line rather than stall the import.
                 let _ = lines.try_send(line(&Progress { rows, bytes }));
             }
             () = lines.closed() => return,
             last = &mut work => {
-                // A client that went away needs no last line.
+                // This fails only if the client has disconnected.
                 let _ = lines.send(last).await;
                 return;
             }
@@ -122,7 +121,7 @@ fn last_line(done: RawChecksum, ended: Result<Finished, Stopped>, request: u64) 
 fn broken(stopped: &Stopped, request: u64, rows: u64) -> Bytes {
     let effect = if stopped.has_written { Effect::PartOfWrite } else { Effect::Write };
     let (mut text, line) = (error_line(&stopped.problem, request, effect).to_vec(), stopped.line);
-    // Behind the error stand the figures: `{"error":{…}` + `,"rows":…,"line":…}`.
+    // Append the counters after the error: `{"error":{…}` + `,"rows":…,"line":…}`.
     text.truncate(text.len() - b"}\n".len());
     text.extend_from_slice(format!(",\"rows\":{rows},\"line\":{line}}}\n").as_bytes());
     text.into()

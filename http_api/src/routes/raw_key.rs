@@ -1,4 +1,4 @@
-//! `/v1/raw/keys/{key}`: one key. The body is the value, whatever its content type.
+//! `/v1/raw/keys/{key}`: a single raw key. The body is the value, regardless of content type.
 use super::kv_key::{KENC, KEY};
 use super::operation::{
     Content, ENC, Holds, Operation, Param, READ, Reply, Verb, header_like as head, query, schema,
@@ -19,15 +19,13 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key};
 
 pub(super) const PATH: &str = "/v1/raw/keys/{key:.*}";
-/// What stands in front of the key.
 pub(super) const BEFORE_KEY: &str = "/v1/raw/keys/";
 
-/// An etag, with or without its quotes, or any.
+/// Matches `*` or an etag, optionally quoted.
 const ETAG: &str = r#"^(\*|"?[0-9a-fA-F]{16}"?)$"#;
 pub(super) const IF_MATCH: Param =
-    head("If-Match", ETAG, "Only if the value has this etag. `*`: only if the key has a value.");
+    head("If-Match", ETAG, "Require the value to have this etag or, with `*`, the key to exist.");
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Get,
@@ -35,7 +33,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_key_get",
         tag: "raw",
         summary: "Read a key",
-        about: "Returns JSON, or with `raw` (or `Accept: application/octet-stream`) the bytes of the value. HEAD \
+        about: "Returns JSON unless `raw` or `Accept: application/octet-stream` selects the bare value. HEAD \
                 returns only the headers.",
         params: &[
             KEY,
@@ -68,14 +66,14 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_key_put",
         tag: "raw",
         summary: "Write a key",
-        about: "The body is the value, whatever its content type. The reply is 200 even if the key is new, since \
-                a write without a condition does not read the key first. With `If-None-Match: *`, it is 201.",
+        about: "The body is the value, regardless of content type. The status is 200 even for a new key, because \
+                an unconditional write does not read the key first. With `If-None-Match: *`, it is 201.",
         params: &[
             KEY,
             KENC,
             query("ttl", Holds::Duration, "Time to live, e.g. `30s`."),
             IF_MATCH,
-            head("If-None-Match", ETAG, "`*`: only if the key has no value."),
+            head("If-None-Match", ETAG, "With `*`, write only if the key does not exist."),
         ],
         body: BodyKind::Value,
         takes: Content::Bytes,
@@ -99,11 +97,11 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_key_delete",
         tag: "raw",
         summary: "Delete a key",
-        about: "Succeeds even if the key has no value.",
+        about: "Succeeds even if the key does not exist.",
         params: &[KEY, KENC, IF_MATCH],
         replies: &[Reply {
             status: 200,
-            about: "The key has no value now.",
+            about: "The key is now absent.",
             content: Content::Json(schema::<KeyWritten>),
         }],
         errors: &[Code::CasMismatch, Code::BadEncoding, Code::TooLarge],
@@ -203,14 +201,14 @@ fn quoted(hash: u64) -> HeaderValue {
     HeaderValue::try_from(format!("\"{hash:016x}\"")).expect("invariant: hexadecimal digits")
 }
 
-/// What a condition names.
+/// The value of an `If-Match` or `If-None-Match` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Etag {
     Any,
     Hash(u64),
 }
 
-/// One etag, with or without its quotes.
+/// Parses a header that holds `*` or a single etag, optionally quoted.
 fn read_etag(headers: &HeaderMap, name: &'static str) -> Result<Option<Etag>, Problem> {
     let Some(text) = header_text(headers, name)? else { return Ok(None) };
     if text.trim() == "*" {
@@ -236,7 +234,7 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Option<RawExpectation>, P
         (None, Some(Etag::Any)) => Ok(Some(RawExpectation::Absent)),
         (None, Some(Etag::Hash(hash))) => Ok(Some(RawExpectation::NotHash(hash))),
         (Some(_), Some(_)) => {
-            let detail = "give either If-Match or If-None-Match";
+            let detail = "specify either If-Match or If-None-Match, not both";
             Err(Problem::bad_parameter("if-match", detail))
         }
     }

@@ -1,4 +1,4 @@
-//! `/v1/raw/delete-range` and `/v1/raw/checksum`: whole ranges at once.
+//! `/v1/raw/delete-range` and `/v1/raw/checksum`: operations on whole ranges.
 use super::operation::{Content, Operation, READ, Reply, Verb, schema};
 use super::raw_batch::{batch_reply, status};
 use super::{Answer, json, ok};
@@ -13,7 +13,6 @@ use crate::space::Space;
 use actix_web::web;
 use troupe_types::{Code, KeyRange};
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -21,20 +20,20 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_delete_range",
         tag: "raw",
         summary: "Delete a range",
-        about: "Needs `prefix`, or both `start` and `end`. To delete without one of these bounds, or the whole \
-                raw space, add `\"all\":true` and the cluster's name as `confirm`. With `dry_run`, rows are only \
+        about: "Requires `prefix`, or both `start` and `end`. To delete an unbounded range or the whole \
+                raw space, add `\"all\":true` and set `confirm` to the cluster name. With `dry_run`, rows are only \
                 counted. Atomic only within each Region.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<DeleteRangeBody>),
         replies: &[
             Reply {
                 status: 200,
-                about: "Deleted, or counted.",
+                about: "Deleted, or counted in a dry run.",
                 content: Content::Json(schema::<RangeDeletedOut>),
             },
             Reply {
                 status: 207,
-                about: "Partly deleted; send the request again for the rest.",
+                about: "Partly deleted; retry to delete the rest.",
                 content: Content::Json(schema::<RangeDeletedOut>),
             },
         ],
@@ -57,7 +56,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/raw/checksum",
         name: "raw_checksum",
         tag: "raw",
-        summary: "Checksum of a range",
+        summary: "Compute the checksum of a range",
         about: "Returns the number of rows, their size, and a checksum. Two clusters with the same rows have the \
                 same checksum. `{}` stands for the whole raw space.",
         body: BodyKind::Json,
@@ -86,10 +85,11 @@ async fn delete_range(call: Call, body: Body) -> Answer {
     })
 }
 
-/// The range that a deletion names, and whether its rows are only to be counted.
+/// Parses and validates a range deletion. Returns the range and whether this is a dry run.
 ///
 /// # Errors
-/// `BAD_JSON`, `UNKNOWN_FIELD`, `BAD_ENCODING`, `BAD_RANGE`, `TOO_LARGE`, `CONFIRMATION_NEEDED`, those of PD.
+/// `BAD_JSON`, `UNKNOWN_FIELD`, `BAD_ENCODING`, `BAD_RANGE`, `TOO_LARGE`, `CONFIRMATION_NEEDED`, or
+/// any error from PD.
 pub(crate) async fn range_to_delete(
     call: &Call,
     space: Space,
@@ -104,8 +104,8 @@ pub(crate) async fn range_to_delete(
     Ok((range, body.dry_run))
 }
 
-/// A bound that is missing must be missing on purpose: an empty string is often a variable that was never
-/// set.
+/// Checks that any missing bound was omitted deliberately. An empty string is often the result of
+/// an unset variable.
 fn checked_range(
     call: &Call,
     space: Space,
@@ -113,7 +113,7 @@ fn checked_range(
 ) -> Result<KeyRange, Problem> {
     if let Some(name) = bounds.empty() {
         let detail = format!(
-            "`{name}` is an empty string; to delete without this bound, leave it out and send \
+            "`{name}` is an empty string; to delete without this bound, omit it and send \
              `\"all\":true` and `confirm`"
         );
         return Err(Problem::new(Code::ConfirmationNeeded, detail));
@@ -121,9 +121,9 @@ fn checked_range(
     let is_bounded = bounds.prefix.is_some() || (bounds.start.is_some() && bounds.end.is_some());
     if is_bounded == all {
         let detail = if all {
-            "`all` is for a range without `start` or without `end`"
+            "`all` applies only to a range that omits `start` or `end`"
         } else {
-            "a range to delete has `prefix`, or both `start` and `end`; to leave a bound out, send \
+            "a range to delete needs `prefix`, or both `start` and `end`; to omit a bound, send \
              `\"all\":true` and `confirm`"
         };
         return Err(Problem::new(Code::BadRange, detail));
@@ -131,14 +131,14 @@ fn checked_range(
     bounds.stored(call, space)
 }
 
-/// Was the cluster named in which `space` is to be deleted without a bound?
+/// Checks that an unbounded deletion was confirmed with the cluster name.
 async fn confirmed(call: &Call, space: Space, confirm: Option<String>) -> Result<(), Problem> {
     let name = pd::cluster(call).await?.name;
     if confirm.as_deref() == Some(name.as_str()) {
         return Ok(());
     }
     let detail = format!(
-        "to delete {} without a bound, repeat the cluster's name (GET /v1/cluster) as `confirm`",
+        "to delete an unbounded range of {}, set `confirm` to the cluster's name (GET /v1/cluster)",
         space.name()
     );
     Err(Problem::new(Code::ConfirmationNeeded, detail))

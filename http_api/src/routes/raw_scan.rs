@@ -1,5 +1,5 @@
-//! `/v1/raw/scan`: rows of a range, by pages or, with `Accept: application/x-ndjson`, as one
-//! stream (the export).
+//! `/v1/raw/scan`: reads a range in pages or, with `Accept: application/x-ndjson`, as a single
+//! stream (an export).
 use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, query, schema};
 use super::{Answer, accepts, json_rows};
 use crate::export;
@@ -16,11 +16,11 @@ use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;
 
-/// Media type of lines of JSON.
+/// The media type of newline-delimited JSON.
 pub const NDJSON: &str = "application/x-ndjson";
 
-const ABOUT: &str = "Keys are sorted by their bytes. A page has up to `limit` rows (default: 100), and fewer if \
-                     they are large or take long to find; `next_cursor` leads to the next page. Each page reads \
+const ABOUT: &str = "Keys are sorted in byte order. A page has up to `limit` rows (default: 100), or fewer if \
+                     they are large or slow to find. Use `next_cursor` to get the next page. Each page reads \
                      the current rows. \
                      With `Accept: application/x-ndjson`, the whole range is returned as a stream with one row \
                      per line, which `POST /v1/raw/import` accepts; the last line is \
@@ -45,12 +45,12 @@ const REPLIES: &[Reply] = &[Reply {
 }];
 
 const PARAMS: &[Param] = &[
-    query("prefix", Holds::Text, "Keys with this prefix."),
+    query("prefix", Holds::Text, "Only keys with this prefix."),
     query("start", Holds::Text, "Start of the range, inclusive."),
     query("end", Holds::Text, "End of the range, exclusive."),
     query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
     query("limit", Holds::Number, "Maximum number of rows."),
-    query("reverse", Holds::Switch, "Scan from the end of the range to its start."),
+    query("reverse", Holds::Switch, "Scan in descending key order."),
     query("keys_only", Holds::Switch, "Return keys without values."),
     query(
         "cursor",
@@ -60,7 +60,6 @@ const PARAMS: &[Param] = &[
     ENC,
 ];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Get,

@@ -1,4 +1,4 @@
-//! `/v1/regions`: Regions, their replicas, and changes of them.
+//! `/v1/regions`: inspecting Regions and changing their replicas.
 use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, path, query, schema};
 use super::operators::{added, wait_of};
 use super::pages::{CURSOR, LIMIT, Page};
@@ -19,14 +19,14 @@ use futures::future::join_all;
 use troupe_types::pd::{OperatorRequest, RegionRoute};
 use troupe_types::{Code, KeyRange, RegionId, StoreId};
 
-/// Pages that PD is asked for to fill one reply.
+/// Maximum number of pages fetched from PD to fill one response.
 const PAGES_OF_PD: usize = 10;
 
 const REGION: Param = path("id", Holds::Number, "Id of the Region.");
 const WAIT: Param = query(
     "wait",
     Holds::Duration,
-    "Wait up to this time, e.g. `10s`, for the change to finish (200). If it is still running, the reply is 202.",
+    "How long to wait for the change to finish, e.g. `10s`. The status is 200 if it does, otherwise 202.",
 );
 const CHANGE_ERRORS: &[Code] = &[
     Code::BadJson,
@@ -50,7 +50,7 @@ const CHANGE_REPLIES: &[Reply] = &[
     },
 ];
 
-/// What changes of replicas have in common.
+/// Defaults shared by the operations that change replicas.
 const CHANGE: Operation = Operation {
     verb: Verb::Post,
     tag: "regions",
@@ -64,27 +64,26 @@ const CHANGE: Operation = Operation {
     ..READ
 };
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/regions",
         name: "regions",
         tag: "regions",
         summary: "List Regions",
-        about: "Regions are listed in key order. Their ranges are shown as stored keys: a prefix of 4 bytes, \
-                then the user's key.",
+        about: "Regions are listed in key order. Their ranges are shown as stored keys: a 4-byte prefix \
+                followed by the user key.",
         params: &[
-            query("start", Holds::Text, "Begin with the Region of this key."),
+            query("start", Holds::Text, "Start at the Region that contains this key."),
             query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
             LIMIT,
             CURSOR,
             query(
                 "store",
                 Holds::Number,
-                "Only Regions with a replica on this Store. A page may then have few items, or none, without \
-                 being the last.",
+                "Only Regions with a replica on this Store. With this filter, a short or empty page is not \
+                 necessarily the last.",
             ),
-            query("key", Holds::Text, "Only the Region of this key."),
+            query("key", Holds::Text, "Only the Region that contains this key."),
             query(
                 "space",
                 Holds::Choice(Space::NAMES),
@@ -105,8 +104,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/regions/{id}",
         name: "region",
         tag: "regions",
-        summary: "One Region",
-        about: "The Region and the current state of each replica.",
+        summary: "Get a Region",
+        about: "Returns the Region and the current state of each replica.",
         params: &[REGION],
         replies: &[Reply {
             status: 200,
@@ -197,7 +196,8 @@ async fn list(call: Call) -> Answer {
     json_rows(&call, HttpResponse::Ok(), found, show).await
 }
 
-/// Regions that have a replica on `store` (all, if it is `None`), until there are `limit` or enough were looked at.
+/// Returns up to `limit` Regions, optionally only those with a replica on `store`, and the
+/// remaining range. Stops early after `PAGES_OF_PD` pages.
 async fn find(
     call: &Call,
     (mut range, store): (KeyRange, Option<StoreId>),
@@ -206,7 +206,7 @@ async fn find(
     let deadline = call.deadline();
     let mut found: Vec<RegionRoute> = Vec::new();
     for _ in 0..PAGES_OF_PD {
-        // Few may fit a filter.
+        // A filter may match few Regions, so fetch full pages.
         let asked = if store.is_some() { pd::PAGE } else { limit };
         let routes = pd::regions(call, range.clone(), asked, deadline).await?;
         let mut next = pd::next_start(&routes, asked);

@@ -1,4 +1,4 @@
-//! Health, metrics, limits, version.
+//! Health, metrics, limits and version endpoints.
 use super::operation::{Content, Holds, Operation, READ, Reply, query, schema};
 use super::{Answer, ok};
 use crate::error::Problem;
@@ -10,17 +10,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_types::Code;
 
-/// Media type of Prometheus' text format.
+/// The media type of the Prometheus text format.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const NAME: &str = "troupe";
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/",
         name: "root",
         tag: "system",
-        summary: "Links to start from",
+        summary: "List useful links",
         about: "Links to the documentation and to the most useful pages.",
         replies: &[Reply {
             status: 200,
@@ -35,7 +34,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/livez",
         name: "livez",
         tag: "system",
-        summary: "Is the process alive?",
+        summary: "Check liveness",
         about: "If this fails, restart the process. It says nothing about the cluster.",
         replies: &[Reply {
             status: 200,
@@ -50,8 +49,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/readyz",
         name: "readyz",
         tag: "system",
-        summary: "Is the node ready for requests?",
-        about: "Returns 503 while the node starts or stops, or a check fails, and names the failing checks.",
+        summary: "Check readiness",
+        about: "Returns 503 and the failing checks if the node is starting, stopping or otherwise not ready.",
         params: &[query("verbose", Holds::Switch, "List all checks.")],
         replies: &[Reply {
             status: 200,
@@ -67,11 +66,11 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/metrics",
         name: "metrics",
         tag: "system",
-        summary: "Metrics for Prometheus",
-        about: "Metrics of this node: requests, actors, storage engines and logs.",
+        summary: "Get Prometheus metrics",
+        about: "Returns this node's metrics for requests, actors, storage engines and logs.",
         replies: &[Reply {
             status: 200,
-            about: "Prometheus' text format.",
+            about: "Metrics in the Prometheus text format.",
             content: Content::Text("text/plain"),
         }],
         curl: "curl localhost:20180/metrics",
@@ -82,8 +81,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/limits",
         name: "limits",
         tag: "system",
-        summary: "Limits of requests",
-        about: "Sizes are in decoded bytes.",
+        summary: "Get request limits",
+        about: "Sizes are in bytes, after decoding.",
         replies: &[Reply {
             status: 200,
             about: "The limits.",
@@ -97,8 +96,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/version",
         name: "version",
         tag: "system",
-        summary: "Version of the server",
-        about: "Version of the server and of its API.",
+        summary: "Get the server version",
+        about: "Returns the server version and the API version.",
         replies: &[Reply {
             status: 200,
             about: "The version.",

@@ -1,4 +1,4 @@
-//! New times to live for values that stay as they are.
+//! Updates the TTL of keys without changing their values.
 use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, query, schema};
 use super::raw_batch::{status, worst};
 use super::{Answer, json, kv_key, ok, raw_key};
@@ -22,15 +22,14 @@ use troupe_types::{Code, Key};
 const TTL: Param = query(
     "ttl",
     Holds::Text,
-    "Time to live from now on, e.g. `30s`; `none`: the row never expires. Required.",
+    "New time to live, measured from now, e.g. `30s`, or `none` for no expiry. Required.",
 );
 const LEASE: Param = query(
     "lease",
     Holds::Text,
-    "Id of a lease: the row is deleted when the lease ends. Without it, the row no longer belongs to any lease.",
+    "Id of a lease. The row is deleted along with the lease. If omitted, the row is detached from any lease.",
 );
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Patch,
@@ -38,7 +37,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_key_touch",
         tag: "kv",
         summary: "Set the time to live of a key",
-        about: "The value is kept and need not be sent. The key gets a new version, as by any other write.",
+        about: "The value is kept and need not be sent. The key gets a new version, as with any other write.",
         params: &[kv_key::KEY, kv_key::KENC, TTL, LEASE, kv_key::IF_MATCH, kv_key::IDEMPOTENCY],
         replies: &[Reply {
             status: 200,
@@ -58,7 +57,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_touch",
         tag: "kv",
         summary: "Set the time to live of several keys",
-        about: "Atomic. Keys without a value are listed as `missing` and are not created.",
+        about: "Atomic. Keys that do not exist are listed as `missing` and are not created.",
         params: &[kv_key::IDEMPOTENCY],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KvTouchBody>),
@@ -99,7 +98,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_touch",
         tag: "raw",
         summary: "Set the time to live of several keys",
-        about: "Each key is changed by itself. Keys without a value are listed as `missing`. This rewrites the \
+        about: "Each key is updated separately. Keys that do not exist are listed as `missing`. This rewrites the \
                 values. One request can rewrite at most `read_bytes` (see `/v1/limits`) of values above 64 KiB; \
                 further keys fail with `TOO_LARGE`.",
         body: BodyKind::Json,
@@ -193,7 +192,7 @@ async fn raw_touch(call: Call, body: Body) -> Answer {
     json(status(&failed), &TouchedOut { touched, missing, version: None, failed })
 }
 
-/// A key that is named several times is written once.
+/// Removes duplicates, so that each key is written only once.
 fn distinct(mut keys: Vec<Key>) -> Vec<Key> {
     let mut seen = BTreeSet::new();
     keys.retain(|key| seen.insert(key.clone()));

@@ -1,4 +1,4 @@
-//! `/v1/traces`: who sent what to whom.
+//! `/v1/traces`: the messages and work that a request caused.
 use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
 use super::{Answer, json_found, json_rows};
 use crate::error::Problem;
@@ -16,19 +16,17 @@ use troupe_actors::env::Clock;
 use troupe_actors::trace::{Span, Trace, micros};
 use troupe_types::Code;
 
-/// Traces of a reply, if the request does not say.
 const LIMIT_DEFAULT: u64 = 100;
 const FORMATS: &[&str] = &["json", "text", "mermaid"];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         path: "/v1/traces",
         name: "traces",
         tag: "node",
-        summary: "Recent traces",
-        about: "Lists traces that this node has spans of. A request is traced if it has `Kv-Trace: 1` (or \
-                `?trace`), or is chosen as a sample.",
+        summary: "List recent traces",
+        about: "Lists traces with spans on this node. A request is traced if it has `Kv-Trace: 1` (or \
+                `?trace`), or if it is sampled.",
         params: &[query(
             "limit",
             Holds::Range(1, 1000),
@@ -47,15 +45,15 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/traces/{id}",
         name: "trace",
         tag: "node",
-        summary: "One trace",
-        about: "Everything that a request caused on all nodes, in order: messages between actors and over the \
-                network, disk syncs, commits, and reads and writes of the storage engine. Each span names its \
+        summary: "Get a trace",
+        about: "Returns everything that a request caused on all nodes, in order: messages between actors and over \
+                the network, disk syncs, commits, and storage engine reads and writes. Each span names its \
                 cause.",
         params: &[
             path(
                 "id",
                 Holds::Like("^[0-9a-fA-F]{16}$"),
-                "16 hexadecimal digits, from the header Kv-Trace-Url.",
+                "16 hexadecimal digits, from the Kv-Trace-Url header.",
             ),
             query(
                 "format",
@@ -65,7 +63,7 @@ pub const OPERATIONS: &[Operation] = &[
             query(
                 "all",
                 Holds::Switch,
-                "Include messages that only forward something in the text or diagram.",
+                "In the text or diagram, include messages that only forward other messages.",
             ),
         ],
         replies: &[Reply {
@@ -91,10 +89,10 @@ async fn list(call: Call) -> Answer {
     json_found(&call, move || TracesOut { items: look() }).await
 }
 
-/// The newest `limit` traces.
+/// Summarises the newest `limit` traces.
 fn summaries(spans: &[Arc<Span>], clock: &dyn Clock, limit: usize) -> Vec<TraceSummary> {
     let (now, unix) = (clock.now(), clock.unix());
-    // The first span of each trace, and how many there are.
+    // Each trace's first span and span count.
     let mut traces: BTreeMap<u64, (&Span, usize)> = BTreeMap::new();
     for span in spans.iter().map(Arc::as_ref) {
         let ids: BTreeSet<u64> = span.causes.tags().iter().map(|tag| tag.id).collect();
@@ -120,14 +118,14 @@ fn summaries(spans: &[Arc<Span>], clock: &dyn Clock, limit: usize) -> Vec<TraceS
 
 async fn one(request: HttpRequest, call: Call) -> Answer {
     let text = request.match_info().get("id").unwrap_or_default();
-    let bad = || Problem::bad_parameter("id", "the id of a trace has 16 hexadecimal digits");
+    let bad = || Problem::bad_parameter("id", "a trace id must be 16 hexadecimal digits");
     let id = trace_id(text).ok_or_else(bad)?;
     let known = |name: &str| FORMATS.iter().find(|known| **known == name).copied();
     let format = call.query.choice("format", FORMATS, known)?.unwrap_or_default();
     let all = call.query.switch("all")?;
     let trace = call.service().trace(id, call.deadline()).await?;
     if trace.spans.is_empty() {
-        let detail = "no reachable node has spans of this trace";
+        let detail = "no reachable node has spans for this trace";
         return Err(Problem::new(Code::NotFound, detail));
     }
     if !["text", "mermaid"].contains(&format) {

@@ -1,4 +1,4 @@
-//! `/v1/txn`: a transaction in one request.
+//! `/v1/txn`: single-request transactions.
 use super::kv_key::{IDEMPOTENCY, TXN_ERRORS};
 use super::operation::{Content, ENC, Operation, Reply, Verb, schema};
 use super::{Answer, READ_TS, VERSION, decimal, json_rows};
@@ -13,17 +13,16 @@ use crate::txn::steps::{Steps, check_size, conditions};
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::txn::session::OneShot;
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[Operation {
     verb: Verb::Post,
     path: "/v1/txn",
     name: "txn",
     tag: "txn",
     summary: "Run a transaction in one request",
-    about: "If all conditions in `if` hold, the steps in `then` are done, otherwise those in `else`; `succeeded` \
+    about: "Runs the steps in `then` if all conditions in `if` hold, and otherwise those in `else`; `succeeded` \
             says which. Later steps see the changes of earlier ones. The transaction is atomic, even if its keys \
-            are in different Regions. After a write conflict or a deadlock, the server tries again until the \
-            deadline; it waits for locks up to `lock_wait`.",
+            are in different Regions. After a write conflict or a deadlock, the server retries until the \
+            deadline. It waits up to `lock_wait` for locks.",
     params: &[ENC, IDEMPOTENCY],
     body: BodyKind::Json,
     takes: Content::Json(schema::<TxnBody>),

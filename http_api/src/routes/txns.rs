@@ -1,4 +1,5 @@
-//! `/v1/txns`: interactive transactions. The node that began one owns it; any node passes requests on.
+//! `/v1/txns`: interactive transactions. Each is owned by the node that began it; other nodes
+//! forward requests to the owner.
 use super::kv_key::IDEMPOTENCY;
 use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, path, schema};
 use super::{Answer, VERSION, decimal, json_rows, json_with, ok};
@@ -25,9 +26,9 @@ const STATE: &[Reply] = &[Reply {
     about: "State of the transaction.",
     content: Content::Json(schema::<SessionOut>),
 }];
-/// Name of the operation that commits.
+/// Name of the commit operation.
 pub const COMMIT: &str = "txns_commit";
-/// Name of the operation that takes steps.
+/// Name of the operation that runs steps.
 pub const OPS: &str = "txns_ops";
 const GONE: &[Code] = &[
     Code::TxnNotFound,
@@ -56,7 +57,6 @@ const COMMIT_ERRORS: &[Code] = &[
     Code::PdUnavailable,
 ];
 
-/// Operations.
 pub const OPERATIONS: &[Operation] = &[
     Operation {
         verb: Verb::Post,
@@ -64,8 +64,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "txns_begin",
         tag: "txn",
         summary: "Begin an interactive transaction",
-        about: "It is rolled back after `ttl` without a request, and earlier if others need its place: after \
-                `txn_idle_ms` (see `GET /v1/limits`). `Location` has its URL.",
+        about: "The transaction is rolled back after `ttl` without a request, or after just `txn_idle_ms` (see \
+                `GET /v1/limits`) if other transactions need the capacity. `Location` has its URL.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<BeginBody>),
         replies: &[Reply {
@@ -84,7 +84,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/txns",
         name: "txns_list",
         tag: "txn",
-        summary: "Open interactive transactions",
+        summary: "List open interactive transactions",
         about: "Lists the open transactions that this node owns.",
         replies: &[Reply {
             status: 200,
@@ -99,8 +99,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/txns/{id}",
         name: "txns_status",
         tag: "txn",
-        summary: "State of a transaction",
-        about: "If the node that owned it is gone, its commit record tells the state.",
+        summary: "Get the state of a transaction",
+        about: "If the node that owned the transaction is gone, the state comes from its commit record.",
         params: &[ID],
         replies: STATE,
         errors: GONE,
@@ -114,8 +114,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/txns/{id}",
         name: "txns_rollback",
         tag: "txn",
-        summary: "Roll a transaction back",
-        about: "May be sent again.",
+        summary: "Roll back a transaction",
+        about: "Safe to retry.",
         params: &[ID],
         replies: STATE,
         errors: GONE,
@@ -130,9 +130,9 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/txns/{id}/ops",
         name: OPS,
         tag: "txn",
-        summary: "Run steps of a transaction",
-        about: "Steps are done in order, and later ones see the changes of earlier ones. Writes take effect with \
-                the commit. If the reply is lost, do not send the steps again: roll the transaction back and begin a new one.",
+        summary: "Run steps in a transaction",
+        about: "Steps run in order, and each sees the effects of those before it. Writes take effect on commit. \
+                If the response is lost, do not resend the steps: roll back and begin a new transaction.",
         params: &[ID, ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<OpsBody>),
@@ -174,7 +174,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: COMMIT,
         tag: "txn",
         summary: "Commit a transaction",
-        about: "A commit may be sent again: the transaction commits once.",
+        about: "Safe to retry: the transaction commits only once.",
         params: &[ID, IDEMPOTENCY],
         replies: STATE,
         errors: COMMIT_ERRORS,
@@ -190,7 +190,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "txns_keepalive",
         tag: "txn",
         summary: "Keep a transaction open",
-        about: "Resets its idle time.",
+        about: "Resets the transaction's idle timer.",
         params: &[ID],
         replies: STATE,
         errors: GONE,
@@ -207,7 +207,7 @@ fn id_of(request: &HttpRequest) -> Result<TxnId, Problem> {
 }
 
 fn other() -> Problem {
-    Problem::internal("unexpected reply from the owner of the transaction")
+    Problem::internal("unexpected reply from the transaction's owner")
 }
 
 async fn ask(call: &Call, request: SessionRequest) -> Result<SessionState, Problem> {
@@ -283,7 +283,7 @@ async fn commit(request: HttpRequest, call: Call) -> Answer {
     let idempotency = idempotency::of_request(&request, b"")?;
     let state = ask(&call, SessionRequest::Commit { id, idempotency }).await;
     let state = state.map_err(|problem| match problem.code {
-        // The owner or the primary knows what became of it.
+        // The client can still learn the outcome from the owner or the primary key.
         Code::TxnOutcomeUnknown => {
             problem.with("status_url", format!("/v1/txns/{}", id::format(&id)))
         }

@@ -1,4 +1,4 @@
-//! Requests of a test and what comes back.
+//! Helpers for sending test requests and inspecting the responses.
 use super::schema;
 use crate::routes::{self, Operation};
 use actix_web::HttpRequest;
@@ -9,19 +9,19 @@ use actix_web::test::{self, TestRequest};
 use bytes::Bytes;
 use serde_json::Value;
 
-/// A request with a good Host.
+/// Builds a request with an allowed Host.
 pub fn request(method: &str, uri: &str) -> TestRequest {
     let method = method.parse().unwrap();
     TestRequest::default().method(method).uri(uri).insert_header(("host", "localhost:20180"))
 }
 
-/// None for a path or method that does not exist, and for HEAD, whose answer has no body.
+/// Returns `None` for an unknown path or method, and for HEAD, whose response has no body.
 fn operation_of(request: &HttpRequest) -> Option<&'static Operation> {
     let path = request.match_pattern()?;
     routes::find(&path, request.method()).filter(|_| request.method() != Method::HEAD)
 }
 
-/// What came back.
+/// A fully read response.
 pub struct Seen {
     pub status: StatusCode,
     pub headers: actix_web::http::header::HeaderMap,
@@ -29,7 +29,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// A document, which ends its line in a terminal.
+    /// Parses the body as JSON, asserting that it ends with a newline.
     pub fn json(&self) -> Value {
         assert!(self.body.ends_with(b"\n"), "{:?}", self.body);
         serde_json::from_slice(&self.body)
@@ -40,7 +40,7 @@ impl Seen {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
-    /// The code of a well-formed problem.
+    /// Asserts that the body is a well-formed problem and returns its code.
     pub fn code(&self) -> String {
         assert_eq!(self.header("content-type"), "application/problem+json", "{:?}", self.body);
         let problem = self.json();
@@ -51,7 +51,7 @@ impl Seen {
         code
     }
 
-    /// Takes a reply apart.
+    /// Reads a response and checks it against the OpenAPI document.
     pub async fn of<B: MessageBody>(
         response: Result<ServiceResponse<B>, actix_web::Error>,
     ) -> Self {
@@ -66,7 +66,7 @@ impl Seen {
                 seen
             }
             Err(error) => {
-                // What actix makes of an error that no middleware handled.
+                // Render the error as actix does when no middleware handles it.
                 let reply = error.error_response();
                 let (status, headers) = (reply.status(), reply.headers().clone());
                 let body = actix_web::body::to_bytes(reply.into_body()).await;
@@ -76,7 +76,7 @@ impl Seen {
     }
 }
 
-/// An app over the fake, for one test.
+/// Creates an app backed by the fake.
 macro_rules! app {
     ($state:expr) => {
         actix_web::test::init_service(crate::server::app($state.clone())).await

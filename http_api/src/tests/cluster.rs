@@ -1,4 +1,4 @@
-//! The cluster, its Stores, Regions and operators.
+//! Tests for the cluster, Store, Region and operator endpoints.
 use super::fake::{Fake, app, gateway, request, send};
 use crate::json::cluster::StoreOut;
 use serde_json::json;
@@ -24,7 +24,7 @@ async fn the_cluster_and_its_stores_are_shown() {
     assert_eq!(send!(app, request("GET", "/v1/stores/9")).code(), "STORE_NOT_FOUND");
 }
 
-/// It was shown without Regions: an operator could take it for drained.
+/// Regression test: such a Store showed zero Regions and could be mistaken for a drained one.
 #[test]
 fn figures_of_a_store_that_has_not_reported_are_unknown() {
     let view = Fake::store(StoreStats::default());
@@ -81,7 +81,7 @@ async fn regions_are_listed_page_by_page() {
     let cursor = one["next_cursor"].as_str().unwrap();
     let rest = send!(app, request("GET", &format!("/v1/regions?store=1&cursor={cursor}"))).json();
     assert_eq!((ids(&one).len(), ids(&rest).len()), (2, 3));
-    // It was a request to PD for each Region.
+    // This used to send one request to PD per Region.
     *fake.pd_fails.lock().unwrap() = Some(|request| {
         let is_small = matches!(request, PdRequest::Regions { limit, .. } if *limit < 1000);
         is_small.then(|| PdError::Unavailable { why: "asked for a small page".to_owned() })
@@ -138,7 +138,7 @@ async fn changes_of_replicas_become_operators() {
     assert_eq!(send!(app, release).code(), "OPERATOR_CONFLICT");
 }
 
-/// Issue 11, 1.4: changes were reported as not applied, and took effect.
+/// Issue 11, 1.4: changes that took effect were reported as not applied.
 #[actix_web::test]
 async fn a_change_is_never_called_undone_when_it_may_be_done() {
     let (state, fake) = gateway(Config::default());
@@ -156,7 +156,7 @@ async fn a_change_is_never_called_undone_when_it_may_be_done() {
     assert_eq!(drained.json()["outcome"], "unknown");
 
     let add = request("POST", "/v1/regions/2/add-peer?wait=200ms").set_payload("{\"store\":4}");
-    assert_eq!(send!(app, add).status, 202, "how it is getting on cannot be asked");
+    assert_eq!(send!(app, add).status, 202, "accepted even though polling fails");
 
     let barrier = request("PUT", "/v1/gc/barriers/backup").set_payload("{\"at\":\"77\"}");
     assert_eq!(send!(app, barrier).json()["outcome"], "not_applied");

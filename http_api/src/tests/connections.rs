@@ -1,4 +1,4 @@
-//! Clients that keep connections, and new ones that must get in all the same.
+//! Clients that hold on to connections must not lock out new ones.
 use crate::server::{HttpServer, start};
 use crate::tests::fake::{Fake, parts};
 use std::io::{Read, Write};
@@ -9,12 +9,12 @@ use troupe_config::{ByteSize, Config};
 
 pub(super) const MIB: usize = 1 << 20;
 
-/// A server with two connections.
+/// Starts a server that is limited to two connections.
 fn server(edit: impl FnOnce(&mut Config)) -> HttpServer {
     server_over_fake(edit).0
 }
 
-/// The same, and what is behind it.
+/// Like `server`, but also returns the fake cluster.
 pub(super) fn server_over_fake(edit: impl FnOnce(&mut Config)) -> (HttpServer, Arc<Fake>) {
     let mut config = Config::default();
     (config.http.workers, config.http.max_connections) = (1, 2);
@@ -43,20 +43,20 @@ impl Client {
     pub(super) fn read_until(&mut self, wanted: &str) -> String {
         let (mut seen, mut byte) = (String::new(), [0]);
         while !seen.ends_with(wanted) {
-            assert_eq!(self.0.read(&mut byte).unwrap(), 1, "the connection ended: {seen}");
+            assert_eq!(self.0.read(&mut byte).unwrap(), 1, "the connection closed: {seen}");
             seen.push(char::from(byte[0]));
         }
         seen
     }
 
-    /// Stores a value of `length` bytes, and waits for the answer.
+    /// Stores a value of `length` bytes and waits for the response.
     fn put_in(&mut self, space: &str, length: usize) {
         self.send(&format!("PUT /v1/{space}/keys/a HTTP/1.1\r\ncontent-length: {length}\r\n"));
         self.0.write_all(&vec![b'x'; length]).unwrap();
         self.read_until("}\n");
     }
 
-    /// Stores a value of `length` bytes, of which `sent` are sent.
+    /// Starts a PUT of `length` bytes, but sends only `sent` of them.
     pub(super) fn put(&mut self, length: usize, sent: usize) {
         self.send(&format!("PUT /v1/raw/keys/a HTTP/1.1\r\ncontent-length: {length}\r\n"));
         self.0.write_all(&vec![b'x'; sent]).unwrap();
@@ -75,10 +75,10 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("it did not happen: {what}");
+    panic!("timed out waiting until {what}");
 }
 
-/// Only the head of the first request had a limit of time.
+/// Regression test: only the first request on a connection had a header timeout.
 #[actix_web::test]
 async fn a_request_that_stops_in_its_head_is_cut_off() {
     let server = server(|config| {
@@ -92,7 +92,7 @@ async fn a_request_that_stops_in_its_head_is_cut_off() {
     server.stop(true).await;
 }
 
-/// 1,024 of them locked everybody out.
+/// Regression test: 1,024 idle connections locked out all other clients.
 #[actix_web::test]
 async fn idle_connections_make_room_for_new_ones() {
     let server = server(|_| {});
@@ -121,15 +121,15 @@ async fn an_answer_that_is_not_taken_counts_and_is_cut_off() {
     client.send(&format!("POST /v1/raw/get HTTP/1.1\r\ncontent-length: {}\r\n", body.len()));
     client.0.write_all(body.as_bytes()).unwrap();
     let admission = &server.state().admission;
-    until("the answer counts", || admission.memory.bytes() > 30 * MIB as u64).await;
-    until("it is given up", || admission.memory.bytes() == 0).await;
+    until("the response is charged", || admission.memory.bytes() > 30 * MIB as u64).await;
+    until("the response is dropped", || admission.memory.bytes() == 0).await;
     let mut taken = Vec::new();
     let _ = client.0.read_to_end(&mut taken);
-    assert!(taken.len() < 30 * MIB, "all of it came");
+    assert!(taken.len() < 30 * MIB, "the whole response arrived");
     server.stop(true).await;
 }
 
-/// An export that its client does not take yet: more than sockets hold.
+/// Starts an export too large for the socket buffers, then stops reading it.
 fn export_begun(server: &HttpServer) -> Client {
     let mut client = Client::connect(server);
     for key in ["a", "b", "c", "d", "e"] {
@@ -143,14 +143,14 @@ fn export_begun(server: &HttpServer) -> Client {
     client
 }
 
-/// `troupe kv export | less` was cut off after ten seconds.
+/// Regression test: `troupe kv export | less` was disconnected after ten seconds.
 #[actix_web::test]
 async fn an_export_may_pause_for_longer_than_an_answer() {
     let server = server(|config| config.limits.body_base = Duration::from_millis(300));
     let mut client = export_begun(&server);
     let env = &server.state().parts.env;
     let late = env.now().after(Duration::from_secs(2));
-    until("an answer would have been cut off", || env.now() > late).await;
+    until("an ordinary response would have timed out", || env.now() > late).await;
     let mut rest = String::new();
     let mut part = vec![0; 1 << 20];
     while !rest.contains("\"done\":true") {
@@ -169,7 +169,7 @@ async fn a_paused_export_ends_at_its_limit_or_when_others_need_its_place() {
     });
     let _paused = export_begun(&bounded);
     let admission = &bounded.state().admission;
-    until("it is cut off", || admission.memory.requests() == 0).await;
+    until("the export times out", || admission.memory.requests() == 0).await;
     bounded.stop(false).await;
 
     let crowded = server(|_| {});
@@ -179,11 +179,11 @@ async fn a_paused_export_ends_at_its_limit_or_when_others_need_its_place() {
         others.push(Client::connect(&crowded));
         admission.memory.requests() < 2
     };
-    until("one of them gives way to a new client", gives_way).await;
+    until("a new client evicts an export", gives_way).await;
     crowded.stop(false).await;
 }
 
-/// Eleven announcements of 24 MB kept everybody else from writing.
+/// Regression test: eleven requests that merely declared 24 MB bodies blocked all other writes.
 #[actix_web::test]
 async fn a_body_that_is_only_announced_takes_no_room() {
     let server = server(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
@@ -202,9 +202,9 @@ async fn a_client_that_keeps_the_node_waiting_makes_room_for_others() {
     let (admission, env) = (&server.state().admission, &server.state().parts.env);
     let mut held = Client::connect(&server);
     held.put(6 * MIB, 5 * MIB);
-    until("its bytes have arrived", || admission.memory.bytes() == 5 * MIB as u64).await;
+    until("the partial body has arrived", || admission.memory.bytes() == 5 * MIB as u64).await;
     let since = env.now();
-    until("it is late", || env.now().since(since) > Duration::from_millis(1100)).await;
+    until("the client is overdue", || env.now().since(since) > Duration::from_millis(1100)).await;
     let mut client = Client::connect(&server);
     client.put(4 * MIB, 4 * MIB);
     assert!(client.read_until("}\n").contains("200 OK"));
@@ -226,13 +226,14 @@ async fn an_export_that_is_not_taken_counts() {
     let admission = &server.state().admission;
     until("nothing is in flight", || admission.memory.bytes() == 0).await;
     client.send("GET /v1/raw/scan HTTP/1.1\r\naccept: application/x-ndjson\r\n");
-    until("a piece counts", || admission.memory.bytes() > 6 * MIB as u64).await;
+    until("a page is charged", || admission.memory.bytes() > 6 * MIB as u64).await;
     drop(client);
-    until("it is given back", || admission.memory.bytes() == 0).await;
+    until("the memory is released", || admission.memory.bytes() == 0).await;
     server.stop(false).await;
 }
 
-/// Its answers filled the socket, and only its other side was shut: it stayed for ever.
+/// Regression test: responses filled the socket and only its read half was shut down, so the
+/// connection stayed open forever.
 #[actix_web::test]
 async fn a_displaced_connection_ends_although_its_answers_are_not_taken() {
     let server = server(|_| {});
@@ -250,21 +251,21 @@ async fn a_displaced_connection_ends_although_its_answers_are_not_taken() {
         }
         greedy.0.write_all(b"G").is_err()
     };
-    until("it has ended", has_ended).await;
+    until("the connection is closed", has_ended).await;
     server.stop(false).await;
 }
 
-/// Found by review: each byte began the wait anew, and slow bodies kept everybody else from writing for minutes.
+/// Regression test: each byte reset the wait, so slow bodies blocked other writes for minutes.
 #[actix_web::test]
 async fn a_client_that_sends_a_byte_now_and_then_makes_room_for_others() {
     let server = server(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let (admission, env) = (&server.state().admission, &server.state().parts.env);
     let mut held = Client::connect(&server);
     held.put(6 * MIB, 5 * MIB);
-    until("its bytes have arrived", || admission.memory.bytes() >= 5 * MIB as u64).await;
+    until("the partial body has arrived", || admission.memory.bytes() >= 5 * MIB as u64).await;
     let mut last = env.now();
     for _ in 0..5 {
-        until("it pauses", || env.now().since(last) > Duration::from_millis(300)).await;
+        until("the pause is over", || env.now().since(last) > Duration::from_millis(300)).await;
         held.0.write_all(b"x").unwrap();
         last = env.now();
     }
@@ -274,7 +275,7 @@ async fn a_client_that_sends_a_byte_now_and_then_makes_room_for_others() {
     server.stop(false).await;
 }
 
-/// Eight of them filled the memory for transactions for minutes.
+/// Regression test: eight such clients exhausted the memory for transactions for minutes.
 #[actix_web::test]
 async fn a_client_that_does_not_take_what_a_transaction_read_makes_room_for_others() {
     let server = server(|_| {});
@@ -290,14 +291,14 @@ async fn a_client_that_does_not_take_what_a_transaction_read_makes_room_for_othe
     let others = memory.share();
     others.hold(server.state().parts.config.limits.in_flight_bytes.bytes() - memory.bytes());
     let since = env.now();
-    until("it is late", || env.now().since(since) > Duration::from_millis(1100)).await;
+    until("the client is overdue", || env.now().since(since) > Duration::from_millis(1100)).await;
     let mut client = Client::connect(&server);
     client.put(4 * MIB, 4 * MIB);
     assert!(client.read_until("}\n").contains("200 OK"));
     server.stop(false).await;
 }
 
-/// All the time that it had ever waited for its client counted, however much had come.
+/// Regression test: all waiting time counted against an import, however much data it had sent.
 #[actix_web::test]
 async fn a_long_import_is_not_the_first_to_be_cut_off() {
     let server = server(|config| {
@@ -314,7 +315,7 @@ async fn a_long_import_is_not_the_first_to_be_cut_off() {
             slow.put(3 * MIB, 2 * MIB);
         }
         let since = env.now();
-        until("it pauses", || env.now().since(since) > Duration::from_millis(400)).await;
+        until("the pause is over", || env.now().since(since) > Duration::from_millis(400)).await;
     }
     let mut client = Client::connect(&server);
     client.put(3 * MIB, 3 * MIB);

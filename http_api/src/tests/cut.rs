@@ -1,5 +1,5 @@
-//! Every operation that changes something is cut at each of its steps, and what is answered is compared with what is
-//! there.
+//! Interrupts every write operation at each of its steps, and compares the reported outcome with
+//! the actual state.
 use super::fake::{Cut, Fake, app, gateway_with_sessions, request, send};
 use super::txn_codes::put_of;
 use crate::routes;
@@ -10,7 +10,7 @@ use troupe_types::Timestamp;
 use troupe_types::key::txn_key;
 use troupe_types::txn::TxnCommand;
 
-/// Method, path and body; `TXN` stands for the transaction that was begun before, or the lease.
+/// Method, path and body. `TXN` is replaced by the transaction or lease created during setup.
 type Request = (&'static str, &'static str, &'static str);
 
 const ROWS: Request = (
@@ -33,7 +33,7 @@ const OPS: Request = (
     r#"{"ops":[{"put":{"key":"a","value":"2"}},{"put":{"key":"z","value":"2"}}]}"#,
 );
 
-/// What comes before the operation, and the operation itself.
+/// Returns the setup requests and a sample request for `operation`.
 fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
     match operation {
@@ -96,7 +96,7 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
     }
 }
 
-/// Operations that may be done in part: each row, or the part of each Region, for itself.
+/// Operations that may be partly applied, row by row or Region by Region.
 const IN_PARTS: [&str; 9] = [
     "kv_import",
     "kv_delete_range",
@@ -111,12 +111,12 @@ const IN_PARTS: [&str; 9] = [
 
 struct Answer {
     status: u16,
-    /// Of an error.
+    /// Set if the response is an error.
     outcome: Option<String>,
     text: String,
 }
 
-/// Everything that the operations can change.
+/// Captures all the state that the operations can change.
 macro_rules! state_of {
     ($app:expr, $fake:expr) => {{
         let raw = send!($app, request("GET", "/v1/raw/scan")).json();
@@ -141,14 +141,14 @@ macro_rules! state_of {
     }};
 }
 
-/// A lock of a transaction that is never heard of again.
+/// Leaves a lock from an abandoned transaction.
 fn leave_lock(fake: &Fake) {
     let command = TxnCommand::Prewrite(put_of(&txn_key(0, b"lost"), Timestamp(1 << 59)));
-    fake.txn.execute(&command).expect("a free key");
+    fake.txn.execute(&command).expect("the key should be unlocked");
 }
 
-/// Runs the operation with this cut. Answers what was there before, the answer, and what is there when all is over.
-/// `None`: the operation was over before the cut.
+/// Runs `operation` with the fault `cut`. Returns the initial state, the response and the final
+/// state, or `None` if the operation finished before reaching the fault.
 async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)> {
     let (state, fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
@@ -176,12 +176,12 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
         return None;
     }
     let text = String::from_utf8(seen.body.to_vec()).unwrap();
-    // Of a stream the last line counts.
+    // A stream reports its result in the last line.
     let last: Value = serde_json::from_str(text.lines().last().unwrap_or("{}")).unwrap_or_default();
     let problem = if last["error"].is_object() { &last["error"] } else { &last };
     let outcome = problem["outcome"].as_str().map(str::to_owned);
     let answer = Answer { status: seen.status.as_u16(), outcome, text };
-    // What goes on behind the answer comes to its end, and the locks of those that died expire.
+    // Let background work finish and abandoned locks expire.
     for _ in 0..100 {
         tokio::task::yield_now().await;
     }
@@ -190,7 +190,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     Some((was, answer, is))
 }
 
-/// Why the answer is wrong, if it is.
+/// Describes how the response contradicts the actual state, if it does.
 fn flaw(
     operation: &str,
     (was, answer, is): &(Value, Answer, Value),
@@ -199,7 +199,7 @@ fn flaw(
     let in_parts = IN_PARTS.contains(&operation);
     let is_true = match (&answer.outcome, answer.status) {
         (None, 207) => in_parts,
-        // The rest of the keys of a lease is deleted later.
+        // A lease's remaining keys are deleted later.
         (None, _) => is == done || (in_parts && answer.text.contains("\"done\":false")),
         (Some(outcome), _) => match &outcome[..] {
             "applied" => is == done,
@@ -216,7 +216,7 @@ async fn what_is_answered_is_true_wherever_an_operation_is_cut() {
     let operations = routes::all().into_iter().filter(|operation| operation.writes);
     let checked = operations.map(|operation| async move {
         let (name, mut flaws) = (operation.name, Vec::new());
-        let (_, answer, done) = run(name, None).await.expect("it runs to its end");
+        let (_, answer, done) = run(name, None).await.expect("a run without a fault completes");
         if answer.outcome.is_some() && name != "store_remove" {
             return (0, vec![format!("{name}: {}", answer.text)]);
         }
@@ -236,12 +236,12 @@ async fn what_is_answered_is_true_wherever_an_operation_is_cut() {
                 return (at, flaws);
             }
         }
-        unreachable!("every operation ends")
+        unreachable!("every operation has a finite number of steps")
     });
     let checked: Vec<(usize, Vec<String>)> =
         futures::stream::iter(checked).buffer_unordered(16).collect().await;
     let flaws: Vec<String> = checked.iter().flat_map(|(_, flaws)| flaws.clone()).collect();
     assert!(flaws.is_empty(), "{}", flaws.join("\n\n"));
     let cuts: usize = checked.iter().map(|(cuts, _)| cuts).sum();
-    assert!(cuts > 30, "only {cuts} steps were cut");
+    assert!(cuts > 30, "only {cuts} steps were interrupted");
 }

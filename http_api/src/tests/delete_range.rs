@@ -1,4 +1,4 @@
-//! Deleting ranges, in the raw space and in the transactional one.
+//! Range deletion in both key spaces.
 use super::fake::{NAME, app, gateway, request, send};
 use serde_json::{Value, json};
 use troupe_config::Config;

@@ -1,4 +1,4 @@
-//! A cluster in memory: one node, one Store, two Regions of each space cut at the user key `m`, and a PD.
+//! An in-memory cluster: one node, one Store, a PD, and two Regions per space, split at key `m`.
 pub(crate) use super::client::{Seen, app, request, send};
 use super::txn_world::TxnWorld;
 use crate::state::{HttpParts, HttpState};
@@ -46,48 +46,48 @@ mod pd;
 pub const NAME: &str = "test-cluster";
 const STORE: StoreId = StoreId(1);
 
-/// What PD answers, if not what it should.
+/// Returns the error, if any, to inject for a PD request.
 pub type PdFails = fn(&PdRequest) -> Option<PdError>;
 
 type Rows = BTreeMap<Key, (Bytes, Option<UnixMillis>)>;
 
-/// Where an operation is cut off from Stores and PD.
+/// A fault that disconnects an operation from the Stores and PD.
 #[derive(Clone, Copy, Debug)]
 pub struct Cut {
-    /// Changes that are answered before.
+    /// Number of changes that complete before the fault.
     pub at: usize,
-    /// Is the next one made, and only its answer lost?
+    /// Whether the next change is applied, so that only its reply is lost.
     pub takes_effect: bool,
-    /// Is nothing answered any more after that?
+    /// Whether all later requests fail too.
     pub lasts: bool,
 }
 
-/// Stores and PD in memory.
+/// In-memory Stores and PD.
 #[derive(Default)]
 pub struct Fake {
-    /// With the number of changes that were asked for since it was set.
+    /// The armed fault, and the number of changes requested since it was armed.
     cut: Mutex<Option<(Cut, usize)>>,
     pub rows: Mutex<Rows>,
-    /// What writes to the second Region, and its release, answer if they are to fail.
+    /// The error to inject for writes and quarantine releases in the second raw Region.
     pub refuse_right: Mutex<Option<RegionError>>,
-    /// Milliseconds that a request to a Region takes.
+    /// Latency of a Region request, in milliseconds.
     pub takes: AtomicU64,
     /// Makes every request to a Region panic.
     pub panics: AtomicBool,
     pub store_state: Mutex<StoreState>,
     pub operators: Mutex<Vec<OperatorView>>,
     pub pd_down: AtomicBool,
-    /// Replaces answers of PD. It does what it was asked all the same.
+    /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
     pub writes: AtomicU64,
     /// The transactional space.
     pub txn: TxnWorld,
     pub gc: Mutex<GcState>,
-    /// Interactive transactions, if they are served.
+    /// Interactive transactions, if enabled.
     sessions: OnceLock<Arc<Sessions>>,
-    /// So many of their next answers are lost.
+    /// Number of upcoming session replies to drop.
     pub lost_answers: AtomicU64,
-    /// The collector's news.
+    /// The latest GC round.
     pub gc_round: Mutex<Option<GcRound>>,
     last_ts: AtomicU64,
 }
@@ -102,7 +102,7 @@ fn region(id: u64, start: Key, end: Key) -> Region {
     }
 }
 
-/// The system Region and two of each space, in key order.
+/// Returns the system Region and two Regions per space, in key order.
 pub fn regions() -> Vec<Region> {
     let (space, middle) = (KeyRange::raw_space(), raw_key(0, b"m"));
     let (txn, txn_middle) = (KeyRange::txn_space(), txn_key(0, b"m"));
@@ -116,22 +116,22 @@ pub fn regions() -> Vec<Region> {
 }
 
 impl Fake {
-    /// Cuts the next operation.
+    /// Arms a fault for the next operation.
     pub fn cut(&self, cut: Option<Cut>) {
         *self.cut.lock().unwrap() = cut.map(|cut| (cut, 0));
     }
 
-    /// Ends the cut. Did anything meet it?
+    /// Clears the fault and returns whether it was triggered.
     pub fn heal(&self) -> bool {
         self.cut.lock().unwrap().take().is_some_and(|(cut, asked)| asked > cut.at)
     }
 
-    /// An hour passes for the oracle.
+    /// Advances the timestamp oracle by an hour.
     pub fn let_locks_expire(&self) {
         self.last_ts.fetch_add(3_600_000 << 18, Ordering::Relaxed);
     }
 
-    /// Is the answer to a request lost, and does it take effect?
+    /// Returns `Some(takes_effect)` if this request's reply is to be lost.
     fn lost(&self, is_change: bool) -> Option<bool> {
         let mut cut = self.cut.lock().unwrap();
         let (cut, asked) = cut.as_mut()?;
@@ -154,7 +154,7 @@ impl Fake {
     }
 
     fn serve_now(&self, request: &RegionRequest) -> RegionResult {
-        assert!(!self.panics.load(Ordering::Relaxed), "a planted panic");
+        assert!(!self.panics.load(Ordering::Relaxed), "injected panic");
         let right = request.target.region == RegionId(3);
         match &request.body {
             RegionBody::Read { command, .. } | RegionBody::ReadAt { command, .. } => {
@@ -174,7 +174,7 @@ impl Fake {
                 let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }
-            RegionBody::Admin(_) => panic!("the gateway changes members through PD"),
+            RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
                 let refusal = self.txn.refuse.lock().unwrap().clone();
                 if let Some(refusal) = refusal {
@@ -195,11 +195,11 @@ impl Fake {
             RegionBody::SnapshotReadIndex { .. }
             | RegionBody::LastLocks { .. }
             | RegionBody::Detect(_)
-            | RegionBody::Session(_) => panic!("no question to this world"),
+            | RegionBody::Session(_) => panic!("the fake does not support this request"),
         }
     }
 
-    /// As a Store refuses what lies below the safe point.
+    /// Rejects reads below the safe point, as a Store does.
     fn gone(&self, command: &ReadCommand) -> Option<TxnError> {
         let (ts, safe_point) = (command.view()?.ts, self.gc.lock().unwrap().txn_safe_point);
         (ts < safe_point).then_some(TxnError::SnapshotGone { ts, safe_point })
@@ -270,7 +270,7 @@ impl Fake {
             | ReadCommand::MvccByKey { .. }
             | ReadCommand::MvccByStart { .. }
             | ReadCommand::ScanExpired { .. }
-            | ReadCommand::History { .. } => panic!("the transactional space serves it"),
+            | ReadCommand::History { .. } => panic!("transactional reads are handled earlier"),
         }
     }
 
@@ -377,7 +377,7 @@ impl RegionService for Shared {
     fn serve(&self, request: RegionRequest, _deadline: Moment) -> BoxFuture<'static, RegionResult> {
         let fake = self.0.clone();
         if let RegionBody::Session(session) = request.body {
-            let sessions = fake.sessions.get().expect("this world serves them").clone();
+            let sessions = fake.sessions.get().expect("sessions should be enabled").clone();
             let far = Moment(u64::MAX / 2);
             return Box::pin(async move {
                 let result = sessions.serve(*session, far).await?;
@@ -390,7 +390,7 @@ impl RegionService for Shared {
             });
         }
         Box::pin(async move {
-            // As in a real node the answer comes later: other requests get their turn.
+            // Reply asynchronously, as a real node does, so that requests can interleave.
             tokio::task::yield_now().await;
             let takes = fake.takes.load(Ordering::Relaxed);
             if takes > 0 {
@@ -421,7 +421,7 @@ impl PdCaller for Shared {
     }
 }
 
-/// There are no other nodes.
+/// The transport of a single-node cluster.
 struct NoOthers;
 
 impl Transport for NoOthers {
@@ -462,13 +462,13 @@ impl Transport for NoOthers {
     }
 }
 
-/// A gateway over a fresh fake.
+/// Creates a gateway backed by a new fake.
 pub fn gateway(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     let (parts, fake) = parts(config);
     (HttpState::new(parts).unwrap(), fake)
 }
 
-/// A gateway that serves interactive transactions.
+/// Creates a gateway that also serves interactive transactions.
 pub fn gateway_with_sessions(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     let limits = &config.limits;
     let options = SessionOptions {
@@ -483,7 +483,7 @@ pub fn gateway_with_sessions(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     (HttpState::new(parts).unwrap(), fake)
 }
 
-/// What a gateway over a fresh fake is made of.
+/// Creates a gateway's dependencies, backed by a new fake.
 pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let fake = Arc::new(Fake::default());
     let env = real_env(CellOptions::default(), 1024);

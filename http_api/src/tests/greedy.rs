@@ -1,4 +1,4 @@
-//! One client that takes whatever it can get, and others that must be served all the same.
+//! A client that takes every resource it can must not starve the others.
 use super::connections::{Client, MIB, server_over_fake, until};
 use super::fake::Fake;
 use super::txn_codes::put_of;
@@ -12,10 +12,10 @@ use troupe_types::key::txn_key;
 use troupe_types::txn::{Prewrite, TxnCommand};
 use troupe_types::{RegionError, Timestamp};
 
-/// Connections that one client may have at work: two usual ones and four spare ones.
+/// Maximum number of busy connections for one client: two regular and four spare.
 const MOST: usize = 6;
 
-/// Sends a transaction that waits for a lock. Its body begins with so many spaces.
+/// Sends a transaction that blocks on a lock. Its body is padded with `spaces` leading spaces.
 fn wait_for_lock(server: &HttpServer, fake: &Fake, spaces: usize) -> Client {
     let prewrite = put_of(&txn_key(0, b"locked"), Timestamp(1));
     let lock = Prewrite { lock_ttl_ms: 1 << 44, try_one_pc: false, ..prewrite };
@@ -29,10 +29,10 @@ fn wait_for_lock(server: &HttpServer, fake: &Fake, spaces: usize) -> Client {
     client
 }
 
-/// A connection that has not brought its request yet would make room for the next one.
+/// Waits until the requests arrive. Until then, their connections are idle and could be evicted.
 async fn wait_until_at_work(server: &HttpServer, requests: usize) {
     let admission = &server.state().admission;
-    until("all requests have come", || admission.memory.requests() == requests as u64).await;
+    until("all requests have arrived", || admission.memory.requests() == requests as u64).await;
 }
 
 #[actix_web::test]
@@ -56,13 +56,13 @@ async fn others_and_probes_are_served_when_one_client_has_all_connections_at_wor
     server.stop(false).await;
 }
 
-/// Each holds little memory, so only their number bounds what they hold together.
+/// Each uses little memory, so only the request limit bounds their total.
 #[actix_web::test]
 async fn small_transactions_that_wait_for_locks_count() {
     let (server, fake) = server_over_fake(|config| config.limits.in_flight_requests = 3);
     let mut waiting: Vec<Client> = (0..3).map(|_| wait_for_lock(&server, &fake, 0)).collect();
     wait_until_at_work(&server, 3).await;
-    until("they have met the lock", || fake.writes.load(Ordering::Relaxed) >= 3).await;
+    until("all three hit the lock", || fake.writes.load(Ordering::Relaxed) >= 3).await;
     let steps = r#"{"then":[{"put":{"key":"free","value":"1"}}]}"#;
     let small = || {
         let mut other = Client::connect(&server);
@@ -76,11 +76,11 @@ async fn small_transactions_that_wait_for_locks_count() {
     let keys = vec![txn_key(0, b"locked")];
     fake.txn.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
     assert!(waiting[0].read_until("}\n").contains("200 OK"));
-    until("they have ended", || small().contains("200 OK")).await;
+    until("the waiters finish", || small().contains("200 OK")).await;
     server.stop(false).await;
 }
 
-/// 2,048 of them locked everybody out, and did it again every ten seconds.
+/// Regression test: 2,048 such connections locked out all other clients, ten seconds at a time.
 #[actix_web::test]
 async fn a_client_that_does_not_send_its_body_loses_its_connection_to_others() {
     let (server, _fake) = server_over_fake(|_| {});
@@ -101,7 +101,7 @@ async fn a_client_that_does_not_send_its_body_loses_its_connection_to_others() {
         });
         refused.is_some()
     };
-    until("somebody is refused", is_answered).await;
+    until("a stalled client is rejected", is_answered).await;
     let refused = &mut waiting[refused.unwrap()];
     refused.0.set_nonblocking(false).unwrap();
     let refusal = refused.read_until("}\n");
@@ -110,13 +110,13 @@ async fn a_client_that_does_not_send_its_body_loses_its_connection_to_others() {
     server.stop(false).await;
 }
 
-/// Sixteen such requests kept everybody else from sending a body for a minute.
+/// Regression test: sixteen such requests stopped other clients from sending bodies for a minute.
 #[actix_web::test]
 async fn a_body_counts_only_for_what_is_left_of_it() {
     let (server, fake) =
         server_over_fake(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let _waiting = wait_for_lock(&server, &fake, 6 * MIB);
-    until("it has met the lock", || fake.writes.load(Ordering::Relaxed) > 0).await;
+    until("the request hits the lock", || fake.writes.load(Ordering::Relaxed) > 0).await;
     assert!(server.state().admission.memory.bytes() < 1000);
     let mut client = Client::connect(&server);
     client.put(4 * MIB, 4 * MIB);
@@ -139,7 +139,7 @@ async fn a_small_body_needs_no_room() {
     server.stop(false).await;
 }
 
-/// It counted as a mebibyte, and a line may have 13 of them.
+/// Regression test: a partial line was charged as 1 MiB, although a line can reach 13 MiB.
 #[actix_web::test]
 async fn the_line_of_an_import_counts_before_it_ends() {
     let (server, _fake) = server_over_fake(|_| {});
@@ -147,13 +147,13 @@ async fn the_line_of_an_import_counts_before_it_ends() {
     import.send("POST /v1/raw/import HTTP/1.1\r\ncontent-length: 100000000\r\n");
     import.0.write_all(&vec![b'x'; 12 * MIB]).unwrap();
     let memory = &server.state().admission.memory;
-    until("all of it counts", || memory.bytes() >= 12 * MIB as u64).await;
+    until("the whole line is charged", || memory.bytes() >= 12 * MIB as u64).await;
     drop(import);
-    until("it is given back", || memory.bytes() == 0).await;
+    until("the memory is released", || memory.bytes() == 0).await;
     server.stop(false).await;
 }
 
-/// Each transaction of an import counted as a request.
+/// Regression test: each of an import's transactions counted as a separate request.
 #[actix_web::test]
 async fn an_import_is_one_request_whose_rows_count() {
     let (server, fake) = server_over_fake(|_| {});
@@ -171,12 +171,12 @@ async fn an_import_is_one_request_whose_rows_count() {
         import.0.write_all(row.as_bytes()).unwrap();
     }
     let memory = &server.state().admission.memory;
-    until("all rows count", || memory.bytes() >= 4 * MIB as u64).await;
+    until("all rows are charged", || memory.bytes() >= 4 * MIB as u64).await;
     assert_eq!(memory.requests(), 1);
     server.stop(false).await;
 }
 
-/// Each control character of text takes six bytes in JSON, for which nobody had asked.
+/// Regression test: a control character takes six bytes in JSON, which were never reserved.
 #[actix_web::test]
 async fn an_answer_that_takes_far_more_than_its_value_must_find_room() {
     let (server, _fake) = server_over_fake(|_| {});
@@ -194,7 +194,7 @@ async fn an_answer_that_takes_far_more_than_its_value_must_find_room() {
     server.stop(false).await;
 }
 
-/// It got memory for its value, and hexadecimal digits need twice as much.
+/// The read has reserved memory for its value, but hex encoding needs twice as much.
 #[actix_web::test]
 async fn a_read_that_got_its_memory_is_answered() {
     let (server, _fake) = server_over_fake(|_| {});

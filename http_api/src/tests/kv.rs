@@ -1,4 +1,4 @@
-//! Rows of the transactional space, each operation end to end.
+//! End-to-end tests for each operation on the transactional space.
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
 use troupe_config::Config;
@@ -20,7 +20,7 @@ async fn a_key_is_put_read_and_deleted() {
     assert_eq!(row, shown);
     assert_eq!(got.header("kv-served-by"), "store=1;region=5");
     let then = send!(app, request("GET", &format!("{KEY}?at={time}"))).json();
-    assert_eq!(then["value"], "Ada", "what was committed at a time is there at that time");
+    assert_eq!(then["value"], "Ada", "a write is visible at its commit time");
     let known = request("GET", KEY).insert_header(("if-none-match", format!("\"{version}\"")));
     assert_eq!(send!(app, known).status, 304);
     assert_eq!(&send!(app, request("GET", &format!("{KEY}?raw"))).body[..], b"Ada");

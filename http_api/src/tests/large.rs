@@ -1,4 +1,4 @@
-//! Small requests with large answers: others are served meanwhile, and what was read counts.
+//! Small requests with large responses must not block others, and must be charged for their reads.
 use super::fake::{Fake, app, gateway, gateway_with_sessions, request, send};
 use super::txn_codes::put_of;
 use crate::state::HttpState;
@@ -17,7 +17,7 @@ use troupe_types::txn::{Prewrite, TxnCommand};
 
 const NDJSON: (&str, &str) = ("accept", "application/x-ndjson");
 
-/// A thousand rows without values in both spaces, as many locks, and a value of 300 KB.
+/// Creates 1,000 empty rows in each space, 1,000 locks and one 300 KB value.
 async fn small_and_large_rows() -> (Arc<HttpState>, Arc<Fake>) {
     let (state, fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
@@ -39,8 +39,8 @@ async fn small_and_large_rows() -> (Arc<HttpState>, Arc<Fake>) {
     (state, fake)
 }
 
-/// Rows without values counted as nothing, and histories and exports not at all. Each worker of HTTP was busy with one
-/// answer for up to a second, and nobody else was served, not even `/livez`.
+/// Regression test: empty rows, histories and exports were not accounted for. One response could
+/// occupy an HTTP worker for up to a second, blocking even `/livez`.
 #[actix_web::test]
 async fn large_answers_are_not_made_by_a_worker_of_http() {
     let (state, _fake) = small_and_large_rows().await;
@@ -68,7 +68,7 @@ async fn large_answers_are_not_made_by_a_worker_of_http() {
     }
 }
 
-/// Checks that another thread works on the request, and only when it has a turn.
+/// Asserts that the request is offloaded to another thread and waits for a permit.
 async fn waits_for_others(state: &Arc<HttpState>, asked: impl Fn() -> TestRequest) {
     let app = app!(state);
     let name = asked().to_request().uri().to_string();
@@ -76,13 +76,13 @@ async fn waits_for_others(state: &Arc<HttpState>, asked: impl Fn() -> TestReques
     let permits = u32::try_from(making.available_permits()).unwrap();
     let others = making.clone().acquire_many_owned(permits).await.unwrap();
     let made = timeout(Duration::from_millis(300), async { send!(app, asked()) }).await;
-    assert!(made.is_err(), "{name} waits for nobody");
+    assert!(made.is_err(), "{name} did not wait for a permit");
     drop(others);
     let made = send!(app, asked());
     assert_eq!(made.status, 200, "{name}: {:?}", made.body);
 }
 
-/// Found by review: a few clients that sent bodies of many megabytes kept the workers of HTTP busy.
+/// Regression test: a few clients sending multi-megabyte bodies tied up the HTTP workers.
 #[actix_web::test]
 async fn large_bodies_are_not_decoded_by_a_worker_of_http() {
     let (state, _fake) = gateway(Config::default());
@@ -91,7 +91,7 @@ async fn large_bodies_are_not_decoded_by_a_worker_of_http() {
     waits_for_others(&state, put).await;
 }
 
-/// Found by review: for one row of either list, a worker of HTTP copied and sorted all that the node knew.
+/// Regression test: to return one row, an HTTP worker copied and sorted the node's entire list.
 #[actix_web::test]
 async fn traces_and_actors_are_not_listed_by_a_worker_of_http() {
     let (state, _fake) = gateway(Config::default());
@@ -100,7 +100,7 @@ async fn traces_and_actors_are_not_listed_by_a_worker_of_http() {
     }
 }
 
-/// Found by review: answers had up to twice the memory that they needed, and only their length counted.
+/// Regression test: responses held up to twice the memory they needed, but were charged by length.
 #[actix_web::test]
 async fn an_answer_has_no_more_memory_than_it_needs() {
     let (state, _fake) = small_and_large_rows().await;
@@ -113,13 +113,13 @@ async fn an_answer_has_no_more_memory_than_it_needs() {
             let piece = poll_fn(|cx| Pin::new(&mut body).poll_next(cx)).await;
             let Some(Ok(piece)) = piece else { panic!("{path} has no body") };
             let bytes = piece.len();
-            let capacity = piece.try_into_mut().expect("nobody else has it").capacity();
+            let capacity = piece.try_into_mut().expect("the buffer is not shared").capacity();
             assert!(capacity <= bytes + bytes / 10, "{capacity} bytes for {bytes}");
         }
     }
 }
 
-/// A thousand clients that asked for one row each made the leader hold all these rows at once.
+/// Regression test: 1,000 clients reading one row each made the leader hold every row in memory.
 #[actix_web::test]
 async fn nobody_reads_a_large_value_without_memory_for_it() {
     let (state, _fake) = small_and_large_rows().await;
@@ -143,7 +143,7 @@ async fn nobody_reads_a_large_value_without_memory_for_it() {
     }
 }
 
-/// Its pages counted only once they had been made.
+/// Regression test: an export's pages were charged only after they had been built.
 #[actix_web::test]
 async fn an_export_waits_for_memory_between_its_pages() {
     let (state, _fake) = small_and_large_rows().await;
@@ -151,7 +151,7 @@ async fn an_export_waits_for_memory_between_its_pages() {
     let body = json!({"items": [{"key": "row-a", "value": "x".repeat(500_000)}]}).to_string();
     assert_eq!(send!(app, request("POST", "/v1/kv/put").set_payload(body)).status, 200);
     let others = state.admission.memory.share();
-    // There is room for the rows without values, and none for the last one.
+    // Leave enough memory for the empty rows, but not for the last row.
     others.hold(state.parts.config.limits.in_flight_bytes.bytes() - 400_000);
     let export = request("GET", "/v1/kv/scan?prefix=row-&timeout=1s").insert_header(NDJSON);
     let export = async { send!(app, export) };

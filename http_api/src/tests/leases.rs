@@ -54,7 +54,7 @@ async fn a_new_time_to_live_may_keep_the_lease() {
     assert_eq!(keys["items"], json!([{"key": "a"}, {"key": "b"}]));
 }
 
-/// `add` took the key out of its lease, and nothing deleted it any more.
+/// Regression test: `add` detached the key from its lease, so it was never deleted.
 #[actix_web::test]
 async fn a_counter_may_keep_its_lease() {
     let (state, _fake) = gateway(Config::default());

@@ -1,4 +1,4 @@
-//! Whatever is sent, a malformed request is a problem of 4xx with a stable code, and writes nothing.
+//! Every malformed request gets a 4xx error with a stable code, and writes nothing.
 use super::fake::{app, gateway, request, send};
 use std::sync::atomic::Ordering;
 use troupe_config::Config;
@@ -222,11 +222,11 @@ async fn malformed_requests_are_problems_of_the_client() {
         }
     }
     assert_eq!(fake.writes.load(Ordering::Relaxed), 0, "something was written");
-    assert!(fake.operators.lock().unwrap().is_empty(), "an operator was made");
+    assert!(fake.operators.lock().unwrap().is_empty(), "an operator was created");
     assert!(BODIES.len() + URLS.len() >= 80);
 }
 
-/// Method, path, header, its value, code.
+/// Method, path, header name, header value, code.
 const HEADERS: &[(&str, &str, &str, &str, &str)] = &[
     ("GET", "/v1/limits", "host", "evil.example", "BAD_HOST"),
     ("GET", "/livez", "host", "evil.example:20180", "BAD_HOST"),
@@ -299,7 +299,7 @@ async fn our_own_hosts_and_origins_are_let_in() {
         let put = put.insert_header(("origin", format!("http://{host}")));
         assert_eq!(send!(app, put.set_payload("x")).status, 200, "{host}");
     }
-    // Browsers leave out the usual port, and know better than we whether a proxy speaks TLS.
+    // Browsers omit the default port and, unlike the server, know whether a proxy uses TLS.
     let put = || request("PUT", "/v1/raw/keys/a").insert_header(("host", "db.example:80"));
     let short = put().insert_header(("origin", "http://db.example"));
     assert_eq!(send!(app, short).status, 200);
@@ -320,7 +320,7 @@ async fn a_page_of_another_origin_changes_nothing_and_exports_nothing() {
         ("origin", "https://localhost:20180"),
         ("sec-fetch-site", "same-site"),
     ];
-    // What a browser sends without asking the server first.
+    // Headers that a browser sends without a preflight request.
     let simple = [
         ("accept", "*/*"),
         ("content-type", "text/plain"),
@@ -400,7 +400,7 @@ async fn limits_are_exact() {
     assert_eq!(send!(app, rows(10)).code(), "TOO_LARGE");
 }
 
-/// The bodies are cut off: whoever reads them to their end says `BAD_JSON`.
+/// The bodies are truncated, so decoding one to its end would give `BAD_JSON` instead.
 #[actix_web::test]
 async fn no_operation_decodes_more_elements_than_it_may_take() {
     let (state, _fake) = gateway(Config::default());

@@ -1,4 +1,4 @@
-//! This node: health, actors, traces, metrics, documentation; and what the gate does.
+//! Tests for the gate and the node endpoints: health, actors, traces, metrics and documentation.
 use super::fake::{app, gateway, parts, request, send};
 use crate::state::HttpState;
 use serde_json::json;

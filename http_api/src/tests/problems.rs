@@ -1,9 +1,9 @@
-//! Wrong requests and their answers, in one file that reads as a user meets them: `testdata/problems.txt`.
+//! A golden test of invalid requests and the errors that users see: `testdata/problems.txt`.
 use super::fake::{Seen, app, gateway_with_sessions, request, send};
 use actix_web::test::TestRequest;
 use troupe_config::Config;
 
-/// A line is `METHOD [Header: value] path body`; header and body may be missing. `#` begins a comment.
+/// Parses `METHOD [Header: value] path body`. Header and body are optional; `#` starts a comment.
 fn parse(line: &str) -> Option<TestRequest> {
     let (method, rest) = line.split_once(' ').filter(|(method, _)| *method != "#")?;
     let (header, rest) = match rest.strip_prefix('[').and_then(|rest| rest.split_once("] ")) {
@@ -27,7 +27,7 @@ fn answer(seen: &Seen) -> String {
     format!("{status} {}: {}", seen.code(), problem["detail"].as_str().unwrap())
 }
 
-/// Timestamps are not the same in every run.
+/// Masks timestamps, which differ between runs.
 fn without_timestamps(text: &str) -> String {
     let mut shown = String::new();
     for part in text.split_inclusive(|c: char| !c.is_ascii_digit()) {

@@ -1,4 +1,4 @@
-//! The raw space, each operation end to end.
+//! End-to-end tests for each operation on the raw space.
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
 use troupe_config::Config;

@@ -1,10 +1,10 @@
-//! Small requests that would read a great deal.
+//! Small requests that would read a lot of data.
 use super::fake::{app, gateway, gateway_with_sessions, request, send};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use troupe_config::{ByteSize, Config};
 
-/// Two kilobytes that asked for one large value a hundred times were answered with hundreds of megabytes.
+/// Regression test: a 2 KB request for 100 copies of a large value returned hundreds of megabytes.
 #[actix_web::test]
 async fn what_one_request_reads_has_a_limit() {
     let mut config = Config::default();
@@ -37,7 +37,7 @@ async fn what_one_request_reads_has_a_limit() {
     }
 }
 
-/// Found by review: the answer of a change was sent whether there was room for it or not.
+/// Regression test: a write's response was sent whether or not there was memory for it.
 #[actix_web::test]
 async fn a_swap_that_returns_a_large_value_needs_room_for_it_first() {
     let (state, _fake) = gateway(Config::default());
@@ -58,7 +58,7 @@ async fn a_swap_that_returns_a_large_value_needs_room_for_it_first() {
     assert_eq!(state.admission.memory.bytes(), 0);
 }
 
-/// Found by review: each time that a key was named wrote its value again.
+/// Regression test: the value was rewritten once for every occurrence of the key.
 #[actix_web::test]
 async fn a_key_that_is_named_often_gets_its_time_to_live_once() {
     let (state, fake) = gateway(Config::default());
@@ -75,7 +75,7 @@ async fn a_key_that_is_named_often_gets_its_time_to_live_once() {
     }
 }
 
-/// Lists that went through many empty Regions failed at the deadline, and had no cursor to go on with.
+/// Regression test: listing across many empty Regions timed out, with no cursor to resume from.
 #[actix_web::test]
 async fn a_page_may_be_empty_and_have_a_cursor() {
     let (state, fake) = gateway(Config::default());
@@ -83,7 +83,7 @@ async fn a_page_may_be_empty_and_have_a_cursor() {
     for space in ["raw", "kv"] {
         send!(app, request("PUT", &format!("/v1/{space}/keys/z")).set_payload("1"));
     }
-    // The other Region of the space has the row.
+    // The row is in the second Region of each space.
     fake.takes.store(300, Ordering::Relaxed);
     for path in ["/v1/raw/scan?", "/v1/kv/scan?", "/v1/locks?"] {
         let first = send!(app, request("GET", &format!("{path}timeout=200ms"))).json();

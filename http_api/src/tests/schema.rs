@@ -1,5 +1,5 @@
-//! Every answer of these tests is as the OpenAPI document says: its status, its media type, its code, and each
-//! field of its body.
+//! Checks every response in these tests against the OpenAPI document: status, media type, error
+//! code and each field of the body.
 use super::client::Seen;
 use super::fake::{app, gateway, request, send};
 use crate::openapi::{document, problems, shown_path};
@@ -14,24 +14,24 @@ fn openapi() -> &'static Value {
     DOCUMENT.get_or_init(|| serde_json::to_value(document("1.2.3")).unwrap())
 }
 
-/// Panics if `seen` is no answer that the document describes for `operation`.
+/// Panics unless `seen` is a documented response of `operation`.
 pub fn check(operation: &Operation, seen: &Seen) {
     let name = operation.name;
     let paths = &openapi()["paths"][shown_path(operation.path)];
     let replies = &paths[operation.verb.as_str().to_lowercase()]["responses"];
     let reply = &replies[seen.status.as_str()];
     let shown = String::from_utf8_lossy(&seen.body[..seen.body.len().min(500)]).into_owned();
-    assert!(reply.is_object(), "{name}: {} is not described: {shown}", seen.status);
+    assert!(reply.is_object(), "{name}: {} is not documented: {shown}", seen.status);
     let media = seen.header("content-type").split(';').next().unwrap();
     let Some(contents) = reply["content"].as_object() else {
-        assert!(seen.body.is_empty(), "{name}: a body that is not described: {shown}");
+        assert!(seen.body.is_empty(), "{name}: undocumented body: {shown}");
         return;
     };
     let content = contents.get(media);
-    let schema = &content.unwrap_or_else(|| panic!("{name}: {media} is not described"))["schema"];
+    let schema = &content.unwrap_or_else(|| panic!("{name}: {media} is not documented"))["schema"];
     let bodies: Vec<Value> = match media {
         "application/json" | "application/problem+json" => {
-            // A value may be a number that no type of ours holds.
+            // A stored value may contain a number too large to parse.
             let Ok(body) = serde_json::from_slice(&seen.body) else { return };
             vec![body]
         }
@@ -47,11 +47,11 @@ pub fn check(operation: &Operation, seen: &Seen) {
     if media == "application/problem+json" {
         let known = |code: &Code| code.as_str() == bodies[0]["code"];
         let codes = problems(operation).remove(&seen.status.as_u16()).unwrap();
-        assert!(codes.iter().any(known), "{name} may answer {codes:?}, not {shown}");
+        assert!(codes.iter().any(known), "{name} may return {codes:?}, not {shown}");
     }
 }
 
-/// Why `value` does not fit `schema`; stricter than JSON Schema: fields that it does not name are wrong.
+/// Describes how `value` violates `schema`, if it does. Unlike JSON Schema, rejects unknown fields.
 fn misfit(schema: &Value, value: &Value) -> Option<String> {
     if let Some(reference) = schema["$ref"].as_str() {
         return misfit(openapi().pointer(&reference[1..]).unwrap(), value);
@@ -62,15 +62,15 @@ fn misfit(schema: &Value, value: &Value) -> Option<String> {
     if let Some(items) = schema["oneOf"].as_array() {
         let misfits: Vec<_> = items.iter().filter_map(|item| misfit(item, value)).collect();
         let fits = items.len() - misfits.len();
-        return (fits != 1).then(|| format!("{fits} of oneOf fit {value}: {misfits:?}"));
+        return (fits != 1).then(|| format!("{fits} oneOf variants match {value}: {misfits:?}"));
     }
     if let Some(names) = schema["enum"].as_array().filter(|names| !names.contains(value)) {
-        return Some(format!("{value} is none of {names:?}"));
+        return Some(format!("{value} is not one of {names:?}"));
     }
     let kinds =
         schema["type"].as_array().map_or(std::slice::from_ref(&schema["type"]), Vec::as_slice);
     if !kinds.iter().any(|kind| is_a(kind, value)) {
-        return Some(format!("{value} is no {kinds:?}"));
+        return Some(format!("{value} is not of type {kinds:?}"));
     }
     match value {
         Value::Array(items) => items.iter().find_map(|item| misfit(&schema["items"], item)),
@@ -88,7 +88,7 @@ fn is_a(kind: &Value, value: &Value) -> bool {
         Some("boolean") => value.is_boolean(),
         Some("integer") => value.is_i64() || value.is_u64(),
         Some("null") => value.is_null(),
-        Some(other) => panic!("the test does not know the type {other}"),
+        Some(other) => panic!("unsupported schema type {other}"),
     }
 }
 
@@ -108,11 +108,11 @@ fn misfit_object(schema: &Value, fields: &Map<String, Value>) -> Option<String> 
     };
     fields.iter().find_map(|(name, field)| match known.get(name) {
         Some(schema) => misfit(schema, field).map(|why| format!("{name}: {why}")),
-        None => Some(format!("`{name}` is not described")),
+        None => Some(format!("`{name}` is not documented")),
     })
 }
 
-/// One object with the fields of all.
+/// Merges the parts of an `allOf` into one object schema.
 fn all_of(parts: &[Value]) -> Value {
     let mut whole = serde_json::json!({"type": "object", "properties": {}, "required": []});
     for part in parts {
@@ -139,7 +139,7 @@ fn what_does_not_fit_is_noticed() {
     assert!(misfit(at("StepOut"), &both).is_some());
 }
 
-/// A parameter replaced its header, and nobody looked at that.
+/// Regression test: a header was not validated if a parameter overrode it.
 #[actix_web::test]
 async fn a_wrong_header_is_refused_beside_a_right_parameter() {
     let (state, _fake) = gateway(Config::default());
@@ -154,7 +154,7 @@ async fn a_wrong_header_is_refused_beside_a_right_parameter() {
     }
 }
 
-/// They took no part in the answer, and nobody looked at them.
+/// Regression test: parameters that did not affect the response were not validated.
 #[actix_web::test]
 async fn a_wrong_parameter_is_refused_where_it_has_no_effect() {
     let (state, _fake) = gateway(Config::default());

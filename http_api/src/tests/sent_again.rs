@@ -1,4 +1,4 @@
-//! Requests whose answer was lost, and that are sent again.
+//! Requests that are retried after their response was lost.
 use super::fake::{app, gateway, gateway_with_sessions, request, send};
 use actix_web::test::TestRequest;
 use serde_json::json;
@@ -10,7 +10,8 @@ fn keyed(method: &str, uri: &str) -> TestRequest {
     request(method, uri).insert_header(("idempotency-key", "pay-1"))
 }
 
-/// A payment was sent again with a time-out, heard `IDEMPOTENCY_MISMATCH`, and was made once more under a new key.
+/// Regression test: a payment retried with a `timeout` got `IDEMPOTENCY_MISMATCH`, and was then
+/// made a second time under a new key.
 #[actix_web::test]
 async fn a_request_is_the_same_with_another_time_out_or_spelling() {
     let (state, _fake) = gateway(Config::default());
@@ -39,7 +40,7 @@ async fn a_request_is_the_same_with_another_time_out_or_spelling() {
     }
 }
 
-/// The advice was to use a new key, also to those who had paid already.
+/// Regression test: the error advised using a new key, even if the payment had gone through.
 #[actix_web::test]
 async fn a_mismatch_warns_that_the_work_may_be_done() {
     let (state, _fake) = gateway_with_sessions(Config::default());
@@ -67,7 +68,7 @@ async fn a_mismatch_warns_that_the_work_may_be_done() {
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/n")).json()["value"], "5");
 }
 
-/// A commit was sent again with a mistyped parameter, and was called "not applied".
+/// Regression test: a commit retried with a mistyped parameter was reported as not applied.
 #[actix_web::test]
 async fn a_wrong_request_says_nothing_of_an_earlier_sending() {
     let (state, _fake) = gateway_with_sessions(Config::default());
@@ -81,7 +82,7 @@ async fn a_wrong_request_says_nothing_of_an_earlier_sending() {
         (request("POST", &format!("{commit}?timeout=5%")), "BAD_ENCODING", "unknown"),
         (keyed("POST", "/v1/txn").set_payload(newer), "UNKNOWN_FIELD", "unknown"),
         (keyed("PUT", "/v1/kv/keys/a?tll=5s").set_payload("1"), "UNKNOWN_FIELD", "unknown"),
-        // These are new each time that they are sent.
+        // Without deduplication, every attempt is a new request.
         (request("POST", "/v1/txn").set_payload(newer), "UNKNOWN_FIELD", "not_applied"),
         (keyed("PUT", "/v1/raw/keys/a"), "IDEMPOTENCY_UNSUPPORTED", "not_applied"),
     ];
@@ -91,7 +92,7 @@ async fn a_wrong_request_says_nothing_of_an_earlier_sending() {
     }
 }
 
-/// What is recorded is the outcome of all sendings.
+/// A recorded outcome applies to every attempt.
 #[actix_web::test]
 async fn a_recorded_refusal_is_not_applied() {
     let (state, _fake) = gateway(Config::default());

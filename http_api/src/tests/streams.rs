@@ -1,4 +1,4 @@
-//! Import and export, and bodies over a real socket that come slowly.
+//! Import, export, and bodies that arrive slowly over a real socket.
 use super::fake::{app, gateway, parts, request, send};
 use crate::server::start;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn last_line(body: &[u8]) -> Value {
     serde_json::from_str(text.lines().last().unwrap()).unwrap()
 }
 
-/// Lines of an import, and their sum.
+/// Returns an import body and its checksum.
 fn many_rows() -> (String, RawChecksum) {
     let (mut text, mut sum) = (String::new(), RawChecksum::default());
     for i in 0..ROWS {
@@ -77,7 +77,7 @@ async fn an_export_is_limited_and_ordered_as_asked() {
         serde_json::from_slice(all.body.split(|b| *b == b'\n').next().unwrap()).unwrap();
     assert_eq!(first["value"], json!({"hex": "ff"}));
     assert!(first["expires_at_ms"].is_u64(), "{first}");
-    // `enc` does not fit on the first page: still a plain problem.
+    // An encoding failure on the first page is still an ordinary error response.
     let wrong = send!(app, request("GET", "/v1/raw/scan?enc=utf8").insert_header(NDJSON));
     assert_eq!(wrong.code(), "NOT_UTF8");
 }
@@ -121,7 +121,7 @@ async fn an_import_that_breaks_off_says_where() {
     let later = send!(app, import("{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\"}\n"));
     let last = last_line(&later.body);
     assert_eq!((&last["error"]["code"], &last["line"]), (&json!("BAD_JSON"), &json!(2)));
-    // The good row in front of the bad one was written and counted, and nothing behind it.
+    // The row before the bad line was written and counted; nothing after it was.
     assert_eq!(
         (&last["rows"], &last["error"]["outcome"]),
         (&json!(1), &json!("unknown")),
@@ -136,7 +136,7 @@ async fn an_import_that_breaks_off_says_where() {
     assert_eq!(last_line(&wrong.body)["error"]["code"], "BAD_PARAMETER");
 }
 
-/// A file that was cut off looked like a whole one.
+/// Regression test: a truncated file was indistinguishable from a complete one.
 #[actix_web::test]
 async fn a_file_that_was_cut_off_is_noticed() {
     let (state, _fake) = gateway(Config::default());
@@ -172,12 +172,12 @@ async fn a_file_that_was_cut_off_is_noticed() {
     }
 }
 
-/// An import of an old export gave sessions that had ended their whole time anew.
+/// Regression test: importing an old export gave expired sessions their full TTL again.
 #[actix_web::test]
 async fn an_import_does_not_revive_what_has_expired() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
-    // The transactional space goes by the clock of PD, which shows another time here.
+    // The transactional space uses PD's clock, which differs from the node's in this test.
     let clocks = [("raw", state.parts.env.clock.unix().get()), ("kv", 1 << 42)];
     for (space, now) in clocks {
         let text = format!(
@@ -234,8 +234,8 @@ async fn a_failed_write_ends_an_import() {
     assert_eq!(fake.rows.lock().unwrap().len(), 2000);
 }
 
-/// JSON over several lines was exported as it was, so that the file could not be imported. A line break at the end was
-/// lost.
+/// Regression test: multi-line JSON was exported verbatim, so the file could not be imported, and a
+/// trailing newline was lost.
 #[actix_web::test]
 async fn an_export_as_json_gives_every_byte_back() {
     let (state, _fake) = gateway(Config::default());
@@ -257,7 +257,8 @@ async fn an_export_as_json_gives_every_byte_back() {
     assert_eq!((&done["verified"], &done["rows"]), (&json!(true), &json!(values.len())), "{done}");
 }
 
-/// The second batch failed before the first one, and its line was reported: whoever went on from there lost rows.
+/// Regression test: when the second batch failed before the first, its line was reported, so
+/// resuming from that line lost rows.
 #[actix_web::test]
 async fn an_import_reports_the_first_line_that_was_not_written() {
     let (state, fake) = gateway(Config::default());
@@ -294,7 +295,7 @@ async fn an_import_waits_while_memory_is_short() {
     assert_eq!((&done["done"], &done["rows"]), (&json!(true), &json!(1)), "{done}");
 }
 
-/// They were refused, and tried again and again, while nothing counted them.
+/// Regression test: such rows were rejected and retried repeatedly, their memory unaccounted for.
 #[actix_web::test]
 async fn rows_that_have_arrived_need_no_more_room() {
     let (state, _fake) = gateway(Config::default());
@@ -307,7 +308,7 @@ async fn rows_that_have_arrived_need_no_more_room() {
     assert_eq!((&done["done"], &done["rows"]), (&json!(true), &json!(1)), "{done}");
 }
 
-/// A running server with these limits, and a connection to it.
+/// Starts a server with `config` and connects to it.
 fn connected(config: Config) -> (crate::HttpServer, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (parts, _fake) = parts(config);
@@ -321,7 +322,7 @@ fn read_until(stream: &mut TcpStream, wanted: &str) -> String {
     let (mut seen, mut part) = (String::new(), [0; 4096]);
     while !seen.contains(wanted) {
         let length = stream.read(&mut part).unwrap();
-        assert!(length > 0, "the connection ended without {wanted}: {seen}");
+        assert!(length > 0, "the connection closed before {wanted}: {seen}");
         seen.push_str(&String::from_utf8_lossy(&part[..length]));
     }
     seen

@@ -1,4 +1,4 @@
-//! Rows that are taken, and times to live that are set anew.
+//! Tests for the `take` step and for TTL updates.
 use super::fake::{app, gateway, request, send};
 use crate::json::bytes::Enc;
 use crate::json::txn::outcome::steps_out;

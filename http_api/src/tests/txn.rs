@@ -1,4 +1,4 @@
-//! Transactions in one request, end to end.
+//! End-to-end tests for single-request transactions.
 use super::fake::{app, gateway, gateway_with_sessions, request, send};
 use serde_json::json;
 use std::sync::atomic::Ordering;
@@ -84,7 +84,8 @@ async fn a_keyed_request_takes_effect_once() {
     assert_eq!(send!(app, add(6)).code(), "IDEMPOTENCY_MISMATCH");
 }
 
-/// The version alone is needed for the answer. With it the value was recorded, or did not fit into the record.
+/// Regression test: the response needs only the version, but the old value was recorded too, and
+/// could overflow the record.
 #[actix_web::test]
 async fn a_keyed_write_does_not_record_the_value_that_was_there() {
     let (state, _fake) = gateway(Config::default());
@@ -99,8 +100,8 @@ async fn a_keyed_write_does_not_record_the_value_that_was_there() {
     assert_eq!(send!(app, keyed("/v1/kv/keys/a?created", "3")).status, 200);
 }
 
-/// Found by review: the transaction had committed, and was called "not applied" since a value that it had read is
-/// not JSON. Its client paid again.
+/// Regression test: a committed transaction was reported as not applied because a value it had read
+/// was not JSON, so the client paid twice.
 #[actix_web::test]
 async fn a_change_is_answered_although_a_value_does_not_fit_the_encoding() {
     let (state, _fake) = gateway_with_sessions(Config::default());
@@ -123,8 +124,8 @@ async fn a_change_is_answered_although_a_value_does_not_fit_the_encoding() {
     assert_eq!(done, json!({"succeeded": true, "previous": "world"}));
 }
 
-/// A payment committed, and its answer was lost. When it was sent again, the node was busy and called it
-/// "not applied": its client paid once more.
+/// Regression test: a payment committed but its response was lost. A busy node reported the retry
+/// as not applied, so the client paid twice.
 #[actix_web::test]
 async fn a_busy_node_does_not_say_that_an_earlier_sending_had_no_effect() {
     let mut config = Config::default();
@@ -170,7 +171,7 @@ async fn refusals_say_what_is_in_the_way() {
         (&problem["retryable"], &problem["outcome"]),
         (&json!(false), &json!("not_applied"))
     );
-    // It named the start of the refused transaction itself.
+    // The context used to include the rejected transaction's own start timestamp.
     let step = json!({"insert": {"key": "k", "value": "x"}});
     let insert = send!(app, run(json!({"mode": "pessimistic", "then": [step]})));
     assert_eq!(insert.json()["context"], json!({"key": "k"}));
@@ -196,7 +197,7 @@ async fn a_lock_in_the_way_is_shown_with_its_holder() {
     let lock = troupe_types::txn::PessimisticLock {
         keys: vec![(key.clone(), false)],
         primary: key,
-        // The fake oracle gives only what lies above.
+        // The fake oracle only issues timestamps above this.
         start_ts: troupe_types::Timestamp(1 << 60),
         for_update_ts: troupe_types::Timestamp(1 << 60),
         lock_ttl_ms: 100_000,

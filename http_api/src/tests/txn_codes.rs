@@ -1,5 +1,5 @@
-//! Codes of transactions that need something to go on around the request: other transactions, readers,
-//! dead answers, safe points. Which test provokes which code stands in `tests/src/tidy/codes.rs`.
+//! Transaction errors that need outside interference: other transactions, readers, lost replies or
+//! safe points. `tests/src/tidy/codes.rs` lists which test triggers each code.
 use super::fake::{Fake, Seen, app, gateway, request, send};
 use super::txn_world::{Instead, TxnWorld};
 use futures::join;
@@ -19,7 +19,7 @@ use troupe_types::{Key, Moment, RegionError, StoreId, Timestamp, UnixMillis};
 
 const BOTH: &str = "{\"then\":[{\"put\":{\"key\":\"a\",\"value\":\"1\"}},\
     {\"put\":{\"key\":\"z\",\"value\":\"1\"}}],\"commit\":\"two_phase\"}";
-/// Behind all that the fake oracle gives.
+/// Later than any timestamp from the fake oracle.
 const FUTURE: Timestamp = Timestamp(1 << 61);
 
 fn key(text: &str) -> Key {
@@ -59,7 +59,7 @@ pub(super) fn put_of(key: &Key, start_ts: Timestamp) -> Prewrite {
     }
 }
 
-/// The problem that a transaction over `a` and `z` meets.
+/// Runs a transaction that must fail, and returns the error's code and body.
 async fn problem_of(state: &Arc<crate::state::HttpState>, body: &str) -> (String, Value) {
     let app = app!(state);
     let path = "/v1/txn?timeout=400ms";
@@ -83,7 +83,7 @@ async fn write_conflict_names_the_commit_that_came_first() {
     assert_eq!(problem["outcome"], "not_applied");
 }
 
-/// Another transaction waits for this one already; the real detector says what that means.
+/// Another transaction is already waiting for this one, and the real detector finds the cycle.
 #[actix_web::test]
 async fn deadlock_lists_the_circle() {
     let (state, fake) = gateway(Config::default());
@@ -97,11 +97,11 @@ async fn deadlock_lists_the_circle() {
             let report = WaitReport { changes, store: StoreId(1), number: 1 };
             match detector.step(Moment(1), UnixMillis(1), DetectRequest::Report(report)) {
                 DetectReply::Deadlocks(mut cycles) => cycles.pop(),
-                DetectReply::Waits { .. } => panic!("not asked for"),
+                DetectReply::Waits { .. } => panic!("unexpected reply"),
             }
         };
         assert_eq!(wait(other, lock.start_ts, "held by this one"), None);
-        let cycle = wait(lock.start_ts, other, "a").expect("a circle");
+        let cycle = wait(lock.start_ts, other, "a").expect("a cycle");
         let start_ts = lock.start_ts;
         answer(TxnError::Deadlock { start_ts, lock_ts: other, key: key("a"), cycle })
     });
@@ -119,7 +119,7 @@ async fn deadlock_lists_the_circle() {
     assert_eq!(problem["retry"]["how"], "new_transaction");
 }
 
-/// A reader that is far ahead pushes the transaction before each of its commits.
+/// A reader far in the future pushes up `min_commit_ts` before every commit attempt.
 #[actix_web::test]
 async fn commit_ts_expired_says_when_it_may_commit() {
     let (state, fake) = gateway(Config::default());
@@ -168,7 +168,7 @@ async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
             .insert_header(("idempotency-key", "\"pay-1\""))
             .set_payload(BOTH)
     };
-    // The first is at its commit for as long as it has time.
+    // Keep the first request retrying its commit.
     instead(&fake, |_, command| match command {
         TxnCommand::Commit { .. } => Some(Err(RegionError::StaleCommand)),
         _ => None,
@@ -179,7 +179,7 @@ async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
             tokio::task::yield_now().await;
         }
         let second = send!(app, keyed("400ms"));
-        // It may commit now.
+        // Let the first request commit.
         *fake.txn.instead.lock().unwrap() = None;
         second
     };
@@ -190,11 +190,11 @@ async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
     assert_eq!(first.status, 200, "{:?}", first.body);
     let third: Seen = send!(app, keyed("5s"));
     assert_eq!(third.json()["repeated"], true);
-    assert!(third.json().get("committed_by").is_none(), "it said \"nothing\"");
+    assert!(third.json().get("committed_by").is_none(), "a replay has no `committed_by`");
 }
 
-/// Issue 11, 1.6: whoever sent a request again was told that it was still running, even if it had been
-/// acknowledged.
+/// Issue 11, 1.6: a retry was told that the first request was still running, even if that request
+/// had been acknowledged.
 #[actix_web::test]
 async fn a_request_that_is_sent_again_waits_for_the_outcome_of_the_first() {
     let (state, fake) = gateway(Config::default());
@@ -204,7 +204,7 @@ async fn a_request_that_is_sent_again_waits_for_the_outcome_of_the_first() {
             request("POST", "/v1/txn?timeout=5s").insert_header(("idempotency-key", "pay-1"));
         post.set_payload(BOTH)
     };
-    // The first commits when the second has found its lock, and has come back.
+    // The first request commits once the second has checked its lock twice.
     let mut looks = 0;
     instead(&fake, move |_, command| match command {
         TxnCommand::CheckTxnStatus(_) => {
@@ -249,7 +249,7 @@ async fn snapshot_gone_is_for_what_lies_below_the_safe_point() {
     let gone: Seen = send!(app, request("GET", &at));
     assert_eq!((gone.code(), gone.status.as_u16()), ("SNAPSHOT_GONE".to_owned(), 410));
     assert_eq!(gone.json()["context"]["safe_point"], now);
-    assert_eq!(gone.json()["retryable"], false, "that moment does not come back");
+    assert_eq!(gone.json()["retryable"], false, "the snapshot is gone permanently");
     let scan: Seen = send!(app, request("GET", &format!("/v1/kv/scan?at={version}")));
     assert_eq!(scan.code(), "SNAPSHOT_GONE");
     let keys = json!({"keys": ["a"], "at": version}).to_string();
@@ -262,7 +262,7 @@ async fn snapshot_gone_is_for_what_lies_below_the_safe_point() {
         (barrier.code(), barrier.json()["retryable"].clone()),
         ("SNAPSHOT_GONE".into(), json!(false))
     );
-    // The newest is always there.
+    // The latest version is always readable.
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).json()["value"], "2");
 }
 
@@ -280,7 +280,7 @@ async fn bad_consistency_is_for_a_level_that_is_not_known() {
 #[actix_web::test]
 async fn deadline_exceeded_promises_that_nothing_was_done() {
     let (state, fake) = gateway(Config::default());
-    // Nothing is ever done by a leader that changes each time.
+    // Simulate a leader change on every attempt, so that nothing is ever applied.
     *fake.txn.refuse.lock().unwrap() = Some(RegionError::StaleCommand);
     let (code, problem) = problem_of(&state, BOTH).await;
     assert_eq!(code, "DEADLINE_EXCEEDED");
@@ -309,6 +309,6 @@ async fn pd_unavailable_ends_what_needs_a_timestamp() {
     fake.pd_down.store(true, std::sync::atomic::Ordering::Relaxed);
     let (code, _) = problem_of(&state, BOTH).await;
     assert_eq!(code, "PD_UNAVAILABLE");
-    // The newest value of a key asks for no timestamp.
+    // Reading a key's latest value needs no timestamp.
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).json()["value"], "1");
 }

@@ -1,4 +1,4 @@
-//! The transactional space of the fake cluster: the real commands on an engine in memory, one at a time.
+//! The fake cluster's transactional space: runs the real commands serially on an in-memory engine.
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use troupe_storage::apply::txn_modify;
@@ -10,22 +10,22 @@ use troupe_types::request::RegionResult;
 use troupe_types::txn::{TxnCommand, TxnError, TxnResult};
 use troupe_types::{ReadCommand, ReadReply, RegionError, Timestamp};
 
-/// Looks at each command first; what it answers is the answer.
+/// A hook that sees each command first. If it returns a result, the command is not executed.
 pub type Instead = Box<dyn FnMut(&TxnWorld, &TxnCommand) -> Option<RegionResult> + Send>;
 
-/// Versions, locks, and the largest timestamp that was read at.
+/// Versions, locks and the highest read timestamp.
 #[derive(Default)]
 pub struct TxnWorld {
     engine: MemoryEngine,
     max_ts: Mutex<Timestamp>,
-    /// What commands answer, if they are to fail.
+    /// The error to inject for every command.
     pub refuse: Mutex<Option<RegionError>>,
-    /// What commands meet before they are executed.
+    /// Runs before each command.
     pub instead: Mutex<Option<Instead>>,
 }
 
 impl TxnWorld {
-    /// Answers reads of the transactional space.
+    /// Serves a transactional read. Returns `None` for other reads.
     pub fn read(&self, command: &ReadCommand) -> Option<ReadReply> {
         let now = match command {
             ReadCommand::RawGet { .. }
@@ -41,7 +41,7 @@ impl TxnWorld {
         Some(read(&*self.engine.snapshot(), command, now).unwrap())
     }
 
-    /// What is answered in place of executing a command.
+    /// Runs the hook and returns its replacement result, if any.
     pub fn instead_of(&self, command: &TxnCommand) -> Option<RegionResult> {
         let mut instead = self.instead.lock().unwrap().take()?;
         let answer = instead(self, command);
@@ -49,7 +49,7 @@ impl TxnWorld {
         answer
     }
 
-    /// How many locks are stored.
+    /// Returns the number of stored locks.
     pub fn locks(&self) -> usize {
         let (range, max_ts) = (troupe_types::KeyRange::txn_space(), Timestamp::MAX);
         let all = ReadCommand::ScanLocks { range, max_ts, limit: 1000 };
@@ -59,7 +59,7 @@ impl TxnWorld {
         }
     }
 
-    /// Executes a command. It never waits for locks.
+    /// Executes a command without waiting for locks.
     pub fn execute(&self, command: &TxnCommand) -> TxnResult {
         let max_ts = self.max_ts.lock().unwrap();
         let snapshot = self.engine.snapshot();
@@ -76,7 +76,7 @@ impl TxnWorld {
         match (executed.result, executed.waits_for) {
             (Some(result), _) => result,
             (None, Some(lock)) => Err(TxnError::Locked(lock)),
-            (None, None) => panic!("a command without result waits for a lock"),
+            (None, None) => panic!("a command with no result must be waiting for a lock"),
         }
     }
 }

@@ -69,7 +69,7 @@ async fn a_transaction_from_its_begin_to_its_commit_and_beyond() {
         let body = committed.json();
         assert_eq!(body["state"], "committed");
         assert_eq!(committed.header("kv-version"), body["version"].as_str().unwrap());
-        assert_eq!(commit!(app, path).json(), body, "it may be repeated");
+        assert_eq!(commit!(app, path).json(), body, "a commit is idempotent");
         assert_eq!(send!(app, request("GET", &path)).json()["version"], body["version"]);
         let late = send!(app, request("DELETE", &path));
         assert_eq!((late.status.as_u16(), late.code()), (409, "TXN_COMMITTED".into()));
@@ -105,7 +105,7 @@ async fn a_transaction_that_is_rolled_back() {
     assert_eq!(send!(app, request("PUT", "/v1/kv/keys/a").set_payload("free")).status, 200);
 }
 
-/// The API description did not name these codes.
+/// Regression test: the OpenAPI document did not list these codes.
 #[actix_web::test]
 async fn steps_and_commits_that_come_too_late() {
     let (state, _fake) = gateway_with_sessions(Config::default());
@@ -120,7 +120,8 @@ async fn steps_and_commits_that_come_too_late() {
     assert_eq!(ops!(app, path, json!([{"get": {"key": "a"}}])).code(), "SNAPSHOT_GONE");
 }
 
-/// The client sent the steps again, took another job, and committed: the first job was deleted unseen.
+/// Regression test: the client resent its steps, took a second job and committed, so the first job
+/// was deleted without being seen.
 #[actix_web::test]
 async fn a_transaction_is_rolled_back_when_the_answer_to_steps_is_lost() {
     for (lost, code) in [(1, "TXN_ROLLED_BACK"), (u64::MAX, "TXN_OUTCOME_UNKNOWN")] {
@@ -169,7 +170,7 @@ async fn ids_that_were_never_given() {
     let unknown = send!(app, request("GET", &never));
     assert_eq!((unknown.status.as_u16(), unknown.code()), (404, "TXN_NOT_FOUND".into()));
     assert_eq!(commit!(app, never).code(), "TXN_NOT_FOUND");
-    // Its Store may have left the cluster, and its commit may still be on its way.
+    // The owning Store may have left the cluster while the commit is still in flight.
     let elsewhere = path.replace("tx_1-", "tx_77-");
     assert_eq!(send!(app, request("GET", &elsewhere)).json()["state"], "unknown");
     assert_eq!(commit!(app, elsewhere).code(), "TXN_EXPIRED");
@@ -195,7 +196,7 @@ async fn bounds_are_kept() {
     assert_eq!(wrong.code(), "UNKNOWN_FIELD");
 }
 
-/// As many as may be open, each with a `ttl` of ten minutes, kept all others from beginning one.
+/// Regression test: idle transactions with a ten-minute `ttl` took every slot and blocked new ones.
 #[actix_web::test]
 async fn an_idle_transaction_gives_way_to_a_new_one() {
     let mut config = config(1);
@@ -225,7 +226,7 @@ async fn a_transaction_has_a_largest_size_and_goes_on_below_it() {
     assert_eq!(ops!(app, path, put("a", 3000)).status, 200);
     let large = ops!(app, path, put("b", 3000));
     assert_eq!((large.status.as_u16(), large.code()), (413, "TOO_LARGE".into()));
-    assert_eq!(ops!(app, path, put("b", 300)).status, 200, "nothing was left of what was refused");
+    assert_eq!(ops!(app, path, put("b", 300)).status, 200, "the rejected step left nothing");
     assert_eq!(commit!(app, path).json()["state"], "committed");
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/b")).json()["value"], "v".repeat(300));
 }
@@ -243,13 +244,13 @@ async fn open_transactions_share_a_limit_in_bytes() {
     let full = ops!(app, second, put("c", 5000));
     assert_eq!((full.status.as_u16(), full.code()), (503, "SERVER_BUSY".into()));
     assert!(full.json()["detail"].as_str().unwrap().contains("limits.txn-open-bytes"));
-    assert_eq!(ops!(app, second, put("c", 1000)).status, 200, "what was refused takes no room");
+    assert_eq!(ops!(app, second, put("c", 1000)).status, 200, "a rejected step is not charged");
     send!(app, request("DELETE", &first));
-    assert_eq!(ops!(app, second, put("c", 5000)).status, 200, "the other one has ended");
+    assert_eq!(ops!(app, second, put("c", 5000)).status, 200, "the first transaction has ended");
     assert_eq!(commit!(app, second).json()["state"], "committed");
 }
 
-/// They were done and got no answer. A `take` that was sent again lost a job.
+/// Regression test: steps ran but their results were dropped, so retrying a `take` lost a job.
 #[actix_web::test]
 async fn steps_that_are_done_are_answered_although_memory_is_short() {
     let (state, _fake) = gateway_with_sessions(Config::default());
@@ -284,7 +285,7 @@ async fn what_is_in_the_way_of_a_pessimistic_transaction() {
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).json()["value"], "theirs");
 }
 
-/// The transaction was over, and yet the error asked the client to send the commit again: for ever.
+/// Regression test: the transaction had ended, but the error kept advising a retry of the commit.
 #[actix_web::test]
 async fn a_refused_commit_asks_for_a_new_transaction() {
     let lock_of_another = |key: &Key| {
@@ -299,7 +300,7 @@ async fn a_refused_commit_asks_for_a_new_transaction() {
         ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
         match &what {
             Some(key) => drop(fake.txn.execute(&lock_of_another(key)).unwrap()),
-            // Readers push it again and again.
+            // Readers keep pushing up the commit timestamp.
             None => {
                 *fake.txn.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
                     TxnCommand::Commit { keys, start_ts, commit_ts } => {
@@ -326,7 +327,7 @@ async fn a_refused_commit_asks_for_a_new_transaction() {
     }
 }
 
-/// Issue 11, 1.8: the error asked for a new transaction, which could not commit under that key either.
+/// Issue 11, 1.8: the error advised a new transaction, which could not commit under that key either.
 #[actix_web::test]
 async fn a_commit_under_a_key_that_another_one_has_just_used_is_a_mismatch() {
     let (state, fake) = gateway_with_sessions(Config::default());

@@ -1,7 +1,7 @@
-//! A trace as a sequence diagram in Mermaid's language.
+//! Renders a trace as a Mermaid sequence diagram.
 //!
-//! Each node is a box of those that take part. What an actor does with its disk is a note over it. Steps that
-//! run side by side and look alike, such as those of several Regions, are one.
+//! Each node is a box of participants, and an actor's disk I/O is a note over it. Identical steps
+//! that run concurrently, for example in several Regions, are merged.
 use super::outline::{Line, outline};
 use super::text::millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use troupe_actors::trace::assemble::Party;
 use troupe_actors::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 
-/// The diagram of `trace`; with `all`, also messages that only pass something on.
+/// Renders `trace` as a diagram. With `all`, includes messages that only forward others.
 #[must_use]
 pub fn to_mermaid(trace: &Trace, all: bool) -> String {
     let lines = outline(trace, all);
@@ -22,7 +22,7 @@ pub fn to_mermaid(trace: &Trace, all: bool) -> String {
         let Arrow { from, to, label } = &step.arrow;
         let times = if step.count > 1 { format!(" ×{}", step.count) } else { String::new() };
         let took = step.took_us.map_or_else(String::new, |us| format!(", {} ms", millis(us)));
-        // Writing into memory does not fail.
+        // Writing to a `String` cannot fail.
         let _ = match (from == to, step.is_answer) {
             (true, _) => writeln!(text, "    Note over {from}: {label}{times}{took}"),
             (false, false) => writeln!(text, "    {from}->>{to}: {label}{times}{took}"),
@@ -45,11 +45,11 @@ struct Lane {
 }
 
 impl Lane {
-    /// All Regions of a node share a lane if there are several.
+    /// Returns the lane for `party`. If several Regions are involved, those on a node share a lane.
     fn new(party: &Party, has_regions: bool) -> Self {
         let name = match &*party.place.kind {
             "region_peer" if has_regions => "regions",
-            // A request is served where it came in.
+            // The service runs on the HTTP worker that received the request.
             "kv_service" => "http",
             _ => party.place.name.rsplit('/').next().unwrap_or_default(),
         };
@@ -57,7 +57,7 @@ impl Lane {
     }
 }
 
-/// Mermaid takes letters, digits and underscores as a participant's name.
+/// Formats a Mermaid participant name, using only letters, digits and underscores.
 impl std::fmt::Display for Lane {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = self.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
@@ -68,7 +68,7 @@ impl std::fmt::Display for Lane {
     }
 }
 
-/// What a step looks like: an arrow between two lanes, or a note over one.
+/// How a step is drawn: an arrow between two lanes, or a note over one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Arrow {
     from: Lane,
@@ -82,10 +82,10 @@ impl Arrow {
         let note = |label: &str| (from.clone(), label.to_owned());
         let (name, about) = (&line.span.name, &line.about);
         let (to, label) = match line.span.kind {
-            SpanKind::LogSync => note("sync of the log"),
+            SpanKind::LogSync => note("log sync"),
             SpanKind::Commit => note("committed by a majority"),
-            SpanKind::EngineRead => note("read of the engine"),
-            SpanKind::EngineWrite => note("write to the engine"),
+            SpanKind::EngineRead => note("engine read"),
+            SpanKind::EngineWrite => note("engine write"),
             SpanKind::Network if !about.is_empty() => (to, about.clone()),
             SpanKind::Message if !about.is_empty() => (to, format!("{name} {about}")),
             SpanKind::Request | SpanKind::Call | SpanKind::Message | SpanKind::Network => {
@@ -96,22 +96,22 @@ impl Arrow {
     }
 }
 
-/// One or more lines of the trace that run at the same time and have the same cause and arrow.
+/// One or more concurrent trace lines with the same cause and arrow.
 struct Step {
     arrow: Arrow,
     /// Index of the step that caused it.
     cause: Option<usize>,
     is_answer: bool,
     began_us: u64,
-    /// When it and all that it caused was done.
+    /// When the step and everything it caused had finished.
     done_us: u64,
-    /// Duration of the longest line; `None` for messages, whose handling takes next to no time.
+    /// Duration of the longest line; `None` for messages, whose handling time is negligible.
     took_us: Option<u64>,
     count: usize,
 }
 
 impl Step {
-    /// A step without lines, which begins with `line`.
+    /// Creates an empty step that starts when `line` does.
     fn new(arrow: Arrow, cause: Option<usize>, line: &Line<'_>) -> Self {
         let (is_answer, began_us) = (line.span.name == "Answer", line.at_us());
         Self { arrow, cause, is_answer, began_us, done_us: 0, took_us: None, count: 0 }
@@ -120,7 +120,7 @@ impl Step {
 
 fn steps(lines: &[Line<'_>], has_regions: bool, all: bool) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    // The step of each line. A line that is left out has the step of its parent.
+    // Maps each line to its step. An omitted line maps to its parent's step.
     let mut step_of: Vec<Option<usize>> = Vec::with_capacity(lines.len());
     // The latest step for each cause and arrow.
     let mut latest: BTreeMap<(Option<usize>, Arrow), usize> = BTreeMap::new();
@@ -144,7 +144,7 @@ fn steps(lines: &[Line<'_>], has_regions: bool, all: bool) -> Vec<Step> {
     with_replies(lines, steps)
 }
 
-/// Adds `line` to `step`. Whatever caused the step is not done before the line is.
+/// Adds `line` to `step`, extending the end time of the step and all its ancestors.
 fn add(steps: &mut [Step], step: usize, line: &Line<'_>) {
     steps[step].count += 1;
     steps[step].took_us = steps[step].took_us.max(took_us(line));
@@ -155,7 +155,7 @@ fn add(steps: &mut [Step], step: usize, line: &Line<'_>) {
     }
 }
 
-/// Does another arrow show it? A request from another node is shown by its way over the network.
+/// Returns whether another arrow covers `line`. A remote request is covered by its network hop.
 fn is_shown_already(line: &Line<'_>, lines: &[Line<'_>], arrow: &Arrow) -> bool {
     let stays = arrow.from == arrow.to;
     match line.span.kind {
@@ -185,7 +185,7 @@ fn took_us(line: &Line<'_>) -> Option<u64> {
     }
 }
 
-/// Adds the replies to clients, each where its time has come.
+/// Inserts the replies to clients in chronological order.
 fn with_replies(lines: &[Line<'_>], steps: Vec<Step>) -> Vec<Step> {
     let requests = lines.iter().filter(|line| line.span.kind == SpanKind::Request);
     let mut replies: Vec<Step> = requests.map(reply).collect();

@@ -1,8 +1,8 @@
-//! Traces for people.
+//! Human-readable views of traces.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`outline`] | what is worth a line: who asked whom, without the messages that only pass something on |
+//! | [`outline`] | selects the spans to show, omitting messages that only forward others |
 //! | [`text`] | an indented tree with times, for terminals and bug reports |
 //! | [`mermaid`] | a sequence diagram |
 pub mod mermaid;

@@ -1,8 +1,8 @@
-//! What of a trace is worth a line.
+//! Selects the spans of a trace that are worth showing.
 use troupe_actors::trace::assemble::{Party, TraceSpan};
 use troupe_actors::trace::{SpanKind, Trace};
 
-/// Messages that only pass on what another span shows: a way over the network, a disk sync, a write.
+/// Messages that only relay what another span shows: a network hop, a disk sync or a write.
 const PASSED_ON: &[&str] = &[
     "SendRaft",
     "Forward",
@@ -16,41 +16,40 @@ const PASSED_ON: &[&str] = &[
     "CommandExecuted",
 ];
 
-/// Actors and parts of a node that work for others.
+/// Actors and components that work on behalf of others.
 const HELPERS: &[&str] = &["transport", "peer_link", "log_writer", "apply"];
 
-/// A span that is shown.
+/// A span selected for display.
 #[derive(Clone, Debug)]
 pub struct Line<'a> {
-    /// The span.
     pub span: &'a TraceSpan,
-    /// Position of the line that caused it.
+    /// Index of the line that caused this one.
     pub parent: Option<usize>,
-    /// Who wanted it done.
+    /// The party that requested the work.
     pub from: &'a Party,
-    /// Who did it; for a way over the network: for whom the message was.
+    /// The party that did the work or, for a network hop, the message's recipient.
     pub to: &'a Party,
-    /// What the message, or what it brought over the network, is about.
+    /// Details of the message or, for a network hop, of the message it carried.
     pub about: String,
-    /// Since when it was under way: what led to it was sent then.
+    /// When the wait began: the send time of this span, or of the omitted ones that led to it.
     pub since_us: u64,
 }
 
 impl Line<'_> {
-    /// Microseconds that it waited: in queues, or for a majority.
+    /// Returns the microseconds spent waiting in queues or for a majority.
     #[must_use]
     pub fn waited_us(&self) -> u64 {
         self.at_us().saturating_sub(self.since_us)
     }
 
-    /// When it began; a way over the network begins at the sender.
+    /// Returns the start time. A network hop starts when the message is sent.
     #[must_use]
     pub fn at_us(&self) -> u64 {
         let is_way = self.span.kind == SpanKind::Network;
         if is_way { self.span.sent_us } else { self.span.began_us }
     }
 
-    /// Microseconds that it took.
+    /// Returns the duration in microseconds.
     #[must_use]
     pub fn took_us(&self) -> u64 {
         let is_way = self.span.kind == SpanKind::Network;
@@ -59,7 +58,7 @@ impl Line<'_> {
     }
 }
 
-/// The lines of `trace`, in its order; with `all`, each span is one.
+/// Returns the lines to show, in trace order. With `all`, every span gets a line.
 #[must_use]
 pub fn outline(trace: &Trace, all: bool) -> Vec<Line<'_>> {
     let spans = &trace.spans;
@@ -70,7 +69,7 @@ pub fn outline(trace: &Trace, all: bool) -> Vec<Line<'_>> {
         }
     }
     let mut lines: Vec<Line<'_>> = Vec::new();
-    // For each span: the line that stands for it, and since when its effects wait if it has none itself.
+    // For each span: the line that represents it and, if it is omitted, when the wait began.
     let mut stands: Vec<(Option<usize>, Option<u64>)> = Vec::with_capacity(spans.len());
     for span in spans {
         let (parent, waits) = span.parent.map_or((None, None), |parent| stands[parent - 1]);
@@ -94,7 +93,7 @@ pub fn outline(trace: &Trace, all: bool) -> Vec<Line<'_>> {
     lines
 }
 
-/// What came over the network.
+/// Describes a message that arrived over the network.
 fn about(message: &TraceSpan) -> String {
     match (message.name.as_str(), message.about.as_str()) {
         ("RaftReceived", about) => about.to_owned(),
@@ -110,7 +109,7 @@ fn is_helper(party: &Party) -> bool {
 
 type Effects<'a> = [Option<&'a TraceSpan>];
 
-/// Who wanted a span done, and who did it, behind all helpers.
+/// Returns a span's original sender and final receiver, skipping any helpers in between.
 fn ends<'a>(
     spans: &'a [TraceSpan],
     effects: &Effects<'a>,
@@ -118,7 +117,7 @@ fn ends<'a>(
 ) -> (&'a Party, &'a Party) {
     let parent = span.parent.map(|parent| &spans[parent - 1]);
     match parent {
-        // The way back.
+        // A reply travels in the opposite direction.
         Some(parent) if span.name == "Answer" && parent.kind == SpanKind::Network => {
             let (from, to) = ends(spans, effects, parent);
             (to, from)

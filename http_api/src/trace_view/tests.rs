@@ -1,4 +1,4 @@
-//! A write to two replicas, as a tree and as a diagram.
+//! Renders the trace of a two-replica write as a tree and as a diagram.
 use super::mermaid::to_mermaid;
 use super::text::to_text;
 use troupe_actors::trace::assemble::{Missing, Party, TraceSpan};
@@ -23,7 +23,7 @@ fn party((node, kind, name): Who) -> Party {
 struct Builder(Trace);
 
 impl Builder {
-    /// Adds a span that was sent, taken up and done at these microseconds; returns its id.
+    /// Adds a span with the given send, start and end times in microseconds, and returns its id.
     fn add(
         &mut self,
         parent: usize,
@@ -119,10 +119,10 @@ sequenceDiagram
     client->>n1_http: raw_key_put
     n1_http->>n1_region_7: ProposeWrite
     n1_region_7->>n2_region_7: append, 0.500 ms
-    Note over n2_region_7: sync of the log, 5.000 ms
+    Note over n2_region_7: log sync, 5.000 ms
     n2_region_7->>n1_region_7: append acknowledged, 0.400 ms
     Note over n1_region_7: committed by a majority, 6.170 ms
-    Note over n1_region_7: write to the engine, 2.000 ms
+    Note over n1_region_7: engine write, 2.000 ms
     n1_http-->>client: reply, 9.000 ms
 ";
     assert_eq!(to_mermaid(&write(), false), expected);

@@ -1,14 +1,14 @@
-//! A trace as an indented tree with times.
+//! Renders a trace as an indented tree with timings.
 //!
-//! What is done within a request or call is indented below it. A message with a single effect is followed by
-//! that; several effects are branches.
+//! Work done within a request or call is indented below it. A message's only effect follows it at
+//! the same level; multiple effects become branches.
 use super::outline::{Line, outline};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use troupe_actors::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 
-/// The tree of trace `id`; with `all`, also messages that only pass something on.
+/// Renders `trace` as a tree. With `all`, includes messages that only forward others.
 #[must_use]
 pub fn to_text(id: u64, trace: &Trace, all: bool) -> String {
     let lines = outline(trace, all);
@@ -65,13 +65,13 @@ struct Tree<'a> {
 }
 
 impl Tree<'_> {
-    /// Draws a line behind `lead`, and all that follows from it behind `below`.
+    /// Draws line `i` prefixed with `lead`, then its descendants prefixed with `below`.
     fn draw(&mut self, i: usize, lead: &str, below: &str) {
         let line = &self.lines[i];
         let waited = Some(line.waited_us()).filter(|us| *us > 0).map_or_else(String::new, millis);
         let (at, took) = (millis(line.at_us()), millis(line.took_us()));
         let (nodes, what) = (nodes(line), what(line));
-        // Writing into memory does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.text, "{at:>9} {waited:>9} {took:>9}  {nodes:<5}  {lead}{what}");
         let contains = matches!(line.span.kind, SpanKind::Request | SpanKind::Call);
         let effects = std::mem::take(&mut self.effects[i]);
@@ -86,7 +86,7 @@ impl Tree<'_> {
     }
 }
 
-/// The node, or the way between two.
+/// Formats the node, or `from→to` for a network hop.
 fn nodes(line: &Line<'_>) -> String {
     let name = |node: Option<NodeId>| node.map_or_else(String::new, |node| node.to_string());
     let (from, to) = (name(line.from.node), name(line.to.node));
@@ -108,7 +108,7 @@ fn what(line: &Line<'_>) -> String {
     }
 }
 
-/// Microseconds as milliseconds with three digits behind the point.
+/// Formats microseconds as milliseconds with three decimal places.
 pub(super) fn millis(us: u64) -> String {
     format!("{}.{:03}", us / 1000, us % 1000)
 }

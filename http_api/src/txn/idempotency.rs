@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: a request that takes effect once, however often it is sent.
+//! `Idempotency-Key`, which makes a request take effect only once, however often it is retried.
 use crate::error::Problem;
 use crate::gate::call::header_text;
 use actix_web::http::header::{HeaderMap, HeaderName};
@@ -11,12 +11,12 @@ use troupe_types::txn::session::Idempotency;
 /// Name of the HTTP header.
 pub const NAME: &str = "idempotency-key";
 const LONGEST: usize = 255;
-/// Parameters that change how a request is served or shown, but not what it does.
+/// Parameters that change how a request is served or rendered, but not what it does.
 const WITHOUT_EFFECT: &[&str] = &["timeout", "trace", "consistency", "enc"];
 /// Headers that change what a request does.
 const WITH_EFFECT: &[&str] = &["if-match", "if-none-match"];
 
-/// The key of a request with this body, if it has one.
+/// Returns the request's idempotency key and fingerprint, if it has a key.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -25,14 +25,14 @@ pub fn of_request(request: &HttpRequest, body: &[u8]) -> Result<Option<Idempoten
     let text = text.trim();
     let key = text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(text);
     if !(1..=LONGEST).contains(&key.len()) || key.contains('"') {
-        let detail = "Idempotency-Key must have 1 to 255 characters, in quotes or without";
+        let detail = "Idempotency-Key must be 1 to 255 characters long, optionally in quotes";
         return Err(Problem::bad_parameter(NAME, detail));
     }
     Ok(Some(Idempotency { key: key.to_owned(), fingerprint: fingerprint(request, body) }))
 }
 
-/// Equal for all sendings of a request, also if one of them has another time-out or came through a proxy that
-/// wrote its URL in another way.
+/// Hashes what the request does. Every attempt has the same fingerprint, even if its timeout
+/// differs or a proxy has re-encoded its URL.
 fn fingerprint(request: &HttpRequest, body: &[u8]) -> u64 {
     let mut asked = Vec::with_capacity(body.len() + 128);
     let mut add = |part: &[u8]| {
@@ -47,10 +47,10 @@ fn fingerprint(request: &HttpRequest, body: &[u8]) -> u64 {
     value_hash(&asked)
 }
 
-/// The parameters that change what the request does, decoded and in order.
+/// Returns the parameters that change what the request does, decoded and sorted.
 fn parameters(request: &HttpRequest) -> String {
     let all = web::Query::<Vec<(String, String)>>::from_query(request.query_string());
-    // The gate has refused what cannot be decoded.
+    // The gate has already rejected any query that cannot be decoded.
     let mut all = all.map(web::Query::into_inner).unwrap_or_default();
     all.retain(|(name, _)| !WITHOUT_EFFECT.contains(&name.as_str()));
     all.sort_unstable();

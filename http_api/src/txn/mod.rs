@@ -1,10 +1,10 @@
-//! Transactions out of what requests say.
+//! Builds transactions from requests.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`steps`] | steps and conditions, checked against the limits |
-//! | [`settings`] | how a transaction runs |
-//! | [`moment`] | the timestamp of a moment |
+//! | [`settings`] | mode, isolation, commit protocol and lock wait |
+//! | [`moment`] | resolving times to timestamps |
 //! | [`idempotency`] | `Idempotency-Key` |
 pub mod idempotency;
 pub mod moment;

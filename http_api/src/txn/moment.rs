@@ -1,11 +1,11 @@
-//! The timestamp of a moment.
+//! Resolves the times given in requests to timestamps.
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::txn::when::When;
 use troupe_actors::kv_service::CallOptions;
 use troupe_types::{Timestamp, UnixMillis};
 
-/// Is `ts` the moment that `when` names? So long ago is another moment each time.
+/// Returns whether `ts` matches `when`. An age always does, as it resolves differently each time.
 #[must_use]
 pub fn is_of(ts: Timestamp, when: When) -> bool {
     match when {
@@ -15,11 +15,11 @@ pub fn is_of(ts: Timestamp, when: When) -> bool {
     }
 }
 
-/// The timestamp of a moment. Times are those of the oracle: this node's clock may go ahead of it, and then a
-/// recent moment would lie in the future.
+/// Resolves `when` to a timestamp using the oracle's clock. This node's clock may be ahead, which
+/// would put a recent time in the future.
 ///
 /// # Errors
-/// `BAD_PARAMETER` if there is none; those of the oracle.
+/// `BAD_PARAMETER` if the time is out of range, or any error from the oracle.
 pub async fn resolve(
     call: &Call,
     name: &'static str,
@@ -39,15 +39,15 @@ pub async fn resolve(
     ts.ok_or_else(|| Problem::bad_parameter(name, format!("`{name}` is out of range")))
 }
 
-/// The last timestamp of a millisecond that has been given by `now`: a reply shows when a version was committed,
-/// and at that time it is there. `None` beyond what timestamps can hold.
+/// Returns the last timestamp in millisecond `ms`, or `now` if that is the current one, so that a
+/// version is visible at its reported commit time. Returns `None` if `ms` is out of range.
 fn at_time(UnixMillis(ms): UnixMillis, now: Timestamp) -> Option<Timestamp> {
     const MS_END: u64 = 1 << 45;
     let last = |ms| Timestamp(Timestamp::compose(ms + 1, 0).get() - 1);
     if now.physical_ms() == ms { Some(now) } else { (ms < MS_END).then(|| last(ms)) }
 }
 
-/// The timestamp that `text` names, if it was given.
+/// Parses and resolves an optional time.
 ///
 /// # Errors
 /// As [`When::parse`] and [`resolve`].

@@ -1,28 +1,26 @@
-//! How a transaction runs, as bodies say it.
+//! Parses the transaction settings in request bodies.
 use crate::error::Problem;
 use crate::gate::call::read_wait;
 use crate::json::strict::not_one_of;
 use std::time::Duration;
 use troupe_types::txn::session::{CommitProtocol, TxnIsolation, TxnMode, TxnSettings};
 
-/// Longest wait for locks: longer than any request may last.
+/// Maximum lock wait, which is longer than any request may last.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// What bodies say of it.
+/// Transaction settings as given in a request body.
 #[derive(Debug, Default)]
 pub struct SettingsIn {
-    /// Name of the mode.
     pub mode: Option<String>,
-    /// Name of the isolation.
     pub isolation: Option<String>,
     /// Name of the commit protocol.
     pub commit: Option<String>,
-    /// How long it waits for locks.
+    /// How long to wait for locks.
     pub lock_wait: Option<String>,
 }
 
 impl SettingsIn {
-    /// Reads them.
+    /// Parses the settings, using defaults for any that are missing.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -41,14 +39,14 @@ impl SettingsIn {
     }
 }
 
-/// Which of `names` it is; the first, if nothing is said.
+/// Returns the index of `text` in `names`, or 0 if it was not given.
 fn choice(name: &str, text: Option<&str>, names: &[&str]) -> Result<usize, Problem> {
     let Some(text) = text else { return Ok(0) };
     let found = names.iter().position(|known| *known == text);
     found.ok_or_else(|| not_one_of(name, text, names))
 }
 
-/// How long to wait, in milliseconds; 0: not at all.
+/// Parses a lock wait as milliseconds; 0 means do not wait.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.

@@ -1,4 +1,4 @@
-//! Steps and conditions of transactions, checked against the limits.
+//! Decodes a transaction's steps and conditions and checks them against the limits.
 use super::settings::wait_ms;
 use crate::cursor::{self, Question, flags};
 use crate::error::Problem;
@@ -15,17 +15,16 @@ use crate::space::Space;
 use troupe_types::txn::session::{Comparison, Condition, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, Timestamp};
 
-/// Steps, and what is needed to show their answers.
+/// Decoded steps, and the information needed to render their results.
 #[derive(Clone, Debug, Default)]
 pub struct Steps {
-    /// The steps.
     pub ops: Vec<TxnOp>,
-    /// One for each.
+    /// One entry per element of `ops`.
     pub asked: Vec<Asked>,
 }
 
 impl Steps {
-    /// Reads steps.
+    /// Decodes and validates `steps`.
     ///
     /// # Errors
     /// `BAD_ENCODING`, `BAD_PARAMETER`, `BAD_RANGE`, `TOO_LARGE`.
@@ -47,7 +46,7 @@ impl Steps {
     }
 }
 
-/// A lock of many keys, or a take of many rows, counts as as many steps.
+/// Returns how many steps `op` counts as: one per key for a lock, one per row for a take.
 fn keys_of(op: &TxnOp) -> usize {
     match op {
         TxnOp::Lock { keys, .. } => keys.len(),
@@ -69,10 +68,10 @@ struct Size {
     bytes: usize,
 }
 
-/// Does a request with these conditions and steps fit its limits?
+/// Checks the total number and size of a request's conditions and steps.
 ///
 /// # Errors
-/// `BAD_PARAMETER` if there is nothing at all, `TOO_LARGE`.
+/// `BAD_PARAMETER` if there are none, `TOO_LARGE`.
 pub fn check_size(
     call: &Call,
     conditions: &[TxnCompare],
@@ -152,7 +151,7 @@ fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, Asked), Problem> {
     Ok((op, asked))
 }
 
-/// `op`, whose key is bound to the lease that `text` names, if it does.
+/// Attaches the key of `op` to the lease with id `text`, if one is given.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
@@ -220,7 +219,7 @@ fn take_of(call: &Call, take: TakeStep) -> Result<TxnOp, Problem> {
     Ok(TxnOp::Take { range, limit: u32::try_from(limit).unwrap_or(u32::MAX) })
 }
 
-/// Reads conditions.
+/// Decodes and validates conditions, producing one entry per comparison.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
@@ -246,7 +245,7 @@ fn values(call: &Call, value: Option<BareOr<ValueIs>>) -> Result<Vec<Condition>,
         None => return Ok(Vec::new()),
         Some(BareOr::Text(text)) => ValueIs { eq: Some(BytesIn::Text(text)), ..ValueIs::default() },
         Some(BareOr::Number(_)) => {
-            let detail = "`value` must be a string; numbers are compared by {\"eq_int\":5}";
+            let detail = "`value` must be a string; to compare numbers, use e.g. {\"eq_int\":5}";
             return Err(Problem::bad_parameter("value", detail));
         }
         Some(BareOr::Compared(is)) => is,
@@ -286,7 +285,7 @@ fn versions(version: Option<BareOr<VersionIs>>) -> Result<Vec<Condition>, Proble
             let digits = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
             let ts = digits.then(|| text.parse().ok()).flatten();
             equal(ts.ok_or_else(|| {
-                Problem::bad_parameter("version", "`version` must be a decimal number of 64 bits")
+                Problem::bad_parameter("version", "`version` must be a 64-bit decimal number")
             })?)
         }
         Some(BareOr::Compared(is)) => is,

@@ -1,4 +1,4 @@
-//! The real actor on paused time, over a system Region in memory that two nodes share.
+//! Tests the real actor on paused time. Two nodes share an in-memory system Region.
 use crate::core::rows::RowChange;
 use crate::{BootstrapPlan, PdHandle, PdOptions, PdParts, start};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ impl Clock for PausedClock {
     }
 }
 
-/// Region 1 with a replica on the Stores 1 and 2.
+/// Region 1, with replicas on Stores 1 and 2.
 struct SystemRegion {
     rows: Mutex<BTreeMap<Key, Bytes>>,
     leader: AtomicU64,
@@ -93,7 +93,7 @@ impl SystemRegion {
     fn scan(&self, range: &KeyRange) -> ReadReply {
         let rows = self.rows.lock().unwrap();
         let mut inside = rows.iter().filter(|(key, _)| range.contains(key));
-        // One row a page, so that paging is needed.
+        // One row per page, to exercise paging.
         let row = inside.next().map(|(key, value)| RawRow {
             key: key.clone(),
             value: value.clone(),
@@ -208,7 +208,7 @@ impl Node {
         self.pd.call(request, self.env.now().after(Duration::from_secs(1))).await
     }
 
-    /// Asks until PD serves here.
+    /// Retries `request` until this node's PD serves it.
     async fn until_served(&self, request: PdRequest) -> PdReply {
         for _ in 0..200 {
             if let Ok(reply) = self.ask(request.clone()).await {
@@ -307,6 +307,6 @@ fn one_batched_stream_gets_a_million_timestamps_a_second() {
         let rate = f64::from(CALLS) * f64::from(COUNT) / took.as_secs_f64();
         assert!(rate >= 1e6, "{rate:.0} timestamps/s");
         let messages = node.env.registry.list()[0].handled.load(Ordering::Relaxed) - handled;
-        assert_eq!(messages, 0, "taken without a message");
+        assert_eq!(messages, 0, "timestamps must bypass the mailbox");
     });
 }

@@ -1,5 +1,7 @@
-//! What replicas that are behind hold and lack, as far as the reports of their leaders tell. It matters where such a
-//! replica has to go before a new one can come, because no other Store can take it: then its files must make the room.
+//! Estimates, from leaders' reports, how much data each lagging replica holds and is missing.
+//!
+//! If no other Store can take a lagging replica, it must be removed before its replacement is
+//! added. These estimates show whether deleting its files frees enough space.
 use std::collections::BTreeMap;
 use troupe_types::pd::{RegionReport, RegionRoute};
 use troupe_types::{PeerId, RegionId, StoreId};
@@ -7,21 +9,21 @@ use troupe_types::{PeerId, RegionId, StoreId};
 #[derive(Clone, Copy, Debug)]
 struct Replica {
     store: StoreId,
-    /// Size of its Region when it fell behind; 0 if this leader of PD did not see that.
+    /// Size of the Region when the replica fell behind; 0 if this PD leader did not observe that.
     held: u64,
-    /// What the Region has more by now.
+    /// Bytes by which the Region has grown since.
     lacks: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Behind {
     replicas: BTreeMap<(RegionId, PeerId), Replica>,
-    /// Sum of what the replicas of each Store lack.
+    /// Total missing bytes per Store.
     lacking: BTreeMap<StoreId, u64>,
 }
 
 impl Behind {
-    /// Takes a report; `before` is what was known of the Region until then.
+    /// Records a report. `before` is the Region's previous route.
     pub fn note(&mut self, report: &RegionReport, before: Option<&RegionRoute>) {
         let region = report.region.id;
         let known = self.forget(region);
@@ -52,13 +54,13 @@ impl Behind {
         known
     }
 
-    /// Bytes that the replica surely holds.
+    /// Returns a lower bound on the bytes the replica holds.
     #[must_use]
     pub fn held(&self, region: RegionId, peer: PeerId) -> u64 {
         self.replicas.get(&(region, peer)).map_or(0, |replica| replica.held)
     }
 
-    /// Bytes that all replicas on `store` lack.
+    /// Returns the total bytes missing from the replicas on `store`.
     #[must_use]
     pub fn lacking(&self, store: StoreId) -> u64 {
         self.lacking.get(&store).copied().unwrap_or_default()

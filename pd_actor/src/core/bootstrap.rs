@@ -1,4 +1,4 @@
-//! The first rows of a cluster and its first data Regions.
+//! Creates a new cluster's initial rows and data Regions.
 use super::Turn;
 use super::rows::{CLUSTER, ClusterRow, RowChange, initial_key, put};
 use super::serving::Serving;
@@ -8,51 +8,47 @@ use troupe_types::{
     ClusterId, Key, KeyRange, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
 };
 
-/// A Store as its node names it: id, identity, labels.
+/// A Store as registered by its node: id, identity, labels.
 pub type Registration = (StoreId, u64, Vec<(String, String)>);
 
-/// What the first node of a new cluster knows.
+/// The parameters with which the first node creates a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootstrapPlan {
-    /// Which cluster is made.
     pub cluster: ClusterId,
-    /// Its name.
     pub name: String,
     /// The first node.
     pub node: NodeInfo,
-    /// Its Stores. The first holds the first replica of the system Region.
+    /// The node's Stores. The first one holds the initial replica of the system Region.
     pub stores: Vec<Registration>,
-    /// Voters that each data Region shall have.
+    /// Target number of voters per data Region.
     pub replicas: u32,
-    /// Voters that the system Region shall have.
+    /// Target number of voters for the system Region.
     pub pd_replicas: u32,
-    /// Stores that must be there before the data Regions are made.
+    /// Number of Stores required before the data Regions are created.
     pub bootstrap_stores: u32,
-    /// How many Regions are made of each space (≥ 1); counts only without `split_keys`.
+    /// Initial Regions per key space; at least 1. Ignored if `split_keys` is set.
     pub bootstrap_regions: u32,
-    /// Stored keys that cut the spaces, ascending; empty = [`initial_ranges`].
+    /// Storage keys to split the key spaces at, ascending. If empty, [`initial_ranges`] is used.
     pub split_keys: Vec<Key>,
 }
 
-/// A place for replicas.
+/// A Store that can hold replicas, and its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Which Store.
     pub store: StoreId,
-    /// Its node.
     pub node: NodeId,
 }
 
-/// Cuts a space of keyspace 0 into `count` ranges (≥ 1).
+/// Splits `space`, which belongs to keyspace 0, into `count` ranges (at least 1).
 ///
-/// Keys that people choose mostly begin with printable ASCII, so half of the ranges share the
-/// two-byte prefixes from `20 00` to `7f ff` evenly; a fifth of the other half lies below (control
-/// characters, binary counters) and the rest above (UTF-8 beyond ASCII, hashes).
+/// Most user keys start with printable ASCII, so half of the ranges evenly divide the two-byte
+/// prefixes from `20 00` to `7f ff`. A tenth lie below that (control characters, binary counters)
+/// and the rest above (non-ASCII UTF-8, hashes).
 #[must_use]
 pub fn initial_ranges(space: &KeyRange, count: u32) -> Vec<KeyRange> {
     assert!(count >= 1, "at least one range");
     let cut = |i: u32| {
-        // In tenths of a range: one tenth of all below 0x20, five printable, four above.
+        // In tenths of a range. 10% of the ranges lie below 0x20, 50% are printable, 40% lie above.
         let (at, count) = (u64::from(i) * 10, u64::from(count));
         let prefix = if at < count {
             at * 0x2000 / count
@@ -67,7 +63,7 @@ pub fn initial_ranges(space: &KeyRange, count: u32) -> Vec<KeyRange> {
     cut_space(space, (1..count).map(cut))
 }
 
-/// Cuts `space` at `keys` (ascending); keys that lie outside or repeat are left out.
+/// Splits `space` at the ascending `keys`, skipping duplicates and keys outside the space.
 pub fn cut_space(space: &KeyRange, keys: impl Iterator<Item = Key>) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     let mut start = space.start.clone();
@@ -81,11 +77,11 @@ pub fn cut_space(space: &KeyRange, keys: impl Iterator<Item = Key>) -> Vec<KeyRa
     ranges
 }
 
-/// Chooses Stores for each of `count` Regions: leaders (the first of each) and replicas are spread
+/// Chooses Stores for each of `count` Regions, leader first. Leaders and replicas are spread
 /// evenly, and no two replicas of a Region share a node.
 #[must_use]
 pub fn assign(count: usize, replicas: u32, places: &[Place]) -> Vec<Vec<StoreId>> {
-    assert!(!places.is_empty(), "somewhere to put them");
+    assert!(!places.is_empty(), "at least one Store is required");
     let mut load: BTreeMap<StoreId, usize> = places.iter().map(|p| (p.store, 0)).collect();
     let mut regions = Vec::with_capacity(count);
     for i in 0..count {
@@ -111,7 +107,7 @@ pub fn assign(count: usize, replicas: u32, places: &[Place]) -> Vec<Vec<StoreId>
 }
 
 impl Serving {
-    /// Makes the rows of a new cluster. Without a row, ids start at [`super::ids::FIRST_ID`].
+    /// Stages the rows of a new cluster. Ids need no row: they start at [`super::ids::FIRST_ID`].
     pub(super) fn write_initial_rows(&mut self, plan: &BootstrapPlan) {
         let cluster = ClusterRow {
             cluster: plan.cluster,
@@ -142,7 +138,7 @@ impl Serving {
         self.state.cluster = Some(cluster);
     }
 
-    /// Plans the first data Regions once enough Stores are there.
+    /// Plans the initial data Regions once enough Stores have reported.
     pub(super) fn bootstrap_regions(&mut self, turn: &mut Turn<'_>) {
         let Some(cluster) = self.state.cluster.clone().filter(|c| !c.bootstrapped) else { return };
         let stores = self.state.stores.values().filter(|store| store.state == StoreState::Up);
@@ -160,7 +156,7 @@ impl Serving {
         };
         let ranges = [cut(KeyRange::raw_space()), cut(KeyRange::txn_space())].concat();
         let plans = assign(ranges.len(), cluster.replicas, &places);
-        turn.note(format!("makes {} data Regions on {} Stores", ranges.len(), places.len()));
+        turn.note(format!("creating {} data Regions on {} Stores", ranges.len(), places.len()));
         for (range, stores) in ranges.into_iter().zip(plans) {
             let region = self.new_region(range, &stores);
             self.writer.stage(put(initial_key(region.id), &region));
@@ -182,7 +178,7 @@ impl Serving {
         }
     }
 
-    /// Initial Regions that `store` shall make.
+    /// Returns the initial Regions that `store` has yet to create.
     pub(super) fn regions_to_create(&self, store: StoreId) -> Vec<Region> {
         if self.state.stores.get(&store).is_none_or(|store| store.bootstrapped) {
             return Vec::new();
@@ -191,7 +187,7 @@ impl Serving {
         regions.filter(|region| region.peer_on(store).is_some()).cloned().collect()
     }
 
-    /// `store` has made its replicas. When the last one has, the plan is forgotten.
+    /// Records that `store` has created its replicas. Deletes the plan once every Store has.
     pub(super) fn on_bootstrapped(&mut self, store: StoreId) {
         let Some(info) = self.state.stores.get(&store).filter(|info| !info.bootstrapped) else {
             return;

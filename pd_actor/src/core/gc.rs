@@ -5,13 +5,13 @@
 //!     may be collected │ no longer served │ served           │ now
 //!                gc_safe_point  ≤   txn_safe_point   ≤   every live barrier
 //! ```
-//! Both safe points only grow, over changes of PD's leader too: they are a row, and no answer shows
-//! what is not durable.
+//! Neither safe point ever moves back, even across PD leader changes: both are stored in a row,
+//! and replies only expose durable state.
 //!
-//! Stores trust what they heard for a time, and the one who collects waits that time between the two
-//! safe points. So an answer must never be older than a change that was answered elsewhere before
-//! it: a new reign changes nothing here until its predecessor can surely answer no more, as with
-//! timestamps (see [`super::tso`]).
+//! Stores cache a reply for a limited time, and the garbage collector waits that long between
+//! advancing the two safe points. A reply must therefore reflect every change acknowledged before
+//! it, on any node. So a new leader changes nothing here until its predecessor can no longer
+//! reply, as with timestamps (see [`super::tso`]).
 use super::Turn;
 use super::rows::{GC, put};
 use super::serving::{Serving, refuse};
@@ -19,13 +19,11 @@ use troupe_types::pd::{PdError, PdReply, PdResult};
 use troupe_types::txn::gc::{GcBarrier, GcState};
 use troupe_types::{Code, Timestamp, UnixMillis};
 
-/// Most barriers at the same time.
 const MAX_BARRIERS: usize = 1000;
-/// Longest name of a service, in bytes.
 const MAX_SERVICE_BYTES: usize = 128;
 
 impl Serving {
-    /// Safe points, and barriers that are alive.
+    /// Returns the safe points and the unexpired barriers.
     pub(super) fn on_gc_state(&self, turn: &Turn<'_>) -> PdResult {
         let now = self.oracle_clock(turn);
         let mut shown = self.state.gc.clone();
@@ -33,7 +31,7 @@ impl Serving {
         Ok(PdReply::Gc(shown))
     }
 
-    /// Moves the transaction safe point as far as barriers let it.
+    /// Advances the transaction safe point towards `target`, stopping at the lowest barrier.
     pub(super) fn on_advance_txn_safe_point(
         &mut self,
         target: Timestamp,
@@ -56,8 +54,8 @@ impl Serving {
         let mut next = self.living(turn);
         if target > next.txn_safe_point {
             let detail = format!(
-                "versions are served from the transaction safe point {} on: nothing behind it may \
-                 be collected, and {target} is",
+                "the GC safe point cannot pass the transaction safe point {}; \
+                 requested {target}",
                 next.txn_safe_point
             );
             return refuse(Code::BadParameter, detail);
@@ -70,7 +68,7 @@ impl Serving {
     pub(super) fn on_set_gc_barrier(&mut self, barrier: GcBarrier, turn: &Turn<'_>) -> PdResult {
         self.check_change(barrier.ts, turn)?;
         if !(1..=MAX_SERVICE_BYTES).contains(&barrier.service.len()) {
-            let detail = format!("the name of a service has 1 to {MAX_SERVICE_BYTES} bytes");
+            let detail = format!("a service name must be 1 to {MAX_SERVICE_BYTES} bytes long");
             return refuse(Code::BadParameter, detail);
         }
         if !is_alive(&barrier, self.oracle_clock(turn)) {
@@ -79,7 +77,7 @@ impl Serving {
         let mut next = self.living(turn);
         if barrier.ts < next.txn_safe_point {
             let detail = format!(
-                "versions at {} may have been collected: the safe point is {}",
+                "versions at {} may have been garbage-collected: the safe point is {}",
                 barrier.ts, next.txn_safe_point
             );
             return refuse(Code::SnapshotGone, detail);
@@ -101,12 +99,12 @@ impl Serving {
         self.put_gc(next, turn)
     }
 
-    /// The oracle's time: never behind a timestamp that was given, whatever the wall clock shows.
+    /// Returns the oracle's time, which never trails an issued timestamp even if the wall clock does.
     fn oracle_clock(&self, turn: &Turn<'_>) -> UnixMillis {
         UnixMillis(self.tso.reached_ms(turn.unix))
     }
 
-    /// The state without barriers that have expired.
+    /// Returns the GC state without expired barriers.
     fn living(&self, turn: &Turn<'_>) -> GcState {
         let now = self.oracle_clock(turn);
         let mut next = self.state.gc.clone();
@@ -114,11 +112,11 @@ impl Serving {
         next
     }
 
-    /// May the state change now, and is `ts` a time that has been?
+    /// Checks that the state may change now and that `ts` is not in the future.
     fn check_change(&self, ts: Timestamp, turn: &Turn<'_>) -> Result<(), PdError> {
         self.cluster()?;
         if turn.now < self.tso.opens_at() {
-            let why = "the former leader may still answer".to_owned();
+            let why = "waiting for the previous leader's lease to expire".to_owned();
             return Err(PdError::Unavailable { why });
         }
         if ts.physical_ms() > self.oracle_clock(turn).get() {
@@ -131,7 +129,7 @@ impl Serving {
         let before = &self.state.gc;
         assert!(next.txn_safe_point >= before.txn_safe_point, "the safe point never goes back");
         assert!(next.gc_safe_point >= before.gc_safe_point, "the GC safe point never goes back");
-        assert!(next.gc_safe_point <= next.txn_safe_point, "nothing served is collected");
+        assert!(next.gc_safe_point <= next.txn_safe_point, "GC must not remove readable versions");
         if next != *before {
             self.writer.stage(put(GC, &next));
             self.state.gc = next;

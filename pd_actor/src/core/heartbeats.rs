@@ -1,4 +1,4 @@
-//! What Stores and Regions report, and what they are told.
+//! Handles Store and Region heartbeats and replies with instructions.
 use super::Turn;
 use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,49 +10,49 @@ use troupe_types::pd::{
 };
 use troupe_types::{Moment, Peer, PeerId, RegionId, StoreId};
 
-/// What was heard in this reign.
+/// What Stores have reported during this leadership term.
 #[derive(Clone, Debug, Default)]
 pub struct Heard {
-    /// When each Store last said something, and its last figures.
+    /// The time of last contact and the latest statistics of each Store.
     stores: BTreeMap<StoreId, (Moment, Option<StoreStats>)>,
-    /// Stores that were told which initial Regions to make.
+    /// Stores that have been sent their initial Regions.
     told: BTreeSet<StoreId>,
-    /// Orphans that each Store named last, and when it first named each.
+    /// The orphans in each Store's latest heartbeat, and when each was first reported.
     orphans: BTreeMap<StoreId, BTreeMap<(RegionId, PeerId), Moment>>,
 }
 
 impl Heard {
-    /// `store` said something.
+    /// Records contact with `store`.
     pub fn touch(&mut self, store: StoreId, now: Moment) {
         self.stores.entry(store).or_default().0 = now;
     }
 
-    /// When `store` last said something.
+    /// Returns the time of last contact with `store`.
     #[must_use]
     pub fn since(&self, store: StoreId) -> Option<Moment> {
         self.stores.get(&store).map(|(at, _)| *at)
     }
 
-    /// Did `store` say something within `limit`?
+    /// Returns whether `store` has been in contact within `limit`.
     #[must_use]
     pub fn is_alive(&self, store: StoreId, now: Moment, limit: Duration) -> bool {
         self.since(store).is_some_and(|at| now.since(at) <= limit)
     }
 
-    /// Last figures of `store`.
+    /// Returns the latest statistics of `store`.
     #[must_use]
     pub fn stats(&self, store: StoreId) -> Option<StoreStats> {
         self.stores.get(&store)?.1
     }
 
-    /// Has `store` room for a snapshot of `bytes`? True until it has reported its disk space.
+    /// Returns whether a snapshot of `bytes` fits on `store`. True until it reports its disk space.
     #[must_use]
     pub fn has_room(&self, store: StoreId, bytes: u64) -> bool {
         self.stats(store)
             .is_none_or(|it| snapshot_fits(bytes, (it.capacity_bytes, it.available_bytes)))
     }
 
-    /// `store` for people.
+    /// Returns the user-facing view of `store`.
     #[must_use]
     pub fn view(&self, store: &StoreInfo, now: Moment) -> StoreView {
         let silent = self.since(store.id).map(|at| now.since(at).as_millis());
@@ -65,7 +65,7 @@ impl Heard {
 }
 
 impl Serving {
-    /// A Store lives. `(store, stats, bootstrapped)` are its words about itself.
+    /// Records a Store's heartbeat and returns its instructions.
     pub(super) fn on_store_heartbeat(
         &mut self,
         (store, stats, bootstrapped): (StoreId, StoreStats, bool),
@@ -77,7 +77,7 @@ impl Serving {
         self.heard.stores.insert(store, (turn.now, Some(stats)));
         self.bootstrap_regions(turn);
         let is_planned = self.state.cluster.as_ref().is_some_and(|c| c.bootstrapped);
-        // A "yes" from before it was told what to make means nothing.
+        // Ignore `bootstrapped` until the Store has been sent the Regions to create.
         let knows = self.regions_to_create(store).is_empty() || self.heard.told.contains(&store);
         if bootstrapped && is_planned && knows {
             self.on_bootstrapped(store);
@@ -89,16 +89,16 @@ impl Serving {
         let destroy = orphans.iter().filter(|(_, peer)| peer.store == store);
         let destroy = destroy.filter_map(|orphan| self.expulsion(*orphan, turn.now)).collect();
         self.note_orphans(store, orphans, turn.now);
-        // After a change of PD's leader its order is not known until the system Region has reported.
+        // A new PD leader cannot order the directory until the system Region has reported.
         let is_news = known_directory != self.directory_version
             && self.routes.reported(SYSTEM_REGION).is_some();
         let directory = if is_news { self.directory() } else { Vec::new() };
         Ok(PdReply::StoreHeartbeat(StoreInstructions { create, destroy, directory }))
     }
 
-    /// Is the orphan no member any more? Only if a report of its Region, heard since the orphan was
-    /// first named, does not name it, and no operator adds it at the moment. The report may have been
-    /// on its way for long, so its epoch goes along: the orphan knows whether that is news.
+    /// Returns an expulsion if the orphan is no longer a member: a Region report received after the
+    /// orphan was first reported omits it, and no operator could be adding it. That report may have
+    /// been delayed, so the expulsion carries its epoch for the orphan to check.
     fn expulsion(&self, (region, peer): (RegionId, Peer), now: Moment) -> Option<Expulsion> {
         let named = self.heard.orphans.get(&peer.store).and_then(|o| o.get(&(region, peer.id)));
         let named = named.copied().unwrap_or(now);
@@ -108,7 +108,7 @@ impl Serving {
         is_out.then_some(Expulsion { region, peer, epoch: shape.epoch })
     }
 
-    /// Remembers when each orphan was first named, and forgets those no longer named.
+    /// Records when each orphan was first reported and forgets orphans that are no longer listed.
     fn note_orphans(&mut self, store: StoreId, orphans: &[(RegionId, Peer)], now: Moment) {
         let before = self.heard.orphans.remove(&store).unwrap_or_default();
         let first_named = |(region, peer): &(RegionId, Peer)| {
@@ -121,7 +121,7 @@ impl Serving {
         }
     }
 
-    /// Leaders report their Regions and hear the next step of each Region's operator.
+    /// Records the leaders' reports and returns the next step of each Region's operator.
     pub(super) fn on_region_heartbeat(
         &mut self,
         reports: Vec<RegionReport>,

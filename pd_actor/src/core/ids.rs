@@ -1,22 +1,22 @@
-//! Numbers for Regions, peers and whoever asks: never given twice in the life of a cluster.
+//! Allocates ids for Regions, peers and other callers. A cluster never issues an id twice.
 //!
-//! A bound is persisted ahead. A number at or above the durable bound is only ever told in an
-//! answer that waits for the row with the larger bound, so a leader that starts at the durable
-//! bound repeats none, whether the last row of its predecessor was written or not.
+//! An upper bound is persisted in advance. A reply with an id at or above the durable bound waits
+//! until a higher bound is durable. A leader that starts at the durable bound therefore repeats
+//! no id, whether or not its predecessor's last write succeeded.
 use super::rows::{IDS, RowChange, put};
 
-/// The first number: below it are those of the first node, its Stores and the system Region.
+/// Lower ids are reserved for the first node, its Stores and the system Region.
 pub const FIRST_ID: u64 = 100;
-/// How far the bound is persisted ahead.
+/// How far ahead the bound is persisted.
 const WINDOW: u64 = 1000;
-/// Most numbers of one request.
+/// Maximum number of ids per request.
 pub const MAX_IDS: u32 = 10_000;
 
-/// The allocator of one reign.
+/// The id allocator for one leadership term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ids {
     next: u64,
-    /// Bound of the last row staged.
+    /// The most recently staged bound.
     bound: u64,
 }
 
@@ -28,7 +28,7 @@ impl Ids {
         Self { next: bound, bound }
     }
 
-    /// Gives `count` numbers: the first, and the row that must be durable before anybody is told.
+    /// Allocates `count` ids. Returns the first, and any row that must be durable before replying.
     pub fn take(&mut self, count: u32) -> (u64, Option<RowChange>) {
         let first = self.next;
         self.next += u64::from(count);

@@ -1,11 +1,11 @@
-//! Whether this node leads PD.
+//! Decides whether this node leads PD.
 //!
 //! A node tries to lead while its replica of the system Region leads under a valid lease. It reads
-//! the claim's row, writes the next claim on condition that the row is unchanged, and only then
-//! loads all rows: a write of the predecessor that was still on its way either came before the
-//! claim, and is loaded, or comes behind it, and is rejected. Every later write expects the claim.
-//! Whatever leaves the state unsure (a write without a known outcome, a new Raft term) ends the
-//! reign, and the node begins again from the rows.
+//! the claim row, writes the next claim on condition that the row is unchanged, and only then
+//! loads all rows. An in-flight write from the previous leader either lands before the claim and
+//! is loaded, or lands after it and is rejected. Every later write is conditional on the claim.
+//! If the state becomes uncertain (a write with an unknown outcome, a new Raft term), the node
+//! steps down and starts again from the stored rows.
 use super::bootstrap::BootstrapPlan;
 use super::rows::{self, Claim, LEADER, State};
 use super::serving::Serving;
@@ -18,20 +18,19 @@ use troupe_types::codec;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest};
 use troupe_types::{Key, KeyRange, Moment, StoreId, Term, UnixMillis};
 
-/// How a local Store's replica of the system Region is.
+/// The status of the system Region's replica on a local Store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalStatus {
-    /// Which Store.
     pub store: StoreId,
-    /// A moment before it was asked.
+    /// Taken before the status query was sent.
     pub asked: Moment,
-    /// Its term if it leads, and whether its lease was valid.
+    /// If the replica is the leader: its term, and whether its lease was valid.
     pub leads: Option<(Term, bool)>,
-    /// gRPC address of the leader's node, if it knows a leader elsewhere.
+    /// gRPC address of the leader's node, if another replica is known to lead.
     pub leader: Option<String>,
 }
 
-/// An attempt to lead, or a reign.
+/// A leadership term, or an attempt to start one.
 #[derive(Debug)]
 struct Reign {
     store: StoreId,
@@ -47,7 +46,7 @@ enum Stage {
     Serving(Box<Serving>),
 }
 
-/// What this process knows of its last claim: a reign that follows it directly may skip the wait.
+/// This process's latest claim. A claim that directly follows it need not wait out a new lease.
 #[derive(Clone, Copy, Debug)]
 struct LastClaim {
     number: u64,
@@ -65,12 +64,12 @@ pub struct Core {
     leader: Option<String>,
     last_claim: Option<LastClaim>,
     next_effect: EffectId,
-    /// After a failed attempt: not before the next tick.
+    /// Set on stepping down; delays the next attempt until the next tick.
     is_resting: bool,
 }
 
 impl Core {
-    /// A node that follows. `plan` is only there on the first node of a new cluster.
+    /// Creates a follower. `plan` is set only on the first node of a new cluster.
     #[must_use]
     pub fn new(
         node: NodeInfo,
@@ -92,13 +91,13 @@ impl Core {
         }
     }
 
-    /// Does this node lead PD and serve?
+    /// Returns whether this node leads PD and is serving requests.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         matches!(self.reign, Some(Reign { stage: Stage::Serving(_), .. }))
     }
 
-    /// Takes one input.
+    /// Handles one input and appends the resulting outputs to `out`.
     pub fn step(&mut self, now: Moment, unix: UnixMillis, input: Input, out: &mut Vec<Output>) {
         let mut turn = Turn { now, unix, out };
         match input {
@@ -168,7 +167,7 @@ impl Core {
         match (&reign.stage, rows) {
             (Stage::ReadClaim { id: mine } | Stage::Load { id: mine, .. }, _) if *mine != id => {}
             (Stage::ReadClaim { .. } | Stage::Load { .. }, Err(why)) => {
-                turn.note(format!("PD's rows cannot be read: {why}"));
+                turn.note(format!("failed to load PD's rows: {why}"));
                 self.step_down(false, turn);
             }
             (Stage::ReadClaim { .. }, Ok(rows)) => self.write_claim(&rows, turn),
@@ -226,7 +225,7 @@ impl Core {
                     WriteOutcome::TryAgain => serving.on_try_again(),
                     WriteOutcome::Rejected => self.step_down(false, turn),
                     WriteOutcome::Unknown { why } => {
-                        turn.note(format!("a write of PD's rows has no known outcome: {why}"));
+                        turn.note(format!("the outcome of a write to PD's rows is unknown: {why}"));
                         self.step_down(true, turn);
                     }
                 }
@@ -234,7 +233,7 @@ impl Core {
         }
     }
 
-    /// The claim is committed: every claim before it is void from now on.
+    /// Loads all rows once the claim has committed, which invalidates every earlier claim.
     fn load(&mut self, claim: Claim, before: Option<Claim>, turn: &mut Turn<'_>) {
         let opens_at = match (before, self.last_claim) {
             (None, _) => turn.now,
@@ -277,7 +276,7 @@ impl Core {
         match self.reign.as_mut().map(|reign| &mut reign.stage) {
             Some(Stage::Serving(serving)) => serving.on_request(id, request, turn),
             Some(Stage::ReadClaim { .. } | Stage::WriteClaim { .. } | Stage::Load { .. }) => {
-                let why = "this node is taking the lead over".to_owned();
+                let why = "this node is still taking over as leader".to_owned();
                 turn.reply(id, Err(PdError::Unavailable { why }));
             }
             None => {
@@ -286,7 +285,7 @@ impl Core {
         }
     }
 
-    /// Ends the attempt or reign. `is_unknown`: a write in flight may yet take effect.
+    /// Stops leading or trying to lead. `is_unknown` means an in-flight write may still take effect.
     fn step_down(&mut self, is_unknown: bool, turn: &mut Turn<'_>) {
         self.is_resting = true;
         self.oracle.revoke();
@@ -296,7 +295,7 @@ impl Core {
         let refusal = PdError::NotLeader { leader: self.leader.clone() };
         if let Some(Reign { stage: Stage::Serving(serving), .. }) = self.reign.take() {
             self.next_effect = serving.next_effect();
-            turn.note("this node leads the Placement Driver no more");
+            turn.note("this node no longer leads the Placement Driver");
             serving.abandon(&refusal, is_unknown, turn);
         }
     }

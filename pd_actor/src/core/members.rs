@@ -1,4 +1,4 @@
-//! Nodes and Stores: join, register, drain, take back, remove.
+//! Membership of nodes and Stores: join, register, drain, undrain and remove.
 use super::Turn;
 use super::bootstrap::Registration;
 use super::rows::{node_key, put, store_key};
@@ -8,7 +8,7 @@ use troupe_types::pd::{NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreSta
 use troupe_types::{Code, Moment, NodeId, StoreId};
 
 impl Serving {
-    /// Lets a node in. The identities of its Stores decide whether it is new.
+    /// Admits a node. The identities of its Stores determine whether it is new.
     pub(super) fn on_join(&mut self, mut node: NodeInfo, identities: &[u64]) -> PdResult {
         let cluster = self.cluster()?.cluster;
         let distinct: BTreeSet<u64> = identities.iter().copied().collect();
@@ -27,7 +27,7 @@ impl Serving {
         Ok(PdReply::Joined { cluster, node: node.id, stores, directory })
     }
 
-    /// The node that has a Store with one of the identities, or a new number.
+    /// Returns the node that owns a Store with one of `identities`, or a new node id.
     fn joining_node(&self, identities: &BTreeSet<u64>) -> Result<NodeId, PdError> {
         let mut node = None;
         for store in self.state.stores.values().filter(|s| identities.contains(&s.identity)) {
@@ -60,7 +60,7 @@ impl Serving {
         next
     }
 
-    /// No two living nodes share an address. A node whose Stores are all removed is not living.
+    /// Checks that no other node uses these addresses. Ignores nodes whose Stores are all removed.
     fn check_addresses(&self, node: &NodeInfo) -> Result<(), PdError> {
         for other in self.state.nodes.values().filter(|other| other.id != node.id) {
             let shares =
@@ -77,7 +77,7 @@ impl Serving {
         Ok(())
     }
 
-    /// A node started. Nothing is written if nothing changed.
+    /// Registers a node at startup. Writes only what has changed.
     pub(super) fn on_register(
         &mut self,
         node: NodeInfo,
@@ -120,7 +120,7 @@ impl Serving {
         Ok(())
     }
 
-    /// A Store that is not removed.
+    /// Returns Store `id` unless it has been removed.
     ///
     /// # Errors
     /// `STORE_NOT_FOUND`.
@@ -134,7 +134,7 @@ impl Serving {
         }
     }
 
-    /// From now on placement moves the replicas of the Store away.
+    /// Marks the Store as leaving, so that placement moves its replicas away.
     pub(super) fn on_drain_store(&mut self, id: StoreId) -> PdResult {
         let store = self.live_store(id)?.clone();
         if store.state == StoreState::Up {
@@ -144,7 +144,7 @@ impl Serving {
         Ok(PdReply::Done)
     }
 
-    /// From now on the Store takes replicas again. Those that have left stay where they are.
+    /// Lets the Store take replicas again. Replicas that have already moved do not return.
     pub(super) fn on_undrain_store(&mut self, id: StoreId) -> PdResult {
         let store = self.live_store(id)?.clone();
         if store.state == StoreState::Leaving {
@@ -153,7 +153,7 @@ impl Serving {
         Ok(PdReply::Done)
     }
 
-    /// Are there enough nodes for all replicas of a Region if Store `id` takes none? Two never share one.
+    /// Checks that, without Store `id`, each replica of a Region can still have its own node.
     fn check_nodes_without(&self, id: StoreId) -> Result<(), PdError> {
         let cluster = self.cluster()?;
         let needed = cluster.replicas.max(cluster.pd_replicas) as usize;
@@ -170,7 +170,7 @@ impl Serving {
         refuse(Code::OperatorConflict, detail)
     }
 
-    /// Forgets a Store, if every Region has said that it has no replica there.
+    /// Removes a Store once every Region has reported having no replica on it.
     pub(super) fn on_remove_store(&mut self, id: StoreId, now: Moment) -> PdResult {
         let store = self.live_store(id)?.clone();
         if !self.routes.are_complete() {
@@ -187,7 +187,7 @@ impl Serving {
         if self.operators.arriving(id) > 0 {
             return refuse(
                 Code::OperatorConflict,
-                format!("a replica is on its way to Store {id}"),
+                format!("a replica is being moved to Store {id}"),
             );
         }
         self.put_store(StoreInfo { state: StoreState::Removed, ..store });

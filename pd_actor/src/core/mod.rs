@@ -1,20 +1,20 @@
-//! The Placement Driver's decisions: a pure state machine.
+//! The Placement Driver's logic, as a pure state machine.
 //!
-//! | file | decides |
+//! | module | responsibility |
 //! |---|---|
 //! | [`leadership`] | whether this node leads PD: claim, fencing, stepping down |
-//! | [`rows`] | what is stored, and in which form |
-//! | [`writer`] | which rows are on their way, and which answers wait for them |
-//! | [`serving`] | what a reign holds, and which request goes where |
+//! | [`rows`] | persistent state and its encoding |
+//! | [`writer`] | in-flight writes and the replies waiting for them |
+//! | [`serving`] | leader state and request dispatch |
 //! | [`members`] | nodes and Stores: join, register, drain, remove |
-//! | [`bootstrap`] | the first rows and the first data Regions |
-//! | [`ids`], [`tso`] | numbers that are never given twice |
+//! | [`bootstrap`] | the initial rows and data Regions |
+//! | [`ids`], [`tso`] | unique ids and timestamps |
 //! | [`gc`] | safe points of the transactional space, and barriers |
-//! | [`heartbeats`] | what Stores and Regions report, and what they are told |
+//! | [`heartbeats`] | Store and Region reports, and the instructions sent in reply |
 //! | [`routes`] | which Region holds a key, rebuilt from reports |
-//! | [`operators`], [`plan`] | changes of one Region's replicas, step by step |
-//! | [`placement`] | which operators PD makes by itself |
-//! | [`behind`] | what replicas that are behind hold and lack |
+//! | [`operators`], [`plan`] | step-by-step changes to a Region's replicas |
+//! | [`placement`] | operators that PD creates automatically |
+//! | [`behind`] | how much data lagging replicas hold and are missing |
 //!
 //! ```text
 //! Tick, LocalStatus ─► leadership ─► Follower ─► ReadClaim ─► WriteClaim ─► Load ─► Serving
@@ -47,42 +47,36 @@ use std::time::Duration;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::{Key, KeyRange, Moment, StoreId, UnixMillis};
 
-/// Number of a request within one life of the actor.
+/// Identifies a request within one incarnation of the actor.
 pub type RequestId = u64;
-/// Number of a load or write within one life of the actor.
+/// Identifies a load or write within one incarnation of the actor.
 pub type EffectId = u64;
 
-/// What happens to PD.
+/// An event for the core to handle.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time went on.
     Tick,
-    /// A local Store said how its replica of the system Region is.
+    /// A local Store reported the status of its replica of the system Region.
     LocalStatus(LocalStatus),
-    /// Answer to [`Output::LoadRows`]; the error is for people.
+    /// The result of [`Output::LoadRows`]. The error is a human-readable message.
     RowsLoaded {
-        /// Which load.
         id: EffectId,
         /// Rows in key order.
         rows: Result<Vec<(Key, Bytes)>, String>,
     },
-    /// Answer to [`Output::WriteRows`].
+    /// The result of [`Output::WriteRows`].
     WriteDone {
-        /// Which write.
         id: EffectId,
-        /// What became of it.
         outcome: WriteOutcome,
     },
-    /// Somebody asks.
     Request {
-        /// Number that the answer carries.
+        /// Echoed in the reply.
         id: RequestId,
-        /// What.
         request: PdRequest,
     },
 }
 
-/// What became of a write of rows.
+/// The outcome of writing rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// The rows are durable.
@@ -91,74 +85,67 @@ pub enum WriteOutcome {
     Rejected,
     /// Nothing was written; the same write may succeed soon.
     TryAgain,
-    /// Nobody knows whether the rows were written.
-    Unknown {
-        /// Why.
-        why: String,
-    },
+    /// The rows may or may not have been written.
+    Unknown { why: String },
 }
 
-/// What PD wants done.
+/// An effect for the actor to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Read rows of the system Region at its leader.
     LoadRows {
-        /// Number that the answer carries.
+        /// Echoed in the result.
         id: EffectId,
         /// The Store whose replica leads.
         store: StoreId,
-        /// Which rows.
         range: KeyRange,
     },
     /// Write rows of the system Region.
     WriteRows {
-        /// Number that the answer carries.
+        /// Echoed in the result.
         id: EffectId,
         /// The Store whose replica leads.
         store: StoreId,
-        /// Rows that must be as given.
+        /// Precondition: the current values of these rows.
         expect: Vec<RowChange>,
-        /// Rows to change.
         rows: Vec<RowChange>,
     },
-    /// Answer a request.
     Reply {
-        /// Which.
         id: RequestId,
-        /// The answer.
         result: PdResult,
     },
-    /// The members changed.
+    /// Publish the current nodes and their Stores.
     UpdateDirectory(Vec<(NodeInfo, Vec<StoreId>)>),
-    /// Something that people should know.
+    /// Log a message.
     Note(String),
 }
 
-/// Habits of PD.
+/// PD's timeouts and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct PdOptions {
-    /// Time between ticks. A Raft tick of the Stores is a good value.
+    /// Time between ticks. The Stores' Raft tick is a good value.
     pub tick: Duration,
-    /// How long a confirmation of the lead counts for timestamps. A leader that follows another
-    /// node waits as long (and a quarter more) before it gives timestamps. Some ticks.
+    /// How long timestamps may be issued after leadership is confirmed; a few ticks. A leader that
+    /// takes over from another node waits 1.25 times this long before issuing any.
     pub lease: Duration,
-    /// How far the timestamp bound is persisted ahead.
+    /// How far ahead the timestamp bound is persisted.
     pub tso_window: Duration,
-    /// A Store silent for longer gets no new replicas. A replica is back when one leader has heard it for as long,
-    /// and a new one that is down for longer is given up.
+    /// A Store silent for longer gets no new replicas. Also how long a single leader must see a
+    /// replica up before it counts as recovered, and how long a new replica may be down before it
+    /// is abandoned.
     pub silent_after: Duration,
-    /// A replica that was down for longer is replaced.
+    /// A replica that stays down for longer is replaced.
     pub replace_down_after: Duration,
-    /// A learner that no operator looks after is removed (or promoted) after this time.
+    /// A learner without an operator is removed (or promoted) after this time.
     pub learner_grace: Duration,
-    /// An operator that takes longer is given up.
+    /// An operator that takes longer is abandoned.
     pub operator_timeout: Duration,
-    /// Operators that PD runs at once by its own decision, not counting transfers of leadership.
+    /// Maximum number of concurrent automatic operators, excluding leader transfers.
     pub operators_at_once: usize,
 }
 
 impl PdOptions {
-    /// The defaults for Stores whose Raft tick is `tick` (1 s in production, less in tests).
+    /// Returns the defaults for a Raft tick of `tick` (1 s in production, less in tests).
     #[must_use]
     pub fn for_tick(tick: Duration) -> Self {
         Self {
@@ -174,13 +161,12 @@ impl PdOptions {
     }
 }
 
-/// One step of the core: the time, and where outputs go.
+/// The context of one step of the core: the current time and the output buffer.
 pub struct Turn<'a> {
     /// Monotonic time.
     pub now: Moment,
     /// Wall clock.
     pub unix: UnixMillis,
-    /// What shall be done.
     pub out: &'a mut Vec<Output>,
 }
 

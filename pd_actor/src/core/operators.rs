@@ -1,7 +1,7 @@
-//! Running operators, one a Region, and the history of those that ended.
+//! Runs operators, at most one per Region, and keeps a history of finished ones.
 //!
-//! An operator lives in memory: after a change of PD's leader the Region keeps what was done, and
-//! placement looks after a learner that was left behind.
+//! Operators are not persisted. When the PD leader changes, completed steps stay in effect and
+//! placement deals with any leftover learner.
 use super::plan::{Burden, PlanError, Step, plan};
 use super::serving::{Serving, refuse};
 use super::store_counts::StoreCounts;
@@ -14,17 +14,17 @@ use troupe_types::pd::{
 use troupe_types::request::AdminCommand;
 use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term};
 
-/// Ended operators that are kept for people.
+/// Number of finished operators kept for display.
 const HISTORY: usize = 100;
 
-/// The slowest transfer of a snapshot that is waited for, in bytes a second.
+/// The slowest snapshot transfer that deadlines allow for, in bytes per second.
 const SLOWEST_COPY: u64 = 8 << 20;
 
 fn time_to_copy(bytes: u64) -> Duration {
     Duration::from_secs(bytes / SLOWEST_COPY)
 }
 
-/// Members as operators compare them.
+/// A Region's members, in the form used to detect changes.
 type Members = BTreeMap<PeerId, (StoreId, PeerRole)>;
 
 fn members(region: &Region) -> Members {
@@ -36,7 +36,7 @@ fn members(region: &Region) -> Members {
 pub enum Origin {
     /// PD's placement, which can plan another one if this one fails.
     Placement,
-    /// A person.
+    /// An administrator.
     Manual,
 }
 
@@ -48,7 +48,7 @@ struct Operator {
     request: OperatorRequest,
     steps: Vec<Step>,
     done: usize,
-    /// Members when the present step began.
+    /// The members at the start of the current step.
     members: Members,
     made: Moment,
     deadline: Moment,
@@ -57,7 +57,7 @@ struct Operator {
 }
 
 impl Operator {
-    /// Takes a report of its Region. Returns the final state once the operator has ended.
+    /// Advances past the steps that `report` shows as done. Returns the final state, if reached.
     fn advance(&mut self, report: &RegionReport) -> Option<(OperatorState, Option<String>)> {
         let now = members(&report.region);
         let before = self.done;
@@ -67,7 +67,7 @@ impl Operator {
         let others_moved = self.others(&now) != self.others(&self.members);
         let own_moved = now != self.members && self.done == before;
         if !report.region.is_joint() && (others_moved || own_moved) {
-            let reason = "the members of the Region changed in another way".to_owned();
+            let reason = "the Region's membership changed unexpectedly".to_owned();
             return Some((OperatorState::Cancelled, Some(reason)));
         }
         if self.done == self.steps.len() {
@@ -79,7 +79,8 @@ impl Operator {
         self.waits_for_dead_leader(report).map(|reason| (OperatorState::Cancelled, Some(reason)))
     }
 
-    /// Until it timed out, nobody could replace the replica that should lead.
+    /// Returns a reason to cancel if the target of a leader transfer is down. Otherwise the operator
+    /// would block that replica's replacement until it timed out.
     fn waits_for_dead_leader(&self, report: &RegionReport) -> Option<String> {
         match self.steps.get(self.done) {
             Some(Step::Lead(peer)) if report.down.contains(&peer.id) => {
@@ -89,13 +90,13 @@ impl Operator {
         }
     }
 
-    /// Does it count towards [`super::PdOptions::operators_at_once`]?
+    /// Returns whether the operator counts towards [`super::PdOptions::operators_at_once`].
     fn takes_slot(&self) -> bool {
         let changes_members = !matches!(self.request, OperatorRequest::TransferLeader { .. });
         self.origin == Origin::Placement && changes_members
     }
 
-    /// The Store that gets a replica.
+    /// Returns the Store that gains a replica, if any.
     fn target(&self) -> Option<StoreId> {
         match self.request {
             OperatorRequest::AddPeer { store: to } | OperatorRequest::MovePeer { to, .. } => {
@@ -105,7 +106,7 @@ impl Operator {
         }
     }
 
-    /// The members that the steps do not touch.
+    /// Returns the members that the steps do not touch.
     fn others(&self, members: &Members) -> Members {
         let own: Vec<PeerId> = self.steps.iter().flat_map(own_peers).collect();
         members.iter().filter(|(id, _)| !own.contains(id)).map(|(id, m)| (*id, *m)).collect()
@@ -138,22 +139,22 @@ fn own_peers(step: &Step) -> Vec<PeerId> {
     }
 }
 
-/// See the module.
+/// The running and recently finished operators.
 #[derive(Clone, Debug)]
 pub struct Operators {
     timeout: Duration,
     running: BTreeMap<RegionId, Operator>,
-    /// Those that run, by deadline and id.
+    /// Running operators by deadline and id.
     by_deadline: BTreeMap<(Moment, u64), RegionId>,
-    /// How many of them count towards the limit.
+    /// Number of running operators that count towards the limit.
     slots_taken: usize,
-    /// Replicas that are on their way to each Store.
+    /// Number of incoming replicas per Store.
     arriving: StoreCounts,
     ended: VecDeque<Operator>,
 }
 
 impl Operators {
-    /// None so far; each may take `timeout`, and longer if it copies a large Region.
+    /// Creates an empty set. Each operator gets `timeout`, plus extra time to copy a large Region.
     #[must_use]
     pub fn new(timeout: Duration) -> Self {
         Self {
@@ -166,13 +167,13 @@ impl Operators {
         }
     }
 
-    /// Does an operator run for `region`?
+    /// Returns whether `region` has a running operator.
     #[must_use]
     pub fn is_busy(&self, region: RegionId) -> bool {
         self.running.contains_key(&region)
     }
 
-    /// The operator that runs for `region`, if it does what `request` asks for.
+    /// Returns the running operator of `region` if it matches `request`.
     fn running_as(
         &self,
         region: RegionId,
@@ -183,19 +184,19 @@ impl Operators {
         (operator.request == *request).then(|| operator.view(now))
     }
 
-    /// Operators that PD runs by its own decision, without transfers of leadership.
+    /// Returns the number of running automatic operators, excluding leader transfers.
     #[must_use]
     pub fn slots_taken(&self) -> usize {
         self.slots_taken
     }
 
-    /// Replicas that operators bring to `store`.
+    /// Returns the number of replicas that operators are adding to `store`.
     #[must_use]
     pub fn arriving(&self, store: StoreId) -> usize {
         self.arriving.get(store)
     }
 
-    /// The leader of a Region reported: steps that it shows are done.
+    /// Advances the operator of the reported Region, if it has one.
     pub fn on_report(&mut self, report: &RegionReport) {
         let region = report.region.id;
         let ended = self.running.get_mut(&region).and_then(|operator| operator.advance(report));
@@ -204,8 +205,8 @@ impl Operators {
         }
     }
 
-    /// What the reporting leader shall do next. Nothing while the replica that the operator brings, which
-    /// had caught up, is down or behind again: the old one must not go before the new one can replace it.
+    /// Returns the next command for the reporting leader. Returns `None` while a new replica that
+    /// had caught up is down or lagging again: the old replica must stay until it can be replaced.
     #[must_use]
     pub fn command(
         &self,
@@ -221,7 +222,7 @@ impl Operators {
         left.first()?.command(report, burden)
     }
 
-    /// The replica that PD's own operator brings to `region`, and the Store whose replica it replaces.
+    /// Returns the replica an automatic operator is adding to `region`, and the Store it moves from.
     #[must_use]
     pub fn new_replica(&self, region: RegionId) -> Option<(Peer, Option<StoreId>)> {
         let operator = self.running.get(&region)?;
@@ -236,8 +237,8 @@ impl Operators {
         new.filter(|_| operator.origin == Origin::Placement)
     }
 
-    /// Does PD's own operator of `region` only move leadership? Then what somebody asks for takes its place. Others may
-    /// have changed the members already: their orders are on the way.
+    /// Returns whether a manual request may pre-empt the operator of `region`. Only automatic leader
+    /// transfers qualify: other operators may already have a membership change in flight.
     fn gives_way(&self, region: RegionId) -> bool {
         let moves_lead =
             |it: &Operator| matches!(it.request, OperatorRequest::TransferLeader { .. });
@@ -250,7 +251,8 @@ impl Operators {
         self.end(region, OperatorState::Cancelled, Some(reason));
     }
 
-    /// Gives operators up that take too long. Returns where a new replica that placement wanted did not catch up.
+    /// Times out overdue operators. Returns the Region and Store of each replica that placement was
+    /// adding and that did not catch up.
     pub fn tick(&mut self, now: Moment) -> Vec<(RegionId, StoreId)> {
         let mut late = Vec::new();
         while let Some(((deadline, _), region)) = self.by_deadline.first_key_value() {
@@ -266,7 +268,7 @@ impl Operators {
                 late.push((region, peer.store));
             }
             let reason =
-                format!("it took too long to {}", step.map_or_else(String::new, Step::text));
+                format!("timed out at step: {}", step.map_or_else(String::new, Step::text));
             self.end(region, OperatorState::TimedOut, Some(reason));
         }
         late
@@ -297,7 +299,7 @@ impl Operators {
         self.ended.push_back(Operator { state, reason, ..operator });
     }
 
-    /// Running and ended operators, newest first.
+    /// Returns running and finished operators, newest first.
     #[must_use]
     pub fn views(&self, now: Moment) -> Vec<OperatorView> {
         let all = self.running.values().chain(&self.ended);
@@ -307,7 +309,7 @@ impl Operators {
     }
 }
 
-/// A route as a report, if it has a leader.
+/// Converts a route to a report, if its leader is known.
 fn as_report(route: &RegionRoute) -> Option<RegionReport> {
     Some(RegionReport {
         region: route.region.clone(),
@@ -322,7 +324,7 @@ fn as_report(route: &RegionRoute) -> Option<RegionReport> {
 }
 
 impl Serving {
-    /// Somebody asks for a change of one Region, perhaps again because the first answer was lost.
+    /// Starts a manual operator. A retry after a lost reply returns the one already running.
     pub(super) fn on_add_operator(
         &mut self,
         region: RegionId,
@@ -341,7 +343,7 @@ impl Serving {
         };
         match request {
             OperatorRequest::AddPeer { store } => self.check_target(&report, store, None, now)?,
-            // PD builds a replica anew on its Store only after it has looked at the room there.
+            // Only placement may rebuild a replica in place, because it checks the free space first.
             OperatorRequest::MovePeer { from, to } if from == to => {
                 let error = PlanError::HasReplica(to);
                 return refuse(Code::OperatorConflict, error.to_string());
@@ -352,12 +354,12 @@ impl Serving {
             OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
         }
         if self.operators.gives_way(region) {
-            self.operators.cancel(region, "another operator was asked for".to_owned());
+            self.operators.cancel(region, "superseded by a manual operator".to_owned());
         }
         self.make_operator(&report, request, Origin::Manual, now).map(PdReply::Operator)
     }
 
-    /// May a replica of the Region come to `to` (and leave `from`)?
+    /// Checks that `to` can take a replica of the Region, replacing the one on `from` if given.
     fn check_target(
         &self,
         report: &RegionReport,
@@ -380,13 +382,13 @@ impl Serving {
             return refuse(Code::OperatorConflict, detail);
         }
         if let Some(other) = self.other_on_node(region, target, from) {
-            let detail = format!("Store {other} of the same node has a replica already");
+            let detail = format!("Store {other} on the same node already has a replica");
             return refuse(Code::OperatorConflict, detail);
         }
         Ok(())
     }
 
-    /// Plans and begins an operator for the Region as reported.
+    /// Plans and starts an operator for the reported Region.
     ///
     /// # Errors
     /// `OPERATOR_RUNNING`, or `OPERATOR_CONFLICT` with the reason.

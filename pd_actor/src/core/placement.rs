@@ -1,15 +1,15 @@
-//! Operators that PD makes by itself, decided with each report of a Region, first rule first:
+//! Creates operators automatically. On each Region report, the first matching rule applies:
 //!
-//! 1. a learner that was down for long is removed;
-//! 2. a replica on a Store that leaves moves to another Store, or goes if its Region has more voters
-//!    than it should have; a leader that cannot move yet hands leadership over at once;
-//! 3. a voter that was down for long moves to another Store. Where none is free it is built anew on its own Store, if
-//!    that one lives and has room, and no learner can take its place. Voters whose disks have no room for the snapshot
-//!    that they need are down as well;
-//! 4. a Region with too few voters gets one more: the system Region on the node with the smallest
-//!    id, a data Region on the Store with the fewest replicas;
-//! 5. a learner that nobody looks after for long is removed: its operator was lost. While a voter is down, it may be
-//!    the one that takes its place (rule 3), and goes only if its Store has no room for it.
+//! 1. Remove a learner that has been down too long.
+//! 2. Move a replica off a draining Store, or remove it if its Region has surplus voters. A leader
+//!    that cannot move yet transfers leadership immediately.
+//! 3. Move a voter that has been down too long. If no other Store is available, rebuild it in
+//!    place, provided its Store is alive and has space and no learner can replace it. A voter
+//!    without disk space for the snapshot it needs also counts as down.
+//! 4. Add a voter to a Region that has too few: on the node with the lowest id for the system
+//!    Region, on the Store with the fewest replicas for a data Region.
+//! 5. Remove a learner that has had no operator for too long: its operator was lost. While a voter
+//!    is down the learner may replace it (rule 3), so remove it only if its Store is out of space.
 use super::Turn;
 use super::behind::Behind;
 use super::operators::Origin;
@@ -22,14 +22,14 @@ use troupe_types::pd::{OperatorRequest, RegionReport, StoreInfo, StoreState};
 use troupe_types::request::AdminCommand;
 use troupe_types::{Moment, NodeId, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term};
 
-/// What placement remembers between reports.
+/// Placement state kept between reports.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
     /// Replicas that were reported down, and may still be.
     down: BTreeMap<(RegionId, PeerId), Down>,
-    /// Since when a learner has no operator.
+    /// When each learner was first seen without an operator.
     idle_learners: BTreeMap<(RegionId, PeerId), Moment>,
-    /// Where new replicas died or had no room, and when.
+    /// Where and when new replicas died or ran out of space.
     failed: BTreeMap<(RegionId, StoreId), Moment>,
     pub(super) behind: Behind,
 }
@@ -37,12 +37,12 @@ pub struct Placement {
 #[derive(Clone, Copy, Debug)]
 struct Down {
     since: Moment,
-    /// The term of a leader that does not report it as down, and since when.
+    /// If the leader does not report the replica as down: its term, and its first such report.
     not_reported: Option<(Term, Moment)>,
 }
 
-/// After new replicas have failed on several Stores, the Region itself may be the reason. The next one comes after a
-/// pause, which doubles with each of them up to this.
+/// If new replicas fail on several Stores, the Region itself may be the cause. The delay before
+/// the next attempt doubles with each such Store, up to this limit.
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 /// Failures are forgotten after this time.
 const FORGET_FAILURES: Duration = Duration::from_secs(6 * 3600);
@@ -62,8 +62,9 @@ impl Placement {
         self.note_down(report, silent_after, now);
     }
 
-    /// A new leader reports a replica as down only after missing it for `silent_after`. Until then its reports do not
-    /// prove that the replica is back; otherwise none would be replaced where leadership moves now and then.
+    /// Tracks down replicas. A new leader needs `silent_after` to notice that a replica is down, so
+    /// its earlier reports do not prove recovery. Trusting them would prevent replacement in any
+    /// Region whose leader changes from time to time.
     fn note_down(&mut self, report: &RegionReport, silent_after: Duration, now: Moment) {
         let region = report.region.id;
         let all = (region, PeerId(0))..=(region, PeerId(u64::MAX));
@@ -88,12 +89,12 @@ impl Placement {
         }
     }
 
-    /// True from the first report that the replica is down until one leader has heard from it for a while.
+    /// Returns whether the replica was reported down and no single leader has since seen it stay up.
     fn may_be_down(&self, region: RegionId, peer: PeerId) -> bool {
         self.down.contains_key(&(region, peer))
     }
 
-    /// Has a replica been down for longer than `patience`, and is it still?
+    /// Returns whether the replica is down and has been for longer than `patience`.
     fn is_down_for(&self, peer: (RegionId, PeerId), patience: Duration, now: Moment) -> bool {
         let down = self.down.get(&peer).filter(|down| down.not_reported.is_none());
         down.is_some_and(|down| now.since(down.since) > patience)
@@ -117,7 +118,7 @@ impl Placement {
     }
 }
 
-/// Keeps since when each peer of `region` is in `present`.
+/// Records when each peer in `present` first appeared, and forgets the other peers of `region`.
 fn remember(
     since: &mut BTreeMap<(RegionId, PeerId), Moment>,
     region: RegionId,
@@ -135,7 +136,7 @@ fn remember(
 }
 
 impl Serving {
-    /// Looks at a Region that has just reported.
+    /// Applies the placement rules to a Region that has just reported.
     pub(super) fn place(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
         let region = report.region.id;
         let has_operator = self.operators.is_busy(region);
@@ -145,8 +146,8 @@ impl Serving {
         if is_busy || self.state.cluster.is_none() {
             return;
         }
-        // A leader that reports itself as down cannot apply an entry, and neither can the others, or one of
-        // them would lead. A further replica would meet the same entry.
+        // A leader that reports itself as down cannot apply an entry. Nor can the other replicas,
+        // or one of them would lead. A new replica would fail on the same entry.
         if report.down.contains(&report.leader.id) {
             return;
         }
@@ -170,7 +171,7 @@ impl Serving {
         }
     }
 
-    /// A replica without room is built anew on the same Store. Its disk may soon be full again.
+    /// Counts an in-place rebuild caused by lack of space as a failure: the disk may soon fill again.
     fn note_little_room(&mut self, report: &RegionReport, request: &OperatorRequest, now: Moment) {
         if let OperatorRequest::MovePeer { from, to } = request
             && from == to
@@ -180,8 +181,8 @@ impl Serving {
         }
     }
 
-    /// A new replica that stays down would hold up its operator until that times out. Another Store may work, if one
-    /// is free.
+    /// Cancels an operator whose new replica stays down, if another Store is available. Otherwise the
+    /// operator would stall until it timed out.
     fn give_up_on_dead_replica(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
         let region = report.region.id;
         let Some((new, from)) = self.operators.new_replica(region) else { return };
@@ -190,14 +191,14 @@ impl Serving {
             && self.placement.is_down_for((region, new.id), self.options.silent_after, turn.now);
         if is_dead && self.target(report, from, turn.now).is_some() {
             let reason = format!("its new replica {} is down", new.id);
-            turn.note(format!("operator for Region {region} is cancelled: {reason}"));
+            turn.note(format!("cancelled the operator for Region {region}: {reason}"));
             self.operators.cancel(region, reason);
             self.placement.note_failure(region, new.store, turn.now);
         }
     }
 
-    /// The new replica of `region` on `store` did not catch up in time. With room for its snapshot it is only slow,
-    /// and goes on.
+    /// Handles a new replica that did not catch up in time. If `store` has space for the snapshot,
+    /// the replica is merely slow and may continue.
     pub(super) fn note_late_replica(&mut self, region: RegionId, store: StoreId, now: Moment) {
         let bytes = self.routes.get(region).map_or(0, |route| route.approximate_bytes);
         if !self.heard.has_room(store, bytes) {
@@ -214,7 +215,7 @@ impl Serving {
             .or_else(|| self.remove_idle_learner(report, now))
     }
 
-    /// Replicas that were down for long.
+    /// Returns the replicas with `role` that have been down long enough to be replaced.
     fn overdue(
         &self,
         report: &RegionReport,
@@ -250,7 +251,7 @@ impl Serving {
         let peers = std::iter::once(&report.leader).chain(&report.region.peers);
         let mut leaving = peers.filter(|peer| self.is_leaving(peer.store));
         leaving.find_map(|peer| {
-            let (from, why) = (peer.store, format!("Store {} leaves", peer.store));
+            let (from, why) = (peer.store, format!("draining Store {}", peer.store));
             if peer.role == PeerRole::Learner || has_spare {
                 return Some((OperatorRequest::RemovePeer { store: from }, why));
             }
@@ -267,10 +268,13 @@ impl Serving {
         let burden = |store| self.burden(report, store);
         let to =
             next_leader(report, report.leader, &burden).filter(|to| !self.is_leaving(to.store))?;
-        Some((OperatorRequest::TransferLeader { store: to.store }, format!("Store {from} leaves")))
+        Some((
+            OperatorRequest::TransferLeader { store: to.store },
+            format!("draining Store {from}"),
+        ))
     }
 
-    /// What speaks against `store` as the place of the Region's leader.
+    /// Returns the cost of placing the Region's leader on `store`.
     pub(super) fn burden(&self, report: &RegionReport, store: StoreId) -> Burden {
         Burden {
             is_leaving: self.is_leaving(store),
@@ -280,8 +284,8 @@ impl Serving {
         }
     }
 
-    /// A leader makes snapshots on its own disk. If that has too little room, no other replica could be replaced or
-    /// catch up: then one leads that has the room, whatever else is under way.
+    /// Moves leadership off a Store that has no space to create a snapshot, even while an operator is
+    /// running. Without snapshots, no other replica could catch up or be replaced.
     pub(super) fn lead_where_room_is(
         &self,
         report: &RegionReport,
@@ -291,7 +295,7 @@ impl Serving {
             return None;
         }
         let (region, from) = (report.region.id, report.leader.store);
-        // Without an operator the next report would move leadership away from a Store that leaves.
+        // Without an operator, the next report would move leadership off a draining Store again.
         let may_leave = self.operators.is_busy(region);
         let burdens = healthy(report).map(|peer| (self.burden(report, peer.store), peer));
         let others = burdens.filter(|(burden, peer)| {
@@ -299,7 +303,7 @@ impl Serving {
         });
         let (_, to) = others.min_by_key(|(burden, peer)| (*burden, peer.store))?;
         turn.note(format!(
-            "leadership of Region {region} moves to Store {}: Store {from} has no room to make a snapshot",
+            "moving leadership of Region {region} to Store {}: Store {from} has no space for a snapshot",
             to.store
         ));
         Some(AdminCommand::TransferLeader { to })
@@ -316,7 +320,7 @@ impl Serving {
             if let Some(to) = self.target(report, Some(from), now) {
                 return Some((OperatorRequest::MovePeer { from, to }, why));
             }
-            // Not while a learner can take its place: there would be one voter less until then.
+            // A rebuild temporarily costs a voter, so avoid it while a learner can take over.
             let is_elsewhere =
                 |store: &StoreInfo| self.other_on_node(&report.region, store, Some(from)).is_none();
             let can_take_over = |peer: &Peer| {
@@ -330,19 +334,19 @@ impl Serving {
         })
     }
 
-    /// Can a new replica take the place of `peer`, which is down, on the same Store? The old one goes first. So it must
-    /// be certain that the new one has room, and that the others can do without it until then.
+    /// Returns whether `peer`, which is down, can be rebuilt on its own Store. It is removed first,
+    /// so the new replica must be certain to fit and the Region must cope without it meanwhile.
     fn can_be_built_anew(&self, report: &RegionReport, peer: Peer, now: Moment) -> bool {
         let (store, bytes) = (peer.store, report.approximate_bytes);
         let is_there = !self.is_leaving(store)
             && self.heard.is_alive(store, now, self.options.silent_after)
             && self.heard.stats(store).is_some();
         if !report.pending.contains(&peer.id) {
-            // It is halted, and its files take as much room as those of the new one.
+            // The replica is halted. Its replacement needs no more space than it frees.
             return is_there && self.heard.has_room(store, 0);
         }
-        // If a copy fits already, the disk is short of room for writes, which a new replica does not change. And if one
-        // was built anew there lately, the disk is full again.
+        // If a copy already fits, the disk lacks space for writes, which a rebuild does not fix.
+        // If the replica was rebuilt here recently, the disk has simply filled up again.
         if report.without_room.contains(&peer.id)
             && (self.heard.has_room(store, bytes)
                 || self.placement.has_failed(report.region.id, store, now))
@@ -350,14 +354,14 @@ impl Serving {
             return false;
         }
         let behind = &self.placement.behind;
-        // Files that it shares with other Regions stay for a while.
+        // Files shared with other Regions are not freed immediately.
         let freed = behind.held(report.region.id, peer.id) / 2;
         let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
         is_there
             && healthy(report).count() + 1 == voters
             && healthy(report).any(|other| self.heard.has_room(other.store, bytes))
             && self.heard.has_room(store, bytes.saturating_sub(freed))
-            // Others that need room there get it as soon as the old files are gone.
+            // Other lagging replicas on the Store compete for the space as soon as it is freed.
             && self.heard.has_room(store, behind.lacking(store))
             && self.operators.arriving(store) == 0
     }
@@ -371,7 +375,7 @@ impl Serving {
         Some((OperatorRequest::AddPeer { store }, format!("{voters} of {wanted} voters")))
     }
 
-    /// How many voters a Region has, and how many it should have.
+    /// Returns the Region's current and target numbers of voters.
     fn voters(&self, report: &RegionReport) -> Option<(usize, usize)> {
         let cluster = self.state.cluster.as_ref()?;
         let is_system = report.region.id == SYSTEM_REGION;
@@ -399,8 +403,8 @@ impl Serving {
         Some((OperatorRequest::RemovePeer { store: peer.store }, why))
     }
 
-    /// Has `store` all data of the Region, or room for it? A snapshot that is arriving has taken up its room
-    /// already. (One that was refused has not: then the leader reports the learner as down.)
+    /// Returns whether `store` has all of the Region's data or space for it. An incoming snapshot has
+    /// already claimed its space. (A rejected one has not, but then the learner is reported as down.)
     pub(super) fn fits(&self, report: &RegionReport, store: StoreId) -> bool {
         match report.region.peer_on(store) {
             Some(peer) if !report.pending.contains(&peer.id) => true,
@@ -409,7 +413,7 @@ impl Serving {
         }
     }
 
-    /// The Store of another replica on the node of `store`, if `from` loses its own.
+    /// Returns another Store on the node of `store` that holds a replica, ignoring `from`.
     pub(super) fn other_on_node(
         &self,
         region: &Region,
@@ -421,9 +425,9 @@ impl Serving {
         others.find(|other| self.state.stores.get(other).is_some_and(|it| it.node == store.node))
     }
 
-    /// The best Store for one more replica, if `from` loses its own: one where none has failed, or the longest ago;
-    /// then one where a learner was left behind; then (system Region) the smallest node, else the one with the
-    /// fewest replicas.
+    /// Returns the best Store for a new replica, assuming the one on `from` is removed. Prefers, in
+    /// order: no failure or the oldest failure, a leftover learner, the lowest node id (system Region
+    /// only), the fewest replicas.
     fn target(&self, report: &RegionReport, from: Option<StoreId>, now: Moment) -> Option<StoreId> {
         let region = &report.region;
         let is_usable = |peer: Peer| {
@@ -433,7 +437,7 @@ impl Serving {
             region.peer_on(store.id).is_none_or(is_usable)
                 && self.other_on_node(region, store, from).is_none()
         };
-        // What it says of its disk comes with the first heartbeat to this leader of PD.
+        // A Store's free space is unknown until its first heartbeat to this PD leader.
         let can_take = |store: &StoreInfo| {
             store.state == StoreState::Up
                 && self.heard.is_alive(store.id, now, self.options.silent_after)

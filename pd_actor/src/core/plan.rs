@@ -1,26 +1,25 @@
-//! Steps of an operator: what each does, when it is done, and which steps a request needs.
+//! Plans the steps of an operator, and defines what each step does and when it is complete.
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{Peer, PeerId, PeerRole, Region, StoreId};
 
-/// One step. Each is repeated with every report of the leader until the report shows it done.
+/// A step of an operator. It is re-sent on every leader report until a report shows it done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Add a replica that only receives the log.
     AddLearner(Peer),
-    /// Wait until it has caught up.
+    /// Wait until the replica has caught up.
     CatchUp(Peer),
-    /// Let it vote.
+    /// Turn a learner into a voter.
     Promote(Peer),
-    /// Hand leadership to any other healthy voter.
+    /// Transfer leadership to any other healthy voter.
     LeaveLead(Peer),
-    /// Hand leadership to this voter.
+    /// Transfer leadership to this voter.
     Lead(Peer),
-    /// In one joint change: the first votes, the second only receives the log.
+    /// Promote the first peer and demote the second in one joint change.
     Swap(Peer, Peer),
-    /// It votes no more.
+    /// Turn a voter into a learner.
     Demote(Peer),
-    /// Remove it.
     Remove(Peer),
 }
 
@@ -29,7 +28,7 @@ fn role(region: &Region, peer: Peer) -> Option<PeerRole> {
 }
 
 impl Step {
-    /// Does the report show it done?
+    /// Returns whether `report` shows the step as complete.
     #[must_use]
     pub fn is_done(&self, report: &RegionReport) -> bool {
         let region = &report.region;
@@ -57,8 +56,8 @@ impl Step {
         }
     }
 
-    /// What the leader shall do now; `None` = wait. A voter that loses its vote gives leadership
-    /// away first, if any other healthy voter could take it.
+    /// Returns the leader's next command, or `None` to wait. A leader that is about to be demoted
+    /// first transfers leadership to another healthy voter, if there is one.
     #[must_use]
     pub fn command(
         &self,
@@ -84,7 +83,7 @@ impl Step {
                 let out = PeerChange::AddLearner(learner(*old));
                 change(vec![PeerChange::AddVoter(voter(*new)), out])
             }),
-            // Others may have died since the operator was planned.
+            // Other voters may have died since the operator was planned.
             Self::Demote(peer) if healthy_without(report, *peer) < quorum_without_one(report) => {
                 None
             }
@@ -95,7 +94,7 @@ impl Step {
         }
     }
 
-    /// For people.
+    /// Returns a human-readable description.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -122,26 +121,26 @@ fn learner(peer: Peer) -> Peer {
     Peer::learner(peer.id, peer.store)
 }
 
-/// Voters that are neither down nor behind.
+/// Returns the voters that are neither down nor lagging.
 pub(super) fn healthy(report: &RegionReport) -> impl Iterator<Item = Peer> {
     let voters = report.region.peers.iter().copied().filter(|p| p.role == PeerRole::Voter);
     voters.filter(|p| !report.down.contains(&p.id) && !report.pending.contains(&p.id))
 }
 
-/// What speaks against a Store as the place of a Region's leader; the first difference counts.
+/// The cost of placing a Region's leader on a Store. Fields are compared in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Burden {
-    /// It is being drained.
+    /// The Store is being drained.
     pub is_leaving: bool,
-    /// Its disk is full, or nearly.
+    /// The disk is full or nearly full.
     pub is_full: bool,
-    /// It could not make a snapshot of the Region.
+    /// There is no space to create a snapshot of the Region.
     pub lacks_room: bool,
-    /// Regions that it leads.
+    /// Number of Regions the Store leads.
     pub leaders: usize,
 }
 
-/// Who shall lead instead of `old`: the healthy voter whose Store has the smallest burden.
+/// Returns the successor to `old`: the healthy voter whose Store has the lowest burden.
 pub(super) fn next_leader(
     report: &RegionReport,
     old: Peer,
@@ -154,32 +153,28 @@ pub(super) fn next_leader(
 /// Why a request cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The configuration is just changing.
-    #[error("the members of the Region are just changing")]
+    /// The Region is in a joint configuration.
+    #[error("the Region has a membership change in progress")]
     Joint,
-    /// Nothing to remove or move there.
+    /// The Store has no replica to remove or move.
     #[error("the Region has no replica on Store {0}")]
     NoReplica(StoreId),
     /// Two replicas must not share a Store.
     #[error("the Region already has a replica on Store {0}")]
     HasReplica(StoreId),
     /// Only a healthy voter can lead.
-    #[error("the replica on Store {0} does not vote, is down or is behind")]
+    #[error("the replica on Store {0} is down, lagging or not a voter")]
     NotHealthy(StoreId),
-    /// What was left could not lose one more.
+    /// The remaining voters could not survive another failure.
     #[error("{healthy} healthy voters would remain; {needed} are needed to survive a failure")]
     BelowQuorum {
-        /// Voters that would remain and are healthy.
+        /// Healthy voters that would remain.
         healthy: usize,
-        /// How many are needed.
         needed: usize,
     },
 }
 
-/// Plans steps. `new_peer` is the id of the replica that a step may add.
-///
-/// # Errors
-/// [`PlanError`].
+/// Returns the steps for `request`. `new_peer` is the id to use if a replica is added.
 pub fn plan(
     request: &OperatorRequest,
     report: &RegionReport,
@@ -213,7 +208,7 @@ pub fn plan(
     }
 }
 
-/// A replica comes to `store`: a new one, or a learner that an earlier operator left there.
+/// Plans adding a replica to `store`, reusing any learner left there by an earlier operator.
 fn arrive(
     region: &Region,
     store: StoreId,
@@ -242,7 +237,7 @@ fn plan_move(
     let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
     match (old.role, voters) {
         (PeerRole::Learner, _) => {}
-        // The only voter leads and no other one can lead yet: the new one votes first.
+        // The sole voter is the leader, so promote the new replica before transferring leadership.
         (_, 1) => {
             steps.extend([Step::Promote(new), Step::LeaveLead(old), Step::Demote(old)]);
         }
@@ -252,7 +247,7 @@ fn plan_move(
     Ok(steps)
 }
 
-/// A Store has one replica of a Region, so the old one goes first.
+/// Plans an in-place rebuild. A Store holds one replica per Region, so `old` is removed first.
 fn plan_anew(report: &RegionReport, old: Peer, new_peer: PeerId) -> Result<Vec<Step>, PlanError> {
     let new = Peer::learner(new_peer, old.store);
     let arrival = [Step::Remove(old), Step::AddLearner(new), Step::CatchUp(new)];
@@ -266,8 +261,8 @@ fn plan_anew(report: &RegionReport, old: Peer, new_peer: PeerId) -> Result<Vec<S
     Ok(steps)
 }
 
-/// Without `old`, the healthy voters must be able to lose one more; if `old` is itself not healthy,
-/// they must at least be a quorum.
+/// Checks that the healthy voters other than `old` could survive another failure. If `old` is
+/// itself unhealthy, they only need to form a quorum.
 fn check_quorum(report: &RegionReport, old: Peer) -> Result<(), PlanError> {
     let is_healthy = healthy(report).any(|peer| peer.id == old.id);
     let needed = quorum_without_one(report) + usize::from(is_healthy);
@@ -275,12 +270,12 @@ fn check_quorum(report: &RegionReport, old: Peer) -> Result<(), PlanError> {
     if healthy < needed { Err(PlanError::BelowQuorum { healthy, needed }) } else { Ok(()) }
 }
 
-/// Healthy voters beside `old`.
+/// Counts the healthy voters other than `old`.
 fn healthy_without(report: &RegionReport, old: Peer) -> usize {
     healthy(report).filter(|peer| peer.id != old.id).count()
 }
 
-/// The majority of the Region once it has one voter less.
+/// Returns the quorum size after removing one voter.
 fn quorum_without_one(report: &RegionReport) -> usize {
     let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
     voters.saturating_sub(1) / 2 + 1

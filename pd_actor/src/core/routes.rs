@@ -1,4 +1,4 @@
-//! Which Region holds a key and who leads it: rebuilt from reports, never stored.
+//! Maps keys to Regions and their leaders. Rebuilt from reports and never persisted.
 use super::store_counts::StoreCounts;
 use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
@@ -9,11 +9,12 @@ use troupe_types::{Key, KeyRange, Moment, Region, RegionId, StoreId, Term};
 struct Entry {
     route: RegionRoute,
     term: Term,
-    /// When its leader last reported to this reign; `None` = known from the bootstrap alone.
+    /// Time of the last report in this leadership term; `None` if known only from the bootstrap plan.
     reported: Option<Moment>,
 }
 
-/// Invariant: no two Regions overlap, `by_start` names each Region once, and the counts agree with the routes.
+/// The routing table. Invariant: no two Regions overlap, `by_start` lists each Region once, and the
+/// counts match the routes.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     regions: BTreeMap<RegionId, Entry>,
@@ -23,7 +24,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Knows the Regions of the bootstrap, without leaders.
+    /// Creates a table of the initial Regions, with no known leaders.
     pub fn seeded<'a>(regions: impl Iterator<Item = &'a Region>) -> Self {
         let mut routes = Self::default();
         for region in regions {
@@ -32,7 +33,7 @@ impl Routes {
         routes
     }
 
-    /// Adds a Region of the bootstrap.
+    /// Adds an initial Region, with no known leader.
     pub fn seed(&mut self, region: &Region) {
         let route = RegionRoute {
             region: region.clone(),
@@ -45,8 +46,8 @@ impl Routes {
         self.insert(Entry { route, term: Term(0), reported: None });
     }
 
-    /// Takes a report of a leader. Answers whether it was news: a report of a deposed leader or of
-    /// an older shape is not.
+    /// Records a leader's report and returns whether it was accepted. A report from a deposed leader
+    /// or with a stale epoch is ignored.
     pub fn report(&mut self, report: &RegionReport, now: Moment) -> bool {
         if let Some(known) = self.regions.get(&report.region.id) {
             let is_older = report.region.epoch.is_stale(known.route.region.epoch);
@@ -84,7 +85,7 @@ impl Routes {
         entry.route.region.peers.iter().for_each(|peer| self.replicas.add(peer.store));
         entry.route.leader.iter().for_each(|leader| self.leaders.add(leader.store));
         self.regions.insert(id, entry);
-        debug_assert_eq!(self.regions.len(), self.by_start.len(), "both name each Region once");
+        debug_assert_eq!(self.regions.len(), self.by_start.len(), "indexes are out of sync");
     }
 
     fn remove(&mut self, id: RegionId) {
@@ -98,7 +99,7 @@ impl Routes {
         self.in_order(range).map(|entry| entry.route.region.id).collect()
     }
 
-    /// Entries that overlap `range`, in key order.
+    /// Returns the entries that overlap `range`, in key order.
     fn in_order<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Entry> {
         let before = self.by_start.range(..=range.start.clone()).next_back();
         let first = before.map_or_else(|| range.start.clone(), |(start, _)| start.clone());
@@ -109,7 +110,7 @@ impl Routes {
         entries.filter(move |entry| entry.route.region.range.intersect(range).is_some())
     }
 
-    /// The Region that holds `key`.
+    /// Returns the route of the Region that contains `key`.
     #[must_use]
     pub fn by_key(&self, key: &Key) -> Option<&RegionRoute> {
         let (_, id) = self.by_start.range(..=key.clone()).next_back()?;
@@ -117,50 +118,50 @@ impl Routes {
         route.region.range.contains(key).then_some(route)
     }
 
-    /// The Region `id`.
+    /// Returns the route of Region `id`.
     #[must_use]
     pub fn get(&self, id: RegionId) -> Option<&RegionRoute> {
         self.regions.get(&id).map(|entry| &entry.route)
     }
 
-    /// When the leader of `id` last reported.
+    /// Returns when the leader of Region `id` last reported.
     #[must_use]
     pub fn reported(&self, id: RegionId) -> Option<Moment> {
         self.regions.get(&id)?.reported
     }
 
-    /// At most `limit` Regions that overlap `range`, in key order.
+    /// Returns up to `limit` Regions that overlap `range`, in key order.
     #[must_use]
     pub fn overlapping(&self, range: &KeyRange, limit: usize) -> Vec<RegionRoute> {
         self.in_order(range).take(limit).map(|entry| entry.route.clone()).collect()
     }
 
-    /// Number of Regions known.
+    /// Returns the number of known Regions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.regions.len()
     }
 
-    /// Is no Region known?
+    /// Returns whether no Regions are known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.regions.is_empty()
     }
 
-    /// Replicas on `store`.
+    /// Returns the number of replicas on `store`.
     #[must_use]
     pub fn replicas_on(&self, store: StoreId) -> usize {
         self.replicas.get(store)
     }
 
-    /// Regions led by `store`.
+    /// Returns the number of Regions led by `store`.
     #[must_use]
     pub fn leaders_on(&self, store: StoreId) -> usize {
         self.leaders.get(store)
     }
 
-    /// Have the system Region and Regions that cover the whole raw and transactional spaces reported in
-    /// this reign? Before the bootstrap there are none.
+    /// Returns whether this term's reports cover the system Region and the whole raw and
+    /// transactional spaces. Before bootstrap, only the system Region is required.
     #[must_use]
     pub fn are_complete(&self) -> bool {
         let Some(system) = self.regions.get(&SYSTEM_REGION) else { return false };

@@ -1,14 +1,14 @@
-//! PD's rows in the system Region, and the state that they make.
+//! PD's rows in the system Region, and the state decoded from them.
 //!
 //! ```text
-//! s/leader            Claim: who leads PD, and the leader's epoch number
+//! s/leader            Claim: the PD leader and its epoch number
 //! s/cluster           ClusterRow
-//! s/ids               u64: no id at or above it was ever given
-//! s/tso               u64: no timestamp of this millisecond or later was ever given
+//! s/ids               u64: exclusive upper bound on issued ids
+//! s/tso               u64: exclusive upper bound on issued timestamps, in milliseconds
 //! s/gc                GcState: safe points and barriers
 //! s/node/<id>         NodeInfo            (ids: 8 bytes, big endian)
 //! s/store/<id>        StoreInfo
-//! s/initial/<id>      Region of the bootstrap, until every Store has made its replicas
+//! s/initial/<id>      an initial Region, kept until every Store has created its replicas
 //! ```
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,66 +18,63 @@ use troupe_types::pd::{NodeInfo, StoreInfo};
 use troupe_types::txn::gc::GcState;
 use troupe_types::{ClusterId, Key, KeyRange, NodeId, Region, RegionId, StoreId};
 
-/// Row of the [`Claim`].
+/// Key of the [`Claim`].
 pub const LEADER: &[u8] = b"s/leader";
-/// Row of the [`ClusterRow`].
+/// Key of the [`ClusterRow`].
 pub const CLUSTER: &[u8] = b"s/cluster";
-/// Row of the id allocator's bound.
+/// Key of the id allocator's bound.
 pub const IDS: &[u8] = b"s/ids";
-/// Row of the timestamp oracle's bound.
+/// Key of the timestamp oracle's bound.
 pub const TSO: &[u8] = b"s/tso";
-/// Row of the safe points and barriers.
+/// Key of the safe points and barriers.
 pub const GC: &[u8] = b"s/gc";
 const NODE: &[u8] = b"s/node/";
 const STORE: &[u8] = b"s/store/";
 const INITIAL: &[u8] = b"s/initial/";
 
-/// Who leads PD. Every write expects it unchanged, so that a deposed leader's writes fail.
+/// Identifies the PD leader. Every write is conditional on it, so a deposed leader's writes fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The leader.
     pub node: NodeId,
-    /// Grows by one with each reign.
+    /// Incremented for each leadership term.
     pub number: u64,
 }
 
-/// What is fixed when a cluster is made.
+/// Settings fixed when the cluster is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// Its name.
     pub name: String,
-    /// Voters that a data Region shall have.
+    /// Target number of voters per data Region.
     pub replicas: u32,
-    /// Voters that the system Region shall have.
+    /// Target number of voters for the system Region.
     pub pd_replicas: u32,
-    /// Stores that must be there before the first data Regions are made.
+    /// Number of Stores required before the initial data Regions are created.
     pub bootstrap_stores: u32,
-    /// How many Regions are made of each space.
+    /// Initial Regions per key space.
     pub bootstrap_regions: u32,
-    /// Stored keys that cut the raw space; empty = computed from `bootstrap_regions`.
+    /// Storage keys to split the key spaces at. If empty, derived from `bootstrap_regions`.
     pub split_keys: Vec<Key>,
-    /// Were the first data Regions planned?
+    /// Whether the initial data Regions have been planned.
     pub bootstrapped: bool,
 }
 
 /// A row to write; `None` removes it.
 pub type RowChange = (Key, Option<Bytes>);
 
-/// Row of a node.
+/// Returns the key of a node's row.
 #[must_use]
 pub fn node_key(id: NodeId) -> Key {
     id_key(NODE, id.get())
 }
 
-/// Row of a Store.
+/// Returns the key of a Store's row.
 #[must_use]
 pub fn store_key(id: StoreId) -> Key {
     id_key(STORE, id.get())
 }
 
-/// Row of a Region of the bootstrap.
+/// Returns the key of an initial Region's row.
 #[must_use]
 pub fn initial_key(id: RegionId) -> Key {
     id_key(INITIAL, id.get())
@@ -87,13 +84,13 @@ fn id_key(prefix: &[u8], id: u64) -> Key {
     [prefix, &id.to_be_bytes()].concat().into()
 }
 
-/// A row that sets `key` to `value`.
+/// Returns a change that sets `key` to `value`.
 #[must_use]
 pub fn put<T: Serialize>(key: impl Into<Key>, value: &T) -> RowChange {
     (key.into(), Some(codec::encode(value).into()))
 }
 
-/// The range of the claim's row alone.
+/// Returns the range that contains only the claim row.
 #[must_use]
 pub fn leader_range() -> KeyRange {
     KeyRange::new(LEADER, troupe_types::key::successor(LEADER))
@@ -101,25 +98,23 @@ pub fn leader_range() -> KeyRange {
 
 /// A row that this build cannot read.
 #[derive(Debug, thiserror::Error)]
-#[error("row {key:?} of the Placement Driver cannot be read")]
+#[error("cannot decode Placement Driver row {key:?}")]
 pub struct BadRow {
-    /// Which row.
     pub key: Key,
-    /// Why.
     #[source]
     pub source: CodecError,
 }
 
-/// What the rows say, with the changes that are on their way to disk.
+/// The decoded rows, including changes that are not yet durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     /// `None` before the initial rows are written.
     pub cluster: Option<ClusterRow>,
     /// All nodes that ever joined.
     pub nodes: BTreeMap<NodeId, NodeInfo>,
-    /// All Stores that ever joined, also removed ones: their ids are never used again.
+    /// All Stores that ever joined. Removed Stores are kept so that their ids are never reused.
     pub stores: BTreeMap<StoreId, StoreInfo>,
-    /// Regions of the bootstrap, while some Store has not made its replicas.
+    /// The initial Regions, kept until every Store has created its replicas.
     pub initial: BTreeMap<RegionId, Region>,
     /// See [`IDS`].
     pub ids: u64,
@@ -130,10 +125,7 @@ pub struct State {
 }
 
 impl State {
-    /// Reads rows. Rows of a kind that this build does not know are left alone.
-    ///
-    /// # Errors
-    /// [`BadRow`].
+    /// Decodes `rows`, ignoring kinds of row that this build does not know.
     pub fn load(rows: &[(Key, Bytes)]) -> Result<Self, BadRow> {
         let mut state = Self::default();
         for (key, value) in rows {
@@ -166,10 +158,7 @@ impl State {
     }
 }
 
-/// The claim among `rows`.
-///
-/// # Errors
-/// [`BadRow`].
+/// Returns the claim in `rows`, if any, along with its encoded form.
 pub fn claim_of(rows: &[(Key, Bytes)]) -> Result<Option<(Claim, Bytes)>, BadRow> {
     let Some((key, value)) = rows.iter().find(|(key, _)| key == LEADER) else { return Ok(None) };
     let claim = codec::decode(value).map_err(|source| BadRow { key: key.clone(), source })?;

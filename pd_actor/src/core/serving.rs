@@ -1,4 +1,4 @@
-//! A reign: what PD's leader holds, and which request goes where.
+//! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
 use super::heartbeats::Heard;
 use super::ids::{Ids, MAX_IDS};
@@ -18,10 +18,10 @@ use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdRes
 use troupe_types::txn::gc::GcRound;
 use troupe_types::{Code, Moment, NodeId, StoreId};
 
-/// Most Regions of one answer.
+/// Maximum number of Regions per reply.
 const MAX_REGIONS: u32 = 1000;
 
-/// What the leader holds. `state` is durable (or on its way); the rest is rebuilt from reports.
+/// The leader's state. `state` is durable or being written; the rest is rebuilt from reports.
 #[derive(Debug)]
 pub struct Serving {
     pub(super) node: NodeId,
@@ -34,21 +34,21 @@ pub struct Serving {
     pub(super) routes: Routes,
     pub(super) operators: Operators,
     pub(super) placement: Placement,
-    /// What the collector of this node told.
+    /// The latest round reported by this node's garbage collector.
     gc_round: Option<GcRound>,
     /// Version of the directory as last written.
     pub(super) directory_version: u64,
-    /// When the last write was sent, to confirm the lead when it succeeds.
+    /// When the last write was sent. Its success confirms leadership as of that moment.
     sent_at: Moment,
 }
 
-/// A refusal with `code`.
+/// Rejects a request with `code`.
 pub(super) fn refuse<T>(code: Code, detail: impl Into<String>) -> Result<T, PdError> {
     Err(PdError::Refused { code, detail: detail.into() })
 }
 
 impl Serving {
-    /// From the rows as loaded.
+    /// Builds the leader's state from the loaded rows.
     #[must_use]
     pub fn new(
         node: &NodeInfo,
@@ -75,13 +75,13 @@ impl Serving {
         }
     }
 
-    /// Begins to serve; timestamps only from `opens_at` on.
+    /// Starts serving. No timestamps are issued before `opens_at`.
     pub fn start(&mut self, opens_at: Moment, plan: Option<&BootstrapPlan>, turn: &mut Turn<'_>) {
         self.tso.open_at(opens_at);
         if self.state.cluster.is_none() {
             match plan {
                 Some(plan) => self.write_initial_rows(plan),
-                None => turn.note("the system Region has no rows, and no new cluster is planned"),
+                None => turn.note("the system Region is empty and this node has no bootstrap plan"),
             }
         }
         self.update_directory(turn);
@@ -93,13 +93,13 @@ impl Serving {
         turn.out.push(Output::UpdateDirectory(list));
     }
 
-    /// Is `id` the write in flight?
+    /// Returns whether `id` is the in-flight write.
     #[must_use]
     pub fn awaits(&self, id: EffectId) -> bool {
         self.writer.awaits(id)
     }
 
-    /// The write in flight is durable.
+    /// Completes the in-flight write, which is now durable.
     pub fn on_durable(&mut self, turn: &mut Turn<'_>) {
         let durable = self.writer.done(turn);
         self.confirm(self.sent_at, turn.now);
@@ -111,17 +111,17 @@ impl Serving {
         }
     }
 
-    /// The write in flight had no effect.
+    /// Schedules a retry of the in-flight write, which had no effect.
     pub fn on_try_again(&mut self) {
         self.writer.try_again();
     }
 
-    /// At the moment `asked` this node surely led.
+    /// Records that this node was the leader at `asked`.
     pub fn confirm(&mut self, asked: Moment, now: Moment) {
         self.tso.confirm(asked.after(self.options.lease), now);
     }
 
-    /// Time went on.
+    /// Runs periodic work: the timestamp bound, operator timeouts and bootstrap.
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
         self.tso.tick(&mut self.writer, turn);
         for (region, store) in self.operators.tick(turn.now) {
@@ -130,7 +130,7 @@ impl Serving {
         self.bootstrap_regions(turn);
     }
 
-    /// After each input: timestamps for those who wait, and one write for all that was staged.
+    /// Runs after each input. Serves queued timestamp requests and sends staged rows in one write.
     pub fn finish(&mut self, turn: &mut Turn<'_>) {
         self.tso.serve(&mut self.writer, turn);
         let before = turn.out.len();
@@ -140,7 +140,7 @@ impl Serving {
         }
     }
 
-    /// Answers a request, at once or when its rows are durable.
+    /// Handles a request. The reply waits until any pending rows are durable.
     pub fn on_request(&mut self, id: RequestId, request: PdRequest, turn: &mut Turn<'_>) {
         let result = match request {
             PdRequest::Timestamps { count } => return self.tso.request(id, count, turn),
@@ -191,7 +191,7 @@ impl Serving {
         self.writer.answer(id, result, turn);
     }
 
-    /// The cluster's row.
+    /// Returns the cluster row.
     ///
     /// # Errors
     /// [`PdError::Unavailable`] before it is written.
@@ -208,7 +208,7 @@ impl Serving {
         Ok(PdReply::Ids { first: self.take_ids(count), count })
     }
 
-    /// New numbers; whoever is told them waits for their row.
+    /// Allocates `count` ids and returns the first. Replies wait until any new bound is durable.
     pub(super) fn take_ids(&mut self, count: u32) -> u64 {
         let (first, row) = self.ids.take(count);
         if let Some(row) = row {
@@ -236,8 +236,8 @@ impl Serving {
         })))
     }
 
-    /// The nodes that have Stores, with these. First come those on which PD runs: its leader is looked for in this order,
-    /// and whoever is gone keeps the others waiting.
+    /// Returns each node that has Stores, with its Stores. Nodes that host PD come first, because
+    /// clients look for the PD leader in this order and each dead node delays the search.
     #[must_use]
     pub fn directory(&self) -> Vec<(NodeInfo, Vec<StoreId>)> {
         let mut stores: BTreeMap<NodeId, Vec<StoreId>> = BTreeMap::new();
@@ -254,13 +254,13 @@ impl Serving {
         list
     }
 
-    /// Number of the next effect, for whoever follows.
+    /// Returns the next unused effect id, for the next term to continue from.
     #[must_use]
     pub fn next_effect(&self) -> EffectId {
         self.writer.next_id()
     }
 
-    /// The reign ends: nobody who waits gets anything but a refusal.
+    /// Ends the leadership term and fails every waiting request.
     pub fn abandon(self, refusal: &PdError, is_unknown: bool, turn: &mut Turn<'_>) {
         self.tso.abandon(refusal, turn);
         self.writer.abandon(refusal, is_unknown, turn);

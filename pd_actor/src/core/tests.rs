@@ -1,4 +1,4 @@
-//! PD's core against a system Region in memory. `Bench` is one node; several share the `Rows`.
+//! Tests PD's core on an in-memory system Region. Each `Bench` is a node; nodes share the `Rows`.
 mod bootstrap;
 mod disks;
 mod gc;
@@ -28,7 +28,7 @@ use troupe_types::{
 };
 
 const TICK: Duration = Duration::from_millis(100);
-/// Where the wall clock starts.
+/// Initial wall-clock time, in milliseconds.
 const UNIX: u64 = 1_700_000_000_000;
 
 /// Rows of the system Region.
@@ -72,7 +72,7 @@ struct Bench {
     replies: BTreeMap<u64, PdResult>,
     holds_writes: bool,
     held: VecDeque<HeldWrite>,
-    /// What Stores say of themselves, if not the default.
+    /// Overrides for the statistics that Stores report.
     stats: BTreeMap<StoreId, StoreStats>,
 }
 
@@ -119,7 +119,7 @@ impl Bench {
         }
     }
 
-    /// Node 1 of a new cluster, leading.
+    /// Returns node 1 of a new cluster, already leading.
     fn first(stores: u32, regions: u32) -> Self {
         let mut bench = Self::new(1, &Rows::default(), Some(bootstrap_plan(stores, regions)));
         bench.lead();
@@ -145,7 +145,7 @@ impl Bench {
                         inputs.push_back(Input::WriteDone { id, outcome });
                     }
                     Output::Reply { id, result } => {
-                        assert!(self.replies.insert(id, result).is_none(), "answered twice");
+                        assert!(self.replies.insert(id, result).is_none(), "replied twice");
                     }
                     Output::UpdateDirectory(_) | Output::Note(_) => {}
                 }
@@ -153,7 +153,7 @@ impl Bench {
         }
     }
 
-    /// Carries the oldest held write out and tells its outcome.
+    /// Applies the oldest held write and reports the outcome to the core.
     fn release(&mut self) -> WriteOutcome {
         let (id, expect, rows) = self.held.pop_front().expect("a held write");
         let outcome = self.rows.write(&expect, &rows);
@@ -166,7 +166,7 @@ impl Bench {
         self.unix.0 += u64::try_from(time.as_millis()).unwrap();
     }
 
-    /// One tick later the local replica says that it leads (or not).
+    /// Advances one tick and reports whether the local replica leads.
     fn tick(&mut self, leads: bool) {
         self.pass(TICK);
         self.step(Input::Tick);
@@ -179,7 +179,7 @@ impl Bench {
         self.step(Input::LocalStatus(status));
     }
 
-    /// Leads, and has waited for its predecessor.
+    /// Becomes leader and waits out the previous leader's lease.
     fn lead(&mut self) {
         for _ in 0..7 {
             self.tick(true);
@@ -187,7 +187,7 @@ impl Bench {
         assert!(self.core.is_serving());
     }
 
-    /// Asks, and answers the request's number.
+    /// Sends a request and returns its id.
     fn send(&mut self, request: PdRequest) -> u64 {
         self.next_request += 1;
         self.step(Input::Request { id: self.next_request, request });
@@ -196,7 +196,7 @@ impl Bench {
 
     fn ask(&mut self, request: PdRequest) -> PdResult {
         let id = self.send(request);
-        self.replies.remove(&id).expect("answered at once")
+        self.replies.remove(&id).expect("an immediate reply")
     }
 
     fn code(&mut self, request: PdRequest) -> &'static str {
@@ -216,7 +216,7 @@ impl Bench {
             identities: vec![1000 + id],
         };
         let Ok(PdReply::Joined { node: given, stores, .. }) = self.ask(joins) else {
-            panic!("refused")
+            panic!("the join was rejected")
         };
         assert_eq!(given, NodeId(id));
         self.register(id, stores[0]);
@@ -245,7 +245,7 @@ impl Bench {
     }
 }
 
-/// A Region with voters on `stores`; peer ids are ten times the Store's.
+/// Returns a Region with voters on `stores`. Peer ids are `1000 * id + 10 * store`.
 fn region(id: u64, range: KeyRange, stores: &[u64]) -> Region {
     let peers = stores.iter().map(|s| Peer::voter(PeerId(id * 1000 + s * 10), StoreId(*s)));
     let (epoch, peers) = (RegionEpoch::INITIAL, peers.collect());
@@ -255,7 +255,7 @@ fn region(id: u64, range: KeyRange, stores: &[u64]) -> Region {
 fn report(region: &Region, leader: u64) -> RegionReport {
     RegionReport {
         region: region.clone(),
-        leader: region.peer_on(StoreId(leader)).expect("a replica there"),
+        leader: region.peer_on(StoreId(leader)).expect("the leader has a replica"),
         term: Term(6),
         down: Vec::new(),
         without_room: Vec::new(),

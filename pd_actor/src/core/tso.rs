@@ -1,23 +1,21 @@
-//! The timestamp oracle of a reign: when the bound is persisted, and when timestamps may be given.
+//! The leader's timestamp oracle: when to persist the bound, and when timestamps may be issued.
 //!
-//! *Unique and growing*: every timestamp lies below a bound that was durable before the timestamp
-//! was given, and a reign starts at the durable bound that it finds. So the last timestamp of the
-//! old leader < persisted bound ≤ first timestamp of the new one, and a timestamp is never below the
-//! last one. While the wall clock shows less than was given already, since it was set back or stands
-//! still, timestamps go on by the monotonic clock: locks expire by them, and one of a dead client would
-//! be there until the wall clock has caught up. They go on a little slower than that clock, so that it
-//! does catch up, and clocks of unequal pace do not lead them away.
+//! *Unique and increasing.* Every timestamp is below a bound that was durable before it was issued,
+//! and a new leader starts at the durable bound. Hence the old leader's last timestamp < persisted
+//! bound ≤ the new leader's first, and timestamps never go back. If the wall clock is set back or
+//! stalls, timestamps advance with the monotonic clock instead. Lock expiry depends on them, so a
+//! dead client's lock would otherwise remain until the wall clock caught up. They advance slightly
+//! slower than the monotonic clock, so that the wall clock does catch up and drift cannot build up.
 //!
-//! *Externally consistent*: growing values are not enough. A deposed leader that does not know it
-//! yet could still answer from its old window after the new leader has given larger timestamps.
-//! Therefore a leader gives timestamps only until `asked + lease`, where `asked` is a moment before
-//! it asked its replica of the system Region and was told that it leads under a valid Raft lease
-//! (or before it sent a write that succeeded). At that moment no other claim was committed. A new
-//! leader's claim is thus committed after `asked`, and it waits `lease` and a quarter from then on,
-//! so its first timestamp comes after the last of the old leader, as long as clocks *run* within 10
-//! % of each other; what they *show* does not matter. This holds also when leadership was handed
-//! over, which ends a Raft lease early. A reign that follows one of this very process waits only as
-//! long as that one had to: its window was revoked here.
+//! *Externally consistent.* Increasing values are not enough: a leader unaware that it was deposed
+//! could serve from its old window after the new leader has issued larger timestamps. A leader
+//! therefore issues timestamps only until `asked + lease`. `asked` is taken just before a status
+//! query confirms that its replica leads the system Region under a valid Raft lease, or just before
+//! a successful write is sent. No newer claim had committed at that moment. A new leader's claim
+//! thus commits after `asked`, and that leader then waits 1.25 × `lease`. Its first timestamp
+//! follows the old leader's last as long as clock *rates* differ by at most 10%; clock *offsets* do
+//! not matter. This also holds after a leader transfer, which ends a Raft lease early. A process
+//! that succeeds itself only finishes its previous wait, because it revoked the old window locally.
 use super::rows::{TSO, put};
 use super::writer::Writer;
 use super::{PdOptions, RequestId, Turn};
@@ -28,30 +26,30 @@ use std::time::Duration;
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply};
 use troupe_types::{Code, Moment, UnixMillis};
 
-/// Most requests that wait for a window.
+/// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
-/// A clock that deviates so far within one reign is reported.
+/// Wall-clock jumps larger than this between two ticks are logged.
 const JUMP_REPORTED_MS: u64 = 500;
 
-/// See the module.
+/// Controls the shared [`TsoOracle`] for one leadership term.
 #[derive(Debug)]
 pub struct Tso {
     oracle: Arc<TsoOracle>,
     window_ms: u64,
-    /// No timestamp is given before: the predecessor's last confirmation still counts.
+    /// No timestamps are issued before this moment: the previous leader's lease may still be valid.
     opens_at: Moment,
-    /// Until when this node surely leads.
+    /// Leadership is confirmed until this moment.
     confirmed: Moment,
     /// Largest bound staged.
     staged_ms: u64,
-    /// Is a bound on its way?
+    /// Whether a new bound is being persisted.
     is_staged: bool,
-    /// Where the oracle stood when the bound was last raised.
+    /// The oracle's position when the bound was last raised.
     position: u64,
     waiters: VecDeque<(RequestId, u32)>,
     /// Both clocks at the last tick.
     clocks: Option<(Moment, UnixMillis)>,
-    /// Monotonic time at the last tick, and the oracle's time then.
+    /// The monotonic time and the oracle's time at the last tick.
     stood: Option<(Moment, u64)>,
 }
 
@@ -60,7 +58,7 @@ fn millis(duration: Duration) -> u64 {
 }
 
 impl Tso {
-    /// A reign that starts at the durable bound.
+    /// Starts a leadership term at the durable bound.
     #[must_use]
     pub fn new(oracle: Arc<TsoOracle>, persisted_ms: u64, options: &PdOptions) -> Self {
         oracle.begin(persisted_ms);
@@ -79,12 +77,12 @@ impl Tso {
         }
     }
 
-    /// Gives no timestamp before `moment`.
+    /// Withholds timestamps until `moment`.
     pub fn open_at(&mut self, moment: Moment) {
         self.opens_at = moment;
     }
 
-    /// This node surely leads until `until`.
+    /// Extends confirmed leadership to `until`.
     pub fn confirm(&mut self, until: Moment, now: Moment) {
         self.confirmed = self.confirmed.max(until);
         self.open(now);
@@ -96,45 +94,45 @@ impl Tso {
         }
     }
 
-    /// When the first timestamp may be given.
+    /// Returns the earliest moment at which a timestamp may be issued.
     #[must_use]
     pub fn opens_at(&self) -> Moment {
         self.opens_at
     }
 
-    /// The oracle's time: at least the wall clock's, and no timestamp that was given lies behind it.
+    /// Returns the oracle's time, which trails neither the wall clock nor any issued timestamp.
     #[must_use]
     pub fn reached_ms(&self, unix: UnixMillis) -> u64 {
         self.oracle.next_ms().max(unix.get())
     }
 
-    /// Is it sure that this node leads?
+    /// Returns whether leadership is confirmed at `now`.
     #[must_use]
     pub fn is_confirmed(&self, now: Moment) -> bool {
         now < self.confirmed
     }
 
-    /// The bound `persisted_ms` is durable.
+    /// Records that the bound `persisted_ms` is durable.
     pub fn persisted(&mut self, persisted_ms: u64) {
         self.oracle.raise(persisted_ms);
         self.position = self.oracle.position();
         self.is_staged = false;
     }
 
-    /// Somebody asks for `count` timestamps through the mailbox.
+    /// Queues a request for `count` timestamps that arrived through the mailbox.
     pub fn request(&mut self, id: RequestId, count: u32, turn: &mut Turn<'_>) {
         if !(1..=MAX_TIMESTAMPS).contains(&count) {
             let detail = format!("count must be 1 to {MAX_TIMESTAMPS}");
             turn.reply(id, Err(PdError::Refused { code: Code::BadParameter, detail }));
         } else if self.waiters.len() >= MAX_WAITERS {
-            let why = "too many requests wait for timestamps".to_owned();
+            let why = "too many requests are waiting for timestamps".to_owned();
             turn.reply(id, Err(PdError::Unavailable { why }));
         } else {
             self.waiters.push_back((id, count));
         }
     }
 
-    /// Answers those who wait, in order, and stages a larger bound when it is needed.
+    /// Serves queued requests in order, and stages a higher bound when needed.
     pub fn serve(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
         self.open(turn.now);
         while let Some((id, count)) = self.waiters.front().copied() {
@@ -174,7 +172,7 @@ impl Tso {
         writer.stage_tso(put(TSO, &self.staged_ms), self.staged_ms);
     }
 
-    /// Lets time go on where the wall clock does not.
+    /// Advances the oracle by the monotonic clock while the wall clock lags.
     fn go_on(&mut self, turn: &Turn<'_>, is_used: bool) {
         if let Some((moment, ms)) = self.stood {
             let ms = ms + millis(turn.now.since(moment)) * 7 / 8;
@@ -184,7 +182,7 @@ impl Tso {
         }
         self.stood = Some((turn.now, self.reached_ms(turn.unix)));
         if !is_used {
-            // That time goes on does not mean that anybody asks for it.
+            // Advancing the time does not count as use.
             self.position = self.oracle.position();
         }
     }
@@ -195,12 +193,14 @@ impl Tso {
             let off = turn.unix.get().abs_diff(expected);
             if off > JUMP_REPORTED_MS {
                 let way = if turn.unix.get() > expected { "forward" } else { "back" };
-                turn.note(format!("the wall clock jumped {way} by {off} ms; timestamps only grow"));
+                turn.note(format!(
+                    "the wall clock jumped {way} by {off} ms; timestamps stay monotonic"
+                ));
             }
         }
     }
 
-    /// The reign ends: the window closes first, then those who wait are refused.
+    /// Ends the leadership term: revokes the window first, then rejects the queued requests.
     pub fn abandon(self, refusal: &PdError, turn: &mut Turn<'_>) {
         self.oracle.revoke();
         for (id, _) in self.waiters {

@@ -1,22 +1,21 @@
-//! Rows on their way to the system Region, one write at a time, and the answers that wait for them.
+//! Writes rows to the system Region, one batch at a time, and holds the replies that wait for them.
 //!
-//! Rule: no answer shows state that is not durable. Whatever is answered while rows are on their
-//! way waits for the last of them. Requests that come in while a write is in flight share the next
-//! one.
+//! A reply must never expose state that is not durable, so it waits for every row staged before
+//! it. Requests that arrive while a write is in flight share the next write.
 use super::rows::{LEADER, RowChange};
 use super::{EffectId, Output, RequestId, Turn};
 use bytes::Bytes;
 use troupe_types::StoreId;
 use troupe_types::pd::{PdError, PdResult};
 
-/// Rows and what waits for them.
+/// A batch of rows and the replies waiting for it.
 #[derive(Debug, Default)]
 struct Group {
     rows: Vec<RowChange>,
     replies: Vec<(RequestId, PdResult)>,
-    /// Timestamp bound among the rows.
+    /// The timestamp bound in this batch, if any.
     tso_ms: Option<u64>,
-    /// Do the rows change nodes or Stores?
+    /// Whether the rows change nodes or Stores.
     has_members: bool,
 }
 
@@ -24,20 +23,20 @@ struct Group {
 struct InFlight {
     id: EffectId,
     group: Group,
-    /// It had no effect and shall be sent again.
+    /// The write must be sent again because it had no effect.
     again: bool,
 }
 
 /// What a finished write made durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durable {
-    /// A new bound of the timestamps.
+    /// The new timestamp bound, if any.
     pub tso_ms: Option<u64>,
     /// Nodes or Stores changed.
     pub has_members: bool,
 }
 
-/// See the module.
+/// Batches row writes and delays replies until the rows are durable.
 #[derive(Debug)]
 pub struct Writer {
     store: StoreId,
@@ -49,13 +48,13 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Writes through `store` under `claim`; effects are numbered from `next_id`.
+    /// Creates a writer that writes through `store` under `claim`. Effect ids start at `next_id`.
     #[must_use]
     pub fn new(store: StoreId, claim: Bytes, next_id: EffectId) -> Self {
         Self { store, claim, next_id, open: Group::default(), in_flight: None }
     }
 
-    /// Number of the next effect, for whoever follows.
+    /// Returns the next unused effect id, for the next term to continue from.
     #[must_use]
     pub fn next_id(&self) -> EffectId {
         self.next_id
@@ -66,19 +65,19 @@ impl Writer {
         self.open.rows.push(row);
     }
 
-    /// Adds a row of a node or Store to the next write.
+    /// Adds a node or Store row to the next write.
     pub fn stage_member(&mut self, row: RowChange) {
         self.open.has_members = true;
         self.stage(row);
     }
 
-    /// Adds the row of the timestamp bound to the next write.
+    /// Adds the timestamp bound to the next write.
     pub fn stage_tso(&mut self, row: RowChange, bound_ms: u64) {
         self.open.tso_ms = Some(bound_ms);
         self.stage(row);
     }
 
-    /// Answers now if all is durable, otherwise behind the last row.
+    /// Replies as soon as all pending rows are durable, or immediately if there are none.
     pub fn answer(&mut self, id: RequestId, result: PdResult, turn: &mut Turn<'_>) {
         match &mut self.in_flight {
             _ if !self.open.rows.is_empty() => self.open.replies.push((id, result)),
@@ -87,7 +86,7 @@ impl Writer {
         }
     }
 
-    /// Sends what is staged, if nothing is in flight; sends again what had no effect.
+    /// Sends the staged rows if no write is in flight, or resends a write that had no effect.
     pub fn pump(&mut self, turn: &mut Turn<'_>) {
         if self.in_flight.is_none() && !self.open.rows.is_empty() {
             let group = std::mem::take(&mut self.open);
@@ -105,13 +104,13 @@ impl Writer {
         });
     }
 
-    /// Is `id` the write that is in flight?
+    /// Returns whether `id` is the in-flight write.
     #[must_use]
     pub fn awaits(&self, id: EffectId) -> bool {
         self.in_flight.as_ref().is_some_and(|write| write.id == id && !write.again)
     }
 
-    /// The write in flight is durable: gives the answers that waited.
+    /// Marks the in-flight write as durable and sends the replies that were waiting for it.
     pub fn done(&mut self, turn: &mut Turn<'_>) -> Durable {
         let Some(write) = self.in_flight.take() else { return Durable::default() };
         for (id, result) in write.group.replies {
@@ -120,18 +119,18 @@ impl Writer {
         Durable { tso_ms: write.group.tso_ms, has_members: write.group.has_members }
     }
 
-    /// The write in flight had no effect: the next [`Writer::pump`] sends it again.
+    /// Marks the in-flight write as having had no effect. The next [`Writer::pump`] resends it.
     pub fn try_again(&mut self) {
         if let Some(write) = &mut self.in_flight {
             write.again = true;
         }
     }
 
-    /// The reign ends: every answer that waited becomes `refusal`, and those whose rows may have
-    /// been written become [`PdError::Unknown`].
+    /// Fails every waiting request with `refusal`, or with [`PdError::Unknown`] if its rows may have
+    /// been written.
     pub fn abandon(mut self, refusal: &PdError, is_unknown: bool, turn: &mut Turn<'_>) {
         let unknown =
-            PdError::Unknown { why: "the lead was lost while the change was written".to_owned() };
+            PdError::Unknown { why: "leadership was lost while writing the change".to_owned() };
         if let Some(write) = self.in_flight.take() {
             let error = if is_unknown { &unknown } else { refusal };
             for (id, _) in write.group.replies {

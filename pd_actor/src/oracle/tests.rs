@@ -1,4 +1,4 @@
-//! The window without a core: threads that take while it is revoked.
+//! Tests the window without a core, including concurrent use and revocation.
 use super::*;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn nothing_at_or_behind_the_persisted_bound() {
     let take = |count| oracle.take(count, UnixMillis(MS), || Moment(1));
     assert_eq!(take(PER_MS), Ok(Timestamp::compose(MS, 262_143)));
     assert_eq!(take(1), Ok(Timestamp::compose(MS + 1, 0)));
-    assert_eq!(take(PER_MS), Err(TakeError::Exhausted), "they would not share a ms");
+    assert_eq!(take(PER_MS), Err(TakeError::Exhausted), "a batch cannot span milliseconds");
     assert_eq!(take(PER_MS - 1), Ok(Timestamp::compose(MS + 1, 262_143)));
     assert_eq!(take(1), Err(TakeError::Exhausted));
     oracle.raise(MS + 3);
@@ -68,7 +68,7 @@ fn threads_never_share_a_timestamp() {
     let mut all = BTreeSet::new();
     for thread in threads {
         for last in thread.join().unwrap() {
-            assert!((0..3).all(|i| all.insert(last - i)), "given twice");
+            assert!((0..3).all(|i| all.insert(last - i)), "issued twice");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Sends requests to a node, and to the next one if that does not answer.
+//! An HTTP client that fails over to the next node when one does not respond.
 use super::problem::Problem;
 use super::request::{ApiRequest, Body};
 use crate::cli::ClientArgs;
@@ -18,50 +18,43 @@ use tokio::io::AsyncReadExt;
 
 /// How long to wait for a connection.
 const CONNECT: Duration = Duration::from_secs(5);
-/// The same if there are other nodes to ask.
+/// The connect timeout when there are other nodes to try.
 const CONNECT_TO_ONE_OF_MANY: Duration = Duration::from_secs(2);
-/// How long to wait for an answer; the server gives up after a minute at most.
+/// How long to wait for a response. The server gives up after at most a minute.
 const ANSWER: Duration = Duration::from_secs(70);
-/// The server has this much longer than it was given, to say that it was too slow.
+/// Extra time beyond the request timeout, so that the server can report the timeout itself.
 const GRACE: Duration = Duration::from_secs(5);
-/// Bytes of a streamed body read at once.
+/// Chunk size for streamed request bodies, in bytes.
 const CHUNK: usize = 256 << 10;
 
-/// The nodes of a cluster, any of which may be asked.
+/// A client that can send requests to any of a cluster's nodes.
 pub struct Client {
     nodes: Vec<String>,
-    /// Which of them is asked first: the one that answered last.
+    /// Index of the node to try first: the one that last responded.
     current: AtomicUsize,
     timeout: Option<Duration>,
     http: reqwest::Client,
 }
 
-/// A whole answer.
+/// A successful response, read in full.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// HTTP status, below 400.
     pub status: u16,
-    /// Body.
     pub body: Bytes,
 }
 
 impl Reply {
-    /// The body as JSON.
-    ///
-    /// # Errors
-    /// It is not JSON.
+    /// Parses the body as JSON.
     pub fn json(&self) -> Result<Value, CliError> {
         serde_json::from_slice(&self.body).map_err(|error| CliError::BadAnswer(error.to_string()))
     }
 }
 
 impl Client {
-    /// For the nodes that the command line names.
-    ///
-    /// # Errors
-    /// The system has no sockets.
+    /// Creates a client for the nodes given on the command line.
     pub fn new(args: &ClientArgs) -> Result<Self, CliError> {
-        // A proxy of the environment is for the Internet, and would break loopback addresses.
+        // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
         let connect = if args.urls.len() > 1 { CONNECT_TO_ONE_OF_MANY } else { CONNECT };
         let http = reqwest::Client::builder().connect_timeout(connect).no_proxy().build();
         let http = http.map_err(|error| CliError::Failed(error.to_string()))?;
@@ -69,10 +62,10 @@ impl Client {
         Ok(Self { nodes, current: AtomicUsize::new(0), timeout, http })
     }
 
-    /// Sends and waits for the whole answer.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// No connection, or the server answered with a problem.
+    /// Fails if the connection fails or the server returns a problem.
     pub async fn send(&self, request: &ApiRequest) -> Result<Reply, CliError> {
         let limit = self.timeout.map_or(ANSWER, |timeout| timeout + GRACE);
         let pipe = open_pipe(&request.body).await?;
@@ -85,10 +78,10 @@ impl Client {
         .await
     }
 
-    /// Sends and gives the body as it comes.
+    /// Sends a request and streams the response body.
     ///
     /// # Errors
-    /// No connection, or the server answered with a problem; in the stream: the connection broke.
+    /// Fails as [`Client::send`] does. The stream yields an error if the connection breaks.
     pub async fn stream<'a>(
         &'a self,
         request: &'a ApiRequest,
@@ -100,7 +93,7 @@ impl Client {
         Ok(sent.bytes_stream().map_err(move |error| self.lost(node, request, &error)))
     }
 
-    /// Asks one node after the other, until one answers or the request may have taken effect.
+    /// Tries each node in turn until one responds or a retry would be unsafe.
     async fn ask<'a, T>(
         &'a self,
         request: &ApiRequest,
@@ -108,7 +101,7 @@ impl Client {
     ) -> Result<T, CliError> {
         let (began, count) = (now(), self.nodes.len());
         let first = self.current.load(Ordering::Relaxed);
-        // Why an earlier node may have done it.
+        // The error from an earlier attempt that may have taken effect.
         let mut unknown = None;
         for turn in first..first + count {
             let node = &self.nodes[turn % count];
@@ -129,7 +122,7 @@ impl Client {
                 });
             }
             eprintln!(
-                "troupe: {node}: {}; asking {}",
+                "troupe: {node}: {}; trying {}",
                 brief(&error),
                 self.nodes[(turn + 1) % count]
             );
@@ -137,10 +130,10 @@ impl Client {
                 unknown = Some(error.to_string());
             }
         }
-        Err(CliError::Usage("--url names no node".to_owned()))
+        Err(CliError::Usage("--url must name at least one node".to_owned()))
     }
 
-    /// Says in a problem which of several nodes answered so.
+    /// Records which node returned a problem, if there are several nodes.
     fn at(&self, node: &str, mut error: CliError) -> CliError {
         if let CliError::Problem(problem) = &mut error
             && self.nodes.len() > 1
@@ -150,7 +143,7 @@ impl Client {
         error
     }
 
-    /// Sends to `node` and waits for the head of its answer.
+    /// Sends the request to `node` and waits for the response headers.
     async fn start(
         &self,
         node: &str,
@@ -185,14 +178,14 @@ impl Client {
         }
         let body = sent.bytes().await.map_err(|error| self.lost(node, request, &error))?;
         let mut problem = Problem::from_reply(status, &body);
-        // Of a proxy, which may have lost the answer of a node.
+        // This probably came from a proxy, which may have lost the node's response.
         if problem.outcome.is_none() && status >= 500 && request.is_write() {
             problem.outcome = Some("unknown".to_owned());
         }
         Err(CliError::Problem(Box::new(problem)))
     }
 
-    /// The error of a request that `node` did not answer.
+    /// Builds the error for a request that got no response from `node`.
     fn lost(&self, node: &str, request: &ApiRequest, error: &reqwest::Error) -> CliError {
         let connected = !error.is_connect() && !error.is_builder();
         let what = if connected {
@@ -207,7 +200,7 @@ impl Client {
     }
 }
 
-/// May another node be asked after `error`? It must not do again what this one may have done.
+/// Returns whether another node can be tried after `error` without applying the request twice.
 fn may_go_on(request: &ApiRequest, error: &CliError) -> bool {
     match error {
         CliError::Transport { outcome_unknown, .. } => !outcome_unknown || request.is_repeatable(),
@@ -219,14 +212,14 @@ fn may_go_on(request: &ApiRequest, error: &CliError) -> bool {
     }
 }
 
-/// Does the answer to a request that was repeated tell what became of it, whichever node did it?
+/// Returns whether the error from a retry settles the outcome of all attempts, on any node.
 fn tells_the_outcome(error: &CliError) -> bool {
     let CliError::Problem(problem) = error else { return false };
-    // A node that is busy speaks of itself.
+    // A 503 covers only the attempt on that node.
     problem.status != 503 && matches!(problem.outcome.as_deref(), Some("not_applied" | "applied"))
 }
 
-/// What happened, without the node's name.
+/// Summarises an error in one line, without the node's name.
 fn brief(error: &CliError) -> String {
     match error {
         CliError::Transport { reason, .. } => reason.clone(),
@@ -234,9 +227,9 @@ fn brief(error: &CliError) -> String {
     }
 }
 
-/// The innermost causes say what happened; the outer ones repeat the URL.
+/// Returns the root cause of `error`; the outer errors only repeat the URL.
 fn causes(error: &reqwest::Error) -> String {
-    let mut last = if error.is_timeout() { "no answer in time".to_owned() } else { String::new() };
+    let mut last = if error.is_timeout() { "timed out".to_owned() } else { String::new() };
     let mut cause = error.source();
     while let Some(inner) = cause {
         last = inner.to_string();
@@ -245,7 +238,7 @@ fn causes(error: &reqwest::Error) -> String {
     if last.is_empty() { error.to_string() } else { last }
 }
 
-/// A body that can be read only once is opened once, whichever node takes it.
+/// Opens a body that can be read only once, so that all attempts share one handle.
 async fn open_pipe(body: &Body) -> Result<Option<File>, CliError> {
     Ok(if body.is_read_once() { Some(open(body).await?) } else { None })
 }

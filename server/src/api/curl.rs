@@ -1,10 +1,10 @@
-//! Prints a request as the curl line that does the same.
+//! Formats a request as an equivalent curl command.
 use super::request::{ApiRequest, Body};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The curl line that does what `request` does against the node at `base`.
+/// Returns a curl command that sends `request` to the node at `base`.
 #[must_use]
 pub fn curl_line(base: &str, request: &ApiRequest) -> String {
     let mut words = vec!["curl".to_owned(), "-sS".to_owned()];
@@ -43,7 +43,7 @@ fn body(body: &Body) -> Vec<String> {
     }
 }
 
-/// Fields by name: the order in a JSON object depends on how serde_json was built.
+/// Serialises JSON with sorted fields, because serde_json's order depends on its build features.
 fn sorted(json: &Value) -> String {
     match json {
         Value::Object(object) => {
@@ -58,8 +58,8 @@ fn sorted(json: &Value) -> String {
     }
 }
 
-/// A leading `@` would name a file, and a shell word holds no zero byte: such a body comes by a
-/// file that bash makes on the way.
+/// Returns the curl arguments for a body. A leading `@` would name a file, and a shell word cannot
+/// contain NUL, so such bodies are passed through bash process substitution.
 fn data(bytes: &[u8]) -> Vec<String> {
     let value = match std::str::from_utf8(bytes) {
         Ok(text) if !text.starts_with('@') && !text.contains('\0') => quote(text),
@@ -71,7 +71,7 @@ fn data(bytes: &[u8]) -> Vec<String> {
     vec!["--data-binary".to_owned(), value]
 }
 
-/// One word of a POSIX shell.
+/// Quotes a word for a POSIX shell.
 fn quote(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@%+".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

@@ -1,4 +1,4 @@
-//! Requests to the JSON API: what they are, sending them, and printing them as curl lines.
+//! Builds JSON API requests, sends them, and prints them as curl commands.
 mod client;
 mod curl;
 mod problem;

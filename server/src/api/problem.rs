@@ -1,11 +1,11 @@
-//! What the server says went wrong.
+//! Errors returned by the server.
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::fmt;
 use troupe_http_api::error_pages::remedy;
 use troupe_types::Code;
 
-/// Its transaction is over; the same work may succeed in another.
+/// Retry hint: the transaction has ended, but the same work may succeed in a new one.
 const NEW: &str = "new_transaction";
 
 /// A body of type `application/problem+json`.
@@ -16,34 +16,34 @@ pub struct Problem {
     pub status: u16,
     /// Stable code, such as `KEY_NOT_FOUND`.
     pub code: String,
-    /// What the code means, for people.
+    /// Human-readable summary of the code.
     #[serde(default)]
     pub title: String,
-    /// What happened this time.
+    /// Details of this occurrence.
     #[serde(default)]
     pub detail: Option<String>,
-    /// What became of the request: `not_applied`, `unknown`, `applied` or `none`.
+    /// One of `not_applied`, `unknown`, `applied` or `none`.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// May the same request be tried again?
+    /// Whether the same request can be retried.
     #[serde(default)]
     pub retryable: bool,
-    /// How it may be tried again.
+    /// Hints on how to retry.
     #[serde(default)]
     pub retry: Map<String, Value>,
-    /// Names and numbers that belong to it.
+    /// Structured details of the error.
     #[serde(default)]
     pub context: Map<String, Value>,
-    /// Finds the request in the server's logs.
+    /// Identifies the request in the server's logs.
     #[serde(default)]
     pub request_id: Option<String>,
-    /// The node that answered, if several could be asked.
+    /// The node that responded, if the client has several.
     #[serde(skip)]
     pub node: Option<String>,
 }
 
 impl Problem {
-    /// A problem out of a reply that should hold one.
+    /// Parses an error response, falling back to a generic problem if the body is not one.
     #[must_use]
     pub fn from_reply(status: u16, body: &[u8]) -> Self {
         match serde_json::from_slice::<Self>(body) {
@@ -51,7 +51,7 @@ impl Problem {
             Err(_) => Self {
                 status,
                 code: format!("HTTP_{status}"),
-                title: "The server answered with an error that is not of this API".to_owned(),
+                title: "The server returned an error that is not from the Troupe API".to_owned(),
                 detail: Some(String::from_utf8_lossy(&body[..body.len().min(500)]).into_owned())
                     .filter(|text| !text.is_empty()),
                 outcome: None,
@@ -80,7 +80,7 @@ impl fmt::Display for Problem {
         if self.retryable {
             let how = self.retry.get("how").and_then(Value::as_str);
             let how = if how == Some(NEW) { " in a new transaction" } else { "" };
-            write!(f, "\n  may be tried again{how}")?;
+            write!(f, "\n  can be retried{how}")?;
         }
         if let Some(code) = Code::ALL.into_iter().find(|known| known.as_str() == self.code) {
             write!(f, "\n  what to do: {}", remedy(code))?;

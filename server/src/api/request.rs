@@ -6,42 +6,36 @@ use std::path::PathBuf;
 use std::time::Duration;
 use troupe_config::units::duration::to_text;
 
-/// What may stand in a part of a URL as it is.
+/// Characters that are percent-encoded in a URL component.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b':');
 
 /// A request to the JSON API.
 #[derive(Clone, Debug)]
 pub struct ApiRequest {
-    /// HTTP method.
     pub method: Method,
-    /// Path from `/` on, percent-encoded.
+    /// Percent-encoded path, starting with `/`.
     pub path: String,
     /// Query parameters, not encoded.
     pub query: Vec<(String, String)>,
-    /// Headers.
     pub headers: Vec<(String, String)>,
-    /// Body.
     pub body: Body,
 }
 
 /// The body of a request.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// None.
     Empty,
-    /// These bytes.
     Bytes(Vec<u8>),
-    /// A JSON document.
     Json(Value),
-    /// What a file holds, streamed.
+    /// Streamed from a file.
     File(PathBuf),
-    /// What comes on stdin, streamed.
+    /// Streamed from stdin.
     Stdin,
 }
 
 impl Body {
-    /// Is it gone once a node has read it? So is what a command writes into a file such as `<(command)`.
+    /// Returns whether the body can be read only once, like stdin or a `<(command)` pipe.
     #[must_use]
     pub fn is_read_once(&self) -> bool {
         match self {
@@ -53,33 +47,33 @@ impl Body {
 }
 
 impl ApiRequest {
-    /// A request without query, headers and body.
+    /// Creates a request with no query, headers or body.
     #[must_use]
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let path = path.into();
         Self { method, path, query: Vec::new(), headers: Vec::new(), body: Body::Empty }
     }
 
-    /// A GET.
+    /// Creates a GET request.
     #[must_use]
     pub fn get(path: impl Into<String>) -> Self {
         Self::new(Method::GET, path)
     }
 
-    /// A POST of a JSON document.
+    /// Creates a POST request with a JSON body.
     #[must_use]
     pub fn post(path: impl Into<String>, body: Value) -> Self {
         Self { body: Body::Json(body), ..Self::new(Method::POST, path) }
     }
 
-    /// The same with a query parameter.
+    /// Adds a query parameter.
     #[must_use]
     pub fn with_query(mut self, name: &str, value: impl ToString) -> Self {
         self.query.push((name.to_owned(), value.to_string()));
         self
     }
 
-    /// The same with a query parameter, if there is a value for it.
+    /// Adds a query parameter if `value` is `Some`.
     #[must_use]
     pub fn with_optional<T: ToString>(self, name: &str, value: Option<T>) -> Self {
         match value {
@@ -88,14 +82,14 @@ impl ApiRequest {
         }
     }
 
-    /// The same with a header.
+    /// Adds a header.
     #[must_use]
     pub fn with_header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
-    /// The same with a time limit for the server.
+    /// Sets the server-side timeout, if one is given.
     #[must_use]
     pub fn with_timeout(self, timeout: Option<Duration>) -> Self {
         match timeout {
@@ -104,13 +98,13 @@ impl ApiRequest {
         }
     }
 
-    /// The same with a body.
+    /// Sets the body.
     #[must_use]
     pub fn with_body(self, body: Body) -> Self {
         Self { body, ..self }
     }
 
-    /// The whole URL; `base` is the address of a node.
+    /// Returns the full URL for the node at `base`.
     #[must_use]
     pub fn url(&self, base: &str) -> String {
         let base = base.trim_end_matches('/');
@@ -125,7 +119,7 @@ impl ApiRequest {
         url
     }
 
-    /// Can this change anything?
+    /// Returns whether the request can change anything.
     #[must_use]
     pub fn is_write(&self) -> bool {
         const READS: [&str; 5] =
@@ -134,17 +128,17 @@ impl ApiRequest {
         !reads && !READS.contains(&self.path.as_str())
     }
 
-    /// Does it have the same effect, however often it arrives?
+    /// Returns whether the request is safe to send more than once.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
         let is_keyed = || self.headers.iter().any(|(name, _)| name == "Idempotency-Key");
-        // What is left to say of an interactive transaction; only its steps add up.
+        // On an open interactive transaction, everything but running steps is idempotent.
         let ends_txn = || self.path.starts_with("/v1/txns/") && !self.path.ends_with("/ops");
         !self.body.is_read_once() && (!self.is_write() || is_keyed() || ends_txn())
     }
 }
 
-/// Text as one part of a path, or as a query value.
+/// Percent-encodes `text` as a path segment or query value.
 #[must_use]
 pub fn path_segment(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()

@@ -1,4 +1,4 @@
-//! Requests as URLs, as curl lines, and problems as they are told.
+//! Tests for formatting URLs, curl commands and problems.
 use super::{ApiRequest, Body, Problem, curl_line};
 use crate::exit::Exit;
 use reqwest::Method;
@@ -77,7 +77,7 @@ fn a_problem_is_told_with_its_context() {
     assert_eq!(
         problem.to_string(),
         "The precondition does not hold (CAS_MISMATCH): the value has another ETag\n  \
-         current: \"00ff\"\n  what to do: Read the key, decide again, and send its new ETag. `current` has it.\n  request: r1"
+         current: \"00ff\"\n  what to do: Read the key again, then retry with the new ETag given in `current`.\n  request: r1"
     );
 }
 

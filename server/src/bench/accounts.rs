@@ -1,47 +1,47 @@
-//! Accounts that transactions move amounts between, and what their balances must be. Pure.
+//! Accounts for the transfer workloads, and their expected balances. Pure.
 //!
-//! A transfer is atomic, so the sum of all balances never changes, whatever becomes of it.
+//! Transfers are atomic, so the sum of all balances never changes, whatever their outcome.
 use super::data::{Keys, Random};
 
-/// Balance of each account at the beginning; more than a run moves.
+/// Initial balance of each account; more than a run can transfer.
 pub const OPENING: i64 = 1_000_000_000;
-/// Amounts are below it.
+/// Exclusive upper bound on the amount of a transfer.
 const AMOUNTS: u32 = 100;
 
-/// Which accounts a transfer is between.
+/// How the two accounts of a transfer are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pairing {
-    /// Any two.
+    /// Any two accounts.
     Any,
-    /// Two whose keys lie in the same Region.
+    /// Two accounts in the same Region.
     OneRegion,
-    /// Two whose keys lie in different Regions.
+    /// Two accounts in different Regions.
     TwoRegions,
 }
 
-/// An amount on its way.
+/// A transfer between two accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// Number of the account that gives.
+    /// Index of the debited account.
     pub from: u32,
-    /// Number of the account that takes; another one.
+    /// Index of the credited account; never equal to `from`.
     pub to: u32,
-    /// How much, at least 1.
+    /// At least 1.
     pub amount: i64,
 }
 
-/// All accounts, and which of them lie together.
+/// All accounts, grouped by Region.
 #[derive(Clone, Debug)]
 pub struct Accounts {
     keys: Keys,
-    /// Region of each account, as a number from 0; empty if it is not known.
+    /// Zero-based Region index of each account; empty if unknown.
     regions: Vec<u32>,
-    /// Accounts of each Region.
+    /// The accounts in each Region.
     members: Vec<Vec<u32>>,
 }
 
 impl Accounts {
-    /// Accounts under these keys. `regions` has the number of each one's Region, or nothing.
+    /// Creates one account per key. `regions` holds each account's Region index, or is empty.
     #[must_use]
     pub fn new(keys: Keys, regions: Vec<u32>) -> Self {
         assert!(regions.is_empty() || regions.len() == keys.count() as usize, "all or none");
@@ -53,13 +53,13 @@ impl Accounts {
         Self { keys, regions, members }
     }
 
-    /// Their keys, by number.
+    /// Returns the account keys, in index order.
     #[must_use]
     pub fn keys(&self) -> &Keys {
         &self.keys
     }
 
-    /// Are there two such accounts?
+    /// Returns whether any two accounts satisfy `pairing`.
     #[must_use]
     pub fn have(&self, pairing: Pairing) -> bool {
         match pairing {
@@ -69,9 +69,9 @@ impl Accounts {
         }
     }
 
-    /// A transfer between two random accounts of which there must be two such.
+    /// Picks a random transfer. Panics if no two accounts satisfy `pairing`.
     pub fn transfer(&self, pairing: Pairing, random: &mut Random) -> Transfer {
-        assert!(self.have(pairing), "no two accounts lie so");
+        assert!(self.have(pairing), "no two accounts satisfy the pairing");
         let (from, to) = loop {
             let from = random.below(self.keys.count());
             let to = match pairing {
@@ -93,32 +93,32 @@ impl Accounts {
 /// What is known about an account's balance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Known {
-    /// Sum of what surely came and went.
+    /// Net amount of acknowledged transfers.
     moved: i64,
-    /// What may have gone besides.
+    /// Sum of unacknowledged debits.
     may_have_gone: i64,
-    /// What may have come besides.
+    /// Sum of unacknowledged credits.
     may_have_come: i64,
 }
 
-/// What balances must be, by the transfers that were acknowledged and those in doubt.
+/// The expected balances, given the acknowledged and in-doubt transfers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Balances(Vec<Known>);
 
 impl Balances {
-    /// Nothing has moved between `accounts` accounts.
+    /// Starts tracking `accounts` accounts at their opening balance.
     #[must_use]
     pub fn new(accounts: u32) -> Self {
         Self(vec![Known::default(); accounts as usize])
     }
 
-    /// A transfer is sent.
+    /// Records that a transfer is being sent.
     pub fn begin(&mut self, transfer: Transfer) {
         self.0[transfer.from as usize].may_have_gone += transfer.amount;
         self.0[transfer.to as usize].may_have_come += transfer.amount;
     }
 
-    /// It was acknowledged.
+    /// Records that a transfer was acknowledged.
     pub fn acknowledged(&mut self, transfer: Transfer) {
         let Transfer { from, to, amount } = transfer;
         let giver = &mut self.0[from as usize];
@@ -127,7 +127,7 @@ impl Balances {
         (taker.moved, taker.may_have_come) = (taker.moved + amount, taker.may_have_come - amount);
     }
 
-    /// Takes over what another client knows.
+    /// Merges in another client's transfers.
     pub fn merge(&mut self, other: &Self) {
         for (known, more) in self.0.iter_mut().zip(&other.0) {
             known.moved += more.moved;
@@ -136,11 +136,11 @@ impl Balances {
         }
     }
 
-    /// How many of `found`, the balances of all accounts, cannot be; and one more if their sum is
-    /// not what it was at the beginning.
+    /// Counts the impossible balances in `found`, which must cover every account. Adds one if the
+    /// total has changed.
     #[must_use]
     pub fn wrong(&self, found: &[Option<i64>]) -> u32 {
-        assert_eq!(found.len(), self.0.len(), "balances of all accounts");
+        assert_eq!(found.len(), self.0.len(), "expected one balance per account");
         let fits = |known: &Known, found: &Option<i64>| {
             let least = OPENING + known.moved - known.may_have_gone;
             let most = OPENING + known.moved + known.may_have_come;

@@ -1,9 +1,9 @@
-//! What clients wrote, for all spaces. Pure.
+//! A record of the clients' writes in all spaces. Pure.
 use super::accounts::{Balances, Transfer};
 use super::ledger::Ledger;
 use super::options::Space;
 
-/// Ledgers of values, and balances of accounts.
+/// The write ledgers and the account balances.
 #[derive(Debug, Default)]
 pub struct Books {
     raw: Ledger,
@@ -12,38 +12,38 @@ pub struct Books {
 }
 
 impl Books {
-    /// Nothing was written to any of `keys` keys of each space, nor moved between as many accounts.
+    /// Creates empty books for `keys` keys per space and the same number of accounts.
     #[must_use]
     pub fn new(keys: u32) -> Self {
         Self { raw: Ledger::new(keys), kv: Ledger::new(keys), balances: Balances::new(keys) }
     }
 
-    /// Writes to values of `space`, which is not that of accounts.
+    /// Returns the ledger for `space`. Panics for the accounts space.
     pub fn values(&mut self, space: Space) -> &mut Ledger {
         match space {
             Space::Raw => &mut self.raw,
             Space::Kv => &mut self.kv,
-            Space::Accounts => unreachable!("accounts have balances"),
+            Space::Accounts => unreachable!("accounts have balances, not a ledger"),
         }
     }
 
-    /// A transfer is sent.
+    /// Records that a transfer is being sent.
     pub fn begin(&mut self, transfer: Transfer) {
         self.balances.begin(transfer);
     }
 
-    /// It was acknowledged.
+    /// Records that a transfer was acknowledged.
     pub fn acknowledged(&mut self, transfer: Transfer) {
         self.balances.acknowledged(transfer);
     }
 
-    /// See [`Balances::wrong`].
+    /// Counts impossible balances; see [`Balances::wrong`].
     #[must_use]
     pub fn wrong_balances(&self, found: &[Option<i64>]) -> u32 {
         self.balances.wrong(found)
     }
 
-    /// Takes over what another client wrote.
+    /// Merges in another client's writes.
     pub fn merge(&mut self, other: Self) {
         self.raw.merge(other.raw);
         self.kv.merge(other.kv);

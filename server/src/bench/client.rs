@@ -1,4 +1,4 @@
-//! One client of a measurement: a connection of either kind, and the operations on it.
+//! A benchmark client over HTTP or gRPC, and its operations.
 mod transfer;
 
 use super::data::{Random, Values};
@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 const RAW: &[u8] = b"?raw";
 
-/// What a server speaks.
+/// The protocol that a server speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -29,21 +29,13 @@ pub enum Protocol {
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The connection broke.
     #[error("connection: {0}")]
     Connection(#[from] io::Error),
-    /// There is no connection.
     #[error("cannot connect: {0}")]
     Connect(#[from] tonic::transport::Error),
-    /// The server answered with an error.
+    /// The server returned an error or an unexpected body.
     #[error("HTTP status {status}: {body}")]
-    Status {
-        /// Its status.
-        status: u16,
-        /// What it said.
-        body: String,
-    },
-    /// The gRPC server answered with an error.
+    Status { status: u16, body: String },
     #[error("gRPC: {0}")]
     Grpc(#[from] Box<tonic::Status>),
 }
@@ -57,36 +49,33 @@ impl From<tonic::Status> for ClientError {
 /// A client, used for one operation at a time.
 #[derive(Debug)]
 pub enum Client {
-    /// Over HTTP/1.1, with TCP connections of its own.
+    /// HTTP/1.1, with dedicated TCP connections.
     Http {
-        /// Servers that it asks.
         servers: Vec<Server>,
-        /// Which of them to ask for a key; the first one, if there are none.
+        /// Maps keys to servers. Without routes, the first server is used.
         routes: Option<Arc<Routes>>,
     },
-    /// Over HTTP/2, on a connection that several clients share.
+    /// HTTP/2, on a connection shared with other clients.
     Grpc(KvClient<Channel>),
 }
 
-/// A server and the connection to it, opened anew after it broke.
+/// A server and its connection, which is reopened after a failure.
 #[derive(Debug)]
 pub struct Server {
     address: String,
     connection: Option<HttpConnection>,
 }
 
-/// A key.
+/// A benchmark key and the space it belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
-    /// Where its value is.
     pub space: Space,
-    /// Its number among the keys of that space.
+    /// Index among the keys of `space`.
     pub number: u32,
-    /// Itself.
     pub bytes: &'a Bytes,
 }
 
-/// What the paths of a space begin with.
+/// Returns the URL path prefix for `space`.
 const fn base(space: Space) -> &'static [u8] {
     match space {
         Space::Raw => b"/v1/raw/",
@@ -102,7 +91,7 @@ impl Channels {
     /// Opens `count` gRPC connections, spread over `addresses`; none for HTTP.
     ///
     /// # Errors
-    /// A server does not listen.
+    /// Fails if a server is unreachable.
     pub async fn open(
         protocol: Protocol,
         addresses: &[String],
@@ -117,11 +106,11 @@ impl Channels {
         Ok(Self(channels))
     }
 
-    /// A client with this number, fixed to one server, or with a connection to each if there are
-    /// routes.
+    /// Creates client `number`. It is pinned to one server, or connected to all of them if there
+    /// are routes.
     ///
     /// # Errors
-    /// A server does not listen.
+    /// Fails if a server is unreachable.
     pub async fn client(
         &self,
         number: usize,
@@ -142,10 +131,7 @@ impl Channels {
 }
 
 impl Client {
-    /// Writes the value that `write` makes.
-    ///
-    /// # Errors
-    /// The server did not acknowledge it.
+    /// Writes a value stamped with the id `write`.
     pub async fn put(
         &mut self,
         key: Key<'_>,
@@ -169,10 +155,7 @@ impl Client {
         }
     }
 
-    /// Reads the value of `key`, linearizably; `None` if there is none.
-    ///
-    /// # Errors
-    /// The server did not answer as it should.
+    /// Reads `key` linearizably. Returns `None` if it does not exist.
     pub async fn get(&mut self, key: Key<'_>) -> Result<Option<Bytes>, ClientError> {
         match self {
             Self::Grpc(client) => {
@@ -195,10 +178,10 @@ impl Client {
         }
     }
 
-    /// Writes several pairs of a space with one request.
+    /// Writes several pairs to `space` in one request.
     ///
     /// # Errors
-    /// The server did not acknowledge all.
+    /// Fails unless the server acknowledges every pair.
     pub async fn put_all(
         &mut self,
         space: Space,
@@ -244,7 +227,7 @@ impl Server {
         answer
     }
 
-    /// Takes the connection out, so that it is gone if this operation breaks or is given up.
+    /// Takes the connection, so that it is dropped if the operation fails or is cancelled.
     async fn take(&mut self) -> Result<HttpConnection, ClientError> {
         match self.connection.take() {
             Some(open) => Ok(open),
@@ -253,7 +236,7 @@ impl Server {
     }
 }
 
-/// 200 and 201 say that all was done; 207, that some was not.
+/// Accepts only 200 and 201; 207 means that part of the request failed.
 fn accepted(status: u16, connection: &HttpConnection) -> Result<(), ClientError> {
     if matches!(status, 200 | 201) {
         return Ok(());
@@ -263,7 +246,7 @@ fn accepted(status: u16, connection: &HttpConnection) -> Result<(), ClientError>
     Err(ClientError::Status { status, body })
 }
 
-/// The body of `POST /v1/raw/put` and `POST /v1/kv/put`.
+/// Builds the body of `POST /v1/raw/put` and `POST /v1/kv/put`.
 fn items(pairs: &[(Bytes, Vec<u8>)]) -> Vec<u8> {
     let items: Vec<_> = pairs
         .iter()

@@ -1,4 +1,4 @@
-//! `troupe bench compare`: two results, figure by figure, and which differences are more than noise.
+//! `troupe bench compare`: compares two results metric by metric and flags significant changes.
 use super::groups::{Figure, Groups, Spread, Subject, groups, number};
 use super::options::TargetName;
 use super::result::RunResult;
@@ -8,9 +8,9 @@ use crate::output::{Cell, Column, column, print_list};
 use serde_json::json;
 use std::path::Path;
 
-/// Smaller differences are noise whatever the spread.
+/// Relative changes below this count as noise, regardless of the spread.
 const LEAST: f64 = 0.05;
-/// With one repetition there is no spread to judge by: only larger differences count.
+/// The higher threshold for a single repetition, which has no spread to judge by.
 const LEAST_ALONE: f64 = 0.20;
 
 const COLUMNS: [Column; 7] = [
@@ -23,36 +23,28 @@ const COLUMNS: [Column; 7] = [
     column("CHANGE", "/change", Cell::Plain),
 ];
 
-/// What a difference means.
+/// Whether a difference is significant, and in which direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// No more than repetitions of the same differ.
+    /// Within the variation between repetitions.
     Noise,
-    /// Better than before.
     Better,
-    /// Worse than before.
     Worse,
 }
 
-/// A figure in both results.
+/// One metric, as measured in both results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
-    /// Of which system.
     pub target: TargetName,
-    /// Of which measurement.
     pub subject: Subject,
-    /// Which.
     pub figure: Figure,
-    /// In the first result.
     pub before: Spread,
-    /// In the second one.
     pub after: Spread,
-    /// What it means.
     pub verdict: Verdict,
 }
 
 impl Difference {
-    /// Change of the median, as a share of the one before.
+    /// Returns the relative change of the median.
     #[must_use]
     pub fn change(&self) -> f64 {
         if self.before.median == 0.0 { 0.0 } else { self.after.median / self.before.median - 1.0 }
@@ -62,11 +54,11 @@ impl Difference {
 /// Prints the differences.
 ///
 /// # Errors
-/// A file cannot be read; or something became worse.
+/// Fails if a file cannot be read or a metric has regressed.
 pub fn run(before: &Path, after: &Path, format: OutputFormat) -> Result<(), CliError> {
     let (before, after) = (RunResult::read(before)?, RunResult::read(after)?);
     if before.machine.cpu != after.machine.cpu || before.machine.cores != after.machine.cores {
-        eprintln!("troupe: these were measured on different machines");
+        eprintln!("troupe: these results were measured on different machines");
     }
     let differences = differences(&groups(&before), &groups(&after));
     if differences.is_empty() {
@@ -77,11 +69,11 @@ pub fn run(before: &Path, after: &Path, format: OutputFormat) -> Result<(), CliE
     let worse = differences.iter().filter(|found| found.verdict == Verdict::Worse).count();
     match worse {
         0 => Ok(()),
-        worse => Err(CliError::Failed(format!("{worse} figure(s) are worse, beyond noise"))),
+        worse => Err(CliError::Failed(format!("{worse} metric(s) regressed beyond noise"))),
     }
 }
 
-/// All figures that both have.
+/// Compares every metric that appears in both results.
 #[must_use]
 pub fn differences(before: &Groups<'_>, after: &Groups<'_>) -> Vec<Difference> {
     let mut differences = Vec::new();
@@ -106,7 +98,7 @@ pub fn differences(before: &Groups<'_>, after: &Groups<'_>) -> Vec<Difference> {
     differences
 }
 
-/// Beyond noise is what is large enough and where no repetition of the one reaches into the other.
+/// Treats a change as significant if it is large enough and the two ranges do not overlap.
 fn judge(figure: Figure, before: Spread, after: Spread) -> Verdict {
     let least = if before.count.min(after.count) == 1 { LEAST_ALONE } else { LEAST };
     let grew = after.min > before.max && after.median > before.median * (1.0 + least);

@@ -1,13 +1,13 @@
-//! Keys and values of the bench. Pure: everything follows from the seed.
+//! Benchmark keys and values. Pure: the seed determines everything.
 use bytes::Bytes;
 
-/// Bytes of a value that tell which write it came from.
+/// Length of the stamp that identifies which write produced a value.
 pub const STAMP_BYTES: usize = 8;
-/// Bytes of a key behind its prefix.
+/// Length of a key, excluding its prefix.
 const KEY_BYTES: usize = 16;
-/// Random bytes that values are cut from.
+/// Size of the random pool that values are sliced from.
 const POOL_BYTES: usize = 1 << 20;
-/// Characters of keys: safe in a URL as they are.
+/// The URL-safe characters used in keys.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// A fast random source (SplitMix64). Not for secrets.
@@ -15,44 +15,44 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 pub struct Random(u64);
 
 impl Random {
-    /// A source whose numbers follow from `seed`.
+    /// Creates a deterministic generator from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next 64 random bits.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// A number below `bound`, which is above zero; even enough for a bench.
+    /// Returns a number below `bound`, which must be positive. Uniform enough for a benchmark.
     pub fn below(&mut self, bound: u32) -> u32 {
         let scaled = (self.next() >> 32) * u64::from(bound);
-        u32::try_from(scaled >> 32).expect("invariant: below a u32")
+        u32::try_from(scaled >> 32).expect("invariant: the result is below a u32 bound")
     }
 }
 
-/// A bijection that leaves no pattern.
+/// Scrambles the bits of `number` bijectively.
 fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
 }
 
-/// All keys of a run, spread evenly over the key space of printable keys.
+/// All keys of a run, spread evenly over the printable key space.
 #[derive(Clone, Debug)]
 pub struct Keys(Vec<Bytes>);
 
 impl Keys {
-    /// `count` different keys of 16 characters behind `prefix`.
+    /// Generates `count` distinct keys, each `prefix` followed by 16 characters.
     #[must_use]
     pub fn new(prefix: &str, count: u32) -> Self {
         Self::numbered(prefix, 0, count)
     }
 
-    /// `count` keys like those, and none of those.
+    /// Generates `count` keys in the same format as [`Keys::new`], but disjoint from them.
     #[must_use]
     pub fn others(prefix: &str, count: u32) -> Self {
         Self::numbered(prefix, 1 << 32, count)
@@ -70,20 +70,20 @@ impl Keys {
         Self((0..count).map(key).collect())
     }
 
-    /// How many.
+    /// Returns the number of keys.
     #[must_use]
     pub fn count(&self) -> u32 {
-        u32::try_from(self.0.len()).expect("invariant: made from a u32")
+        u32::try_from(self.0.len()).expect("invariant: the count came from a u32")
     }
 
-    /// The key with this number, below [`Keys::count`].
+    /// Returns the key at `index`, which must be below [`Keys::count`].
     #[must_use]
     pub fn get(&self, index: u32) -> &Bytes {
         &self.0[index as usize]
     }
 }
 
-/// Values that no compression makes smaller, of one length.
+/// A source of incompressible, fixed-length values.
 #[derive(Clone, Debug)]
 pub struct Values {
     pool: Bytes,
@@ -91,30 +91,30 @@ pub struct Values {
 }
 
 impl Values {
-    /// Values of `length` bytes, at least [`STAMP_BYTES`].
+    /// Creates a source of `length`-byte values. `length` must be at least [`STAMP_BYTES`].
     #[must_use]
     pub fn new(seed: u64, length: usize) -> Self {
-        assert!(length >= STAMP_BYTES, "a value has room for its stamp");
+        assert!(length >= STAMP_BYTES, "a value must be long enough for its stamp");
         let mut random = Random::new(seed);
         let words = (POOL_BYTES + length).div_ceil(8);
         let pool: Vec<u8> = (0..words).flat_map(|_| random.next().to_le_bytes()).collect();
         Self { pool: pool.into(), length }
     }
 
-    /// Bytes of each value.
+    /// Returns the length of each value in bytes.
     #[must_use]
     pub fn length(&self) -> usize {
         self.length
     }
 
-    /// Appends a value that says that it was written by `write`.
+    /// Appends a value stamped with the id `write`.
     pub fn append(&self, write: u64, random: &mut Random, out: &mut Vec<u8>) {
         let at = random.below(POOL_BYTES as u32) as usize;
         out.extend_from_slice(&write.to_le_bytes());
         out.extend_from_slice(&self.pool[at..at + self.length - STAMP_BYTES]);
     }
 
-    /// Which write a value came from; `None` if it is none of ours.
+    /// Returns the write id stamped on `value`, or `None` if the value is too short.
     #[must_use]
     pub fn stamp(value: &[u8]) -> Option<u64> {
         value.first_chunk::<STAMP_BYTES>().map(|stamp| u64::from_le_bytes(*stamp))

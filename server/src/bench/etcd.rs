@@ -1,6 +1,5 @@
-//! etcd's key-value service as the bench speaks it, over tonic.
+//! The benchmark's tonic bindings for etcd's key-value service.
 mod proto {
-    #![allow(missing_docs, reason = "made from proto/etcd.proto, which has the words")]
     tonic::include_proto!("etcdserverpb");
 }
 
@@ -17,18 +16,15 @@ use bytes::Bytes;
 use proto::compare::TargetUnion;
 use tonic::transport::{Channel, Endpoint};
 
-/// Of [`Compare::result`].
+/// A value of [`Compare::result`].
 const EQUAL: i32 = 0;
-/// Of [`Compare::target`]: the revision that changed the key last.
+/// A value of [`Compare::target`]: the revision that last modified the key.
 const MOD: i32 = 2;
 
-/// What one HTTP/2 connection may have in flight unread; far above what a bench sends.
+/// HTTP/2 flow-control window in bytes; far more than a benchmark needs.
 const WINDOW: u32 = 4 << 20;
 
 /// Connects to `address`, such as `127.0.0.1:2379`.
-///
-/// # Errors
-/// Nobody listens there.
 pub async fn connect(address: &str) -> Result<KvClient<Channel>, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .tcp_nodelay(true)
@@ -37,20 +33,20 @@ pub async fn connect(address: &str) -> Result<KvClient<Channel>, tonic::transpor
     Ok(KvClient::new(endpoint.connect().await?))
 }
 
-/// A step of a transaction that stores `value`.
+/// Returns a transaction step that stores `value`.
 #[must_use]
 pub fn put(key: &Bytes, value: impl Into<Bytes>) -> RequestOp {
     let put = PutRequest { key: key.clone(), value: value.into() };
     RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-/// A step of a transaction that reads `key`.
+/// Returns a transaction step that reads `key`.
 #[must_use]
 pub fn range(key: &Bytes) -> RequestOp {
     RequestOp { request: Some(Request::RequestRange(RangeRequest { key: key.clone() })) }
 }
 
-/// Holds as long as nobody changes `pair`.
+/// Returns a condition that holds until `pair` is modified.
 #[must_use]
 pub fn unchanged(pair: &KeyValue) -> Compare {
     let mod_revision = Some(TargetUnion::ModRevision(pair.mod_revision));

@@ -1,5 +1,5 @@
-//! Before the measurements of a cluster: all keys are written that they use. After them: values are
-//! read back, some of them; and the balances of all accounts.
+//! Preloads a cluster's keys before the measurements. Afterwards, verifies a sample of the values
+//! and every account balance.
 use super::accounts::OPENING;
 use super::books::Books;
 use super::client::{Channels, Client, ClientError, Key};
@@ -12,18 +12,18 @@ use futures::future::try_join_all;
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// Pairs of a request.
+/// Pairs per request.
 const BATCH: u32 = 64;
-/// Requests at the same time.
+/// Number of concurrent requests.
 const WRITERS: u32 = 16;
-/// How often a batch is tried: a cluster that just started may still elect leaders.
+/// Attempts per batch. A cluster that has just started may still be electing leaders.
 const TRIES: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Writes all keys of a space.
 ///
 /// # Errors
-/// A batch was refused again and again.
+/// Fails if every attempt to write a batch fails.
 pub async fn preload(
     aim: &Aim,
     (data, space): (&Data, Space),
@@ -38,7 +38,7 @@ pub async fn preload(
 }
 
 fn failed(error: ClientError) -> CliError {
-    CliError::Failed(format!("the first values cannot be written: {error}"))
+    CliError::Failed(format!("cannot preload the keys: {error}"))
 }
 
 async fn write_share(
@@ -102,12 +102,8 @@ async fn again_and_again(
     client.put_all(space, pairs).await
 }
 
-/// Reads keys of a space: of values `count` at random, of accounts all. Answers how many were read,
-/// and how many of them are not what the last acknowledged writes or transfers left. Spread over all
-/// servers.
-///
-/// # Errors
-/// A read failed.
+/// Reads back `count` random values, or every account, spreading the reads over all servers.
+/// Returns how many keys were read and how many contradict the acknowledged writes or transfers.
 pub async fn verify(
     aim: &Aim,
     (data, space): (&Data, Space),
@@ -136,10 +132,10 @@ pub async fn verify(
 }
 
 fn unread(error: ClientError) -> CliError {
-    CliError::Failed(format!("reading back: {error}"))
+    CliError::Failed(format!("cannot read the keys back: {error}"))
 }
 
-/// One for each server.
+/// Connects one client to each server.
 async fn clients(aim: &Aim) -> Result<Vec<Client>, ClientError> {
     let channels = Channels::open(aim.protocol, &aim.addresses, aim.addresses.len()).await?;
     let mut clients = Vec::new();

@@ -1,23 +1,20 @@
-//! The measurements of a run by what was measured: equal ones of all repetitions together. Pure.
+//! Groups matching measurements across the repetitions of a run. Pure.
 use super::options::{TargetName, Workload};
 use super::result::{Cell, RunResult};
 use std::collections::BTreeMap;
 
-/// What was measured. Orders as tables do.
+/// The parameters of a measurement. Sorts in table order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// Bytes of each value.
     pub value_bytes: usize,
-    /// Requests a second in an open loop. Closed loops come first.
+    /// Requests per second in an open loop. Closed loops sort first.
     pub rate: Option<u32>,
-    /// What clients did.
     pub workload: Workload,
-    /// How many of them.
     pub clients: usize,
 }
 
 impl Subject {
-    /// Such as `put, 256 clients` or `get at 4000/s`.
+    /// Describes the load, such as `put, 256 clients` or `get at 4000/s`.
     #[must_use]
     pub fn load(&self) -> String {
         let workload = self.workload.as_str();
@@ -29,10 +26,10 @@ impl Subject {
     }
 }
 
-/// Measurements that count, by subject and target.
+/// Valid measurements, by subject and target.
 pub type Groups<'a> = BTreeMap<Subject, BTreeMap<TargetName, Vec<&'a Cell>>>;
 
-/// All of a run but those of void repetitions.
+/// Groups the measurements of a run, skipping void repetitions.
 #[must_use]
 pub fn groups(result: &RunResult) -> Groups<'_> {
     let mut groups = Groups::new();
@@ -48,29 +45,29 @@ pub fn groups(result: &RunResult) -> Groups<'_> {
     groups
 }
 
-/// A figure of a measurement.
+/// A metric of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Figure {
-    /// Good answers a second.
+    /// Successful responses per second.
     Throughput,
-    /// Half of all answers took at most this, in milliseconds.
+    /// Median latency in milliseconds.
     P50,
-    /// 99 of 100 did.
+    /// 99th percentile latency in milliseconds.
     P99,
-    /// CPU of all servers for each request, in microseconds.
+    /// CPU time per request across all servers, in microseconds.
     ServerCpu,
-    /// Syncs of all servers for each request.
+    /// Syncs per request across all servers.
     Syncs,
-    /// Bytes that all servers sent towards the disk for each request.
+    /// Bytes written to disk per request across all servers.
     Written,
 }
 
 impl Figure {
-    /// All that are compared.
+    /// Every metric that is compared.
     pub const ALL: [Self; 6] =
         [Self::Throughput, Self::P50, Self::P99, Self::ServerCpu, Self::Syncs, Self::Written];
 
-    /// For people.
+    /// Returns the label used in tables and charts.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -83,13 +80,13 @@ impl Figure {
         }
     }
 
-    /// Is more of it better?
+    /// Returns whether higher values are better.
     #[must_use]
     pub fn more_is_better(self) -> bool {
         self == Self::Throughput
     }
 
-    /// Its value; `None` if it was not measured.
+    /// Returns this metric's value in `cell`, or `None` if it was not measured.
     #[must_use]
     pub fn of(self, cell: &Cell) -> Option<f64> {
         match self {
@@ -103,27 +100,24 @@ impl Figure {
     }
 }
 
-/// The same figure of several repetitions.
+/// The distribution of one metric over several repetitions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// The one in the middle; of an even number, the mean of the two.
+    /// For an even count, the mean of the two middle values.
     pub median: f64,
-    /// The smallest.
     pub min: f64,
-    /// The largest.
     pub max: f64,
-    /// How many.
     pub count: usize,
 }
 
 impl Spread {
-    /// Of some measurements; `None` if none of them has the figure.
+    /// Summarises `figure` over `cells`. Returns `None` if no cell measured it.
     #[must_use]
     pub fn of(figure: Figure, cells: &[&Cell]) -> Option<Self> {
         Self::new(cells.iter().filter_map(|cell| figure.of(cell)).collect())
     }
 
-    /// Of these numbers; `None` of none.
+    /// Summarises `numbers`. Returns `None` if there are none.
     #[must_use]
     pub fn new(mut numbers: Vec<f64>) -> Option<Self> {
         numbers.sort_by(f64::total_cmp);
@@ -133,7 +127,7 @@ impl Spread {
         Some(Self { median, min, max, count })
     }
 
-    /// Such as `1.25 [1.20..1.31]`.
+    /// Formats the median and range, such as `1.25 [1.20..1.31]`.
     #[must_use]
     pub fn text(&self) -> String {
         let median = number(self.median);
@@ -144,7 +138,7 @@ impl Spread {
     }
 }
 
-/// With three digits that mean something, thousands apart.
+/// Formats a number with about three significant digits and thousands separators.
 #[must_use]
 pub fn number(number: f64) -> String {
     match number.abs() {

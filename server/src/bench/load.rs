@@ -1,7 +1,7 @@
-//! Puts a load on servers: threads of the load generator, their clients, and the window that counts.
+//! The load generator: its threads, their clients, and the measurement window.
 //!
-//! The load generator's clients run on threads of their own, each with a runtime for itself; nothing
-//! is shared between them on the way of a request but a few counters.
+//! Clients run on dedicated threads, each with its own runtime. On the request path, the threads
+//! share nothing but a few counters.
 mod arrivals;
 mod client_loop;
 mod window;
@@ -27,66 +27,62 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinSet, LocalSet};
 
-/// How long answers may take after the end of a measurement, before they are given up.
+/// How long to wait for outstanding responses after a measurement ends.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What clients write and read, the same for all measurements of a cluster.
+/// The data that clients read and write, shared by all measurements of a cluster.
 #[derive(Debug)]
 pub struct Data {
-    /// All keys of values.
     pub keys: Keys,
-    /// All accounts; as many.
+    /// As many accounts as there are keys.
     pub accounts: Accounts,
-    /// What values are made of.
     pub values: Values,
-    /// Number of the next write.
+    /// Id of the next write.
     pub next_write: AtomicU64,
-    /// Times count from here.
+    /// The instant that all times are relative to.
     pub origin: Instant,
 }
 
 impl Data {
-    /// Nanoseconds since the origin.
+    /// Returns the nanoseconds elapsed since the origin.
     #[must_use]
     pub fn now(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// A number for a write that no other one has.
+    /// Allocates a unique write id.
     pub fn write_number(&self) -> u64 {
         self.next_write.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// Where load goes, and from how much of the load generator.
+/// The servers to send load to, and the load generator's settings.
 #[derive(Clone, Debug)]
 pub struct Aim {
-    /// What to speak.
     pub protocol: Protocol,
     /// `host:port` of each server.
     pub addresses: Vec<String>,
-    /// Which of them leads which keys, for clients that go straight there.
+    /// The leader of each key, for clients that contact leaders directly.
     pub routes: Option<Arc<Routes>>,
-    /// Threads of the load generator.
+    /// Number of load generator threads.
     pub threads: usize,
-    /// gRPC connections, at most.
+    /// Maximum number of gRPC connections.
     pub grpc_connections: usize,
-    /// Where random numbers start from.
+    /// Seed for the random number generators.
     pub seed: u64,
 }
 
-/// A load that runs.
+/// A running load.
 #[derive(Debug)]
 pub struct Load {
-    /// Says what counts.
     pub window: Arc<Window>,
-    /// Of an open loop.
+    /// Set only for an open loop.
     pub arrivals: Option<Arc<Arrivals>>,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<(Recorder, Books)>>,
 }
 
-/// What each thread gets.
+/// One thread's share of the load.
 struct Share {
     aim: Aim,
     plan: CellPlan,
@@ -94,15 +90,15 @@ struct Share {
     window: Arc<Window>,
     arrivals: Option<Arc<Arrivals>>,
     stopped: watch::Receiver<bool>,
-    /// Numbers of its clients.
+    /// Indexes of this thread's clients.
     numbers: Vec<usize>,
 }
 
 impl Load {
-    /// Connects all clients, and lets them begin when all are connected.
+    /// Connects all clients, then starts the warm-up.
     ///
     /// # Errors
-    /// A server does not listen.
+    /// Fails if a server is unreachable.
     pub async fn start(aim: &Aim, plan: CellPlan, data: &Arc<Data>) -> Result<Self, CliError> {
         let (stop, stopped) = watch::channel(false);
         let window = Arc::new(Window::default());
@@ -130,7 +126,7 @@ impl Load {
             match told.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return Err(cannot_connect(&error.to_string())),
-                Err(_) => return Err(cannot_connect("a thread ended")),
+                Err(_) => return Err(cannot_connect("a thread exited")),
             }
         }
         load.window.set(Phase::WarmUp);
@@ -140,10 +136,10 @@ impl Load {
         Ok(load)
     }
 
-    /// Ends it and answers what was measured, and what was written.
+    /// Stops the load and returns the measurements and the record of writes.
     ///
     /// # Errors
-    /// A thread panicked.
+    /// Fails if a thread panicked.
     pub async fn stop(mut self) -> Result<(Recorder, Books), CliError> {
         self.end();
         let threads = std::mem::take(&mut self.threads);
@@ -170,7 +166,7 @@ impl Load {
     }
 }
 
-/// Threads end also if their load was dropped.
+/// Dropping a load also stops its threads.
 impl Drop for Load {
     fn drop(&mut self) {
         self.end();
@@ -197,7 +193,7 @@ fn run_thread(share: Share, tell: Connected) -> (Recorder, Books) {
     (measured.recorder, measured.books)
 }
 
-/// What the clients of a thread measured.
+/// The measurements of one thread's clients.
 #[derive(Default)]
 struct Measured {
     recorder: Recorder,

@@ -1,4 +1,4 @@
-//! What a result must say about the machine it was measured on, to be comparable.
+//! Details of the machine, recorded with each result so that results can be compared.
 use crate::clock::now;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -6,9 +6,9 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::process::Command;
 
-/// Syncs of a probe.
+/// Number of syncs per disk probe.
 const SYNCS: usize = 200;
-/// Bytes written in front of each.
+/// The block written before each sync.
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 
 /// The machine and the build.
@@ -16,22 +16,21 @@ const BLOCK: [u8; 4096] = [0x5a; 4096];
 pub struct Machine {
     /// CPUs that this process may use.
     pub cores: usize,
-    /// What the CPU calls itself.
+    /// CPU model name.
     pub cpu: String,
-    /// Bytes of memory.
     pub memory_bytes: u64,
-    /// Release of the Linux kernel.
+    /// Linux kernel release.
     pub kernel: String,
     /// Type of the file system that the servers write to.
     pub file_system: String,
     /// `dev` or `release`.
     pub build: String,
-    /// Commit of the sources in the present folder, with `+` if they were changed; empty if unknown.
+    /// Git commit of the current directory, with `+` if there are local changes; empty if unknown.
     pub commit: String,
 }
 
 impl Machine {
-    /// This one; the servers write below `folder`.
+    /// Describes this machine. `folder` is the directory that the servers write to.
     #[must_use]
     pub fn this(folder: &Path) -> Self {
         let info = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -55,7 +54,7 @@ fn cpu_model(info: &str) -> Option<String> {
     line.split_once(':').map(|(_, model)| model.trim().to_owned())
 }
 
-/// Type of the file system with the longest mount point above `folder`.
+/// Returns the file system type of the deepest mount point that contains `folder`.
 fn file_system(mounts: &str, folder: &Path) -> Option<String> {
     let folder = fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned());
     let mounts = mounts.lines().filter_map(|line| {
@@ -76,17 +75,17 @@ fn commit() -> Option<String> {
     Some(if changed { commit + "+" } else { commit })
 }
 
-/// The load of the last minute: programs that wanted a CPU or a disk, on average.
+/// Returns the one-minute load average, which counts tasks that need a CPU or a disk.
 #[must_use]
 pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0)
 }
 
-/// Microseconds that a sync of four overwritten KiB takes, half of the time at most.
+/// Returns the median time to overwrite and sync 4 KiB, in microseconds.
 ///
 /// # Errors
-/// `folder` cannot be written.
+/// Fails if `folder` is not writable.
 pub fn probe_sync_us(folder: &Path) -> io::Result<f64> {
     let mut file: File = tempfile::tempfile_in(folder)?;
     let mut latencies = Vec::with_capacity(SYNCS);
@@ -95,7 +94,7 @@ pub fn probe_sync_us(folder: &Path) -> io::Result<f64> {
         let started = now();
         file.write_all(&BLOCK)?;
         file.sync_data()?;
-        // The first one allocates the block.
+        // Skip the first round, which allocates the block.
         if round > 0 {
             latencies.push(started.elapsed());
         }

@@ -1,5 +1,5 @@
-//! A whole run: for each length of values and each repetition, each target in turn on a fresh
-//! cluster, all measurements one after the other.
+//! A complete run. For each value size, repetition and target, starts a fresh cluster and runs all
+//! measurements in sequence.
 use super::accounts::{Accounts, Pairing};
 use super::books::Books;
 use super::data::{Keys, Values};
@@ -20,26 +20,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// What keys begin with in a cluster that is not ours.
+/// Key prefix used in a cluster that the benchmark did not start.
 const PREFIX: &str = "bench-";
-/// Clients of the measurement of the load generator itself.
+/// Number of clients used to measure the load generator itself.
 const CEILING_CLIENTS: usize = 256;
 
-/// A run under way.
+/// A benchmark run in progress.
 pub struct Run<'a> {
-    /// The command line.
     pub args: &'a BenchRunArgs,
-    /// Address of a cluster that runs already.
+    /// Address of an already running cluster.
     pub url: &'a str,
-    /// What to do.
     pub options: Options,
 }
 
 impl Run<'_> {
-    /// Measures everything.
+    /// Runs all measurements.
     ///
     /// # Errors
-    /// Servers do not start or end early.
+    /// Fails if the servers do not start, or exit early.
     pub async fn all(&self) -> Result<RunResult, CliError> {
         let mut result = self.empty();
         let mut steps = Steps::new(self.count());
@@ -80,7 +78,7 @@ impl Run<'_> {
         measured + self.ceilings().len() * ceiling_cells().len()
     }
 
-    /// Those that `target` can do.
+    /// Returns the measurements that `target` supports.
     fn cells(&self, target: TargetName) -> Vec<CellPlan> {
         let cells = self.options.cells.iter();
         cells.filter(|plan| plan.workload.is_for(target)).copied().collect()
@@ -108,7 +106,7 @@ impl Run<'_> {
         self.args.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
-    /// One fresh cluster; answers also its version.
+    /// Runs one repetition on a fresh cluster. Also returns the server version.
     async fn repetition(
         &self,
         (target, number, value_bytes): (TargetName, u32, usize),
@@ -117,7 +115,7 @@ impl Run<'_> {
     ) -> Result<(Repetition, String), CliError> {
         let folder = folder(&self.parent())?;
         let disk_sync_us = machine::probe_sync_us(folder.path())
-            .map_err(|source| CliError::io("cannot write the folder for data", source))?;
+            .map_err(|source| CliError::io("cannot write to the data directory", source))?;
         let load_average = machine::load_average();
         steps.say(&format!("{} {number}, {value_bytes} B: starting", target.as_str()));
         let start = Start { args: self.args, url: self.url, folder: folder.path(), value_bytes };
@@ -177,7 +175,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Asked only if somebody wants to know.
+    /// Fetches the Regions, but only if routing or a workload needs them.
     async fn regions(
         &self,
         servers: &Servers,
@@ -241,14 +239,14 @@ impl Run<'_> {
     }
 }
 
-/// Transfers need accounts that lie so.
+/// Checks that each transfer workload has a suitable pair of accounts.
 fn lie_as_wanted(accounts: &Accounts, cells: &[CellPlan]) -> Result<(), CliError> {
     for plan in cells {
         if plan.workload.transfers().is_some_and(|kind| !accounts.have(kind.pairing)) {
             let workload = plan.workload.as_str();
-            let advice = "choose more --keys or --regions";
+            let advice = "increase --keys or --regions";
             return Err(CliError::Usage(format!(
-                "no two accounts lie as `{workload}` wants: {advice}"
+                "no two accounts are placed as `{workload}` requires: {advice}"
             )));
         }
     }
@@ -277,8 +275,8 @@ fn folder(parent: &Path) -> Result<tempfile::TempDir, CliError> {
     made.map_err(|source| CliError::io(format!("cannot write to {}", parent.display()), source))
 }
 
-/// What was typed, with the program's bare name and `~` for the home directory: folders of one
-/// machine tell nobody anything.
+/// Returns the command line without machine-specific paths: the bare program name, and `~` for the
+/// home directory.
 fn command_line() -> String {
     let rest: Vec<String> = std::env::args().skip(1).collect();
     let home = std::env::var("HOME").unwrap_or_default();

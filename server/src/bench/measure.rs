@@ -1,4 +1,4 @@
-//! One measurement: a load, the window that counts, and what the servers used in it.
+//! One measurement: runs a load and samples the servers' resource usage over the window.
 use super::books::Books;
 use super::load::{Aim, Data, Load};
 use super::options::{CellPlan, Options};
@@ -11,12 +11,12 @@ use crate::error::CliError;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked whether the last requests of an open loop are answered.
+/// How often to check whether the last open-loop requests have completed.
 const POLL: Duration = Duration::from_millis(10);
-/// How long it is waited for them at least.
+/// Lower bound on the timeout for the last open-loop requests.
 const LEAST_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the window saw.
+/// What was observed during the measurement window.
 struct Seen {
     seconds: f64,
     servers: Option<(Sample, Sample)>,
@@ -24,10 +24,10 @@ struct Seen {
     unanswered: u64,
 }
 
-/// Measures, and adds what was written to `books`.
+/// Runs one measurement and records its writes in `books`.
 ///
 /// # Errors
-/// The servers cannot be reached, or ended.
+/// Fails if the servers are unreachable or have exited.
 pub async fn measure(
     servers: &Servers,
     aim: &Aim,
@@ -61,7 +61,7 @@ async fn window(
     Ok(Seen { seconds, servers: before.zip(after), client, unanswered })
 }
 
-/// Waits for the answers of an open loop, as long again as was measured.
+/// Gives an open loop as long to drain as the measurement took. Returns how many requests remain.
 async fn unanswered(load: &Load, measured: Duration) -> u64 {
     let patience = measured.max(LEAST_PATIENCE);
     let Some(arrivals) = &load.arrivals else { return 0 };
@@ -72,7 +72,7 @@ async fn unanswered(load: &Load, measured: Duration) -> u64 {
     arrivals.open()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
+#[expect(clippy::cast_precision_loss, reason = "statistics need not be exact")]
 fn cell(plan: CellPlan, recorder: &Recorder, seen: &Seen) -> Cell {
     let good = recorder.operations - recorder.errors;
     let operations = recorder.operations;

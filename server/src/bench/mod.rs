@@ -1,25 +1,25 @@
-//! `troupe bench`: how fast, and at what cost, beside another system in the same run.
+//! `troupe bench`: measures speed and resource cost, side by side with another system.
 //!
 //! ```text
-//! matrix ── target/ ── starts servers on a fresh folder, ends them
-//!    │ ──── fill ───── writes all keys before, reads some back after
-//!    └ ──── measure ── warm-up, window, what the servers used in it (process)
+//! matrix ── target/ ── starts servers in a fresh directory and stops them
+//!    │ ──── fill ───── preloads all keys, verifies a sample afterwards
+//!    └ ──── measure ── warm-up, window, the servers' resource usage (process)
 //!              └ load/ ── threads, clients (client: http | etcd), open loop (schedule)
-//!                            └ recorder, books: latencies; which writes may be a key's last
+//!                            └ recorder, books: latencies; possible final values of each key
 //! ```
 //!
 //! | file | subject |
 //! |---|---|
 //! | `options.rs` | what a run measures, in which order |
 //! | `data.rs`, `ledger.rs`, `accounts.rs`, `books.rs`, `recorder.rs`, `schedule.rs` | pure parts |
-//! | `machine.rs`, `result.rs` | what is written down, and about which machine |
+//! | `machine.rs`, `result.rs` | the result file, and details of the machine |
 //! | `routes.rs` | which server leads which keys |
-//! | `table.rs`, `progress.rs` | for people |
-//! | `groups.rs`, `compare.rs`, `report/` | equal measurements together; two results; a page of one |
+//! | `table.rs`, `progress.rs` | terminal output |
+//! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
 //! | `echo/` | the server that the load generator is measured against |
 //!
-//! The load generator, the servers and the echo are processes of their own. How to read the figures:
-//! `docs/benchmarks/README.md`.
+//! The load generator, the servers and the echo server are separate processes. See
+//! `docs/benchmarks/README.md` for how to read the results.
 mod accounts;
 mod books;
 mod client;
@@ -57,13 +57,13 @@ use options::Options;
 use result::RunResult;
 use std::process::ExitCode;
 
-/// A load average above it disturbs what is measured.
+/// A load average above this distorts the measurements.
 const BUSY: f64 = 0.5;
 
-/// Does what the command line says.
+/// Runs a `troupe bench` subcommand.
 ///
 /// # Errors
-/// Servers do not start, files cannot be read or written, or a signal came.
+/// Fails if servers do not start, a file cannot be read or written, or a signal arrives.
 pub fn run(client: &ClientArgs, args: &BenchArgs) -> Result<ExitCode, CliError> {
     match &args.command {
         BenchCommand::Run(run) => in_runtime(run_matrix(client, run)),
@@ -88,7 +88,7 @@ async fn run_matrix(client: &ClientArgs, args: &BenchRunArgs) -> Result<ExitCode
     check(args)?;
     warn(args);
     let run = Run { args, url: client.url(), options: Options::new(args) };
-    // What was started is ended when this future is dropped.
+    // Dropping this future stops everything that it started.
     let result = tokio::select! {
         result = run.all() => result?,
         exit = crate::scenario::stopped() => return Err(CliError::Signal(exit?)),
@@ -103,26 +103,26 @@ async fn run_matrix(client: &ClientArgs, args: &BenchRunArgs) -> Result<ExitCode
 fn check(args: &BenchRunArgs) -> Result<(), CliError> {
     if args.value_bytes.iter().any(|&bytes| bytes < data::STAMP_BYTES) {
         let least = data::STAMP_BYTES;
-        return Err(CliError::Usage(format!("--value-bytes: at least {least}")));
+        return Err(CliError::Usage(format!("--value-bytes must be at least {least}")));
     }
     if args.targets.contains(&TargetName::Etcd) && !target::etcd_is_installed() {
         let advice = "install it (Debian, Ubuntu: sudo apt-get install etcd-server), or leave it \
                       out with --targets troupe";
-        return Err(CliError::NotFound(format!("there is no `etcd` on the PATH: {advice}")));
+        return Err(CliError::NotFound(format!("`etcd` is not on the PATH: {advice}")));
     }
     if args.clients.contains(&0) {
-        return Err(CliError::Usage("--clients: at least 1".to_owned()));
+        return Err(CliError::Usage("--clients must be at least 1".to_owned()));
     }
     Ok(())
 }
 
-/// What would make figures worthless, or worth less.
+/// Warns about conditions that would distort the results.
 fn warn(args: &BenchRunArgs) {
     let folder = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let machine = machine::Machine::this(&folder);
     if machine.file_system == "tmpfs" {
         let folder = folder.display();
-        eprintln!("troupe: {folder} is in memory, where syncs cost nothing; choose a disk: --dir");
+        eprintln!("troupe: {folder} is in memory, where syncs are free; choose a disk with --dir");
     }
     let load = machine::load_average();
     if load > BUSY {
@@ -131,7 +131,7 @@ fn warn(args: &BenchRunArgs) {
 }
 
 fn print(result: &RunResult, format: OutputFormat) -> Result<(), CliError> {
-    let json = || serde_json::to_value(result).expect("invariant: strings and numbers");
+    let json = || serde_json::to_value(result).expect("invariant: a result serialises to JSON");
     match format {
         OutputFormat::Table => write_stdout(table::table(result).as_bytes()),
         OutputFormat::Json => write_line(&format!("{:#}", json())),

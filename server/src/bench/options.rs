@@ -5,26 +5,26 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// What is measured.
+/// The system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TargetName {
-    /// Three processes of this program, started anew
+    /// A fresh three-process Troupe cluster
     Troupe,
-    /// Three processes of etcd, started anew
+    /// A fresh three-process etcd cluster
     Etcd,
-    /// The cluster at --url, as it is
+    /// The existing cluster at --url
     Running,
-    /// A server that answers HTTP at once: the load generator's own ceiling.
+    /// An HTTP server that responds immediately, to measure the load generator's ceiling.
     #[value(skip)]
     EchoHttp,
-    /// The same for gRPC.
+    /// The gRPC equivalent of `EchoHttp`.
     #[value(skip)]
     EchoGrpc,
 }
 
 impl TargetName {
-    /// As in results and tables.
+    /// Returns the name used in results and tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -37,18 +37,18 @@ impl TargetName {
     }
 }
 
-/// Which server a client asks.
+/// How clients choose a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Route {
-    /// Each client has one server, evenly spread, whoever leads
+    /// Spread clients evenly over the servers, regardless of which one leads
     #[default]
     Any,
-    /// The one that led the key when the measurements began
+    /// Send each request to the server that led its key when the measurements began
     Leader,
 }
 
-/// What clients do.
+/// The operations that clients perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -56,50 +56,49 @@ pub enum Workload {
     Put,
     /// Read random keys, linearizably
     Get,
-    /// Each of these half of the time, at random
+    /// Mix puts and gets at random, half each
     Mixed,
-    /// Overwrite random keys of the transactional space
+    /// Overwrite random keys in the transactional space
     KvPut,
-    /// Read random keys of the transactional space, linearizably
+    /// Read random keys in the transactional space, linearizably
     KvGet,
-    /// Move an amount between two random accounts, as one transaction
+    /// Transfer an amount between two random accounts in one transaction
     Transfer,
-    /// The same, on the condition that the first account has the amount
+    /// Transfer only if the source account has sufficient funds
     TransferIf,
-    /// Transfers within a Region, which commit in one phase (Troupe)
+    /// Transfer within a Region, with one-phase commit (Troupe only)
     OnePhase,
-    /// The same transfers, forced to commit in two phases (Troupe)
+    /// Transfer within a Region, forcing two-phase commit (Troupe only)
     NearTwoPhase,
-    /// Transfers between two Regions, which commit asynchronously (Troupe)
+    /// Transfer between two Regions, with async commit (Troupe only)
     Async,
-    /// The same transfers, forced to commit in two phases (Troupe)
+    /// Transfer between two Regions, forcing two-phase commit (Troupe only)
     TwoPhase,
 }
 
 /// What a workload reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
-    /// Values of the raw space; at etcd, its only one.
+    /// Values in the raw space, or in etcd's only key space.
     Raw,
-    /// Values of the transactional space.
+    /// Values in the transactional space.
     Kv,
-    /// Balances of accounts, in the transactional space.
+    /// Account balances in the transactional space.
     Accounts,
 }
 
-/// Transfers that a workload makes.
+/// The kind of transfer that a workload performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferKind {
-    /// Between which accounts.
     pub pairing: Pairing,
-    /// On the condition that the amount is there?
+    /// Whether the transfer requires sufficient funds.
     pub conditional: bool,
-    /// Commit in two phases, even where less would do?
+    /// Whether to force two-phase commit even when a faster path is available.
     pub two_phase: bool,
 }
 
 impl Workload {
-    /// As in results and tables.
+    /// Returns the name used in results and tables.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -117,7 +116,7 @@ impl Workload {
         }
     }
 
-    /// What it reads and writes.
+    /// Returns the space that the workload reads and writes.
     #[must_use]
     pub fn space(self) -> Space {
         match self {
@@ -132,7 +131,7 @@ impl Workload {
         }
     }
 
-    /// The transfers that it makes, if these are what it makes.
+    /// Returns the kind of transfer, or `None` if this is not a transfer workload.
     #[must_use]
     pub fn transfers(self) -> Option<TransferKind> {
         let kind = |pairing, two_phase| {
@@ -148,7 +147,7 @@ impl Workload {
         }
     }
 
-    /// Can `target` do it? What tells Regions or spaces apart is only for Troupe.
+    /// Returns whether `target` supports the workload. Only Troupe has Regions and two spaces.
     #[must_use]
     pub fn is_for(self, target: TargetName) -> bool {
         match target {
@@ -161,37 +160,36 @@ impl Workload {
     }
 }
 
-/// One measurement to make.
+/// The plan for one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CellPlan {
-    /// What clients do.
     pub workload: Workload,
-    /// How many of them.
     pub clients: usize,
-    /// Requests a second in an open loop; `None`: each client sends the next one when it has its answer.
+    /// Requests per second in an open loop. With `None`, each client waits for a response before
+    /// sending its next request.
     pub rate: Option<u32>,
 }
 
-/// A run, as the command line wants it.
+/// The settings of a run, resolved from the command line.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What is measured; in each repetition one after the other.
+    /// The systems to measure, in turn within each repetition.
     pub targets: Vec<TargetName>,
-    /// Measurements with each fresh cluster, in this order.
+    /// The measurements to run on each fresh cluster, in order.
     pub cells: Vec<CellPlan>,
-    /// Lengths of values; each has clusters of its own.
+    /// Value sizes; each gets its own clusters.
     pub value_bytes: Vec<usize>,
-    /// Clusters of each target and length.
+    /// Number of clusters per target and value size.
     pub repetitions: u32,
-    /// Different keys.
+    /// Number of distinct keys.
     pub keys: u32,
-    /// In front of each measurement, not counted.
+    /// Unmeasured time before each measurement.
     pub warm_up: Duration,
-    /// Of each measurement.
+    /// Length of each measurement.
     pub duration: Duration,
 }
 
-/// A minute's worth of each.
+/// The `--quick` defaults are sized to take about a minute.
 const QUICK_CLIENTS: &[usize] = &[1, 256];
 const CLIENTS: &[usize] = &[1, 64, 256];
 const QUICK_WORKLOADS: &[Workload] = &[Workload::Put, Workload::Get];
@@ -200,7 +198,7 @@ const QUICK_VALUES: &[usize] = &[256];
 const VALUES: &[usize] = &[256, 1024];
 
 impl Options {
-    /// What `args` say, with defaults for the rest.
+    /// Builds the options from `args`, filling in defaults.
     #[must_use]
     pub fn new(args: &BenchRunArgs) -> Self {
         let quick = args.quick;
@@ -226,7 +224,7 @@ fn chosen<T: Clone>(given: &[T], otherwise: &[T]) -> Vec<T> {
     if given.is_empty() { otherwise.to_vec() } else { given.to_vec() }
 }
 
-/// Closed loops with few clients first; open loops have as many clients as the largest closed one.
+/// Plans the closed loops first, then the open loops, which use the largest client count.
 fn cells(
     clients: &[usize],
     workloads: &[Workload],

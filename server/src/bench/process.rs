@@ -1,36 +1,36 @@
-//! What the kernel says about processes: CPU time, memory; and about the disk under a folder.
+//! Kernel statistics: CPU time and memory of processes, and writes to a directory's disk.
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Microseconds of a tick in `/proc/PID/stat`: Linux shows 100 a second to programs, always.
+/// Length of a tick in `/proc/PID/stat`. Linux always reports 100 per second to user space.
 const TICK_US: u64 = 10_000;
-/// The unit of a block device's `stat`, whatever its sectors are.
+/// The unit of a block device's `stat`, regardless of its real sector size.
 const SECTOR_BYTES: u64 = 512;
 
-/// Use of the machine by some processes since each started.
+/// Resource usage of one or more processes since they started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Microseconds of CPU outside the kernel.
+    /// CPU time in user space.
     pub user_us: u64,
-    /// Microseconds of CPU inside the kernel.
+    /// CPU time in the kernel.
     pub system_us: u64,
-    /// Times that threads which still run were taken off a CPU.
+    /// Context switches of the threads that are still alive.
     pub context_switches: u64,
-    /// Bytes of memory in use now.
+    /// Current resident memory.
     pub memory_bytes: u64,
 }
 
 impl Usage {
-    /// Of one process.
+    /// Reads the usage of one process.
     ///
     /// # Errors
-    /// It is gone, or belongs to somebody else.
+    /// Fails if the process has exited or belongs to another user.
     pub fn of(pid: u32) -> io::Result<Self> {
         let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}"));
-        let unreadable = || io::Error::other(format!("/proc/{pid} is not understood"));
+        let unreadable = || io::Error::other(format!("cannot parse /proc/{pid}"));
         let (user, system) = cpu_ticks(&read("stat")?).ok_or_else(unreadable)?;
         let memory = field(&read("status")?, "VmRSS:").ok_or_else(unreadable)?;
         Ok(Self {
@@ -41,10 +41,10 @@ impl Usage {
         })
     }
 
-    /// Of several processes together.
+    /// Sums the usage of several processes.
     ///
     /// # Errors
-    /// As for [`Usage::of`].
+    /// Fails as [`Usage::of`] does.
     pub fn of_all(pids: &[u32]) -> io::Result<Self> {
         pids.iter().try_fold(Self::default(), |sum, &pid| Ok(sum.plus(Self::of(pid)?)))
     }
@@ -58,7 +58,7 @@ impl Usage {
         }
     }
 
-    /// What was used since `before`; memory as it is now.
+    /// Returns the usage since `before`. Memory keeps its current value.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self {
@@ -73,7 +73,7 @@ impl Usage {
 fn context_switches(pid: u32) -> u64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let of_thread = |thread: fs::DirEntry| {
-        // A thread that ended meanwhile counts no more.
+        // A thread that has just exited counts as zero.
         let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
         field(&status, "voluntary_ctxt_switches:").unwrap_or(0)
             + field(&status, "nonvoluntary_ctxt_switches:").unwrap_or(0)
@@ -81,15 +81,15 @@ fn context_switches(pid: u32) -> u64 {
     threads.map(of_thread).sum()
 }
 
-/// The disk under a folder, as the kernel counts it.
+/// The kernel's counters for the disk that holds a directory.
 ///
-/// `write_bytes` of `/proc/PID/io` would tell processes apart, but counts whole folios of the page cache
-/// when a few bytes of one are written: with large folios a hundred times what goes to the disk.
+/// `write_bytes` in `/proc/PID/io` is per process, but it counts a whole page cache folio for a
+/// write of a few bytes. With large folios, that overstates disk writes a hundredfold.
 #[derive(Clone, Debug)]
 pub struct Disk(PathBuf);
 
 impl Disk {
-    /// Under `folder`; `None` if it has none of its own, such as a folder in memory.
+    /// Finds the disk that holds `folder`. Returns `None` if there is none, as with tmpfs.
     pub fn under(folder: &Path) -> Option<Self> {
         let device = fs::metadata(folder).ok()?.dev();
         let (major, minor) = (libc::major(device), libc::minor(device));
@@ -97,26 +97,26 @@ impl Disk {
         disk.written_bytes().map(|_| disk)
     }
 
-    /// Bytes written since the machine started, by anybody.
+    /// Returns the bytes written by all processes since boot.
     pub fn written_bytes(&self) -> Option<u64> {
         sectors_written(&fs::read_to_string(&self.0).ok()?).map(|sectors| sectors * SECTOR_BYTES)
     }
 }
 
-/// In the text of a block device's `stat`.
+/// Parses the number of sectors written from a block device's `stat`.
 fn sectors_written(stat: &str) -> Option<u64> {
     stat.split_whitespace().nth(6)?.parse().ok()
 }
 
-/// User and system ticks in the text of `/proc/PID/stat`. The program's name, in parentheses, may
-/// hold anything.
+/// Parses user and system ticks from `/proc/PID/stat`. The parenthesised program name may contain
+/// any character.
 fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut fields = behind_name.split_whitespace().skip(11);
     Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 
-/// The number behind a name at the start of a line.
+/// Parses the number on the line that starts with `name`.
 pub(super) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()

@@ -1,9 +1,9 @@
-//! How far a run is: a bar on a terminal, otherwise a line for each measurement. On stderr.
+//! Reports progress on stderr: a bar on a terminal, otherwise one line per measurement.
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// Measurements of a run, as they are made.
+/// Tracks progress through the measurements of a run.
 pub struct Steps {
     bar: Option<ProgressBar>,
     count: usize,
@@ -11,7 +11,7 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// None of `count` is done.
+    /// Starts tracking `count` measurements.
     #[must_use]
     pub fn new(count: usize) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
@@ -27,14 +27,14 @@ impl Steps {
         Self { bar, count, done: 0 }
     }
 
-    /// This is done now.
+    /// Shows the current activity.
     pub fn say(&self, what: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(what.to_owned());
         }
     }
 
-    /// A measurement is done, with this figure.
+    /// Counts a finished measurement and prints its summary.
     pub fn done(&mut self, what: &str) {
         self.done += 1;
         match &self.bar {
@@ -46,7 +46,7 @@ impl Steps {
         }
     }
 
-    /// All are done.
+    /// Clears the progress bar.
     pub fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();

@@ -2,59 +2,54 @@
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Latencies above it count as it.
+/// Longer latencies are clamped to this.
 const LONGEST_NS: u64 = 120_000_000_000;
 
-/// What clients measured.
+/// Accumulates the latencies and errors that clients observe.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     latency: Histogram<u64>,
-    /// Requests answered in the window, with or without error.
+    /// Requests completed in the window, including failed ones.
     pub operations: u64,
-    /// Those of them that failed.
+    /// How many of `operations` failed.
     pub errors: u64,
-    /// What the first failed one said.
+    /// The message of the first error.
     pub first_error: Option<String>,
 }
 
 /// Latencies in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
-    /// Arithmetic mean.
     pub mean: f64,
-    /// Half of all took at most this.
     pub p50: f64,
-    /// 95 of 100.
     pub p95: f64,
-    /// 99 of 100.
     pub p99: f64,
-    /// 999 of 1000.
+    /// The 99.9th percentile.
     pub p999: f64,
-    /// The longest.
     pub max: f64,
 }
 
 impl Default for Recorder {
     fn default() -> Self {
         let latency = Histogram::new_with_bounds(1, LONGEST_NS, 3);
-        let latency = latency.expect("invariant: the bounds are good for three digits");
+        let latency = latency.expect("invariant: the bounds support three significant digits");
         Self { latency, operations: 0, errors: 0, first_error: None }
     }
 }
 
 impl Recorder {
-    /// A request took so long.
+    /// Records the latency of a request.
     pub fn took(&mut self, nanoseconds: u64) {
         self.latency.saturating_record(nanoseconds.clamp(1, LONGEST_NS));
     }
 
-    /// A request failed.
+    /// Records a failed request.
     pub fn failed(&mut self, why: impl FnOnce() -> String) {
         self.errors += 1;
         self.first_error.get_or_insert_with(why);
     }
 
-    /// Adds what other clients measured.
+    /// Merges in the measurements of other clients.
     pub fn merge(&mut self, other: &Self) {
         self.latency.add(&other.latency).expect("invariant: equal bounds");
         self.operations += other.operations;
@@ -64,7 +59,7 @@ impl Recorder {
         }
     }
 
-    /// The figures.
+    /// Summarises the recorded latencies.
     #[must_use]
     pub fn latency(&self) -> Latency {
         let at = |quantile| microseconds(self.latency.value_at_quantile(quantile));
@@ -82,7 +77,7 @@ impl Recorder {
     }
 }
 
-/// With one digit behind the point: three digits are what the histogram keeps.
+/// Converts to microseconds with one decimal; the histogram keeps only three significant digits.
 #[expect(clippy::cast_precision_loss, reason = "two minutes in nanoseconds fit")]
 fn microseconds(nanoseconds: u64) -> f64 {
     (nanoseconds as f64 / 100.0).round() / 10.0

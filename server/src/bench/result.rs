@@ -1,4 +1,4 @@
-//! The file that a run writes. Documented for readers in `docs/benchmarks/README.md`.
+//! The result file of a run. The format is documented in `docs/benchmarks/README.md`.
 use super::client::Protocol;
 use super::machine::Machine;
 use super::options::{Route, TargetName, Workload};
@@ -8,60 +8,55 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What `schema` says in a file that this build can read.
+/// The `schema` value that this build reads and writes.
 pub const SCHEMA: &str = "troupe-bench/1";
-/// A repetition with more errors than this share of its requests tells nothing.
+/// A repetition is void if more than this fraction of its requests fail.
 const ERRORS_TOLERATED: f64 = 0.001;
 
-/// A run.
+/// The settings and measurements of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunResult {
     /// [`SCHEMA`].
     pub schema: String,
-    /// Seconds since 1970 at its start.
+    /// Start time, in seconds since the Unix epoch.
     pub started: u64,
     /// The command line.
     pub command: String,
-    /// Where.
     pub machine: Machine,
-    /// Versions of what was measured, by target.
+    /// The version of each target.
     pub versions: BTreeMap<String, String>,
-    /// Different keys.
+    /// Number of distinct keys.
     pub keys: u32,
-    /// Regions that Troupe's key space was cut into.
+    /// Number of Regions in each of Troupe's key spaces.
     pub regions: u32,
-    /// Which server clients asked.
     #[serde(default)]
     pub route: Route,
-    /// Seconds before each measurement that do not count.
+    /// Unmeasured time before each measurement.
     pub warm_up_seconds: f64,
-    /// Measurements of the load generator itself, against servers that answer at once.
+    /// Measurements of the load generator itself, against the echo servers.
     pub ceilings: Vec<Repetition>,
-    /// Everything that was measured, in the order in which it was.
+    /// In the order they were run.
     pub repetitions: Vec<Repetition>,
 }
 
-/// One fresh cluster of one target, and all that was measured with it.
+/// All measurements taken on one fresh cluster of one target.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Repetition {
-    /// Which.
     pub target: TargetName,
-    /// What it was spoken to in.
     pub protocol: Protocol,
-    /// From 1.
+    /// Starts at 1.
     pub number: u32,
-    /// Bytes of each value.
     pub value_bytes: usize,
-    /// Why it does not count; absent if it does.
+    /// Why the repetition is invalid; absent if it is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub void: Option<String>,
-    /// A sync of the disk just before, at the median.
+    /// Median disk sync latency just before the repetition.
     pub disk_sync_us: f64,
-    /// Load average just before.
+    /// Load average just before the repetition.
     pub load_average: f64,
-    /// Keys that were read back at the end.
+    /// Number of keys read back at the end.
     pub verified: u32,
-    /// Those of them whose value was not one of their last acknowledged writes.
+    /// Number of verified keys whose value was not one of their last acknowledged writes.
     pub wrong: u32,
     /// The measurements.
     pub cells: Vec<Cell>,
@@ -70,56 +65,53 @@ pub struct Repetition {
 /// One measurement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cell {
-    /// What clients did.
     pub workload: Workload,
-    /// How many of them.
     pub clients: usize,
-    /// Requests meant to start a second; absent in a closed loop.
+    /// Scheduled requests per second; absent in a closed loop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
-    /// How long was measured.
+    /// Length of the measurement window.
     pub seconds: f64,
-    /// Requests answered in that time.
+    /// Requests completed in the window.
     pub operations: u64,
-    /// Those of them that failed.
+    /// How many of `operations` failed.
     pub errors: u64,
-    /// What the first of these said.
+    /// The message of the first error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_error: Option<String>,
-    /// Requests of an open loop that were due and were not answered soon after the end.
+    /// Open-loop requests that were due but had not completed shortly after the window closed.
     pub unanswered: u64,
-    /// Good answers a second.
+    /// Successful responses per second.
     pub ops_per_second: f64,
-    /// Of good answers.
+    /// Covers successful responses only.
     pub latency_us: Latency,
-    /// All servers together; absent if their processes are not known.
+    /// Combined usage of all servers; absent if their process ids are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub servers: Option<PerOperation>,
-    /// CPU of the load generator for each request, in microseconds.
+    /// The load generator's CPU time per request.
     pub client_cpu_us: f64,
 }
 
-/// What all servers together used for each request.
+/// Resource usage per request, summed over all servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PerOperation {
-    /// Microseconds of CPU.
+    /// User and kernel CPU time.
     pub cpu_us: f64,
-    /// That part of it that was spent in the kernel.
+    /// The part of `cpu_us` spent in the kernel.
     pub system_us: f64,
-    /// Syncs of logs and, at etcd, of its database; absent if the servers do not tell.
+    /// Log syncs, plus database syncs for etcd; absent if the servers do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncs: Option<f64>,
-    /// Bytes that went to the disk, the file system's own included; absent if the kernel does not tell.
+    /// Bytes written to disk, including file system overhead; absent if unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written_bytes: Option<f64>,
-    /// Context switches.
     pub context_switches: f64,
-    /// Bytes of memory in use at the end: of all servers, not for each request.
+    /// Total memory of all servers at the end; not per request.
     pub memory_bytes: u64,
 }
 
 impl Repetition {
-    /// Marks it void if there is a reason.
+    /// Marks the repetition void if verification failed or there were too many errors.
     pub fn judge(&mut self) {
         let operations: u64 = self.cells.iter().map(|cell| cell.operations).sum();
         let errors: u64 = self.cells.iter().map(|cell| cell.errors).sum();
@@ -135,38 +127,35 @@ impl Repetition {
     }
 }
 
-/// `part` for each of `whole`; 0 of nothing.
+/// Returns `part / whole`, or 0 if `whole` is 0.
 #[must_use]
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
+#[expect(clippy::cast_precision_loss, reason = "statistics need not be exact")]
 pub fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
 impl RunResult {
-    /// Reads a file that a run wrote.
+    /// Reads a result file.
     ///
     /// # Errors
-    /// It cannot be read, or is something else.
+    /// Fails if the file cannot be read or does not match [`SCHEMA`].
     pub fn read(path: &Path) -> Result<Self, CliError> {
         let name = path.display();
         let text = std::fs::read_to_string(path)
             .map_err(|source| CliError::io(format!("cannot read {name}"), source))?;
         let result: Self = serde_json::from_str(&text)
-            .map_err(|error| CliError::Failed(format!("{name} is no result: {error}")))?;
+            .map_err(|error| CliError::Failed(format!("{name} is not a result file: {error}")))?;
         if result.schema != SCHEMA {
             let found = result.schema;
-            return Err(CliError::Failed(format!("{name} is `{found}`, not `{SCHEMA}`")));
+            return Err(CliError::Failed(format!("{name} has schema `{found}`, not `{SCHEMA}`")));
         }
         Ok(result)
     }
 
-    /// Writes it as a file, all at once.
-    ///
-    /// # Errors
-    /// It cannot be written.
+    /// Writes the result file atomically.
     pub fn write(&self, path: &Path) -> Result<(), CliError> {
         let failed = |source| CliError::io(format!("cannot write {}", path.display()), source);
-        let text = serde_json::to_string_pretty(self).expect("invariant: strings and numbers");
+        let text = serde_json::to_string_pretty(self).expect("invariant: a result serialises");
         let aside = path.with_extension("new");
         std::fs::write(&aside, text + "\n").map_err(failed)?;
         std::fs::rename(&aside, path).map_err(failed)

@@ -1,5 +1,5 @@
-//! Regions and who leads them: for clients that go straight there, and for transfers that stay in a
-//! Region or do not.
+//! Regions and their leaders. Used to send requests straight to leaders, and to pick transfers
+//! within or across Regions.
 use super::data::Keys;
 use super::options::{Space, TargetName};
 use super::target::{Servers, counter};
@@ -10,18 +10,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_types::key::{raw_key, txn_key};
 
-/// Regions of a page of the list.
+/// Page size for listing Regions.
 const PAGE: u32 = 1000;
-/// How often it is looked, while some Region's leader is not yet known.
+/// How many times to poll while some Region has no known leader.
 const TRIES: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The first key of each Region and the server that leads it, in the order of keys.
+/// The start key of each Region and the server that leads it, in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Regions(Vec<(Vec<u8>, u16)>);
 
 impl Regions {
-    /// The number of the Region of each key, from 0.
+    /// Returns the zero-based Region index of each key.
     #[must_use]
     pub fn of(&self, space: Space, keys: &Keys) -> Vec<u32> {
         let region = |number| {
@@ -30,7 +30,7 @@ impl Regions {
                 Space::Kv | Space::Accounts => txn_key(0, keys.get(number)),
             };
             let behind = self.0.partition_point(|(start, _)| start[..] <= stored[..]);
-            u32::try_from(behind.saturating_sub(1)).expect("invariant: a list of Regions is short")
+            u32::try_from(behind.saturating_sub(1)).expect("invariant: a Region index fits in u32")
         };
         (0..keys.count()).map(region).collect()
     }
@@ -41,7 +41,7 @@ impl Regions {
     }
 }
 
-/// For each key, the number of the server that leads it.
+/// For each key, the index of the server that leads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Routes {
     raw: Vec<u16>,
@@ -50,7 +50,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Where keys and accounts lead to.
+    /// Maps every key and account to its leader.
     #[must_use]
     pub fn new(regions: &Regions, keys: &Keys, accounts: &Keys) -> Self {
         Self {
@@ -60,7 +60,7 @@ impl Routes {
         }
     }
 
-    /// The server for a key.
+    /// Returns the index of the server that leads `key`.
     #[must_use]
     pub fn server(&self, space: Space, key: u32) -> usize {
         let servers = match space {
@@ -121,10 +121,10 @@ struct Node {
     http: String,
 }
 
-/// Regions of Troupe's `servers`.
+/// Fetches the Regions of a Troupe cluster.
 ///
 /// # Errors
-/// Placement does not answer, or some Region has no leader for long.
+/// Fails if PD does not respond or a Region stays without a leader.
 pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
     let base = servers.addresses.first().cloned().unwrap_or_default();
     let by_store = servers_by_store(servers, &base).await?;
@@ -134,7 +134,7 @@ pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(CliError::TooSlow("some Region has no leader".to_owned()))
+    Err(CliError::TooSlow("at least one Region still has no leader".to_owned()))
 }
 
 async fn servers_by_store(servers: &Servers, base: &str) -> Result<BTreeMap<u64, u16>, CliError> {
@@ -152,7 +152,7 @@ async fn servers_by_store(servers: &Servers, base: &str) -> Result<BTreeMap<u64,
     Ok(by_store)
 }
 
-/// `None` if the leader of some Region is not known.
+/// Lists each Region's start key and leader, or returns `None` if any leader is unknown.
 async fn region_starts(
     base: &str,
     by_store: &BTreeMap<u64, u16>,
@@ -176,13 +176,13 @@ fn start_bytes(start: &Start) -> Result<Vec<u8>, CliError> {
     let Start { hex } = start;
     let digits = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
     let bytes = (0..hex.len()).step_by(2).map(digits).collect::<Option<Vec<u8>>>();
-    bytes.ok_or_else(|| CliError::BadAnswer(format!("`{hex}` is no key")))
+    bytes.ok_or_else(|| CliError::BadAnswer(format!("`{hex}` is not a hexadecimal key")))
 }
 
-/// The address of the one that leads etcd.
+/// Returns the address of etcd's leader.
 ///
 /// # Errors
-/// None of them says that it does.
+/// Fails if no node reports that it is the leader.
 pub async fn of_etcd(servers: &Servers) -> Result<String, CliError> {
     for address in &servers.addresses {
         let answer =
@@ -192,7 +192,7 @@ pub async fn of_etcd(servers: &Servers) -> Result<String, CliError> {
             return Ok(address.clone());
         }
     }
-    Err(CliError::Failed(format!("no node of {} leads", TargetName::Etcd.as_str())))
+    Err(CliError::Failed(format!("{} has no leader", TargetName::Etcd.as_str())))
 }
 
 async fn get<T: DeserializeOwned>(base: &str, path: &str) -> Result<T, CliError> {
@@ -203,7 +203,7 @@ async fn get<T: DeserializeOwned>(base: &str, path: &str) -> Result<T, CliError>
 
 fn unreachable(error: reqwest::Error) -> CliError {
     CliError::Transport {
-        what: "the cluster does not say who leads".to_owned(),
+        what: "cannot query the cluster for its leaders".to_owned(),
         reason: error.to_string(),
         outcome_unknown: false,
     }

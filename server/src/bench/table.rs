@@ -1,4 +1,4 @@
-//! Figures of a run as a table for people.
+//! Formats the results of a run as a human-readable table.
 use super::result::{Cell, Repetition, RunResult};
 use comfy_table::{CellAlignment, Table, presets};
 
@@ -19,7 +19,7 @@ const HEADER: [&str; 14] = [
     "MiB",
 ];
 
-/// All measurements, one a line.
+/// Renders all measurements, one per line.
 #[must_use]
 pub fn table(result: &RunResult) -> String {
     let mut table = Table::new();

@@ -1,4 +1,4 @@
-//! The data directories of a node: opening them, and who their Stores are.
+//! Opens a node's data directories, and reads and writes the identities of their Stores.
 use super::options;
 use super::{BootError, identity};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use troupe_storage::raft_log::engine::EngineRaftLog;
 use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent, read_store_ident};
 use troupe_types::codec;
 
-/// One opened data directory, and whose it is if that is known.
+/// An open data directory, with its Store's identity if it has one.
 pub(super) struct Disk {
     pub disks: StoreDisks,
     pub ident: Option<StoreIdent>,
@@ -21,17 +21,17 @@ pub(super) struct Disk {
     pub may_have_served: bool,
 }
 
-/// Folder of RocksDB in a data directory.
+/// The RocksDB subdirectory of a data directory.
 pub(super) const DATABASE: &str = "kv";
 const RAFT_LOG: &str = "raft";
 
-/// Folder of a Store's snapshots.
+/// Returns a Store's snapshot directory.
 pub(super) fn snapshot_folder(folder: &Path) -> PathBuf {
     folder.join("snap")
 }
 
-/// Opens all data directories. A node that died of its disks three times in ten minutes does not
-/// start again by itself.
+/// Opens all data directories. After three fatal failures in ten minutes, a node does not start
+/// until an operator intervenes.
 pub(super) fn open(config: &Config, env: &Env) -> Result<Vec<Disk>, BootError> {
     let folders: Vec<PathBuf> = config.node.data.clone();
     for folder in &folders {
@@ -49,7 +49,7 @@ fn check_marks(folder: &Path, env: &Env) -> Result<(), BootError> {
     let ends = failure::read_marks(folder)
         .map_err(|source| BootError::Folder { folder: folder.to_owned(), source })?;
     if let Some(last) = ends.last() {
-        tracing::warn!(reason = %last.reason, at = %last.at, "an earlier run was ended by a failure");
+        tracing::warn!(reason = %last.reason, at = %last.at, "a previous run ended in a fatal failure");
     }
     if failure::may_serve(&ends, env.clock.unix()) {
         Ok(())
@@ -58,7 +58,8 @@ fn check_marks(folder: &Path, env: &Env) -> Result<(), BootError> {
     }
 }
 
-/// Refuses a directory whose database or Raft log is missing or empty: opening it would create an empty one.
+/// Rejects a directory whose database or Raft log is missing or empty, because opening it would
+/// create an empty one.
 fn check_complete(folder: &Path) -> Result<(), BootError> {
     let holds_a_file = |path: &Path| {
         let entries = std::fs::read_dir(path).into_iter().flatten();
@@ -92,7 +93,7 @@ fn open_one(config: &Config, folder: &Path) -> Result<Disk, BootError> {
     Ok(Disk { disks, ident, may_have_served })
 }
 
-/// Writes who a Store is, for ever.
+/// Durably writes a Store's identity.
 pub(super) fn write_ident(engine: &dyn KvEngine, ident: &StoreIdent) -> Result<(), BootError> {
     let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(ident).into());
     Ok(engine.write(WriteBatch { changes: vec![put] }, Durability::Synced)?)

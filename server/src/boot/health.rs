@@ -1,4 +1,4 @@
-//! Is the node ready, and what are its figures?
+//! Readiness checks and metrics of a node.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,26 +10,26 @@ use troupe_http_api::{ReadyChecks, Sample, SampleKind};
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{KeyRange, Peer, PeerRole, SYSTEM_REGION, UnixMillis};
 
-/// What a node has reached on its way to being ready.
+/// A node's progress towards readiness.
 #[derive(Default)]
 pub(super) struct Progress {
     pub registered: AtomicBool,
     pub bootstrapped: AtomicBool,
-    /// PD has as many replicas as it shall have, or as there are nodes.
+    /// PD has its configured number of replicas, or one per node if that is fewer.
     pub safe: AtomicBool,
     /// Every Region was seen with a leader.
     pub led: AtomicBool,
     pub stopping: AtomicBool,
 }
 
-/// Regions whose leaders are waited for; also the most that PD returns at once.
+/// Number of Regions whose leaders are awaited; also the most that PD returns per request.
 const FIRST_REGIONS: u32 = 1000;
 
-/// Time between two questions to PD while the node is not ready.
+/// Interval between queries to PD while the node is not ready.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Does PD survive the loss of a node, as far as the cluster has nodes for it? Until then the
-/// cluster is still being founded.
+/// Returns whether PD is as replicated as the number of nodes allows. Until it is, the cluster is
+/// still being created.
 async fn pd_is_replicated(env: &Env, pd: &Arc<dyn PdCaller>) -> bool {
     let deadline = env.now().after(Duration::from_secs(5));
     let view = pd.call(PdRequest::Cluster, deadline).await;
@@ -43,7 +43,7 @@ async fn pd_is_replicated(env: &Env, pd: &Arc<dyn PdCaller>) -> bool {
     voters >= wanted
 }
 
-/// Registers with PD, then waits until the first Regions are made and lead.
+/// Registers with PD, then waits until the initial Regions have leaders and PD is replicated.
 pub(super) async fn become_ready(
     env: Env,
     pd: Arc<dyn PdCaller>,
@@ -82,7 +82,7 @@ pub(super) async fn become_ready(
     tracing::info!("this node is a member of its cluster");
 }
 
-/// Checks of `/readyz`.
+/// Returns the checks for `/readyz`.
 pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyChecks {
     Arc::new(move || {
         let holds = |flag: &AtomicBool, why: &str| {
@@ -93,7 +93,7 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
         });
         let regions = match leaderless.count() {
             0 => Ok(()),
-            count => Err(format!("{count} replicas know no leader of their Region yet")),
+            count => Err(format!("{count} replicas do not know their Region's leader yet")),
         };
         let stopping = progress.stopping.load(Ordering::Relaxed);
         vec![
@@ -110,11 +110,11 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
             ),
             (
                 "leaders".to_owned(),
-                holds(&progress.led, "PD has not seen a leader of each Region yet"),
+                holds(&progress.led, "PD has not seen a leader for every Region yet"),
             ),
             (
                 "replicated-placement-driver".to_owned(),
-                holds(&progress.safe, "PD is being copied to further nodes"),
+                holds(&progress.safe, "PD is still being replicated to other nodes"),
             ),
             ("regions".to_owned(), regions),
             (
@@ -125,25 +125,25 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
     })
 }
 
-/// Figures of the collector: of its newest round, if this node has led PD.
+/// Returns the metrics of the latest GC round, which are set only if this node has led PD.
 fn collection(collector: &GcHandle) -> Vec<Sample> {
     let round = collector.round();
     let seconds = |at: UnixMillis| at.get() / 1000;
     let rows = [
-        ("troupe_gc_rounds", "Rounds of collection that this node began.", round.number),
+        ("troupe_gc_rounds", "GC rounds started by this node.", round.number),
         (
             "troupe_gc_safe_point_seconds",
-            "Time of the safe point of the newest round of this node, since 1970.",
+            "Safe point of this node's latest GC round, as Unix time.",
             round.safe_point.physical_ms() / 1000,
         ),
         (
             "troupe_gc_finished_seconds",
-            "When a round of this node last came to its end, since 1970.",
+            "When this node last finished a GC round, as Unix time.",
             round.finished_at.map(seconds).unwrap_or_default(),
         ),
         (
             "troupe_gc_failed",
-            "Did the last round of this node fail?",
+            "Whether this node's last GC round failed.",
             u64::from(round.last_error.is_some()),
         ),
     ];
@@ -165,7 +165,7 @@ fn sample(
     Sample { name, help, kind, labels: vec![("store", store.to_owned())], value }
 }
 
-/// Figures of the Stores for `/metrics`.
+/// Returns the GC and Store metrics for `/metrics`.
 pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample> {
     let mut samples = collection(collector);
     for store in stores.iter() {
@@ -193,24 +193,24 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
                 log.batches,
             ),
             (("troupe_applied_commands_total", "Write commands applied.", counter), commands),
-            (("troupe_apply_batches_total", "Write batches of the engine.", counter), batches),
+            (("troupe_apply_batches_total", "Batches written to the engine.", counter), batches),
             (("troupe_reads_total", "Reads served.", counter), reads),
             (
-                ("troupe_collected_records_total", "Old versions collected.", counter),
+                ("troupe_collected_records_total", "Old versions garbage-collected.", counter),
                 store.garbage.records.load(Ordering::Relaxed),
             ),
             (
-                ("troupe_collections_total", "Runs of collection.", counter),
+                ("troupe_collections_total", "Garbage collection runs.", counter),
                 store.garbage.runs.load(Ordering::Relaxed),
             ),
-            (("troupe_replicas", "Replicas that take messages.", gauge), peers.len() as u64),
+            (("troupe_replicas", "Replicas that accept messages.", gauge), peers.len() as u64),
             (("troupe_leaders", "Replicas that lead with a valid lease.", gauge), leaders),
         ];
         samples.extend(rows.into_iter().map(|(meta, value)| sample(&id, meta, value)));
         for (name, value) in store.health.load().iter() {
             let mut one = sample(
                 &id,
-                ("troupe_engine", "Figures of the key-value engine, by property.", gauge),
+                ("troupe_engine", "Key-value engine statistics, by property.", gauge),
                 *value,
             );
             one.labels.push(("property", (*name).to_owned()));

@@ -1,21 +1,21 @@
-//! Who a node is: found on its disks, given by a cluster that it joins, or made with a new cluster.
+//! A node's identity: read from disk, assigned by the cluster it joins, or created with a cluster.
 //!
-//! The first start of a node writes in this order, each step synced. If it is interrupted, the next start
-//! does all of it again:
+//! A node's first start writes the following, in order, syncing each step. If it is interrupted,
+//! the next start repeats all steps:
 //!
-//! | step | founding | joining |
+//! | step | creating a cluster | joining a cluster |
 //! |---|---|---|
-//! | 1 | a random number in the file `identity` of each directory | the same |
-//! | 2 | the first replica of Region 1, in the first directory | PD gives the ids of node and Stores |
-//! | 3 | the ids, into each directory; the first directory comes last | the same |
-//! | 4 | the word `member`, into the file `identity` of each directory | the same |
+//! | 1 | a random number in each directory's `identity` file | same |
+//! | 2 | the first replica of Region 1, in the first directory | PD assigns node and Store ids |
+//! | 3 | the ids in each directory, the first directory last | same |
+//! | 4 | the word `member` in each directory's `identity` file | same |
 //!
-//! So a node is complete when its first directory has ids. Without them, the file `identity` tells an
-//! interrupted first start from a new directory that was given to an old node.
+//! A node is therefore complete once its first directory has ids. Without them, the `identity` file
+//! distinguishes an interrupted first start from a new directory added to an existing node.
 //!
-//! No replica runs before step 4 is done. So a directory with this word, but without database or Raft log, has
-//! lost them. Its node must not start: its replicas would come back under their old ids, without their votes and
-//! entries, and could help to lose acknowledged writes.
+//! No replica runs before step 4 is done, so a directory marked `member` with no database or Raft
+//! log has lost data. Its node must not start: the replicas would come back under their old ids
+//! without their votes and entries, which could lose acknowledged writes.
 use super::BootError;
 use super::disks::{self, DATABASE, Disk};
 use std::path::{Path, PathBuf};
@@ -32,19 +32,19 @@ use troupe_types::{
     ClusterId, KeyRange, NodeId, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId,
 };
 
-/// Time that a new node tries to join before it gives up.
+/// How long a new node keeps trying to join.
 const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 
-/// Who the node is.
+/// A node's identity within its cluster.
 pub(super) struct Membership {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub idents: Vec<StoreIdent>,
-    /// Nodes and Stores, as far as known.
+    /// The known nodes and their Stores.
     pub directory: Vec<(NodeInfo, Vec<StoreId>)>,
 }
 
-/// How this node looks to others; its id is 0 until it has one.
+/// Describes this node to others. `id` is 0 until one is assigned.
 pub(super) fn node_info(config: &Config, id: NodeId) -> NodeInfo {
     NodeInfo {
         id,
@@ -54,7 +54,7 @@ pub(super) fn node_info(config: &Config, id: NodeId) -> NodeInfo {
     }
 }
 
-/// Who the disks say that the node is; `None` if its first start is still to come, or was interrupted.
+/// Reads the node's identity from disk. Returns `None` if its first start has not completed.
 pub(super) fn from_disks(disks: &[Disk]) -> Result<Option<Membership>, BootError> {
     if let Some(lost) = disks.iter().find(|disk| disk.ident.is_none() && has_served(disk)) {
         return Err(BootError::LostData { folder: lost.disks.folder.join(DATABASE) });
@@ -83,12 +83,12 @@ fn is_interrupted(disks: &[Disk]) -> bool {
         && disks.iter().all(|disk| identity_file(&disk.disks.folder).exists() && !has_served(disk))
 }
 
-/// Nodes of earlier builds have no word `member`, but a Raft log.
+/// Also checks the Raft log, because earlier builds did not write the `member` mark.
 fn has_served(disk: &Disk) -> bool {
     disk.may_have_served || !disk.disks.log.regions().is_empty()
 }
 
-/// Founds a cluster: the first replica of the system Region is made on the first Store.
+/// Creates a cluster, with the system Region's first replica on the first Store.
 pub(super) fn found(env: &Env, disks: &[Disk]) -> Result<Membership, BootError> {
     let node = NodeId(1);
     if disks.iter().any(|disk| disk.ident.as_ref().is_some_and(|ident| ident.node != node)) {
@@ -111,7 +111,7 @@ pub(super) fn found(env: &Env, disks: &[Disk]) -> Result<Membership, BootError> 
     Ok(Membership { cluster, node, idents, directory: Vec::new() })
 }
 
-/// Writes who the Stores are, the first one last: see the module.
+/// Writes the Store identities, the first directory's last (step 3 in the module docs).
 fn write_idents(
     disks: &[Disk],
     (cluster, node): (ClusterId, NodeId),
@@ -128,7 +128,7 @@ fn write_idents(
     Ok(idents)
 }
 
-/// What PD writes first, on the node that founded the cluster; it is harmless later.
+/// Returns PD's initial state on the node that created the cluster. Harmless on later starts.
 pub(super) fn bootstrap_plan(config: &Config, membership: &Membership) -> Option<BootstrapPlan> {
     if membership.node != NodeId(1) {
         return None;
@@ -148,13 +148,13 @@ pub(super) fn bootstrap_plan(config: &Config, membership: &Membership) -> Option
     })
 }
 
-/// Labels of the node's Stores.
+/// Returns the labels of the node's Stores.
 pub(super) fn labels(config: &Config) -> Vec<(String, String)> {
     config.node.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Asks the cluster behind `config.cluster.join` for ids. A node that is interrupted gets the same ids when
-/// it asks again: PD knows its directories by their `identity`.
+/// Requests ids from the cluster at `config.cluster.join`. An interrupted node gets the same ids on
+/// its next attempt, because PD recognises its directories by their `identity`.
 pub(super) async fn join(
     config: &Config,
     parts: PdClientParts,
@@ -185,7 +185,7 @@ pub(super) async fn join(
                         let idents = write_idents(disks, (cluster, node), ids)?;
                         return Ok(Membership { cluster, node, idents, directory });
                     }
-                    Ok(other) => last = format!("PD answers {other:?}"),
+                    Ok(other) => last = format!("unexpected reply from PD: {other:?}"),
                     Err(troupe_types::pd::PdError::Refused { code, detail }) => {
                         return Err(BootError::JoinRefused { code: code.as_str(), detail });
                     }
@@ -194,17 +194,17 @@ pub(super) async fn join(
             }
             Err(why) => last = why,
         }
-        tracing::info!(why = %last, "the cluster has not accepted this node yet; trying again");
+        tracing::info!(why = %last, "the cluster has not accepted this node yet; retrying");
         env.spawner.sleep(Duration::from_millis(500)).await;
     }
     Err(BootError::JoinFailed { addresses: config.cluster.join.join(", "), last })
 }
 
-/// A cluster that was half founded here must not live on inside another one.
+/// Rejects directories with a half-created cluster, whose state must not leak into another one.
 fn check_not_founding(disks: &[Disk]) -> Result<(), BootError> {
     let Some(first) = disks.first() else { return Ok(()) };
     match read_replica_state(&*first.disks.engine, SYSTEM_REGION)? {
-        Some(_) => Err(BootError::Interrupted { was: "founding", again: "without --join" }),
+        Some(_) => Err(BootError::Interrupted { was: "creating", again: "without --join" }),
         None => Ok(()),
     }
 }
@@ -213,10 +213,10 @@ fn identity_file(folder: &Path) -> PathBuf {
     folder.join("identity")
 }
 
-/// Follows the number in the file `identity` once replicas may have run.
+/// Follows the number in the `identity` file once replicas may have run.
 const SERVED_MARK: &str = " member";
 
-/// Has a replica in the data directory `folder` ever been allowed to run?
+/// Returns whether replicas have ever been allowed to run in the data directory `folder`.
 pub(super) fn may_have_served(folder: &Path) -> Result<bool, BootError> {
     match std::fs::read_to_string(identity_file(folder)) {
         Ok(text) => Ok(text.trim_end().ends_with(SERVED_MARK)),
@@ -225,7 +225,7 @@ pub(super) fn may_have_served(folder: &Path) -> Result<bool, BootError> {
     }
 }
 
-/// Step 4 of the module: from here on a missing database or Raft log is a lost one.
+/// Step 4 in the module docs. From here on, a missing database or Raft log means data loss.
 pub(super) fn mark_as_served(disks: &[Disk], idents: &[StoreIdent]) -> Result<(), BootError> {
     for (disk, ident) in disks.iter().zip(idents).filter(|(disk, _)| !disk.may_have_served) {
         write_identity(&disk.disks.folder, &format!("{}{SERVED_MARK}", ident.identity))?;
@@ -233,7 +233,7 @@ pub(super) fn mark_as_served(disks: &[Disk], idents: &[StoreIdent]) -> Result<()
     Ok(())
 }
 
-/// Renamed into place: an interrupted write must not pass for a damaged number.
+/// Replaces the `identity` file by renaming, so an interrupted write cannot corrupt the number.
 fn write_identity(folder: &Path, text: &str) -> Result<(), BootError> {
     let path = identity_file(folder);
     let aside = path.with_extension("new");
@@ -244,7 +244,7 @@ fn write_identity(folder: &Path, text: &str) -> Result<(), BootError> {
     written.map_err(|source| BootError::Folder { folder: path, source })
 }
 
-/// Random numbers that stay with the disks, written before they are told to anybody.
+/// Returns each directory's random identity. New ones are made durable before they are used.
 fn identities(env: &Env, disks: &[Disk]) -> Result<Vec<u64>, BootError> {
     let mut rng = env.rngs.rng("identity");
     let one = |disk: &Disk| {
@@ -263,7 +263,7 @@ fn identities(env: &Env, disks: &[Disk]) -> Result<Vec<u64>, BootError> {
     disks.iter().map(&mut one).collect()
 }
 
-/// gRPC addresses of the cluster, told by any node's `GET /v1/cluster`.
+/// Fetches the cluster's gRPC addresses from any node's `GET /v1/cluster`.
 async fn grpc_addresses(http: &[String]) -> Result<Vec<String>, String> {
     let client = reqwest::Client::builder()
         .timeout(Duration::from_secs(3))
@@ -275,7 +275,7 @@ async fn grpc_addresses(http: &[String]) -> Result<Vec<String>, String> {
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         match ask_cluster(&client, &base).await {
             Ok(addresses) if !addresses.is_empty() => return Ok(addresses),
-            Ok(_) => last = format!("{base} knows no nodes"),
+            Ok(_) => last = format!("{base} reported no nodes"),
             Err(why) => last = format!("{base}: {why}"),
         }
     }
@@ -291,15 +291,15 @@ async fn ask_cluster(client: &reqwest::Client, base: &str) -> Result<Vec<String>
     Ok(nodes.iter().filter_map(|node| node["grpc"].as_str().map(str::to_owned)).collect())
 }
 
-/// Nodes and Stores as PD tells them.
+/// Nodes and their Stores, as reported by PD.
 type DirectoryList = Vec<(NodeInfo, Vec<StoreId>)>;
 
 fn directory_file(folder: &Path) -> PathBuf {
     folder.join("nodes.json")
 }
 
-/// The cluster's nodes as this node last knew them. Without it, nodes that all start again at once
-/// would not find each other: PD tells where they are, and PD itself is spread over them.
+/// Loads the last known list of nodes. Without it, nodes could not find each other after a full
+/// restart: PD has their addresses, but PD itself runs on those nodes.
 pub(super) fn remembered_directory(disks: &[Disk]) -> DirectoryList {
     let Some(first) = disks.first() else { return Vec::new() };
     let Ok(text) = std::fs::read_to_string(directory_file(&first.disks.folder)) else {
@@ -311,7 +311,7 @@ pub(super) fn remembered_directory(disks: &[Disk]) -> DirectoryList {
     })
 }
 
-/// Keeps the directory in the first data directory, whenever it changes.
+/// Saves the list of nodes to the first data directory whenever it changes.
 pub(super) async fn remember_directory(env: Env, folder: PathBuf, shared: SharedDirectory) {
     let mut written = None;
     loop {
@@ -331,7 +331,7 @@ pub(super) async fn remember_directory(env: Env, folder: PathBuf, shared: Shared
     }
 }
 
-/// gRPC addresses of the cluster that a node without directory was told to join.
+/// Returns the gRPC addresses of the cluster in `cluster.join`, for a node with no saved list.
 pub(super) async fn known_addresses(config: &Config) -> Vec<String> {
     if config.cluster.join.is_empty() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Parts of a node that need each other: each is given a place that is filled when the other stands.
+//! Late-bound handles that break dependency cycles between a node's components during startup.
 use futures::future::BoxFuture;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -11,13 +11,13 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::{Moment, RegionError, StoreId, Timestamp, TraceTags};
 
-/// PD of this node, once it runs. Until then another node leads.
+/// This node's PD. Until it starts, calls fail with `NotLeader`.
 #[derive(Clone, Default)]
 pub(super) struct LatePd(Arc<OnceLock<PdHandle>>);
 
 impl LatePd {
     pub(super) fn fill(&self, pd: PdHandle) {
-        // It is filled once, by the one start of the node.
+        // A node starts only once, so the cell is always empty here.
         let _ = self.0.set(pd);
     }
 }
@@ -35,7 +35,7 @@ impl LocalPd for LatePd {
     }
 }
 
-/// The Stores of this node, once they run. Until then nothing is served.
+/// This node's Stores. Until they start, nothing is served.
 #[derive(Clone, Default)]
 pub(super) struct LateStores(Arc<OnceLock<LocalStores>>);
 

@@ -1,18 +1,18 @@
 //! Starts and runs a node in this process.
 //!
 //! ```text
-//! disks ─► who am I? (disk, join, or a new cluster) ─► network ─► Stores ─► PD ─► gRPC ─► HTTP
+//! disks ─► identity (disk, join, or a new cluster) ─► network ─► Stores ─► PD ─► gRPC ─► HTTP
 //! ```
-//! Stopped in reverse: HTTP takes nothing new, leaders move away, actors end.
+//! Shutdown runs in reverse: HTTP stops accepting requests, leaders are transferred, actors stop.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`node`] | the parts in order |
+//! | [`node`] | startup and shutdown order |
 //! | `disks.rs` | data directories |
-//! | `identity.rs` | founding and joining a cluster |
-//! | `late.rs` | parts that need each other |
-//! | `health.rs` | readiness and figures |
-//! | `options.rs` | the configuration for each part |
+//! | `identity.rs` | creating and joining a cluster |
+//! | `late.rs` | components that depend on each other |
+//! | `health.rs` | readiness and metrics |
+//! | `options.rs` | each component's options |
 mod disks;
 mod health;
 mod identity;
@@ -33,22 +33,20 @@ use troupe_config::Config;
 use troupe_storage::error::with_causes;
 use troupe_storage::{StorageError, failure};
 
-/// Time for a graceful stop.
+/// Timeout for a graceful shutdown.
 pub const STOP_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     /// A data directory cannot be used.
     #[error("cannot use {}: {source}", folder.display())]
     Folder {
-        /// Which.
         folder: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The engine or the log does not open.
+    /// The engine or the Raft log failed to open.
     #[error("cannot open the data directory {}: {}", folder.display(), with_causes(source))]
     Unopened {
         /// One of the node's data directories.
@@ -57,64 +55,57 @@ pub enum BootError {
         #[source]
         source: StorageError,
     },
-    /// The engine or the log fails after that.
+    /// The engine or the Raft log failed after opening.
     #[error("cannot read or write the data directories: {}", with_causes(.0))]
     Storage(#[from] StorageError),
-    /// An address cannot be listened on.
+    /// An address cannot be bound.
     #[error("cannot listen on {address}: {source}; choose another with --http or --grpc")]
     Listen {
-        /// Which.
         address: String,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// The network does not start.
-    #[error("the network does not start: {0}")]
+    /// The network runtime or a server failed to start.
+    #[error("cannot start networking: {0}")]
     Network(#[source] std::io::Error),
-    /// Some directories belong to a cluster, some are new.
+    /// Some directories belong to a cluster while others are new.
     #[error(
         "a new data directory was added to a node that already belongs to a cluster: use it for a new node instead"
     )]
     NewDirectoryOfOldNode,
     /// The database or the Raft log of a node that has served is gone.
     #[error(
-        "{} is missing or empty, but this node has served before: mount it or put it back as it was; if it is lost, \
-         remove the Stores of this node from the cluster and start a new node with empty data directories",
+        "{} is missing or empty, but this node has served before: mount it or put it back unchanged; if it is lost, \
+         remove this node's Stores from the cluster and start a new node with empty data directories",
         folder.display()
     )]
     LostData {
-        /// The folder of the database or of the log.
+        /// The directory of the database or the Raft log.
         folder: PathBuf,
     },
-    /// The first start of the node was cut short, and this one would go another way.
+    /// The first start was interrupted, and this start disagrees on whether to create or join.
     #[error(
-        "this node was interrupted while {was} a cluster: start it again {again}, or empty its data directories"
+        "this node was interrupted while {was} a cluster: restart it {again}, or empty its data directories"
     )]
     Interrupted {
-        /// What it was doing.
+        /// What the first start was doing.
         was: &'static str,
-        /// How to go on.
+        /// How to restart the node.
         again: &'static str,
     },
-    /// Directories of different nodes.
     #[error("the data directories belong to different nodes")]
     MixedDirectories,
-    /// The file with the identity of a directory is damaged.
-    #[error("{} does not hold a number: remove the data directory of this node that never joined", path.display())]
-    BadIdentity {
-        /// Which file.
-        path: PathBuf,
-    },
-    /// The cluster refuses the node.
-    #[error("the cluster refuses this node: {code}: {detail}")]
+    /// A directory's `identity` file is corrupt.
+    #[error("{} does not contain a number: this node never joined, so remove its data directory", path.display())]
+    BadIdentity { path: PathBuf },
+    /// PD rejected the request to join.
+    #[error("the cluster rejected this node: {code}: {detail}")]
     JoinRefused {
         /// Stable code.
         code: &'static str,
-        /// For people.
         detail: String,
     },
-    /// No node of the cluster answers.
+    /// No node in the cluster responded in time.
     #[error(
         "cannot join the cluster through {addresses}: {last}; are these HTTP addresses of running nodes?"
     )]
@@ -124,15 +115,15 @@ pub enum BootError {
         /// Last failure.
         last: String,
     },
-    /// The node died of its disks again and again.
-    #[error("this node died three times within ten minutes: look at {}, fix the cause, then remove that file", mark.display())]
+    /// The node has had repeated fatal failures.
+    #[error("this node crashed three times within ten minutes: read {}, fix the cause, then remove that file", mark.display())]
     DiesAgainAndAgain {
-        /// The file with the reasons.
+        /// The file that records the reasons.
         mark: PathBuf,
     },
 }
 
-/// Runs a node until it is told to stop. `config` is valid and logs are set up.
+/// Runs a node until it receives a stop signal. `config` must be valid and logging set up.
 #[must_use]
 pub fn run(config: Config) -> ExitCode {
     failure::install_panic_hook(|_| {});
@@ -146,10 +137,10 @@ pub fn run(config: Config) -> ExitCode {
         let forget = clear_marks_when_healthy(marks, node.env.clone());
         actix_rt::spawn(forget);
         until_told_to_stop().await;
-        tracing::info!("stopping: handing over leadership (repeat the signal to force)");
+        tracing::info!("stopping: transferring leadership (repeat the signal to force)");
         tokio::select! {
             () = node.stop(STOP_PATIENCE) => {}
-            () = until_told_to_stop() => tracing::warn!("forced"),
+            () = until_told_to_stop() => tracing::warn!("forcing shutdown"),
         }
         Ok::<(), BootError>(())
     });
@@ -176,26 +167,26 @@ pub fn run(config: Config) -> ExitCode {
     }
 }
 
-/// A node that has run for as long as fatal ends count has left them behind.
+/// Clears the record of earlier fatal failures once the node has run for a full failure window.
 async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
     env.spawner.sleep(Duration::from_millis(failure::WINDOW_MS)).await;
     if let Some(folder) = folder
         && let Err(error) = failure::clear_marks(&folder)
     {
-        tracing::warn!(%error, "the mark of earlier failures stays");
+        tracing::warn!(%error, "cannot clear the record of earlier failures");
     }
 }
 
-/// The environment of one node of this process.
+/// Creates the environment for one node in this process.
 #[must_use]
 pub fn environment(config: &Config) -> Env {
     real_env(options::cells(config), config.actors.trace_spans)
 }
 
-/// Binds both addresses of `config`.
+/// Binds the HTTP and gRPC addresses in `config`.
 ///
 /// # Errors
-/// An address is taken or does not exist.
+/// Fails if an address is in use or does not exist.
 pub fn listen(config: &Config) -> Result<Listeners, BootError> {
     let bind = |address: &str| {
         TcpListener::bind(address)
@@ -217,7 +208,7 @@ pub(crate) async fn until_told_to_stop() {
             }
         }
         (Err(error), _) | (_, Err(error)) => {
-            tracing::error!(%error, "signals cannot be received; stop the process by kill -9");
+            tracing::error!(%error, "cannot install signal handlers; stop the process with kill -9");
             std::future::pending::<()>().await;
         }
     }

@@ -1,4 +1,4 @@
-//! One node: its parts, started in order and stopped in reverse.
+//! A node's components, started in order and stopped in reverse.
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::{LatePd, LateStores};
@@ -30,21 +30,18 @@ use troupe_pd_actor::{PdHandle, PdParts};
 use troupe_storage::region_state::StoreIdent;
 use troupe_types::pd::PdRequest;
 
-/// Sockets that a node listens on, bound by the caller so that a busy port is seen early.
+/// A node's listening sockets. The caller binds them, so that a port conflict is detected early.
 pub struct Listeners {
-    /// JSON API.
+    /// Serves the JSON API.
     pub http: TcpListener,
-    /// Other nodes.
+    /// Serves other nodes.
     pub grpc: TcpListener,
 }
 
 /// A running node. Lives on the arbiter that started it.
 pub struct Node {
-    /// Its environment.
     pub env: Env,
-    /// Its Stores.
     pub stores: LocalStores,
-    /// Its commands.
     pub service: KvService,
     progress: Arc<health::Progress>,
     http: HttpServer,
@@ -57,7 +54,7 @@ pub struct Node {
     _sessions: Option<Arc<Sessions>>,
 }
 
-/// What the network and the Stores share while a node starts.
+/// State shared by the network and the Stores during startup.
 struct Wiring {
     env: Env,
     config: Arc<Config>,
@@ -135,7 +132,7 @@ impl Wiring {
         let folder = disks::snapshot_folder(&disk.disks.folder);
         let found = find_replicas(&*engine)?;
         let left_over = snapshot::folders::left_over(&folder, &*engine)?;
-        // In the background, one after the other: freeing space is throttled per thread.
+        // Remove them on a single background thread, because deletion is throttled per thread.
         self.env.spawner.worker("discard", 1).run(Box::new(move || {
             left_over.iter().for_each(|folder| snapshot::folders::remove(folder));
         }));
@@ -181,7 +178,8 @@ impl Wiring {
     }
 }
 
-/// Starts what holds interactive transactions, unless the node has no Store to name it in their ids.
+/// Starts the interactive transaction service. Returns `None` if the node has no Store, because
+/// transaction ids identify their node by one.
 fn start_sessions(
     service: &KvService,
     stores: &LocalStores,
@@ -196,11 +194,8 @@ fn start_sessions(
 }
 
 impl Node {
-    /// Starts a node on the arbiter of the caller. Returns when it listens; `/readyz` tells when it
-    /// serves.
-    ///
-    /// # Errors
-    /// [`BootError`] says what to do.
+    /// Starts a node on the caller's arbiter. Returns once the node is listening; `/readyz` reports
+    /// when it is ready.
     pub async fn start(
         env: Env,
         config: Arc<Config>,
@@ -314,7 +309,7 @@ impl Node {
         })
     }
 
-    /// Stops the node: it takes no new requests, hands its leaders over, then ends its actors.
+    /// Stops accepting requests, transfers leadership away, then stops the node's actors.
     pub async fn stop(self, patience: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
         let stopping: Vec<_> = self

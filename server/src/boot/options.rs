@@ -1,4 +1,4 @@
-//! The configuration, translated for each part of a node.
+//! Translates the configuration into each component's options.
 use std::time::Duration;
 use troupe_actors::env::CellOptions;
 use troupe_actors::gc::{GcOptions, SWEEP_ROWS};
@@ -35,8 +35,8 @@ pub(super) fn sessions(config: &Config) -> SessionOptions {
     }
 }
 
-/// Entries that a Region keeps after a snapshot for its receiver. While 20 MB/s are written this leaves seven
-/// minutes for a snapshot of 4 GiB to be made, sent and installed.
+/// Bytes of log that a Region keeps so that a snapshot's receiver can catch up. At 20 MB/s of
+/// writes, this allows seven minutes to create, send and install a 4 GiB snapshot.
 const LOG_AFTER_SNAPSHOT: u64 = 8 << 30;
 
 fn core(config: &Config) -> CoreOptions {

@@ -1,4 +1,4 @@
-//! `troupe bench`: how fast, beside another system, in the same run.
+//! Arguments of `troupe bench`.
 use crate::bench::{Route, TargetName, Workload};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -7,56 +7,56 @@ use std::time::Duration;
 /// Measure speed and cost, and compare them with etcd.
 #[derive(Debug, Args)]
 pub struct BenchArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: BenchCommand,
 }
 
-/// What to do with measurements.
+/// Run, compare and report on benchmarks.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Start clusters, measure them, and write the figures to a file
+    /// Start clusters, benchmark them, and write the results to a file
     Run(Box<BenchRunArgs>),
-    /// Compare two results; fails if something became worse beyond noise
+    /// Compare two results, and fail if a metric has regressed beyond noise
     Compare {
-        /// The earlier result
+        /// Baseline result file
         before: PathBuf,
-        /// The later one
+        /// Result file to compare with the baseline
         after: PathBuf,
     },
     /// Write a report with tables and charts
     Report {
-        /// The result
+        /// Result file
         result: PathBuf,
-        /// Folder for the page, its pictures, and a copy of the result
+        /// Directory for the report, its charts and a copy of the result
         #[arg(long, value_name = "DIR", default_value = "docs/benchmarks")]
         out: PathBuf,
     },
-    /// Answer requests at once: what the load generator is measured against
+    /// Run an echo server for measuring the load generator itself
     #[command(hide = true)]
     Echo {
-        /// What to speak.
+        /// Protocol to serve
         #[arg(long, value_enum)]
         protocol: EchoProtocol,
-        /// Bytes of each value that is read
+        /// Size of the values returned by reads, in bytes
         #[arg(long, default_value_t = 256)]
         value_bytes: usize,
     },
 }
 
-/// What an echo server speaks.
+/// The protocol of an echo server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum EchoProtocol {
-    /// As Troupe's JSON API.
+    /// Imitate Troupe's JSON API
     Http,
-    /// As etcd's key-value service.
+    /// Imitate etcd's key-value service
     Grpc,
 }
 
-/// Start clusters, measure them, and write the figures to a file.
+/// Start clusters, benchmark them, and write the results to a file.
 #[derive(Clone, Debug, Args)]
 pub struct BenchRunArgs {
-    /// Systems to measure, one after the other
+    /// Systems to measure, in order
     #[arg(long, value_enum, value_delimiter = ',', default_value = "troupe,etcd")]
     pub targets: Vec<TargetName>,
     /// Run for about a minute, with fewer clients, sizes and repetitions
@@ -65,16 +65,16 @@ pub struct BenchRunArgs {
     /// Number of concurrent clients [default: 1,64,256; quick: 1,256]
     #[arg(long, value_delimiter = ',')]
     pub clients: Vec<usize>,
-    /// What clients do [default: put,get,mixed; quick: put,get]
+    /// Workloads to run [default: put,get,mixed; quick: put,get]
     #[arg(long, value_enum, value_delimiter = ',')]
     pub workloads: Vec<Workload>,
-    /// Bytes of each value [default: 256,1024; quick: 256]
+    /// Value sizes in bytes [default: 256,1024; quick: 256]
     #[arg(long, value_delimiter = ',')]
     pub value_bytes: Vec<usize>,
-    /// Also measure in an open loop: send this many requests per second, whether or not earlier ones are answered
+    /// Also run an open loop: send this many requests per second without waiting for responses
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Vec<u32>,
-    /// Open loops only
+    /// Run only the open loops
     #[arg(long, requires = "rate")]
     pub open_only: bool,
     /// Number of repetitions, each with a fresh cluster [default: 3; quick: 1]
@@ -92,10 +92,10 @@ pub struct BenchRunArgs {
     /// Number of Regions in each of Troupe's two key spaces
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub regions: u32,
-    /// Keep the servers' data in a temporary folder below this one
+    /// Parent directory for the servers' temporary data
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// File for the figures
+    /// File to write the results to
     #[arg(long, value_name = "FILE", default_value = "bench.json")]
     pub out: PathBuf,
     /// Number of keys to read back after each repetition, to check that no acknowledged write was lost
@@ -104,10 +104,10 @@ pub struct BenchRunArgs {
     /// Which server a client sends requests to
     #[arg(long, value_enum, default_value_t)]
     pub route: Route,
-    /// Threads of the load generator
+    /// Number of load generator threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub threads: u32,
-    /// Maximum number of gRPC connections that clients of etcd share
+    /// Maximum number of gRPC connections shared by the etcd clients
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..))]
     pub grpc_connections: u32,
     /// Do not measure the load generator itself
@@ -116,7 +116,7 @@ pub struct BenchRunArgs {
     /// Process ids of the cluster at --url, if it runs on this machine, to measure their CPU and memory
     #[arg(long, value_delimiter = ',')]
     pub pids: Vec<u32>,
-    /// Seed of random keys and values
+    /// Seed for random keys and values
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }

@@ -1,12 +1,12 @@
-//! How to reach a server and how to print what it says.
+//! Connection and output options shared by the client commands.
 use clap::{Args, ValueEnum, ValueHint};
 use std::time::Duration;
 
-/// How to reach a server and how to print.
+/// Connection and output options.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Client options")]
 pub struct ClientArgs {
-    /// HTTP address of a node, or several separated by commas; if one does not answer, the next is tried
+    /// HTTP address of a node, or a comma-separated list of nodes to try in turn
     #[arg(
         long = "url",
         global = true,
@@ -18,13 +18,13 @@ pub struct ClientArgs {
         default_value = "http://127.0.0.1:20180"
     )]
     pub urls: Vec<String>,
-    /// How to print data
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
     /// Print an equivalent curl command instead of sending the request
     #[arg(long, global = true)]
     pub show_curl: bool,
-    /// Do not ask for confirmation of what cannot be undone
+    /// Skip the confirmation prompt for irreversible operations
     #[arg(short, long, global = true)]
     pub yes: bool,
     /// Give up after this time, e.g. 250ms or 30s
@@ -33,7 +33,7 @@ pub struct ClientArgs {
 }
 
 impl ClientArgs {
-    /// The node that is asked first.
+    /// Returns the URL of the node to try first.
     #[must_use]
     pub fn url(&self) -> &str {
         self.urls.first().map_or("", String::as_str)
@@ -42,13 +42,13 @@ impl ClientArgs {
 
 fn node_url(text: &str) -> Result<String, &'static str> {
     let url = text.trim();
-    if url.is_empty() { Err("an address is empty") } else { Ok(url.to_owned()) }
+    if url.is_empty() { Err("an address cannot be empty") } else { Ok(url.to_owned()) }
 }
 
-/// How to print data.
+/// The format of a command's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// Columns for people
+    /// Human-readable columns
     #[default]
     Table,
     /// One JSON document

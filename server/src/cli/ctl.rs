@@ -1,21 +1,21 @@
-//! `troupe ctl`: look at a cluster and change it.
+//! Arguments of `troupe ctl`.
 use super::kv::{RangeArgs, SpaceName};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Show and change a cluster.
+/// Inspect and manage a cluster.
 #[derive(Debug, Args)]
 pub struct CtlArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: CtlCommand,
 }
 
-/// What to show or change.
+/// Inspect and manage a cluster.
 #[derive(Debug, Subcommand)]
 pub enum CtlCommand {
-    /// Show the cluster: its nodes, and the leader of the Placement Driver
+    /// Show the cluster's nodes and the Placement Driver leader
     Cluster,
     /// List all Stores
     Stores,
@@ -27,7 +27,7 @@ pub enum CtlCommand {
     /// Show a Region, or change its replicas
     #[command(subcommand)]
     Region(RegionCommand),
-    /// List actors of the node at --url
+    /// List the actors on the node at --url
     Actors {
         /// Only actors of this kind, e.g. region_peer
         #[arg(long)]
@@ -42,29 +42,29 @@ pub enum CtlCommand {
         #[arg(long)]
         limit: Option<u64>,
     },
-    /// Show an actor and its last inputs
+    /// Show an actor and its most recent inputs
     Actor {
-        /// Its id
+        /// Actor id
         id: String,
     },
-    /// List crashes of actors on the node at --url
+    /// List actor crashes on the node at --url
     Restarts,
-    /// List recent traces, or show one: what a request caused on all nodes, and how long each step took
+    /// List recent traces, or show one request's steps and timings across all nodes
     Traces {
-        /// Id of a trace; without it, list recent ones
+        /// Trace id; omit it to list recent traces
         id: Option<String>,
         /// Print a Mermaid sequence diagram
         #[arg(long, requires = "id")]
         mermaid: bool,
-        /// Include messages that only forward something
+        /// Include forwarding messages, which are hidden by default
         #[arg(long, requires = "id")]
         all: bool,
     },
-    /// List running and recent changes of Regions, or show one
+    /// List running and recent operators (changes to Regions), or show one
     Operators {
-        /// Id of a change (an operator)
+        /// Operator id
         id: Option<u64>,
-        /// Only changes of this Region
+        /// Only operators for this Region
         #[arg(long, conflicts_with = "id")]
         region: Option<u64>,
     },
@@ -72,9 +72,9 @@ pub enum CtlCommand {
     Locks(LocksArgs),
     /// List transactions that are waiting for locks, and recent deadlocks
     Deadlocks,
-    /// Show or move the safe point, or manage barriers
+    /// Show or advance the garbage collection safe point, or manage barriers
     Gc {
-        /// What to do [default: status]
+        /// The subcommand to run [default: status]
         #[command(subcommand)]
         command: Option<GcCommand>,
     },
@@ -83,26 +83,26 @@ pub enum CtlCommand {
     Config(ConfigCommand),
 }
 
-/// Locks of transactions.
+/// List or resolve transaction locks.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct LocksArgs {
-    /// Which to list.
+    /// Options for the default `list` subcommand.
     #[command(flatten)]
     pub list: LockListArgs,
-    /// What to do [default: list]
+    /// The subcommand to run [default: list]
     #[command(subcommand)]
     pub command: Option<LocksCommand>,
 }
 
-/// What to do with locks.
+/// List or resolve transaction locks.
 #[derive(Debug, Subcommand)]
 pub enum LocksCommand {
     /// List locks in key order
     List(LockListArgs),
-    /// Commit or roll back what finished and expired transactions have left
+    /// Commit or roll back locks left by finished or expired transactions
     Resolve {
-        /// Which.
+        /// The locks to resolve.
         #[command(flatten)]
         range: KeyRangeArgs,
     },
@@ -111,55 +111,56 @@ pub enum LocksCommand {
 /// Which locks to list.
 #[derive(Clone, Debug, Default, Args)]
 pub struct LockListArgs {
-    /// Of which keys.
+    /// The locks to list.
     #[command(flatten)]
     pub range: KeyRangeArgs,
     /// Maximum number of locks
     #[arg(long)]
     pub limit: Option<u64>,
-    /// Continue an earlier list: the cursor that it printed
+    /// Resume from the cursor printed by a previous call
     #[arg(long)]
     pub cursor: Option<String>,
 }
 
-/// Locks of a part of the transactional space; without any of these: of all of it.
+/// Selects locks in the transactional space; by default, all of them.
 #[derive(Clone, Debug, Default, Args)]
 pub struct KeyRangeArgs {
-    /// Of which keys.
+    /// The key range to search.
     #[command(flatten)]
     pub keys: RangeArgs,
-    /// Keys are given in hexadecimal
+    /// Interpret keys as hexadecimal
     #[arg(long)]
     pub hex: bool,
-    /// Only locks of transactions that began by this time: a timestamp, an RFC 3339 time, or an age such as -5s
+    /// Only transactions that began by this time: a timestamp, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub began_by: Option<String>,
 }
 
-/// Old versions of keys.
+/// Manage garbage collection of old versions.
 #[derive(Debug, Subcommand)]
 pub enum GcCommand {
     /// Show safe points and barriers
     Status,
-    /// Move the safe point: versions replaced before it may be collected, unless a barrier keeps them
+    /// Advance the safe point: versions superseded before it may be removed, unless a barrier keeps
+    /// them
     Advance {
         /// A timestamp, an RFC 3339 time, or an age such as -10m
         #[arg(value_name = "WHEN", allow_hyphen_values = true)]
         safe_point: String,
     },
-    /// Manage barriers, which keep old versions for longer
+    /// Manage barriers, which protect old versions from garbage collection
     #[command(subcommand)]
     Barrier(BarrierCommand),
 }
 
-/// Barriers.
+/// Manage garbage collection barriers.
 #[derive(Debug, Subcommand)]
 pub enum BarrierCommand {
-    /// Set a barrier: versions from a given time on are kept
+    /// Set a barrier that keeps versions from a given time onwards
     Set {
-        /// Name of the service that needs them; each has one barrier
+        /// Name of the service that owns the barrier; one barrier per service
         service: String,
-        /// Keep versions from this time on: a timestamp, an RFC 3339 time, or an age such as -10m
+        /// Earliest time to keep: a timestamp, an RFC 3339 time, or an age such as -10m
         #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
         at: String,
         /// Lifetime of the barrier, e.g. 1h; without it, the barrier stays until removed
@@ -173,27 +174,27 @@ pub enum BarrierCommand {
     },
 }
 
-/// One Store.
+/// Show, drain or remove a Store.
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Show a Store
     Show {
-        /// Id of the Store
+        /// Store id
         id: u64,
     },
-    /// Move all replicas of a Store to others
+    /// Move all replicas off a Store
     Drain {
-        /// Id of the Store
+        /// Store id
         id: u64,
     },
-    /// Stop draining a Store, and let it take replicas again
+    /// Stop draining a Store, so that it accepts replicas again
     Undrain {
-        /// Id of the Store
+        /// Store id
         id: u64,
     },
     /// Remove a drained, empty Store from the cluster
     Remove {
-        /// Id of the Store
+        /// Store id
         id: u64,
     },
 }
@@ -213,7 +214,7 @@ pub struct RegionsArgs {
     /// Maximum number of Regions
     #[arg(long)]
     pub limit: Option<u64>,
-    /// Continue an earlier list: the cursor that it printed
+    /// Resume from the cursor printed by a previous call
     #[arg(long)]
     pub cursor: Option<String>,
 }
@@ -221,54 +222,54 @@ pub struct RegionsArgs {
 /// A Region, and how long to wait for the change.
 #[derive(Debug, Args)]
 pub struct RegionTarget {
-    /// Id of the Region
+    /// Region id
     pub id: u64,
     /// How long to wait for the change to finish; without it, return once it has started
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
 }
 
-/// One Region.
+/// Show a Region, or change its replicas.
 #[derive(Debug, Subcommand)]
 pub enum RegionCommand {
     /// Show a Region and the state of each replica
     Show {
-        /// Id of the Region
+        /// Region id
         id: u64,
     },
     /// Add a replica on a Store
     AddPeer {
-        /// Which Region.
+        /// The Region to change.
         #[command(flatten)]
         target: RegionTarget,
-        /// Store that gets the replica
+        /// Store to add the replica to
         #[arg(long)]
         store: u64,
     },
     /// Remove the replica on a Store
     RemovePeer {
-        /// Which Region.
+        /// The Region to change.
         #[command(flatten)]
         target: RegionTarget,
-        /// Store that loses its replica
+        /// Store to remove the replica from
         #[arg(long)]
         store: u64,
     },
     /// Move a replica from one Store to another
     MovePeer {
-        /// Which Region.
+        /// The Region to change.
         #[command(flatten)]
         target: RegionTarget,
-        /// Store that loses its replica
+        /// Source Store
         #[arg(long)]
         from: u64,
-        /// Store that gets the replica
+        /// Destination Store
         #[arg(long)]
         to: u64,
     },
     /// Transfer leadership to the replica on a Store
     TransferLeader {
-        /// Which Region.
+        /// The Region to change.
         #[command(flatten)]
         target: RegionTarget,
         /// Store of the new leader
@@ -277,18 +278,18 @@ pub enum RegionCommand {
     },
     /// Release a replica from quarantine
     Release {
-        /// Id of the Region
+        /// Region id
         id: u64,
-        /// Store of the replica
+        /// Store that holds the replica
         #[arg(long)]
         store: u64,
     },
 }
 
-/// Configuration files; no server is asked.
+/// Check or explain configuration files without contacting a server.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check a file together with the environment
+    /// Validate a file, including overrides from environment variables
     Check {
         /// Configuration file
         file: PathBuf,

@@ -1,8 +1,8 @@
-//! `troupe kv`: keys and values.
+//! Arguments of `troupe kv`.
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
-/// Which of the two key spaces: they share nothing.
+/// One of the two independent key spaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum SpaceName {
     /// Transactional keys with versions, /v1/kv
@@ -13,7 +13,7 @@ pub enum SpaceName {
 }
 
 impl SpaceName {
-    /// As it stands in paths and parameters of the API.
+    /// Returns the name used in API paths and parameters.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -26,18 +26,18 @@ impl SpaceName {
 /// Read and write keys and values.
 #[derive(Debug, Args)]
 pub struct KvArgs {
-    /// Keys and values on this command line are given in hexadecimal
+    /// Interpret keys and values on the command line as hexadecimal
     #[arg(long, global = true)]
     pub hex: bool,
-    /// Which key space: transactional, or raw (plain values without versions)
+    /// Key space to use: transactional, or raw (plain values without versions)
     #[arg(long, global = true, value_enum, default_value_t)]
     pub space: SpaceName,
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: KvCommand,
 }
 
-/// What to do with keys and values.
+/// Read and write keys and values.
 #[derive(Debug, Subcommand)]
 pub enum KvCommand {
     /// Print the values of keys
@@ -59,16 +59,16 @@ pub enum KvCommand {
     Import {
         /// File to read; - for stdin
         file: PathBuf,
-        /// Fail unless the file ends with the closing line of an export, which shows that it is complete. The rows
-        /// are written in any case
+        /// Fail unless the file ends with an export's closing line, which shows that it is
+        /// complete. The rows are written either way
         #[arg(long)]
         verify: bool,
     },
-    /// Export all rows of a range as NDJSON, which import accepts
+    /// Export a range as NDJSON, in the format that import accepts
     Export(ExportArgs),
-    /// Print the number of rows in a range, their size and checksum (needs --space raw)
+    /// Print the row count, size and checksum of a range (requires --space raw)
     Checksum(RangeArgs),
-    /// Delete all keys of a range
+    /// Delete all keys in a range
     DeleteRange(DeleteRangeArgs),
 }
 
@@ -78,13 +78,13 @@ pub struct GetArgs {
     /// Keys to read
     #[arg(required = true)]
     pub keys: Vec<String>,
-    /// Print only the bytes of the value, without a newline (one key)
+    /// Print only the bytes of the value, without a newline (single key only)
     #[arg(long)]
     pub raw: bool,
-    /// Read the past: a version, an RFC 3339 time, or an age such as -5s
+    /// Read as of a version, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub at: Option<String>,
-    /// How fresh the read must be: leader, linearizable or follower [server's default: leader]
+    /// Read consistency: leader, linearizable or follower [server default: leader]
     #[arg(long)]
     pub consistency: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
@@ -97,7 +97,7 @@ pub struct GetArgs {
 pub struct PutArgs {
     /// Key to write
     pub key: String,
-    /// Its value; - for stdin
+    /// Value to write; - for stdin
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     pub value: Option<String>,
     /// Read the value from a file
@@ -106,13 +106,13 @@ pub struct PutArgs {
     /// Time to live of the value, e.g. 30s
     #[arg(long)]
     pub ttl: Option<String>,
-    /// Id of a lease: the key is deleted when the lease ends (space kv)
+    /// Attach the key to a lease; it is deleted when the lease expires or is revoked (kv space only)
     #[arg(long, value_name = "ID")]
     pub lease: Option<String>,
-    /// Only if the key has no value
+    /// Write only if the key does not exist
     #[arg(long, conflicts_with = "if_match")]
     pub if_absent: bool,
-    /// Only if the key still has this version (with --space raw: this ETag)
+    /// Write only if the key still has this version (or this ETag, with --space raw)
     #[arg(long, value_name = "VERSION")]
     pub if_match: Option<String>,
     /// Take effect only once, even if the command is repeated with the same idempotency key
@@ -126,7 +126,8 @@ pub struct DelArgs {
     /// Keys to delete
     #[arg(required = true)]
     pub keys: Vec<String>,
-    /// Only if the key still has this version (with --space raw: this ETag); one key
+    /// Delete only if the key still has this version (or this ETag, with --space raw); single key
+    /// only
     #[arg(long, value_name = "VERSION")]
     pub if_match: Option<String>,
     /// Take effect only once, even if the command is repeated with the same idempotency key
@@ -137,9 +138,9 @@ pub struct DelArgs {
 /// Print the lock and all stored versions of a key.
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// The key
+    /// Key to inspect
     pub key: String,
-    /// Continue an earlier history: the cursor that it printed
+    /// Resume from the cursor printed by a previous call
     #[arg(long)]
     pub cursor: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
@@ -147,7 +148,7 @@ pub struct HistoryArgs {
     pub enc: Option<String>,
 }
 
-/// A part of the key space; without any of these: all of it.
+/// A key range; by default, the whole key space.
 #[derive(Clone, Debug, Default, Args)]
 pub struct RangeArgs {
     /// Keys with this prefix
@@ -164,7 +165,7 @@ pub struct RangeArgs {
 /// List keys and values in order.
 #[derive(Debug, Args)]
 pub struct ScanArgs {
-    /// Which part of the key space.
+    /// The range to scan.
     #[command(flatten)]
     pub range: RangeArgs,
     /// Maximum number of rows
@@ -176,13 +177,13 @@ pub struct ScanArgs {
     /// Print keys without values
     #[arg(long)]
     pub keys_only: bool,
-    /// Continue an earlier scan: the cursor that it printed
+    /// Resume from the cursor printed by a previous scan
     #[arg(long)]
     pub cursor: Option<String>,
-    /// Read the past: a version, an RFC 3339 time, or an age such as -5s
+    /// Read as of a version, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub at: Option<String>,
-    /// How fresh the read must be: leader, linearizable or follower [server's default: leader]
+    /// Read consistency: leader, linearizable or follower [server default: leader]
     #[arg(long)]
     pub consistency: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
@@ -190,7 +191,7 @@ pub struct ScanArgs {
     pub enc: Option<String>,
 }
 
-/// Write a value if the present one is as expected.
+/// Write a value if the current one is as expected.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("expected").required(true))]
 #[command(group = clap::ArgGroup::new("new").required(true))]
@@ -203,13 +204,13 @@ pub struct CasArgs {
     /// Delete the key instead
     #[arg(long, group = "new")]
     pub delete: bool,
-    /// The current value must be this one
+    /// Require the key to have this value
     #[arg(long, group = "expected", value_name = "VALUE")]
     pub expect: Option<String>,
-    /// The key must have no value
+    /// Require the key to be absent
     #[arg(long, group = "expected")]
     pub expect_absent: bool,
-    /// The key must have some value
+    /// Require the key to exist
     #[arg(long, group = "expected")]
     pub expect_present: bool,
     /// Time to live of the new value, e.g. 30s
@@ -223,25 +224,25 @@ pub struct TouchArgs {
     /// Keys to change
     #[arg(required = true)]
     pub keys: Vec<String>,
-    /// Time to live from now on, e.g. 30s; none: the values never expire
+    /// New time to live, e.g. 30s, or `none` to never expire
     #[arg(long)]
     pub ttl: String,
-    /// Id of a lease: the keys are deleted when the lease ends. Without it, they no longer belong to any lease
-    /// (space kv)
+    /// Attach the keys to a lease; they are deleted when it expires or is revoked. If omitted, they
+    /// are detached from any lease (kv space only)
     #[arg(long, value_name = "ID")]
     pub lease: Option<String>,
 }
 
-/// Print all rows of a range as NDJSON.
+/// Export a range as NDJSON.
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// Which part of the key space.
+    /// The range to export.
     #[command(flatten)]
     pub range: RangeArgs,
     /// Maximum number of rows
     #[arg(long)]
     pub limit: Option<u64>,
-    /// Read the past: a version, an RFC 3339 time, or an age such as -5s
+    /// Read as of a version, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub at: Option<String>,
     /// Encoding of keys and values in the output: auto, b64, hex or json
@@ -252,16 +253,16 @@ pub struct ExportArgs {
     pub to: Option<PathBuf>,
 }
 
-/// Delete all keys of a range.
+/// Delete all keys in a range.
 #[derive(Debug, Args)]
 pub struct DeleteRangeArgs {
-    /// Which part of the key space.
+    /// The range to delete.
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Allow a range without --start or --end, which then reaches to that end of the key space; needs --confirm
+    /// Allow an unbounded range, with no --start or no --end; requires --confirm
     #[arg(long, conflicts_with = "prefix", requires = "confirm")]
     pub all: bool,
-    /// Name of the cluster, as a confirmation
+    /// Confirm the deletion by giving the cluster's name
     #[arg(long, value_name = "CLUSTER")]
     pub confirm: Option<String>,
     /// Only count what would be deleted

@@ -1,45 +1,45 @@
-//! `troupe lease`: keys that are deleted together.
+//! Arguments of `troupe lease`.
 use clap::{Args, Subcommand};
 
-/// Leases of keys of space kv.
+/// Manage leases in the kv space.
 #[derive(Debug, Args)]
 pub struct LeaseArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: LeaseCommand,
 }
 
-/// What to do with leases.
+/// Manage leases in the kv space.
 #[derive(Debug, Subcommand)]
 pub enum LeaseCommand {
-    /// Grant a lease and print its id; `troupe kv put --lease ID` binds keys to it
+    /// Grant a lease and print its id; `troupe kv put --lease ID` attaches keys to it
     Grant {
         /// Time to live after each keepalive, e.g. 30s
         ttl: String,
     },
     /// Reset a lease to its full time to live
     Keepalive {
-        /// Id of the lease
+        /// Lease id
         id: String,
     },
-    /// End a lease and delete its keys
+    /// Revoke a lease and delete its keys
     Revoke {
-        /// Id of the lease
+        /// Lease id
         id: String,
     },
-    /// Print the time to live of a lease, and how much of it is left
+    /// Print a lease's total and remaining time to live
     Get {
-        /// Id of the lease
+        /// Lease id
         id: String,
     },
-    /// List the keys of a lease
+    /// List the keys attached to a lease
     Keys {
-        /// Id of the lease
+        /// Lease id
         id: String,
         /// Maximum number of keys
         #[arg(long)]
         limit: Option<u64>,
-        /// Continue an earlier list: the cursor that it printed
+        /// Resume from the cursor printed by a previous call
         #[arg(long)]
         cursor: Option<String>,
     },
@@ -48,7 +48,7 @@ pub enum LeaseCommand {
         /// Maximum number of leases
         #[arg(long)]
         limit: Option<u64>,
-        /// Continue an earlier list: the cursor that it printed
+        /// Resume from the cursor printed by a previous call
         #[arg(long)]
         cursor: Option<String>,
     },

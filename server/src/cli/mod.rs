@@ -1,5 +1,5 @@
-//! The command line: everything that can be said, with its help. What is done with it stands in
-//! the modules named like the commands.
+//! Command-line arguments and their help texts. Each command is implemented in the top-level module
+//! of the same name.
 mod bench;
 mod client;
 mod ctl;
@@ -28,17 +28,17 @@ use clap::{Parser, Subcommand};
 
 const AFTER_HELP: &str = "\
 Exit codes:
-  0         done
-  1         failed
-  2         the command line or the request is wrong
+  0         success
+  1         failure
+  2         invalid command line or request
   3         not found: the key, Store, Region or other object does not exist
-  4         a condition or conflict prevents it; it had no effect
-  5         unavailable or too late; it had no effect
-  6         done in part
-  7         outcome unknown: it may have taken effect, or is still going on
-  8         txn run: the conditions did not hold, and `else` was done
+  4         failed condition or conflict; the request had no effect
+  5         unavailable or timed out; the request had no effect
+  6         partial success
+  7         outcome unknown: the request may have taken effect or still be running
+  8         txn run: the conditions did not hold, so `else` ran
   9         txn: the transaction has already committed
-  74, 78    a file or disk failed; the configuration is wrong
+  74, 78    file or disk error (74), invalid configuration (78)
   130, 143  stopped by a signal
 
 First steps:
@@ -46,19 +46,19 @@ First steps:
   troupe kv put hello world         in another terminal
   troupe kv get hello";
 
-/// Troupe: a distributed key-value database of supervised actors.
+/// Troupe: a distributed key-value database built on supervised actors.
 #[derive(Debug, Parser)]
 #[command(name = "troupe", version, after_help = AFTER_HELP, max_term_width = 100)]
 pub struct Cli {
-    /// How to reach a server and how to print.
+    /// Connection and output options.
     #[command(flatten)]
     pub client: ClientArgs,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a node
@@ -69,11 +69,11 @@ pub enum Command {
     Init(InitArgs),
     /// Read and write keys and values
     Kv(KvArgs),
-    /// Transactions over any number of keys
+    /// Run transactions over any number of keys
     Txn(TxnArgs),
-    /// Manage leases: keys that are deleted together
+    /// Manage leases, which expire groups of keys together
     Lease(LeaseArgs),
-    /// Show and change a cluster
+    /// Inspect and manage a cluster
     Ctl(CtlArgs),
     /// Run test scripts against fresh clusters
     Scenario(ScenarioArgs),
@@ -83,7 +83,7 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Print a completion script for a shell
     Completions {
-        /// Which shell.
+        /// Shell to generate completions for
         #[arg(value_parser = clap::builder::EnumValueParser::<clap_complete::Shell>::new())]
         shell: clap_complete::Shell,
     },

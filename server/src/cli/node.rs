@@ -1,4 +1,4 @@
-//! `troupe start`, `demo`, `init` and `doctor`: what concerns this machine.
+//! Arguments of the local commands: `troupe start`, `demo`, `init` and `doctor`.
 use crate::demo::DemoOptions;
 use clap::Args;
 use std::path::PathBuf;
@@ -16,13 +16,13 @@ pub struct StartArgs {
     /// Address for traffic between nodes [node.grpc-address]
     #[arg(long, value_name = "HOST:PORT")]
     pub grpc: Option<String>,
-    /// Data directory; once for each disk [node.data]
+    /// Data directory; repeat for each disk [node.data]
     #[arg(long, value_name = "DIR")]
     pub data: Vec<PathBuf>,
-    /// HTTP address of a node of the cluster to join; may be repeated [cluster.join]
+    /// HTTP address of a node in the cluster to join; may be repeated [cluster.join]
     #[arg(long, value_name = "HOST:PORT")]
     pub join: Vec<String>,
-    /// Where this node stands, such as zone=a; may be repeated (not used for placement yet) [node.labels]
+    /// Location label, e.g. zone=a; may be repeated (not used for placement yet) [node.labels]
     #[arg(long, value_name = "NAME=VALUE")]
     pub label: Vec<String>,
     /// Allow addresses that other machines can reach, without encryption [node.insecure]
@@ -34,10 +34,10 @@ pub struct StartArgs {
     /// Log format: auto, human or json [log.format]
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Set any key of the configuration; may be repeated
+    /// Set any configuration key; may be repeated
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub set: Vec<String>,
-    /// Use the short timeouts of the demo, for nodes on one machine; explicit settings take precedence
+    /// Use the demo's short timeouts, for nodes on one machine; explicit settings take precedence
     #[arg(long)]
     pub fast_clock: bool,
     /// Check the configuration without starting the node
@@ -54,16 +54,16 @@ pub struct DemoArgs {
     /// Initial number of Regions in each of the two key spaces
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub regions: u32,
-    /// Keep data in this directory, and start from it the next time; without it, data is temporary
+    /// Keep data in this directory and reuse it next time; by default, data is temporary
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,
     /// Run each node as a separate process, so that you can kill one; otherwise, all share one process
     #[arg(long)]
     pub processes: bool,
-    /// HTTP port of the first node; a port that is in use is replaced by the next free one
+    /// HTTP port of the first node; ports that are in use are skipped
     #[arg(long, default_value_t = 20180)]
     pub http_port: u16,
-    /// gRPC port of the first node; a port that is in use is replaced by the next free one
+    /// gRPC port of the first node; ports that are in use are skipped
     #[arg(long, default_value_t = 20160)]
     pub grpc_port: u16,
     /// Write a JSON description of the nodes to this file, for scripts
@@ -75,10 +75,10 @@ pub struct DemoArgs {
 }
 
 impl DemoArgs {
-    /// How the demo logs.
+    /// Returns the demo's logging configuration.
     ///
     /// # Errors
-    /// The environment sets a `log` key to something that it does not take.
+    /// Fails if an environment variable sets an invalid key or value.
     pub fn log_config(&self) -> Result<LogConfig, ConfigError> {
         let mut layers = Layers::new();
         layers.environment(std::env::vars())?;

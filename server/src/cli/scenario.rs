@@ -1,19 +1,19 @@
-//! `troupe scenario`: scripts against real clusters.
+//! Arguments of `troupe scenario`.
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
 /// Run test scripts against fresh clusters.
 #[derive(Debug, Args)]
 pub struct ScenarioArgs {
-    /// Folder of the scripts [default: `scenarios` here or in a parent folder]
+    /// Directory of scripts [default: `scenarios` in the current directory or a parent]
     #[arg(long, global = true, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: ScenarioCommand,
 }
 
-/// What to do with scenarios.
+/// List or run scenarios.
 #[derive(Debug, Subcommand)]
 pub enum ScenarioCommand {
     /// List scripts with their purpose and requirements
@@ -25,10 +25,10 @@ pub enum ScenarioCommand {
 /// Run scripts, each against a fresh cluster.
 #[derive(Clone, Debug, Args)]
 pub struct ScenarioRunArgs {
-    /// Names or files of scripts, or `all`
+    /// Script names or paths, or `all`
     #[arg(required = true)]
     pub names: Vec<String>,
-    /// Keep data and logs even of scripts that pass
+    /// Keep data and logs even when a script passes
     #[arg(long)]
     pub keep: bool,
     /// Keep data and logs here instead of in the system's temporary directory

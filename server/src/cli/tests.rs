@@ -1,4 +1,4 @@
-//! What the command line takes and what it refuses.
+//! Tests for command-line parsing and help output.
 use super::{Cli, Command, KvCommand, OutputFormat};
 use clap::{CommandFactory, Parser};
 use std::time::Duration;
@@ -86,9 +86,9 @@ fn help_of_transactions_is_as_printed_here() {
     let mut printed = String::new();
     for line in golden.lines().filter(|line| line.starts_with("$ troupe ")) {
         let words = line.trim_start_matches("$ ").split(' ');
-        let help = Cli::try_parse_from(words).expect_err("help ends the program");
+        let help = Cli::try_parse_from(words).expect_err("clap reports --help as an error");
         assert_eq!(help.kind(), clap::error::ErrorKind::DisplayHelp, "{line}");
-        // Options of all clients tell of the environment, which is not the same everywhere.
+        // Leave out the client options: they show environment values, which vary by machine.
         let help = help.to_string();
         let own = help.split("\nClient options:").next().unwrap_or_default();
         printed.push_str(&format!("{line}\n{own}\n"));

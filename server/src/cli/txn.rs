@@ -1,21 +1,21 @@
-//! `troupe txn`: transactions.
+//! Arguments of `troupe txn`.
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-/// Transactions over any number of keys.
+/// Run transactions over any number of keys.
 #[derive(Debug, Args)]
 pub struct TxnArgs {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub command: TxnCommand,
 }
 
-/// What to do with transactions.
+/// Run transactions over any number of keys.
 #[derive(Debug, Subcommand)]
 pub enum TxnCommand {
     /// Run a transaction in one request: {"if":[…],"then":[…],"else":[…]}
     ///
-    /// Exit code 8 if the conditions did not hold and the steps of `else` were done instead.
+    /// Exits with code 8 if the conditions did not hold and the `else` steps ran instead.
     Run(TxnRunArgs),
     /// Begin an interactive transaction and print its id
     Begin(TxnBeginArgs),
@@ -23,7 +23,7 @@ pub enum TxnCommand {
     Ops(TxnOpsArgs),
     /// Commit an interactive transaction; safe to repeat
     Commit {
-        /// Its id
+        /// Transaction id
         id: String,
         /// Take effect only once, even if the command is repeated with the same idempotency key
         #[arg(long, value_name = "KEY")]
@@ -31,36 +31,37 @@ pub enum TxnCommand {
     },
     /// Roll back an interactive transaction; safe to repeat
     Rollback {
-        /// Its id
+        /// Transaction id
         id: String,
     },
     /// Show the state of an interactive transaction
     Status {
-        /// Its id
+        /// Transaction id
         id: String,
     },
-    /// Keep an interactive transaction open: reset its idle time
+    /// Keep an interactive transaction open by resetting its idle timer
     Keepalive {
-        /// Its id
+        /// Transaction id
         id: String,
     },
-    /// List open interactive transactions of the node at --url
+    /// List the open interactive transactions on the node at --url
     List,
 }
 
-/// How a transaction runs. The server has defaults for everything.
+/// Transaction settings. The server has a default for each.
 #[derive(Clone, Debug, Default, Args)]
 pub struct TxnSettingsArgs {
-    /// optimistic: detect conflicts at the commit; pessimistic: lock keys first [server's default: optimistic]
+    /// Detect conflicts at commit (optimistic) or lock keys first (pessimistic)
+    /// [server default: optimistic]
     #[arg(long, value_parser = ["optimistic", "pessimistic"])]
     pub mode: Option<String>,
-    /// snapshot, or serializable: reads are validated at the commit [server's default: snapshot]
+    /// Isolation level; serializable validates reads at commit [server default: snapshot]
     #[arg(long, value_parser = ["snapshot", "serializable"])]
     pub isolation: Option<String>,
-    /// Commit protocol [server's default: auto]
+    /// Commit protocol [server default: auto]
     #[arg(long, value_parser = ["auto", "async", "two_phase"])]
     pub commit: Option<String>,
-    /// How long to wait for locks held by others, e.g. 1s; 0s: do not wait
+    /// How long to wait for other transactions' locks, e.g. 1s; 0s disables waiting
     #[arg(long, value_name = "TIME")]
     pub lock_wait: Option<String>,
 }
@@ -70,7 +71,7 @@ pub struct TxnSettingsArgs {
 pub struct TxnRunArgs {
     /// File with the body of POST /v1/txn; - for stdin
     pub file: PathBuf,
-    /// How it runs.
+    /// Transaction settings.
     #[command(flatten)]
     pub settings: TxnSettingsArgs,
     /// Take effect only once, even if the command is repeated with the same idempotency key
@@ -84,10 +85,10 @@ pub struct TxnRunArgs {
 /// Begin an interactive transaction.
 #[derive(Debug, Args)]
 pub struct TxnBeginArgs {
-    /// How it runs.
+    /// Transaction settings.
     #[command(flatten)]
     pub settings: TxnSettingsArgs,
-    /// Roll back after this time without a request, e.g. 30s
+    /// Idle timeout: roll back after this long without a request, e.g. 30s
     #[arg(long, value_name = "TIME")]
     pub ttl: Option<String>,
 }
@@ -95,7 +96,7 @@ pub struct TxnBeginArgs {
 /// Run steps of an interactive transaction.
 #[derive(Debug, Args)]
 pub struct TxnOpsArgs {
-    /// Id of the transaction
+    /// Transaction id
     pub id: String,
     /// File with the body of POST /v1/txns/ID/ops; - for stdin
     pub file: PathBuf,

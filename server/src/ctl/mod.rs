@@ -1,5 +1,5 @@
-//! `troupe ctl`: look at a cluster and change it. Each command is one documented request, except
-//! those about configuration files, which ask no server.
+//! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
+//! except `config`, which does not contact a server.
 mod config;
 mod request;
 mod tables;
@@ -17,10 +17,7 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// Does what a `troupe ctl` command says.
-///
-/// # Errors
-/// Whatever keeps it from being done.
+/// Runs a `troupe ctl` command.
 pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     if let CtlCommand::Config(command) = &args.command {
         return config::run(client.output, command);
@@ -48,7 +45,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     outcome(&args.command, &request, &answer)
 }
 
-/// A trace is a tree in a terminal, which the node draws.
+/// Returns whether to request plain text: for table output, the node renders a trace as a tree.
 fn is_text(format: OutputFormat, command: &CtlCommand) -> bool {
     matches!(
         (format, command),
@@ -56,7 +53,7 @@ fn is_text(format: OutputFormat, command: &CtlCommand) -> bool {
     )
 }
 
-/// What to ask before what cannot be undone.
+/// Returns the confirmation prompt for an irreversible command.
 fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
     match command {
         CtlCommand::Store(StoreCommand::Remove { .. }) => {
@@ -65,7 +62,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         CtlCommand::Region(RegionCommand::RemovePeer { .. }) => Some("delete this replica?".into()),
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
-                "move the safe point to {safe_point}? Versions replaced before it may be collected, and older \
+                "move the safe point to {safe_point}? Versions superseded before it may be deleted, and older \
                  reads and transactions will fail."
             )
             .into(),
@@ -113,17 +110,17 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
     }
 }
 
-/// Why the safe point is not where it was to be moved to.
+/// Explains why the safe point differs from the requested one, if it does.
 fn safe_point_note(answer: &Value) -> Option<&'static str> {
     let timestamp = |name| answer.get(name)?.as_str()?.parse::<u64>().ok();
     match timestamp("txn_safe_point")?.cmp(&timestamp("requested")?) {
         Ordering::Greater => Some("the safe point did not move: it is already later than that"),
-        Ordering::Less => Some("a barrier keeps the safe point back: see `troupe ctl gc`"),
+        Ordering::Less => Some("a barrier is holding the safe point back: see `troupe ctl gc`"),
         Ordering::Equal => None,
     }
 }
 
-/// An operator that was waited for has not always succeeded.
+/// Fails if the command waited for an operator and the operator has not succeeded.
 fn outcome(command: &CtlCommand, request: &ApiRequest, answer: &Value) -> Result<(), CliError> {
     let CtlCommand::Region(_) = command else { return Ok(()) };
     if !request.query.iter().any(|(name, _)| name == "wait") {
@@ -134,10 +131,10 @@ fn outcome(command: &CtlCommand, request: &ApiRequest, answer: &Value) -> Result
         Some("succeeded") => Ok(()),
         Some("running") => {
             let id = answer.get("id").map(|id| format!(" {id}")).unwrap_or_default();
-            let told = format!("the change is still going on: see `troupe ctl operators{id}`");
+            let told = format!("the change is still in progress: see `troupe ctl operators{id}`");
             Err(CliError::Undecided(told))
         }
-        Some(state) => Err(CliError::Failed(format!("the change ended as {state}: {reason}"))),
+        Some(state) => Err(CliError::Failed(format!("the change failed ({state}): {reason}"))),
         None => Err(CliError::BadAnswer("`state` is missing".to_owned())),
     }
 }

@@ -1,4 +1,4 @@
-//! Which request each `troupe ctl` command makes.
+//! Maps each `troupe ctl` command to its API request.
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
     BarrierCommand, CtlCommand, GcCommand, KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand,
@@ -8,7 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use troupe_config::units::duration::to_text;
 
-/// The request that does what `command` says; none for what concerns files alone.
+/// Builds the request for `command`, or returns `None` if it only reads local files.
 #[must_use]
 pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
     Some(match command {

@@ -1,4 +1,4 @@
-//! Which columns people see of each list.
+//! The table columns for each list.
 use crate::cli::{CtlCommand, LocksArgs, LocksCommand};
 use crate::error::CliError;
 use crate::output::{Cell, Column, cell, column, table};
@@ -26,7 +26,7 @@ const REGIONS: &[Column] = &[
     column("LEADER", "/leader", Cell::Peers),
     column("PEERS", "/peers", Cell::Peers),
     column("DOWN", "/down", Cell::Plain),
-    column("NO ROOM", "/without_room", Cell::Plain),
+    column("NO SPACE", "/without_room", Cell::Plain),
     column("SIZE", "/approximate_bytes", Cell::Bytes),
 ];
 
@@ -56,7 +56,7 @@ const TRACES: &[Column] = &[
     column("ID", "/id", Cell::Plain),
     column("STARTED MS", "/started_ms", Cell::Plain),
     column("SPANS", "/spans", Cell::Plain),
-    column("TOOK US", "/duration_us", Cell::Plain),
+    column("DURATION US", "/duration_us", Cell::Plain),
     column("ROOT", "/root", Cell::Plain),
 ];
 
@@ -95,8 +95,8 @@ const BROKEN: &[Column] = &[
     column("CYCLE", "/cycle", Cell::Plain),
 ];
 
-/// Commands that wait, and deadlocks that were broken, newest last; the detector's edges are those of
-/// the waits, seen from elsewhere, and stand in the JSON alone.
+/// Renders waiting commands and resolved deadlocks, newest last. The detector's edges duplicate the
+/// waits, so they appear only in JSON output.
 pub(super) fn deadlocks(answer: &Value) -> Result<String, CliError> {
     let list = |name: &str| {
         let items = answer.get(name).and_then(Value::as_array);
@@ -112,7 +112,7 @@ pub(super) fn deadlocks(answer: &Value) -> Result<String, CliError> {
     ))
 }
 
-/// The circle as `waiter -> holder (key)`, link by link.
+/// Formats a record's cycle as a list of `waiter->holder (key)` edges.
 fn with_cycle(record: &Value) -> Value {
     let links = record.get("cycle").and_then(Value::as_array);
     let links = links.into_iter().flatten().map(|link| {
@@ -124,7 +124,7 @@ fn with_cycle(record: &Value) -> Value {
     shown
 }
 
-/// The columns of a command that answers with a list.
+/// Returns the columns for `command`, or `None` if its response is not a list.
 pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
     match command {
         CtlCommand::Stores => Some(STORES),

@@ -1,4 +1,4 @@
-//! `--show-curl` of every command, and what the end of a change means.
+//! Tests for each command's `--show-curl` output and for how outcomes are reported.
 use super::{outcome, question, request, safe_point_note, tables};
 use crate::api::curl_line;
 use crate::cli::{Cli, Command, CtlCommand};

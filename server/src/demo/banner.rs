@@ -1,8 +1,8 @@
-//! Waits until the cluster is ready, and tells a person what there is.
+//! Waits until the cluster is ready and prints the welcome banner.
 use super::{DemoError, READY_WITHIN};
 use std::time::Duration;
 
-/// Asks `/readyz` of all `urls` until each says yes.
+/// Polls `/readyz` at each of `urls` until all are ready.
 pub(super) async fn until_ready(urls: &[String]) -> Result<(), DemoError> {
     let client = reqwest::Client::builder().timeout(Duration::from_secs(2)).build();
     let client = client.map_err(|error| DemoError::NotReady { why: error.to_string() })?;
@@ -26,7 +26,7 @@ pub(super) async fn until_ready(urls: &[String]) -> Result<(), DemoError> {
     Err(DemoError::NotReady { why: why.join("; ") })
 }
 
-/// Waits until the node at `url` listens: then it has its id, and the next one may join.
+/// Waits until the node at `url` is listening. By then it has its id, so the next node can join.
 pub(super) async fn until_listening(url: &str) -> Result<(), DemoError> {
     let client = reqwest::Client::new();
     let listening = async {
@@ -36,7 +36,7 @@ pub(super) async fn until_listening(url: &str) -> Result<(), DemoError> {
     };
     tokio::time::timeout(READY_WITHIN, listening)
         .await
-        .map_err(|_| DemoError::NotReady { why: format!("{url} does not listen; see its log") })
+        .map_err(|_| DemoError::NotReady { why: format!("{url} is not listening; see its log") })
 }
 
 async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
@@ -64,8 +64,8 @@ pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     println!("  curl '{first}/v1/kv/scan?prefix=h'");
     let folder = std::env::current_exe().ok();
     if let Some(folder) = folder.as_deref().and_then(std::path::Path::parent) {
-        println!("\nFor the command line:");
+        println!("\nTo use the CLI:");
         println!("  export TROUPE_URL={first} PATH={}:$PATH", folder.display());
     }
-    println!("\nCtrl-C stops it.");
+    println!("\nPress Ctrl-C to stop.");
 }

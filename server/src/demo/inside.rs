@@ -1,4 +1,4 @@
-//! Nodes as threads of this process: one arbiter a node, real sockets between them.
+//! Runs nodes as threads of this process, with one arbiter each and real sockets between them.
 use super::plan::NodePlan;
 use super::{DemoError, banner};
 use crate::boot::{self, Listeners, Node, STOP_PATIENCE, until_told_to_stop};
@@ -13,7 +13,7 @@ struct Running {
     thread: JoinHandle<()>,
 }
 
-/// Runs all nodes until the process is told to stop.
+/// Runs all nodes until the process receives a stop signal.
 pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
     failure::install_panic_hook(|_| {});
     let urls: Vec<String> = plans.iter().map(NodePlan::url).collect();
@@ -21,7 +21,7 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
     let system = actix_rt::System::new();
     let mut threads = Vec::new();
     let outcome = system.block_on(async {
-        // One after the other, so that ids follow the order of the nodes.
+        // Start the nodes one at a time, so that ids are assigned in order.
         for plan in plans {
             let node = start(plan, stopped.clone())?;
             threads.push(node.thread);
@@ -29,7 +29,7 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => return Err(DemoError::Node { node: node.number, why }),
                 Err(_) => {
-                    let why = "its thread ended".to_owned();
+                    let why = "its thread exited".to_owned();
                     return Err(DemoError::Node { node: node.number, why });
                 }
             }

@@ -1,12 +1,12 @@
-//! Starts a small cluster on this machine: all nodes in this process, or with `--processes` a
-//! process a node, so that one can be killed.
+//! Starts a small cluster on this machine. All nodes run in this process, or, with `--processes`,
+//! in one process each so that they can be killed individually.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `plan.rs` | ports, folders and configuration of each node |
+//! | `plan.rs` | ports, directories and configuration of each node |
 //! | `inside.rs` | nodes as threads of this process |
 //! | `processes.rs` | nodes as processes, and the file that describes them for scripts |
-//! | `banner.rs` | what a person is told |
+//! | `banner.rs` | readiness polling and the welcome banner |
 mod banner;
 mod inside;
 mod plan;
@@ -16,58 +16,48 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// What kind of demo to run.
+/// Settings for the demo cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DemoOptions {
-    /// How many nodes, at least 1.
+    /// Number of nodes; at least 1.
     pub nodes: u32,
-    /// Into how many Regions each key space is cut at first, at least 1.
+    /// Initial number of Regions in each key space; at least 1.
     pub regions: u32,
-    /// Where data, configuration and logs of the nodes go, and stay; `None`: into a temporary
-    /// directory that is deleted at the end.
+    /// Directory in which to keep the nodes' data, configuration and logs. With `None`, a temporary
+    /// directory is used and deleted on exit.
     pub keep: Option<PathBuf>,
-    /// A process a node, so that one can be killed; otherwise all in this process.
+    /// Whether to run each node in its own process, so that it can be killed.
     pub processes: bool,
-    /// HTTP port of the first node; a busy port makes it the next free one.
+    /// HTTP port of the first node; ports that are in use are skipped.
     pub http_port: u16,
-    /// gRPC port of the first node; a busy port makes it the next free one.
+    /// gRPC port of the first node; ports that are in use are skipped.
     pub grpc_port: u16,
-    /// Where to describe the nodes for scripts, as JSON.
+    /// Where to write a JSON description of the nodes, for scripts.
     pub control_file: Option<PathBuf>,
     /// Log level of the nodes.
     pub log_level: String,
 }
 
-/// Time for the whole cluster to become ready.
+/// Timeout for the whole cluster to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// Why the demo does not run.
+/// An error that prevents the demo from starting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DemoError {
-    /// Files of the demo.
+    /// A file or directory cannot be used.
     #[error("cannot use {}: {source}", path.display())]
     Files {
-        /// Which.
         path: PathBuf,
-        /// Why.
         #[source]
         source: std::io::Error,
     },
-    /// No free ports.
-    #[error("no free port from {from} on; choose another with --http-port or --grpc-port")]
+    #[error("no free port at or above {from}; choose another with --http-port or --grpc-port")]
     NoPort {
-        /// The first one tried.
+        /// The first port tried.
         from: u16,
     },
-    /// A node does not start.
-    #[error("node {node} does not start: {why}")]
-    Node {
-        /// Which.
-        node: u32,
-        /// Why.
-        why: String,
-    },
-    /// The cluster does not become ready.
+    #[error("node {node} failed to start: {why}")]
+    Node { node: u32, why: String },
     #[error("the cluster was not ready within {} s: {why}", READY_WITHIN.as_secs())]
     NotReady {
         /// Failing checks.
@@ -75,7 +65,7 @@ pub(crate) enum DemoError {
     },
 }
 
-/// Runs the demo until it is told to stop.
+/// Runs the demo until it receives a stop signal.
 #[must_use]
 pub fn run(options: DemoOptions) -> ExitCode {
     match start(&options) {

@@ -1,10 +1,10 @@
-//! Ports, folders and configuration of each node of the demo.
+//! Ports, directories and configuration of each demo node.
 use super::{DemoError, DemoOptions};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use troupe_config::Config;
 
-/// One node to start. Its ports are held until then.
+/// A node to start. The plan holds its ports until it starts.
 pub(super) struct NodePlan {
     pub number: u32,
     pub folder: PathBuf,
@@ -41,7 +41,7 @@ fn port(listener: &TcpListener) -> u16 {
     listener.local_addr().map_or(0, |address| address.port())
 }
 
-/// The first free port from `from` on.
+/// Binds the first free port at or above `from`.
 fn bind_from(from: u16) -> Result<TcpListener, DemoError> {
     let tries = (from..=u16::MAX).take(1000);
     tries

@@ -1,5 +1,5 @@
-//! Nodes as processes of this program. A node that dies stays dead: whoever killed it starts it again
-//! by the command in the control file.
+//! Runs nodes as child processes. A dead node is not restarted automatically; the control file has
+//! the command to restart it.
 use super::plan::NodePlan;
 use super::{DemoError, DemoOptions, banner};
 use crate::boot::{STOP_PATIENCE, until_told_to_stop};
@@ -19,14 +19,14 @@ struct Process {
     child: Child,
 }
 
-/// Runs all nodes until this process is told to stop.
+/// Runs all nodes until this process receives a stop signal.
 pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), DemoError> {
     let folder = plans.first().and_then(|plan| plan.folder.parent().map(Path::to_owned));
     let system = actix_rt::System::new();
     let mut processes: Vec<Process> = Vec::new();
     for plan in plans {
         processes.push(start(plan)?);
-        // One after the other, so that ids follow the order of the nodes.
+        // Start the nodes one at a time, so that ids are assigned in order.
         let last = processes.last().map(|process| process.url.clone()).unwrap_or_default();
         if let Err(error) = system.block_on(banner::until_listening(&last)) {
             stop(&system, &mut processes);
@@ -54,15 +54,15 @@ pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), Dem
     result
 }
 
-/// Collects the status of nodes that end; never completes.
+/// Reaps and reports nodes that exit. Never completes.
 async fn reap(processes: &mut [Process]) {
     let mut told = vec![false; processes.len()];
     loop {
         for (process, told) in processes.iter_mut().zip(&mut told) {
             if let (false, Ok(Some(status))) = (*told, process.child.try_wait()) {
                 *told = true;
-                eprintln!("node {} ended: {status}", process.number);
-                eprintln!("  start it again: {}", process.command.join(" "));
+                eprintln!("node {} exited: {status}", process.number);
+                eprintln!("  restart it with: {}", process.command.join(" "));
             }
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -93,7 +93,7 @@ fn start(plan: NodePlan) -> Result<Process, DemoError> {
         "--config".to_owned(),
         file.display().to_string(),
     ];
-    // The ports were held so that no two nodes plan the same; the child binds them itself.
+    // The ports were held so that no two nodes get the same one. The child binds them itself.
     drop((http, grpc));
     let errors = log.try_clone().map_err(|error| failed(error.to_string()))?;
     let child = Command::new(&program)
@@ -121,14 +121,14 @@ fn write_control_file(path: &Path, processes: &[Process]) -> Result<(), DemoErro
     };
     let nodes: Vec<_> = processes.iter().map(node).collect();
     let text = json!({ "nodes": nodes }).to_string();
-    // Written aside and renamed: a script never reads half a file.
+    // Write to a temporary file and rename it, so that scripts never read a partial file.
     let aside = path.with_extension("new");
     std::fs::write(&aside, text)
         .and_then(|()| std::fs::rename(&aside, path))
         .map_err(|source| DemoError::Files { path: path.to_owned(), source })
 }
 
-/// Asks all nodes to stop, and ends those that do not.
+/// Sends SIGTERM to all nodes, and kills any that do not exit in time.
 fn stop(system: &actix_rt::SystemRunner, processes: &mut [Process]) {
     for process in processes.iter_mut() {
         if let Ok(None) = process.child.try_wait() {

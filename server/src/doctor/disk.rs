@@ -1,4 +1,4 @@
-//! Data directories: can they be written, how fast do they sync, how much is free?
+//! Checks data directories for write access, sync latency and free space.
 use super::Check;
 use crate::clock::now;
 use crate::sys::free_bytes;
@@ -7,15 +7,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How many syncs are measured.
+/// Number of syncs to measure.
 const SYNCS: usize = 100;
-/// Bytes written in front of each, as a small Raft entry.
+/// Written before each sync, like a small Raft entry.
 const BLOCK: [u8; 4096] = [0x5a; 4096];
-/// Above it, every write waits noticeably.
+/// Syncs slower than this delay every write noticeably.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
-/// Below it, a disk is said to be short of space.
+/// Less free space than this triggers a warning.
 const LITTLE_SPACE: u64 = 10 << 30;
-/// Below it, a node would soon stand still.
+/// With less free space than this, a node would soon stall.
 const NO_SPACE: u64 = 1 << 30;
 
 pub(super) fn checks(directory: &Path) -> Vec<Check> {
@@ -23,7 +23,7 @@ pub(super) fn checks(directory: &Path) -> Vec<Check> {
     let Some(existing) = existing(directory) else {
         return vec![Check::fail(
             name,
-            "none of its parent folders exists",
+            "none of its parent directories exists",
             "choose another with --data",
         )];
     };
@@ -35,18 +35,18 @@ pub(super) fn checks(directory: &Path) -> Vec<Check> {
                  directory with --data",
                 existing.display()
             );
-            vec![Check::fail(name, format!("cannot be written: {error}"), advice)]
+            vec![Check::fail(name, format!("not writable: {error}"), advice)]
         }
     }
 }
 
-/// The directory, or the folder in which it would be made.
+/// Returns `directory` if it exists, or else its nearest existing ancestor.
 fn existing(directory: &Path) -> Option<PathBuf> {
     let absolute = std::path::absolute(directory).ok()?;
     absolute.ancestors().find(|path| path.is_dir()).map(Path::to_owned)
 }
 
-/// How long each of some syncs takes, sorted.
+/// Times a series of syncs and returns the sorted latencies.
 fn measure(directory: &Path) -> io::Result<Vec<Duration>> {
     let mut file: File = tempfile::tempfile_in(directory)?;
     let mut latencies = Vec::with_capacity(SYNCS);
@@ -65,7 +65,7 @@ fn sync_speed(name: &str, latencies: &[Duration]) -> Check {
     let (median, slow) = (latencies[SYNCS / 2], latencies[SYNCS * 99 / 100]);
     let found = format!("p50 {} us, p99 {} us", median.as_micros(), slow.as_micros());
     if slow > SLOW_SYNC {
-        let advice = "each write waits for a sync: use a local SSD, or a disk that others use less";
+        let advice = "every write waits for a sync: use a local SSD or a less busy disk";
         return Check::warn(name, found, advice);
     }
     Check::ok(name, found)
@@ -77,7 +77,7 @@ fn space(name: &str, directory: &Path) -> Check {
         Ok(free) => free,
         Err(error) => {
             let found = format!("cannot be determined: {error}");
-            return Check::warn(name, found, "look with `df`");
+            return Check::warn(name, found, "check with `df`");
         }
     };
     let found = format!("{} MiB free", free >> 20);

@@ -1,4 +1,4 @@
-//! Ports, limits, memory and clock of this machine.
+//! Checks this machine's ports, limits, memory and clock.
 use super::Check;
 use crate::clock::{now, unix_seconds};
 use std::fs;
@@ -6,15 +6,15 @@ use std::net::{TcpListener, ToSocketAddrs};
 use std::time::Duration;
 use troupe_config::Config;
 
-/// Files that a node with many Regions may have open at once.
+/// Recommended open-file limit, enough for a node with many Regions.
 const FILES_WANTED: u64 = 65_536;
-/// With less, a node of a few Regions fails.
+/// Below this limit, even a node with few Regions fails.
 const FILES_NEEDED: u64 = 1024;
-/// No machine that runs this was made before (2024-01-01).
+/// A clock that reads earlier than this (2024-01-01) is certainly wrong.
 const EARLIEST: f64 = 1_704_067_200.0;
-/// How long the two clocks are compared.
+/// How long to compare the wall clock with the monotonic clock.
 const COMPARED: Duration = Duration::from_millis(300);
-/// How far they may be apart: leases are good for clocks whose rates differ by less.
+/// Maximum relative drift. Leases are safe only if clock rates differ by less than this.
 const DRIFT: f64 = 0.10;
 
 pub(super) fn port(name: &str, address: &str, flag: &str) -> Check {
@@ -22,16 +22,16 @@ pub(super) fn port(name: &str, address: &str, flag: &str) -> Check {
     let mut addresses = match address.to_socket_addrs() {
         Ok(addresses) => addresses,
         Err(error) => {
-            let advice = format!("write host:port, for example {flag} 127.0.0.1:20180");
-            return Check::fail(name, format!("is not an address: {error}"), advice);
+            let advice = format!("use host:port, for example {flag} 127.0.0.1:20180");
+            return Check::fail(name, format!("invalid address: {error}"), advice);
         }
     };
     match addresses.try_for_each(|address| TcpListener::bind(address).map(drop)) {
         Ok(()) => Check::ok(name, "free"),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
             let advice = format!(
-                "is a node running already? Stop it, or choose another port with {flag}; \
-                 `ss -ltnp` shows who has it"
+                "is a node already running? Stop it, or choose another port with {flag}; \
+                 `ss -ltnp` shows which process holds the port"
             );
             Check::fail(name, "in use", advice)
         }
@@ -48,7 +48,7 @@ pub(super) fn open_files() -> Check {
         return Check::warn(
             "open files",
             "the limit cannot be determined",
-            "look with `ulimit -n`",
+            "check with `ulimit -n`",
         );
     };
     let found = format!("at most {limit}");
@@ -60,7 +60,7 @@ pub(super) fn open_files() -> Check {
     }
 }
 
-/// The soft limit of open files in the text of `/proc/self/limits`.
+/// Parses the soft limit on open files from `/proc/self/limits`.
 pub(super) fn soft_limit(limits: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     match line.split_whitespace().next()? {
@@ -73,18 +73,18 @@ pub(super) fn memory(config: &Config) -> Check {
     let (stores, needed) = (config.node.data.len(), wanted_mib(config));
     let info = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let Some(free) = available_mib(&info) else {
-        return Check::warn("memory", "cannot be determined", "look with `free -m`");
+        return Check::warn("memory", "cannot be determined", "check with `free -m`");
     };
-    let found = format!("{free} MiB available, {needed} MiB wanted by {stores} Store(s)");
+    let found = format!("{free} MiB available, up to {needed} MiB needed for {stores} Store(s)");
     if free < needed {
         let advice = "lower storage.block-cache, raft.log-memory, limits.in-flight-bytes or limits.txn-open-bytes, or \
-                      stop something else";
+                      stop other programs";
         return Check::warn("memory", found, advice);
     }
     Check::ok("memory", found)
 }
 
-/// MiB that a node takes if it uses all that its configuration allows.
+/// Returns the memory, in MiB, that a node uses when it reaches all of its configured limits.
 pub(super) fn wanted_mib(config: &Config) -> u64 {
     let Config { storage, raft, limits, .. } = config;
     let engine = storage.block_cache.bytes() + 4 * storage.write_buffer.bytes();
@@ -93,7 +93,7 @@ pub(super) fn wanted_mib(config: &Config) -> u64 {
     (store * config.node.data.len() as u64 + requests) >> 20
 }
 
-/// MiB that a new program can have, by the text of `/proc/meminfo`.
+/// Parses the available memory, in MiB, from `/proc/meminfo`.
 pub(super) fn available_mib(info: &str) -> Option<u64> {
     let line = info.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib >> 10)
@@ -106,15 +106,19 @@ pub(super) fn clock() -> Check {
     judge_clock(wall, by_wall, by_steady)
 }
 
-/// Judges a clock that stood at `wall` seconds since 1970 and went on by `by_wall` seconds while a
-/// steady one went on by `by_steady`.
+/// Evaluates a wall clock that read `wall` (Unix seconds) and advanced by `by_wall` seconds while
+/// the monotonic clock advanced by `by_steady`.
 pub(super) fn judge_clock(wall: f64, by_wall: f64, by_steady: f64) -> Check {
     if wall < EARLIEST {
         let found = format!("{wall:.0} seconds after 1970");
-        return Check::fail("clock", found, "set it, and keep it right with chrony or ntpd");
+        return Check::fail(
+            "clock",
+            found,
+            "set the clock and keep it in sync with chrony or ntpd",
+        );
     }
     let apart = (by_wall - by_steady).abs() / by_steady;
-    let found = format!("{:.2} % off a steady clock", apart * 100.0);
+    let found = format!("{:.2}% drift from the monotonic clock", apart * 100.0);
     if apart > DRIFT {
         let advice = "something is adjusting the clock: check chrony or ntpd, and the clock source of the \
                       virtual machine; until then, use consistency=linearizable";

@@ -1,5 +1,5 @@
-//! `troupe doctor`: is this machine fit for a node? Each check measures something and, if it does
-//! not like it, says what to do.
+//! `troupe doctor`: checks whether this machine is suitable for a node. Each check that finds a
+//! problem also suggests a fix.
 mod disk;
 mod machine;
 
@@ -12,28 +12,26 @@ use serde_json::json;
 use std::process::ExitCode;
 use troupe_config::{Config, Layers};
 
-/// What a check thinks.
+/// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Fine.
     Ok,
-    /// A node will run, but worse than it could.
+    /// A node will run, but not as well as it could.
     Warn,
-    /// A node will not run, or lose what it should keep.
+    /// A node will not run, or may lose data.
     Fail,
 }
 
 /// The result of one check.
 #[derive(Clone, Debug, Serialize)]
 pub struct Check {
-    /// What was looked at.
+    /// What was checked.
     pub name: String,
-    /// What to think of it.
     pub verdict: Verdict,
-    /// What was found, with numbers.
+    /// The finding, including any measurements.
     pub found: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub advice: Option<String>,
 }
 
@@ -52,10 +50,10 @@ impl Check {
     }
 }
 
-/// Runs all checks and prints what they found.
+/// Runs all checks and prints the results.
 ///
 /// # Errors
-/// The configuration is wrong, or the output cannot be written.
+/// Fails if the configuration cannot be loaded or the output cannot be written.
 pub fn run(args: &DoctorArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
     let mut layers = Layers::new();
     file_and_environment(&mut layers, args.config.as_deref(), std::env::vars())?;
@@ -74,7 +72,7 @@ pub fn run(args: &DoctorArgs, format: OutputFormat) -> Result<ExitCode, CliError
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// All checks for a node with this configuration.
+/// Runs all checks for a node with this configuration.
 #[must_use]
 pub fn checks(config: &Config) -> Vec<Check> {
     let mut checks = vec![validity(config)];

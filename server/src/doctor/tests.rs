@@ -1,4 +1,4 @@
-//! The doctor on a temporary directory, and its judgement of made-up machines.
+//! Tests the checks against a temporary directory and synthetic machine data.
 use super::machine::{available_mib, judge_clock, port, soft_limit, wanted_mib};
 use super::{Check, Verdict, checks, disk};
 use std::net::TcpListener;
@@ -65,7 +65,7 @@ fn numbers_of_the_system_are_read() {
     assert_eq!(available_mib("MemTotal: 1 kB\nMemAvailable:    2048 kB\n"), Some(2));
 }
 
-/// It promised that a node would do with half of what its limits allow.
+/// Regression: the estimate was only half of the memory that the limits allow.
 #[test]
 fn memory_counts_all_that_the_configuration_allows() {
     let mut config = Config::default();

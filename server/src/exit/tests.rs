@@ -1,4 +1,4 @@
-//! The table of exit codes, as scripts rely on it.
+//! Pins the exit codes that scripts rely on.
 use super::Exit;
 use troupe_types::Code;
 
@@ -24,7 +24,7 @@ fn each_code_of_the_api_has_its_exit_code() {
         (Exit::Unavailable, "SERVER_BUSY REGION_UNAVAILABLE NO_QUORUM DISK_FULL PD_UNAVAILABLE"),
         (Exit::Unavailable, "NOT_READY REQUEST_TIMEOUT DEADLINE_EXCEEDED DATA_NOT_READY"),
         (Exit::OutcomeUnknown, "ACTOR_CRASHED OUTCOME_UNKNOWN TXN_OUTCOME_UNKNOWN"),
-        // A script that cleans up after a lost answer must not take it for "no effect".
+        // A script that cleans up after a lost response must not mistake this for "no effect".
         (Exit::Committed, "TXN_COMMITTED"),
         (Exit::InputOutput, "CORRUPTION"),
         (Exit::Failed, "INTERNAL NOT_SUPPORTED NOT_UTF8"),

@@ -1,4 +1,4 @@
-//! What `troupe kv history` prints.
+//! Formats the output of `troupe kv history`.
 use crate::cli::OutputFormat;
 use crate::error::CliError;
 use crate::output::{Cell, Column, column, print_object, table, tell_cursor, write_stdout};
@@ -13,7 +13,7 @@ const VERSIONS: &[Column] = &[
     column("VALUE", "/value", Cell::Plain),
 ];
 
-/// A row for each version, newest first; the lock is no version, so it stands on stderr.
+/// Prints one row per version, newest first. A lock is not a version, so it goes to stderr.
 pub(super) fn print(format: OutputFormat, answer: &Value) -> Result<(), CliError> {
     if format != OutputFormat::Table {
         return print_object(format, answer);
@@ -29,7 +29,7 @@ pub(super) fn print(format: OutputFormat, answer: &Value) -> Result<(), CliError
     Ok(())
 }
 
-/// Who holds the key.
+/// Describes the transaction that holds `lock`.
 pub(super) fn locked(lock: &Value) -> String {
     let text = |name: &str| match lock.get(name) {
         Some(Value::String(text)) => text.clone(),
@@ -37,7 +37,7 @@ pub(super) fn locked(lock: &Value) -> String {
         None => "?".to_owned(),
     };
     let expired =
-        if lock["expired"] == true { ", expired: `troupe ctl locks resolve`" } else { "" };
+        if lock["expired"] == true { ", expired: run `troupe ctl locks resolve`" } else { "" };
     format!(
         "locked by the transaction that began at {} ({}, for {} ms{expired})",
         text("start_ts"),

@@ -1,4 +1,4 @@
-//! `troupe kv`: each command is one documented request, and a way to print its answer.
+//! `troupe kv`: each command sends one documented request and prints the response.
 mod history;
 mod request;
 mod stream;
@@ -17,13 +17,10 @@ use crate::output::{
 use serde_json::Value;
 use std::io::{BufRead, IsTerminal};
 
-/// A failed `cas` comparison is a normal answer, not a problem, so the exit code is decided here.
+/// A failed `cas` comparison is a normal response, not a problem, so the CLI reports it itself.
 const NOT_AS_EXPECTED: &str = "the current value is not as expected; nothing was written";
 
-/// Does what a `troupe kv` command says.
-///
-/// # Errors
-/// Whatever keeps it from being done.
+/// Runs a `troupe kv` command.
 pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
     let request = request(args)?.with_timeout(client.timeout);
     if client.show_curl {
@@ -84,24 +81,24 @@ fn print(format: OutputFormat, args: &KvArgs, reply: &Reply) -> Result<(), CliEr
     }
 }
 
-/// A batch whose parts had different outcomes.
+/// Fails if a batch only partly succeeded.
 fn partial(reply: &Reply, answer: &Value) -> Result<(), CliError> {
     if reply.status != 207 {
         return Ok(());
     }
     let failed = answer.get("failed").and_then(Value::as_array).map_or(0, Vec::len);
-    Err(CliError::Partial(format!("partly done: `failed` lists {failed} keys")))
+    Err(CliError::Partial(format!("partial success: `failed` lists {failed} keys")))
 }
 
-/// Were all keys there?
+/// Fails if any key was missing.
 fn found(missing: usize) -> Result<(), CliError> {
     match missing {
         0 => Ok(()),
-        count => Err(CliError::NotFound(format!("keys without a value: {count}"))),
+        count => Err(CliError::NotFound(format!("{count} key(s) not found"))),
     }
 }
 
-/// One key in a table is its value alone, so that `$(troupe kv get k)` is the value.
+/// Prints values. In table format, a single key prints as its bare value, for `$(troupe kv get k)`.
 fn print_values(
     format: OutputFormat,
     (args, space): (&GetArgs, SpaceName),
@@ -142,18 +139,18 @@ fn print_rows(format: OutputFormat, args: &ScanArgs, answer: &Value) -> Result<(
     Ok(())
 }
 
-/// Asks before what cannot be undone.
+/// Prompts for confirmation if the command is irreversible.
 fn confirm(client: &ClientArgs, command: &KvCommand) -> Result<(), CliError> {
     let KvCommand::DeleteRange(DeleteRangeArgs { dry_run: false, .. }) = command else {
         return Ok(());
     };
-    confirm_or_refuse(client, "delete all keys of this range?")
+    confirm_or_refuse(client, "delete all keys in this range?")
 }
 
-/// Asks a person; without one, `--yes` must have been given.
+/// Prompts for confirmation. If stdin is not a terminal, `--yes` is required.
 ///
 /// # Errors
-/// Neither said yes.
+/// Fails if the operation is not confirmed.
 pub(crate) fn confirm_or_refuse(client: &ClientArgs, question: &str) -> Result<(), CliError> {
     if client.yes {
         return Ok(());
@@ -167,11 +164,11 @@ pub(crate) fn confirm_or_refuse(client: &ClientArgs, question: &str) -> Result<(
     read.map_err(|source| CliError::io("cannot read the answer", source))?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err(CliError::Failed("nothing was done".to_owned())),
+        _ => Err(CliError::Failed("cancelled; nothing was changed".to_owned())),
     }
 }
 
-/// Sends a request that is only printed.
+/// Sends a request and returns the JSON response.
 pub(crate) async fn fetch(client: &ClientArgs, request: &ApiRequest) -> Result<Value, CliError> {
     Client::new(client)?.send(request).await?.json()
 }

@@ -1,4 +1,4 @@
-//! Which request each `troupe kv` command makes.
+//! Maps each `troupe kv` command to its API request.
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, KvArgs, KvCommand, PutArgs, RangeArgs,
@@ -9,10 +9,10 @@ use reqwest::Method;
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
-/// The request that does what `args` says.
+/// Builds the request for `args`.
 ///
 /// # Errors
-/// The words make no sense together.
+/// Fails if the arguments are invalid or conflict with each other.
 pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
     fits(args.space, &args.command)?;
     let encoding = Encoding { hex: args.hex, space: args.space };
@@ -39,7 +39,7 @@ pub fn request(args: &KvArgs) -> Result<ApiRequest, CliError> {
     }
 }
 
-/// Some things exist in one space only: they are refused in the other one, with what to say instead.
+/// Rejects commands and flags that `space` does not support, and suggests a fix.
 fn fits(space: SpaceName, command: &KvCommand) -> Result<(), CliError> {
     let (what, why) = match (space, command) {
         (SpaceName::Kv, KvCommand::Checksum(_)) => {
@@ -55,7 +55,7 @@ fn fits(space: SpaceName, command: &KvCommand) -> Result<(), CliError> {
         }
         (SpaceName::Raw, KvCommand::Put(PutArgs { lease: Some(_), .. }))
         | (SpaceName::Raw, KvCommand::Touch(TouchArgs { lease: Some(_), .. })) => {
-            ("--lease", "raw keys belong to no lease")
+            ("--lease", "raw keys cannot have a lease")
         }
         (SpaceName::Raw, KvCommand::Put(PutArgs { idempotency_key: Some(_), .. }))
         | (SpaceName::Raw, KvCommand::Del(DelArgs { idempotency_key: Some(_), .. })) => {
@@ -64,12 +64,12 @@ fn fits(space: SpaceName, command: &KvCommand) -> Result<(), CliError> {
         (SpaceName::Raw | SpaceName::Kv, _) => return Ok(()),
     };
     let hint = format!(
-        "`{what}` works in the transactional space only: {why}. Leave out --space raw (or say --space kv)"
+        "`{what}` works in the transactional space only: {why}. Omit --space raw (or use --space kv)"
     );
     Err(CliError::Usage(hint))
 }
 
-/// How the command line writes keys and values, and where they go.
+/// The encoding of keys and values on the command line, and the target key space.
 #[derive(Clone, Copy)]
 struct Encoding {
     hex: bool,
@@ -89,7 +89,7 @@ impl Encoding {
         ApiRequest::post(self.path(what), Value::Object(body))
     }
 
-    /// URLs drop path segments that are dots alone, so such a key goes as hex.
+    /// Builds a request for one key. URLs drop `.` and `..` segments, so those keys go as hex.
     fn key_request(self, method: Method, what: &str, key: &str) -> ApiRequest {
         let path = |text: &str| self.path(&format!("{what}/{}", path_segment(text)));
         if self.hex {
@@ -195,7 +195,8 @@ impl Encoding {
         self.post("scan", body).with_header("Accept", "application/x-ndjson")
     }
 
-    /// In the transactional space it is a transaction, which reads the key if the comparison fails.
+    /// Builds a compare-and-swap. In the transactional space, this is a transaction that reads the
+    /// key if the comparison fails.
     fn cas(self, args: &CasArgs) -> ApiRequest {
         match self.space {
             SpaceName::Kv => ApiRequest::post("/v1/txn", self.cas_txn(args)),
@@ -241,7 +242,7 @@ impl Encoding {
     fn delete_range(self, args: &DeleteRangeArgs) -> Result<ApiRequest, CliError> {
         let RangeArgs { prefix, start, end } = &args.range;
         if [prefix, start, end].into_iter().flatten().any(String::is_empty) {
-            let hint = "a bound is empty; to delete without it, leave it out and add --all and \
+            let hint = "a bound is empty; to delete an unbounded range, omit it and add --all and \
                         --confirm CLUSTER";
             return Err(CliError::Usage(hint.to_owned()));
         }
@@ -265,7 +266,7 @@ fn insert<T: Into<Value>>(body: &mut Map<String, Value>, name: &str, value: Opti
     }
 }
 
-/// The same, to take effect once.
+/// Adds an idempotency key to `request`, if one is given.
 pub(crate) fn once(request: ApiRequest, key: Option<&str>) -> ApiRequest {
     match key {
         Some(key) => request.with_header("Idempotency-Key", quoted(key)),
@@ -273,7 +274,7 @@ pub(crate) fn once(request: ApiRequest, key: Option<&str>) -> ApiRequest {
     }
 }
 
-/// ETags stand in quotes in headers; people copy them without.
+/// Quotes an ETag for a header, since users usually copy it without the quotes.
 fn quoted(etag: &str) -> String {
     if etag == "*" || etag.starts_with('"') { etag.to_owned() } else { format!("\"{etag}\"") }
 }
@@ -283,7 +284,7 @@ fn hex(text: &str) -> String {
 }
 
 fn unhex(digits: &str) -> Result<Vec<u8>, CliError> {
-    let wrong = || CliError::Usage(format!("`{digits}` is not pairs of hexadecimal digits"));
+    let wrong = || CliError::Usage(format!("`{digits}` must be pairs of hexadecimal digits"));
     if !digits.len().is_multiple_of(2) || !digits.is_ascii() {
         return Err(wrong());
     }

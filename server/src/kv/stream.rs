@@ -1,4 +1,4 @@
-//! Import and export: NDJSON of any length, with progress.
+//! Streaming NDJSON import and export, with progress reporting.
 use crate::api::{ApiRequest, Client, Problem};
 use crate::cli::OutputFormat;
 use crate::error::CliError;
@@ -10,14 +10,14 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-/// The longest line that the server sends: a key and a value in hexadecimal, and some.
+/// Maximum length of a line from the server: a hex-encoded key and value, plus headroom.
 const LONGEST_LINE: usize = 64 << 20;
 
-/// Without the closing line nobody can tell whether a file is whole.
-const UNVERIFIED: &str = "note: the file has no closing line. If it is an export, it may be cut off; --verify \
+/// Without a closing line, there is no way to tell whether a file is complete.
+const UNVERIFIED: &str = "note: the file has no closing line. If it is an export, it may be truncated; --verify \
                           makes that an error";
 
-/// Sends rows and shows how far the server is.
+/// Streams rows to the server and shows its progress.
 pub(super) async fn import(
     client: &Client,
     request: &ApiRequest,
@@ -52,7 +52,7 @@ pub(super) async fn import(
     )))
 }
 
-/// Writes rows and the closing line, by which an import notices a file that was cut off.
+/// Writes the rows and a closing line, which lets an import detect a truncated file.
 pub(super) async fn export(
     client: &Client,
     request: &ApiRequest,
@@ -64,7 +64,7 @@ pub(super) async fn export(
     let line = match &ended {
         Ok(closing) => closing.clone(),
         Err(CliError::Io { .. } | CliError::NoReader) => return ended.map(|_| ()),
-        // So that an import of this file fails, and says why.
+        // Record the error in the file, so that importing it fails with the reason.
         Err(error) => json!({ "error": { "detail": error.to_string() } }).to_string().into(),
     };
     let written = output.write_all(&line).and_then(|()| output.write_all(b"\n"));
@@ -72,13 +72,13 @@ pub(super) async fn export(
     ended.map(|_| ())
 }
 
-/// Writes rows alone.
+/// Writes the rows without a closing line.
 pub(super) async fn scan(client: &Client, request: &ApiRequest) -> Result<(), CliError> {
     let lines = lines(client.stream(request).await?);
     copy(lines, &mut output(None)?).await.map(|_| ())
 }
 
-/// Writes rows as they come. Returns the server's closing line.
+/// Writes rows as they arrive. Returns the server's closing line.
 async fn copy(
     lines: impl Stream<Item = Result<Bytes, CliError>>,
     output: &mut dyn Write,
@@ -133,7 +133,7 @@ enum Closing {
     Error(Value),
 }
 
-/// Rows have a key; what has none closes the stream.
+/// Parses a closing line. Returns `None` for a row, which always has a key.
 fn closing(line: &[u8]) -> Option<Closing> {
     if line.starts_with(b"{\"key\":") {
         return None;
@@ -149,7 +149,7 @@ fn closing(line: &[u8]) -> Option<Closing> {
     answer.get("done").map(|_| Closing::Done { rows: number(&answer, "rows"), checksum })
 }
 
-/// A problem in the middle: partial, if something was done before.
+/// Converts a mid-stream problem to an error: a partial success if any rows were processed.
 fn stopped(error: &Value, done: &str, rows: u64) -> CliError {
     let status = error.get("status").and_then(Value::as_u64).unwrap_or(500);
     let status = u16::try_from(status).unwrap_or(500);
@@ -175,7 +175,7 @@ fn number(answer: &Value, name: &str) -> u64 {
     answer.get(name).and_then(Value::as_u64).unwrap_or_default()
 }
 
-/// Cuts a stream of bytes into lines, empty ones left out.
+/// Splits a byte stream into lines, skipping empty ones.
 fn lines(
     chunks: impl Stream<Item = Result<Bytes, CliError>>,
 ) -> impl Stream<Item = Result<Bytes, CliError>> {
@@ -194,7 +194,7 @@ fn lines(
                 return Ok((!line.is_empty()).then_some((line, (chunks, rest, ended))));
             }
             if rest.len() > LONGEST_LINE {
-                return Err(CliError::BadAnswer("a line has no end".to_owned()));
+                return Err(CliError::BadAnswer("a line is too long".to_owned()));
             }
             match chunks.next().await {
                 Some(chunk) => rest.extend_from_slice(&chunk?),

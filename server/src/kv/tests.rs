@@ -1,4 +1,4 @@
-//! `--show-curl` of every command, as the documentation of the API has it.
+//! Tests that each command's `--show-curl` output matches the documented API.
 use super::history::locked;
 use super::{print, request};
 use crate::api::{Reply, curl_line};

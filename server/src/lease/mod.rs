@@ -1,4 +1,4 @@
-//! `troupe lease`: each command is one documented request, and a way to print its answer.
+//! `troupe lease`: each command sends one documented request and prints the response.
 use crate::api::{ApiRequest, curl_line, path_segment};
 use crate::cli::{ClientArgs, LeaseArgs, LeaseCommand, OutputFormat};
 use crate::error::CliError;
@@ -14,10 +14,7 @@ const LEASES: &[Column] = &[
 ];
 const KEYS: &[Column] = &[column("KEY", "/key", Cell::Plain)];
 
-/// Does what a `troupe lease` command says.
-///
-/// # Errors
-/// Whatever keeps it from being done.
+/// Runs a `troupe lease` command.
 pub async fn run(client: &ClientArgs, args: &LeaseArgs) -> Result<(), CliError> {
     let request = request(&args.command).with_timeout(client.timeout);
     if client.show_curl {
@@ -26,7 +23,7 @@ pub async fn run(client: &ClientArgs, args: &LeaseArgs) -> Result<(), CliError> 
     print(client.output, &args.command, &fetch(client, &request).await?)
 }
 
-/// The request that does what `command` says.
+/// Builds the request for `command`.
 #[must_use]
 pub fn request(command: &LeaseCommand) -> ApiRequest {
     let of = |method, id: &str, what: &str| {
@@ -50,7 +47,7 @@ pub fn request(command: &LeaseCommand) -> ApiRequest {
 
 fn print(format: OutputFormat, command: &LeaseCommand, answer: &Value) -> Result<(), CliError> {
     let columns = match (command, format) {
-        // So that `ID=$(troupe lease grant 30s)` is the id.
+        // Print only the id, so that `ID=$(troupe lease grant 30s)` works.
         (LeaseCommand::Grant { .. }, OutputFormat::Table) => {
             let id = answer.get("lease").and_then(Value::as_str);
             return write_line(

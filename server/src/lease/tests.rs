@@ -1,4 +1,4 @@
-//! `--show-curl` of every command.
+//! Tests for each command's `--show-curl` output.
 use super::request;
 use crate::api::curl_line;
 use crate::cli::{Cli, Command};

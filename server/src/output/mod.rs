@@ -1,4 +1,4 @@
-//! What goes to stdout (data) and to stderr (talk).
+//! Command output: data on stdout, progress and diagnostics on stderr.
 mod progress;
 mod table;
 
@@ -14,13 +14,13 @@ use std::io::{IsTerminal, Write};
 /// Writes bytes to stdout.
 ///
 /// # Errors
-/// Nobody reads it any more, or the disk is full.
+/// Fails if the pipe is closed or the disk is full.
 pub fn write_stdout(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(output_error)
 }
 
-/// Why stdout or a file in its place could not be written.
+/// Converts an error from writing to stdout or an output file.
 pub(crate) fn output_error(source: std::io::Error) -> CliError {
     match source.kind() {
         std::io::ErrorKind::BrokenPipe => CliError::NoReader,
@@ -29,17 +29,11 @@ pub(crate) fn output_error(source: std::io::Error) -> CliError {
 }
 
 /// Writes a line to stdout.
-///
-/// # Errors
-/// As for [`write_stdout`].
 pub fn write_line(line: &str) -> Result<(), CliError> {
     write_stdout(format!("{line}\n").as_bytes())
 }
 
-/// Prints a list: a table, or the whole answer, or an item a line.
-///
-/// # Errors
-/// As for [`write_stdout`].
+/// Prints a list as a table, as the whole JSON response, or as one item per line.
 pub fn print_list(
     format: OutputFormat,
     answer: &Value,
@@ -56,17 +50,14 @@ pub fn print_list(
     }
 }
 
-/// Tells on stderr how to go on with a list that has more pages.
+/// Prints the cursor for the next page to stderr, if there is one.
 pub fn tell_cursor(answer: &Value) {
     if let Some(cursor) = answer["next_cursor"].as_str() {
         eprintln!("more: --cursor {cursor}");
     }
 }
 
-/// Prints one thing: `name: value` lines, or JSON.
-///
-/// # Errors
-/// As for [`write_stdout`].
+/// Prints an object as `name: value` lines or as JSON.
 pub fn print_object(format: OutputFormat, answer: &Value) -> Result<(), CliError> {
     match format {
         OutputFormat::Table => write_stdout(table::fields(answer).as_bytes()),
@@ -79,13 +70,13 @@ fn pretty(value: &Value) -> String {
     format!("{value:#}")
 }
 
-/// May stderr be coloured?
+/// Returns whether to use colour on stderr.
 #[must_use]
 pub fn stderr_in_colour() -> bool {
     in_colour(std::io::stderr().is_terminal())
 }
 
-/// May stdout be coloured?
+/// Returns whether to use colour on stdout.
 #[must_use]
 pub fn stdout_in_colour() -> bool {
     in_colour(std::io::stdout().is_terminal())

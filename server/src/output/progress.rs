@@ -1,4 +1,4 @@
-//! Progress of long work: a bar on a terminal, otherwise a line every five seconds. On stderr.
+//! Reports progress on stderr: a spinner on a terminal, otherwise a line every five seconds.
 use crate::clock::now;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-/// Progress of one piece of work.
+/// The progress of one long-running operation.
 pub struct Progress {
     what: String,
     bar: Option<ProgressBar>,
@@ -15,7 +15,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Begins; `what` is a verb such as `importing`.
+    /// Starts reporting. `what` names the operation, such as `import`.
     #[must_use]
     pub fn new(what: &str) -> Self {
         let started = now();
@@ -32,7 +32,7 @@ impl Progress {
         Self { what: what.to_owned(), bar, started, last_line: started }
     }
 
-    /// So much was done by now.
+    /// Reports the totals so far.
     pub fn update(&mut self, rows: u64, bytes: u64) {
         let message = summary(rows, bytes, self.started.elapsed());
         match &self.bar {
@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    /// Ends with a last line that says how much it was.
+    /// Stops reporting and prints the final totals.
     pub fn finish(self, rows: u64, bytes: u64, more: &str) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

@@ -1,16 +1,16 @@
-//! JSON as tables for people.
+//! Renders JSON as human-readable tables.
 use comfy_table::{Table, presets};
 use serde_json::Value;
 use troupe_config::ByteSize;
 
-/// How a cell is made from a value.
+/// How a value is formatted in a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cell {
-    /// As it is.
+    /// No special formatting.
     Plain,
     /// A number of bytes.
     Bytes,
-    /// Replicas of a Region: `peer@store`, learners with `?`.
+    /// A Region's replicas as `peer@store`, with `?` marking learners.
     Peers,
 }
 
@@ -22,13 +22,13 @@ pub struct Column {
     cell: Cell,
 }
 
-/// A column with the value at a JSON pointer of each item.
+/// Defines a column that shows each item's value at a JSON pointer.
 #[must_use]
 pub const fn column(title: &'static str, pointer: &'static str, cell: Cell) -> Column {
     Column { title, pointer, cell }
 }
 
-/// A table of `items`, one a row.
+/// Renders `items` as a table, one per row.
 #[must_use]
 pub fn table(columns: &[Column], items: &[Value]) -> String {
     let mut table = Table::new();
@@ -45,7 +45,7 @@ pub fn table(columns: &[Column], items: &[Value]) -> String {
     table.trim_fmt() + "\n"
 }
 
-/// `name: value` lines of an object; lists and objects inside are indented below their name.
+/// Renders an object as `name: value` lines, indenting nested lists and objects.
 pub(super) fn fields(answer: &Value) -> String {
     let mut lines = String::new();
     push_fields(&mut lines, answer, 0);
@@ -82,7 +82,7 @@ fn push_fields(lines: &mut String, value: &Value, depth: usize) {
     }
 }
 
-/// A value as a cell of a table shows it.
+/// Formats a value as a plain table cell.
 pub(crate) fn cell(value: &Value) -> String {
     text(value, Cell::Plain)
 }
@@ -111,7 +111,7 @@ fn text(value: &Value, cell: Cell) -> String {
     }
 }
 
-/// Bytes that are not text stand as `hex:…` or `b64:…`; other objects as JSON.
+/// Formats binary data as `hex:…` or `b64:…`, and other objects as JSON.
 fn text_of_part(value: &Value) -> String {
     let single = value.as_object().filter(|object| object.len() == 1);
     match (single.and_then(|object| object.iter().next()), value) {
@@ -123,7 +123,7 @@ fn text_of_part(value: &Value) -> String {
     }
 }
 
-/// A stored value must not move the cursor or ring the bell.
+/// Escapes control characters, so that a stored value cannot move the cursor or ring the bell.
 fn visible(text: &str) -> String {
     let plain = text.chars().all(|c| !c.is_control());
     if plain { text.to_owned() } else { text.escape_debug().to_string() }
@@ -135,7 +135,7 @@ fn peer(peer: &Value) -> String {
     format!("{}@{}{}", number("id"), number("store"), if learner { "?" } else { "" })
 }
 
-/// A size with at most one digit behind the point: people compare, they do not add up.
+/// Formats a size with at most one decimal, which is enough to compare sizes at a glance.
 fn size(bytes: u64) -> String {
     let (unit, name) = match bytes {
         0..1024 => return ByteSize(bytes).to_string(),

@@ -1,4 +1,4 @@
-//! Tables as people see them.
+//! Tests for human-readable output.
 use super::progress::summary;
 use super::table::fields;
 use super::{Cell, column, table};

@@ -1,4 +1,4 @@
-//! A fresh cluster of real processes: `troupe demo --processes`, watched and killed.
+//! Starts, monitors and kills a fresh cluster of real processes, using `troupe demo --processes`.
 use crate::api::{ApiRequest, Client};
 use crate::cli::{ClientArgs, OutputFormat};
 use crate::clock::now;
@@ -11,14 +11,14 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-/// How long a cluster may take until it serves.
+/// How long a cluster may take to become ready.
 const START: Duration = Duration::from_secs(90);
-/// How long it may take to stop before it is killed.
+/// How long a cluster may take to stop before it is killed.
 const STOP: Duration = Duration::from_secs(10);
-/// How often it is asked whether it serves.
+/// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(100);
 
-/// What the demo writes about its nodes.
+/// The contents of the demo's control file.
 #[derive(Debug, Deserialize)]
 struct Control {
     nodes: Vec<Node>,
@@ -33,7 +33,7 @@ struct Node {
 /// A running cluster.
 pub(crate) struct Cluster {
     demo: Child,
-    /// The demo leads a group of processes with its own id.
+    /// The demo's process group id, which equals its process id.
     group: u32,
     pub(crate) control: PathBuf,
     pub(crate) program: PathBuf,
@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts so many nodes and Regions, not yet ready.
+    /// Starts a cluster without waiting for it to become ready.
     pub(crate) fn start((nodes, regions): (u32, u32), folder: &Path) -> Result<Self, CliError> {
         let failed = |source| CliError::io("cannot start a cluster", source);
         let program = std::env::current_exe().map_err(failed)?;
@@ -65,14 +65,14 @@ impl Cluster {
         Ok(Self { demo, group, control, program, nodes, log })
     }
 
-    /// Waits until every node serves.
+    /// Waits until every node is ready.
     pub(crate) async fn ready(&mut self) -> Result<(), CliError> {
         let started = now();
         let mut ready = 0;
         while started.elapsed() < START {
             if let Ok(Some(status)) = self.demo.try_wait() {
                 let log = fs::read_to_string(&self.log).unwrap_or_default();
-                return Err(CliError::Failed(format!("the demo ended with {status}:\n{log}")));
+                return Err(CliError::Failed(format!("the demo exited ({status}):\n{log}")));
             }
             let urls = self.urls();
             ready = count_ready(&urls).await;
@@ -85,12 +85,12 @@ impl Cluster {
         Err(CliError::TooSlow(format!("{ready} of {nodes} nodes are ready after {limit} s")))
     }
 
-    /// HTTP addresses of the nodes, as far as they are known.
+    /// Returns the HTTP addresses of the nodes known so far.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.nodes().into_iter().map(|node| node.http).collect()
     }
 
-    /// Their processes.
+    /// Returns the nodes' process ids.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.nodes().into_iter().map(|node| node.pid).collect()
     }
@@ -100,7 +100,7 @@ impl Cluster {
         serde_json::from_str::<Control>(&text).map(|control| control.nodes).unwrap_or_default()
     }
 
-    /// Asks it to stop, then kills what is left.
+    /// Stops the cluster gracefully, then kills any remaining processes.
     pub(crate) async fn stop(mut self) {
         signal_process(self.group, libc::SIGTERM);
         let stopped = tokio::time::timeout(STOP, self.demo.wait()).await;
@@ -109,7 +109,7 @@ impl Cluster {
         }
     }
 
-    /// A script may have started a node anew, outside the demo's group.
+    /// Kills the demo's process group, and any node that a script restarted outside it.
     fn kill(&self) {
         signal_group(self.group, libc::SIGKILL);
         for node in self.nodes().iter().filter(|node| self.is_ours(node.pid)) {
@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// The system gives numbers of ended processes to others.
+    /// Returns whether `pid` is running this program, since process ids are reused.
     fn is_ours(&self, pid: u32) -> bool {
         fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == self.program)
     }

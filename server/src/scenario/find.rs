@@ -1,21 +1,19 @@
-//! Finds scenarios by name or by file.
+//! Finds scenarios by name or path.
 use super::header::Header;
 use crate::error::CliError;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A script and what it says about itself.
+/// A script and its parsed header.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// Name of the file without `.sh`.
     pub name: String,
-    /// The script.
     pub path: PathBuf,
-    /// Its first lines.
     pub header: Header,
 }
 
-/// Those that `names` mean: names, files, or `all`.
+/// Resolves `names`, each of which is a scenario name, a path or `all`.
 pub(super) fn named(dir: Option<&Path>, names: &[String]) -> Result<Vec<Scenario>, CliError> {
     let mut found = Vec::new();
     for name in names {
@@ -29,7 +27,7 @@ pub(super) fn named(dir: Option<&Path>, names: &[String]) -> Result<Vec<Scenario
                 let known: Vec<_> = all(dir)?.into_iter().map(|scenario| scenario.name).collect();
                 let known = known.join(", ");
                 return Err(CliError::NotFound(format!(
-                    "there is no scenario `{name}`; known: {known}"
+                    "unknown scenario `{name}`; available: {known}"
                 )));
             }
             found.push(read(&path)?);
@@ -38,7 +36,7 @@ pub(super) fn named(dir: Option<&Path>, names: &[String]) -> Result<Vec<Scenario
     Ok(found)
 }
 
-/// All of the folder, by name.
+/// Returns every scenario in the directory, sorted by name.
 pub(super) fn all(dir: Option<&Path>) -> Result<Vec<Scenario>, CliError> {
     let folder = folder(dir)?;
     let what = || format!("cannot read {}", folder.display());
@@ -64,14 +62,15 @@ fn read(path: &Path) -> Result<Scenario, CliError> {
     Ok(Scenario { name, path, header })
 }
 
-/// The folder given, or the nearest `scenarios` here or above.
+/// Returns `dir` if given, or the nearest `scenarios` in the current directory or its ancestors.
 fn folder(dir: Option<&Path>) -> Result<PathBuf, CliError> {
     if let Some(dir) = dir {
         return Ok(dir.to_owned());
     }
-    let here = std::env::current_dir().map_err(|source| CliError::io("no folder", source))?;
+    let here = std::env::current_dir()
+        .map_err(|source| CliError::io("cannot get the current directory", source))?;
     let found = here.ancestors().map(|path| path.join("scenarios")).find(|path| path.is_dir());
     found.ok_or_else(|| {
-        CliError::NotFound("no folder `scenarios` here or above: use --dir".to_owned())
+        CliError::NotFound("no `scenarios` directory here or in a parent: use --dir".to_owned())
     })
 }

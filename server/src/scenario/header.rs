@@ -1,24 +1,24 @@
-//! What a scenario says about itself in its first lines.
+//! Parses the header comment of a scenario script.
 use std::time::Duration;
 
-/// What a scenario says about itself.
+/// A scenario's title and requirements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What it shows.
+    /// What the scenario demonstrates.
     pub title: String,
-    /// How many nodes it needs.
+    /// Number of nodes in the cluster.
     pub nodes: u32,
-    /// Into how many Regions each key space is cut at first.
+    /// Initial number of Regions in each key space.
     pub regions: u32,
-    /// It fails if it takes longer; the start of the cluster does not count.
+    /// Time limit for the script, excluding cluster startup.
     pub timeout: Duration,
 }
 
 impl Header {
-    /// Reads the comment lines that open a script.
+    /// Parses the comment lines at the top of a script.
     ///
     /// # Errors
-    /// A sentence for people, if a line is missing or wrong.
+    /// Returns a user-facing message if a line is missing or invalid.
     pub fn parse(script: &str) -> Result<Self, String> {
         let opening: Vec<&str> = script.lines().take_while(|line| line.starts_with('#')).collect();
         let field = |name: &str| {
@@ -28,7 +28,7 @@ impl Header {
         let count = |name: &str| {
             let text = field(name)?;
             let number = text.parse::<u32>().ok().filter(|number| *number > 0);
-            number.ok_or_else(|| format!("`# {name}: {text}` is not a number above zero"))
+            number.ok_or_else(|| format!("`# {name}: {text}` is not a positive integer"))
         };
         Ok(Self {
             title: field("title")?.to_owned(),

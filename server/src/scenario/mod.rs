@@ -1,17 +1,17 @@
-//! `troupe scenario`: runs the scripts of `scenarios/`, each against a fresh cluster of real
+//! `troupe scenario`: runs the scripts in `scenarios/`, each against a fresh cluster of real
 //! processes, under a time limit.
 //!
-//! A script opens with what it shows and what it needs (`# title: `, `# nodes: `, `# regions: `,
-//! `# timeout: `). It gets these variables:
+//! A script starts with its purpose and requirements (`# title: `, `# nodes: `, `# regions: `,
+//! `# timeout: `). It receives these environment variables:
 //!
-//! | variable | what |
+//! | variable | value |
 //! |---|---|
-//! | `TROUPE_URLS` | HTTP addresses of the nodes, by spaces |
+//! | `TROUPE_URLS` | space-separated HTTP addresses of the nodes |
 //! | `TROUPE_CONTROL` | JSON file that describes the nodes: id, pid, addresses, data, command |
-//! | `TROUPE_BIN` | this program |
-//! | `TROUPE_SCRATCH` | a folder for its own files, deleted afterwards |
+//! | `TROUPE_BIN` | path to this program |
+//! | `TROUPE_SCRATCH` | a scratch directory, deleted afterwards |
 //!
-//! It passes if it ends with 0 in time. Everything it started is killed at its end.
+//! A script passes if it exits with 0 in time. Any processes it started are then killed.
 mod cluster;
 mod find;
 mod header;
@@ -35,7 +35,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Lists or runs scenarios.
 ///
 /// # Errors
-/// There is no such scenario, or a signal came.
+/// Fails if a scenario does not exist or a signal arrives.
 pub fn run(args: &ScenarioArgs) -> Result<ExitCode, CliError> {
     match &args.command {
         ScenarioCommand::List => list(&find::all(args.dir.as_deref())?),
@@ -65,7 +65,7 @@ fn list(scenarios: &[Scenario]) -> Result<ExitCode, CliError> {
         column("NAME", "/name", Cell::Plain),
         column("NODES", "/nodes", Cell::Plain),
         column("REGIONS", "/regions", Cell::Plain),
-        column("AT MOST", "/timeout", Cell::Plain),
+        column("TIMEOUT", "/timeout", Cell::Plain),
         column("TITLE", "/title", Cell::Plain),
     ];
     print_list(OutputFormat::Table, &json!({ "items": items }), &columns)?;
@@ -96,7 +96,7 @@ async fn run_all(scenarios: &[Scenario], args: &ScenarioRunArgs) -> Result<ExitC
     Ok(if failed == 0 { ExitCode::SUCCESS } else { Exit::Failed.into() })
 }
 
-/// Ends when a signal asks this process to end; answers the exit code for it.
+/// Waits for SIGINT or SIGTERM and returns the matching exit code.
 pub(crate) async fn stopped() -> Result<Exit, CliError> {
     let handler =
         |kind| signal(kind).map_err(|source| CliError::io("cannot handle signals", source));
@@ -111,7 +111,7 @@ pub(crate) async fn stopped() -> Result<Exit, CliError> {
 async fn run_one(scenario: &Scenario, args: &ScenarioRunArgs) -> Result<(), CliError> {
     let header = &scenario.header;
     write_line(&format!(
-        "RUN  {}: {} ({} nodes, {} regions, at most {})",
+        "RUN  {}: {} ({} nodes, {} regions, timeout {})",
         scenario.name,
         header.title,
         header.nodes,
@@ -127,7 +127,7 @@ async fn run_one(scenario: &Scenario, args: &ScenarioRunArgs) -> Result<(), CliE
     outcome
 }
 
-/// The cluster is stopped when this ends, and also when it is dropped by a signal.
+/// Runs a scenario in a fresh cluster. The cluster is stopped even if a signal drops this future.
 async fn in_cluster(scenario: &Scenario, folder: &Path) -> Result<(), CliError> {
     let mut cluster = Cluster::start((scenario.header.nodes, scenario.header.regions), folder)?;
     let outcome = match cluster.ready().await {

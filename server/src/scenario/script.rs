@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
-/// How long output may still come after the script ended.
+/// How long to keep reading output after the script exits.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// Kills everything that the script started, also when it is dropped by a signal.
+/// Kills the script's process group on drop, including when a signal cancels the run.
 struct Group(u32);
 
 impl Drop for Group {
@@ -40,7 +40,7 @@ pub(super) async fn run(
     let shown = show(output, &mut log);
     let ended = tokio::time::timeout(scenario.header.timeout, async {
         let mut shown = std::pin::pin!(shown);
-        // A node started anew in the background may keep the pipe open after the script's end.
+        // A node restarted in the background may keep the pipe open after the script exits.
         tokio::select! {
             result = &mut shown => result?,
             status = script.wait() => {
@@ -56,18 +56,18 @@ pub(super) async fn run(
     match ended {
         Err(_) => {
             let limit = scenario.header.timeout.as_secs();
-            Err(CliError::TooSlow(format!("not done within its limit of {limit} s")))
+            Err(CliError::TooSlow(format!("timed out after {limit} s")))
         }
         Ok(status) => match status? {
             status if status.success() => Ok(()),
-            status => Err(CliError::Failed(format!("the script ended with {status}"))),
+            status => Err(CliError::Failed(format!("the script failed ({status})"))),
         },
     }
 }
 
 fn spawn(scenario: &Scenario, cluster: &Cluster, scratch: &Path) -> std::io::Result<Child> {
     Command::new("bash")
-        // Both streams in one pipe keep the order of steps and messages.
+        // Merge stderr into stdout to keep steps and messages in order.
         .arg("-c")
         .arg("exec bash \"$0\" 2>&1")
         .arg(&scenario.path)

@@ -1,4 +1,4 @@
-//! Headers of scenarios, and how they are found.
+//! Tests for parsing scenario headers and finding scenarios.
 use super::find::{all, named};
 use super::header::Header;
 use crate::exit::Exit;
@@ -20,8 +20,8 @@ fn a_header_is_read_from_the_opening_comment() {
 fn a_wrong_header_says_what_is_wrong() {
     let cases = [
         ("# title: It works\n", "", "the line `# title: …` is missing"),
-        ("# nodes: 3", "# nodes: 0", "`# nodes: 0` is not a number above zero"),
-        ("# regions: 8", "# regions: many", "`# regions: many` is not a number above zero"),
+        ("# nodes: 3", "# nodes: 0", "`# nodes: 0` is not a positive integer"),
+        ("# regions: 8", "# regions: many", "`# regions: many` is not a positive integer"),
         ("# timeout: 1m30s", "# timeout: 5", "`5` is not a duration"),
     ];
     for (right, wrong, expected) in cases {
@@ -36,7 +36,7 @@ fn the_scenarios_of_the_repository_are_found() {
     let names: Vec<String> =
         all(Some(&folder)).unwrap().into_iter().map(|scenario| scenario.name).collect();
     assert!(names.is_sorted() && names.contains(&"leader-kill".to_owned()), "{names:?}");
-    assert!(!names.contains(&"lib".to_owned()), "the library is no scenario");
+    assert!(!names.contains(&"lib".to_owned()), "lib.sh is not a scenario");
     let one = named(Some(&folder), &["hello".to_owned()]).unwrap();
     assert!(one[0].path.is_absolute());
 }
@@ -47,11 +47,11 @@ fn an_unknown_scenario_names_the_known_ones() {
     std::fs::write(folder.path().join("lib.sh"), "").unwrap();
     std::fs::write(folder.path().join("one.sh"), SCRIPT).unwrap();
     let error = named(Some(folder.path()), &["two".to_owned()]).unwrap_err();
-    assert_eq!(error.to_string(), "there is no scenario `two`; known: one");
+    assert_eq!(error.to_string(), "unknown scenario `two`; available: one");
     assert_eq!(error.exit(), Exit::NotFound);
 }
 
-/// A scenario that looked for the leader of PD would have killed the first node instead, and passed.
+/// Regression: a scenario that meant to kill the PD leader could kill node 1 instead, and pass.
 #[test]
 fn an_unknown_node_has_no_number() {
     let folder = tempfile::tempdir().unwrap();

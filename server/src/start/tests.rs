@@ -1,4 +1,4 @@
-//! How the command line of `troupe start` becomes a configuration.
+//! Tests for building a configuration from the `troupe start` command line.
 use super::load;
 use crate::cli::{Cli, Command, StartArgs};
 use crate::exit::Exit;

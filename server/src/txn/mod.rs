@@ -1,4 +1,4 @@
-//! `troupe txn`: transactions. Each command is one documented request, and a way to print its answer.
+//! `troupe txn`: each command sends one documented request and prints the response.
 mod request;
 
 pub use request::request;
@@ -20,10 +20,7 @@ const OPEN: &[Column] = &[
     column("TTL MS", "/ttl_ms", Cell::Plain),
 ];
 
-/// Does what a `troupe txn` command says.
-///
-/// # Errors
-/// Whatever keeps it from being done.
+/// Runs a `troupe txn` command.
 pub async fn run(client: &ClientArgs, args: &TxnArgs) -> Result<(), CliError> {
     let request = request(&args.command, &request::read)?.with_timeout(client.timeout);
     if client.show_curl {
@@ -37,7 +34,7 @@ pub async fn run(client: &ClientArgs, args: &TxnArgs) -> Result<(), CliError> {
 fn print(format: OutputFormat, command: &TxnCommand, answer: &Value) -> Result<(), CliError> {
     match (command, format) {
         (TxnCommand::List, _) => print_list(format, answer, OPEN),
-        // So that `ID=$(troupe txn begin)` is the id.
+        // Print only the id, so that `ID=$(troupe txn begin)` works.
         (TxnCommand::Begin(_), OutputFormat::Table) => {
             let id = answer.get("txn").and_then(Value::as_str);
             write_line(id.ok_or_else(|| CliError::BadAnswer("`txn` is missing".to_owned()))?)
@@ -55,7 +52,7 @@ fn print(format: OutputFormat, command: &TxnCommand, answer: &Value) -> Result<(
     }
 }
 
-/// What was answered is not always what was asked for.
+/// Fails if a successful response reports a different outcome from the one requested.
 fn outcome(command: &TxnCommand, answer: &Value) -> Result<(), CliError> {
     match command {
         TxnCommand::Run(_) => match answer.get("succeeded").and_then(Value::as_bool) {
@@ -77,7 +74,7 @@ fn ended(answer: &Value, wanted: &str, id: &str) -> Result<(), CliError> {
     match answer.get("state").and_then(Value::as_str) {
         Some(state) if state == wanted => Ok(()),
         Some("committing" | "unknown") => {
-            let told = format!("the outcome is still open: run `troupe txn status {id}`");
+            let told = format!("the outcome is not known yet: run `troupe txn status {id}`");
             Err(CliError::Undecided(told))
         }
         Some(state) => Err(CliError::Failed(format!("the transaction is {state}"))),

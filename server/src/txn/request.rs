@@ -1,4 +1,4 @@
-//! Which request each `troupe txn` command makes.
+//! Maps each `troupe txn` command to its API request.
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
 use crate::error::CliError;
@@ -8,10 +8,7 @@ use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
 
-/// The whole of a file, or of stdin if its name is `-`.
-///
-/// # Errors
-/// It cannot be read.
+/// Reads a whole file, or stdin if the name is `-`.
 pub(super) fn read(file: &Path) -> Result<String, CliError> {
     let mut text = String::new();
     let read = if file == Path::new("-") {
@@ -25,10 +22,10 @@ pub(super) fn read(file: &Path) -> Result<String, CliError> {
     }
 }
 
-/// The request that does what `command` says; `read` gives what a file holds.
+/// Builds the request for `command`, using `read` to load files.
 ///
 /// # Errors
-/// A file cannot be read, or it and the flags make no sense together.
+/// Fails if a file cannot be read or conflicts with the flags.
 pub fn request(
     command: &TxnCommand,
     read: &dyn Fn(&Path) -> Result<String, CliError>,
@@ -91,18 +88,18 @@ fn one_shot(
     Ok(once(request, args.idempotency_key.as_deref()))
 }
 
-/// The document with further fields in front; the rest stays letter by letter, since numbers and the
-/// order of fields inside values are the user's.
+/// Prepends fields to a JSON object. The rest is kept verbatim, to preserve the user's numbers and
+/// field order inside values.
 fn with_fields(text: &str, said: &Map<String, Value>) -> Result<String, CliError> {
     let parsed = match serde_json::from_str(text) {
         Ok(Value::Object(fields)) => fields,
-        Ok(_) => return Err(CliError::Usage("the file must hold a JSON object".to_owned())),
+        Ok(_) => return Err(CliError::Usage("the file must contain a JSON object".to_owned())),
         Err(error) => {
             return Err(CliError::Usage(format!("the file is not valid JSON: {error}")));
         }
     };
     if let Some(name) = said.keys().find(|name| parsed.contains_key(*name)) {
-        let told = format!("`{name}` is given in the file and on the command line; give it once");
+        let told = format!("`{name}` is set in both the file and a flag; remove one of them");
         return Err(CliError::Usage(told));
     }
     let rest = text.trim_start().strip_prefix('{').unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `--show-curl` of every command, and what the end of a transaction means.
+//! Tests for each command's `--show-curl` output and for how outcomes map to exit codes.
 use super::{outcome, request};
 use crate::api::curl_line;
 use crate::cli::{Cli, Command, TxnCommand};
@@ -8,7 +8,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// What every file of these tests holds.
+/// The contents of every file that these tests read.
 const FILE: &str = "\n{\"then\":[{\"add\":{\"key\":\"n\",\"by\":1}}]}\n";
 
 fn parse(words: &str) -> TxnCommand {

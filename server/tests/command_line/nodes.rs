@@ -1,4 +1,4 @@
-//! `--url` with several nodes: who is asked next, and what is never sent twice.
+//! Tests `--url` with several nodes: when the client fails over, and what it never sends twice.
 use super::{Server, code, stderr, stdout, troupe};
 use std::net::TcpListener;
 
@@ -6,7 +6,7 @@ const VALUE: &str = r#"{"key":"k","value":"v","etag":"00","version":"7"}"#;
 const NOT_READY: &str = r#"{"code":"NOT_READY","title":"The node does not take requests","status":503,
     "outcome":"not_applied"}"#;
 
-/// An address where nobody listens.
+/// Returns a URL that nothing is listening on.
 fn nobody() -> String {
     format!("http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
 }
@@ -17,7 +17,7 @@ fn the_next_node_is_asked_if_one_cannot_be_reached() {
     let urls = format!("{dead}, {}", server.url);
     let output = troupe(&["kv", "put", "k", "v", "--url", &urls, "-o", "json"]);
     assert_eq!(code(&output), 0, "{output:?}");
-    let told = format!("troupe: {dead}: Connection refused (os error 111); asking {}", server.url);
+    let told = format!("troupe: {dead}: Connection refused (os error 111); trying {}", server.url);
     assert!(stderr(&output).contains(&told), "{output:?}");
     assert!(server.asked().ends_with("\r\n\r\nv"));
 }
@@ -37,7 +37,7 @@ fn the_next_node_is_asked_if_one_is_not_ready() {
 fn a_write_that_may_have_been_done_is_sent_again_only_under_its_key() {
     let put = ["kv", "put", "k", "v", "--space", "kv", "--url"];
     let cut = Server::answering(|_| {});
-    // Nobody accepts there: the command would wait for its time-out.
+    // This listener never accepts, so a command that failed over would hang until its timeout.
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let urls = format!("{},{}", cut.url, other.local_addr().unwrap());
     let output = troupe(&[&put[..], &[&urls]].concat());

@@ -1,4 +1,4 @@
-//! Every command, alone and behind others in one batch; and the whole against a map.
+//! Tests each command on its own and as part of a batch.
 use super::*;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::{Durability, KvEngine};
@@ -55,8 +55,8 @@ fn a_touch_keeps_the_value_and_does_not_bring_back_an_ended_one() {
     assert_eq!(apply(&engine, &[of_nothing]), [swapped(false, None)]);
 }
 
-/// Found by review: 128 small conditional writes of one value of 6 MiB had 768 MiB of copies in their replies, on every
-/// replica.
+/// Regression test: 128 small conditional writes to one 6 MiB value copied 768 MiB into their
+/// replies, on every replica.
 #[test]
 fn a_value_is_copied_only_if_its_command_allows_its_length() {
     let (engine, hash) = (MemoryEngine::new(), Found::Hash(value_hash(b"value")));
@@ -99,11 +99,11 @@ fn an_expectation_decides() {
     ] {
         let engine = MemoryEngine::new();
         let replies = apply(&engine, &[swap("k", expect.clone(), set("new"))]);
-        assert_eq!(replies, [swapped(when_absent, None)], "{expect:?} of nothing");
+        assert_eq!(replies, [swapped(when_absent, None)], "{expect:?} on a missing key");
         assert_eq!(stored(&engine, "k"), when_absent.then(|| "new".into()));
         apply(&engine, &[write("k", set("old"))]);
         let replies = apply(&engine, &[swap("k", expect.clone(), RawChange::Delete)]);
-        assert_eq!(replies, [swapped(when_old, Some("old"))], "{expect:?} of a value");
+        assert_eq!(replies, [swapped(when_old, Some("old"))], "{expect:?} on an existing key");
         assert_eq!(stored(&engine, "k").is_none(), when_old);
     }
 }
@@ -257,7 +257,7 @@ fn command_strategy() -> impl Strategy<Value = WriteCommand> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// One batch of commands does what each of them does in a batch of its own.
+    /// Applying commands in one batch is equivalent to applying each in its own batch.
     #[test]
     fn a_batch_is_its_commands_one_by_one(
         before in prop::collection::vec(command_strategy(), 0..6),

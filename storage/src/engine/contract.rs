@@ -1,5 +1,5 @@
-//! What every engine must do, run against the real one and its twin: `contract_tests!(open)`,
-//! where `open` gives an empty engine and a folder that lives as long as the test.
+//! Contract tests for RocksDB and the in-memory engine. Instantiate with `contract_tests!(open)`,
+//! where `open` returns an empty engine and a directory that lives as long as the test.
 use super::{Cf, Durability, KvEngine, KvSnapshot, Modify, WriteBatch, verify_files};
 use crate::engine::memory::MemoryEngine;
 use crate::error::StorageError;
@@ -180,7 +180,7 @@ pub(crate) fn only_durable_rows_are_persisted(engine: &dyn KvEngine) {
     let synced = WriteBatch { changes: vec![put(Cf::Raft, "b", "1")] };
     engine.write(synced, Durability::Synced).unwrap();
     assert_eq!(persisted("b"), Some("1".into()));
-    assert_eq!(persisted("a"), None, "a synced write makes what is in front of it durable too");
+    assert_eq!(persisted("a"), None, "a synced write also makes earlier writes durable");
 }
 
 pub(crate) fn a_range_moves_to_another_engine(from: &dyn KvEngine, to: &dyn KvEngine, dir: &Path) {

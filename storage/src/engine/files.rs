@@ -1,4 +1,4 @@
-//! Files of a Region snapshot on disk: naming, description and verification, for both engines.
+//! Names, describes and verifies Region snapshot files. Shared by both engines.
 use super::{Cf, ExportedFile};
 use crate::error::StorageError;
 use std::fs::File;
@@ -9,18 +9,18 @@ use troupe_types::raft_message::SnapshotFile;
 
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 
-/// A growing file is synced after this many bytes. Otherwise the next sync of a Raft log on the same disk waits
-/// for all unsynced data.
+/// A file being written is synced after this many bytes. Otherwise the next Raft log sync on the
+/// same disk would wait for all the unsynced data.
 pub const SYNC_EVERY_BYTES: u64 = 2 << 20;
 
-/// Pause after deleting `bytes`, which limits a thread to 200 MB/s. Some file systems discard freed blocks, and
-/// every sync waits for that.
+/// Returns the delay after deleting `bytes` that throttles a thread to 200 MB/s. Some file systems
+/// discard freed blocks, which delays every sync.
 #[must_use]
 pub const fn pause_after_freeing(bytes: u64) -> Duration {
     Duration::from_micros(bytes / 200)
 }
 
-/// Where the `number`th file of `cf` goes.
+/// Returns the path of file `number` of `cf`.
 pub(super) fn file_path(dir: &Path, cf: Cf, number: usize) -> PathBuf {
     dir.join(format!("{}-{number:06}.sst", cf.name()))
 }
@@ -31,11 +31,11 @@ pub(super) fn describe(path: PathBuf, cf: Cf, keys: u64) -> Result<ExportedFile,
     Ok(ExportedFile { path, meta: SnapshotFile { cf: cf.name().to_owned(), bytes, crc32c, keys } })
 }
 
-/// Checks that every file is there, has the length and checksum of its description, and is for a column
-/// family with data. Reads all of them.
+/// Checks that every file exists, has the expected length and checksum, and belongs to a data
+/// column family. Reads each file in full.
 ///
 /// # Errors
-/// What is wrong with the first file that is not as described.
+/// Returns the error for the first file that fails a check.
 pub fn verify_files(files: &[ExportedFile]) -> Result<(), StorageError> {
     files.iter().try_for_each(verify_one)
 }
@@ -46,7 +46,7 @@ fn verify_one(file: &ExportedFile) -> Result<(), StorageError> {
     if bytes != file.meta.bytes {
         let (path, expected) = (file.path.display(), file.meta.bytes);
         return Err(StorageError::Inconsistent {
-            detail: format!("{path} has {bytes} bytes, its manifest says {expected}"),
+            detail: format!("{path} has {bytes} bytes, but its manifest says {expected}"),
         });
     }
     if actual != file.meta.crc32c {
@@ -56,7 +56,7 @@ fn verify_one(file: &ExportedFile) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The column family that `file` is for.
+/// Returns the column family that `file` belongs to.
 pub(super) fn family(file: &ExportedFile) -> Result<Cf, StorageError> {
     let cf = Cf::from_name(&file.meta.cf).filter(|cf| Cf::DATA.contains(cf));
     cf.ok_or_else(|| StorageError::Inconsistent {
@@ -64,7 +64,7 @@ pub(super) fn family(file: &ExportedFile) -> Result<Cf, StorageError> {
     })
 }
 
-/// Length and CRC-32C of a whole file.
+/// Returns the length and CRC-32C of a file.
 fn sum(path: &Path) -> Result<(u64, u32), StorageError> {
     let mut file = File::open(path).map_err(|e| StorageError::io("opening", path, e))?;
     let mut buffer = vec![0; READ_BUFFER_BYTES];

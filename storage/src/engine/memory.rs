@@ -1,11 +1,11 @@
-//! Memory twin of the key-value engine, with the crash semantics of the real one.
+//! In-memory implementation of the key-value engine, with the same crash semantics as RocksDB.
 //!
-//! A crash loses buffered batches from the end: what is left is what was durable plus, if the test
-//! asks for it, some of the first batches behind. A batch is never torn.
+//! A crash keeps the durable state and, if the test requests it, a prefix of the buffered batches.
+//! A batch is never torn.
 //!
-//! A snapshot shares the maps; only a write while a snapshot is alive copies a map.
+//! Snapshots share the maps, which are copied on write.
 //!
-//! Exported files, one a column family, repeat in key order:
+//! An export writes one file per column family, with its rows in key order:
 //!
 //! ```text
 //! key length u32 big endian | value length u32 big endian | key | value
@@ -25,7 +25,7 @@ use troupe_types::{KeyRange, Timestamp};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
-/// See the module.
+/// An in-memory [`KvEngine`] that can simulate crashes and I/O failures.
 #[derive(Default)]
 pub struct MemoryEngine {
     state: Mutex<State>,
@@ -34,9 +34,9 @@ pub struct MemoryEngine {
 #[derive(Default)]
 struct State {
     now: Maps,
-    /// What a power cut would leave.
+    /// The state that would survive a power failure.
     durable: Maps,
-    /// Buffered batches: `durable` and these give `now`.
+    /// Buffered batches. Applying them to `durable` yields `now`.
     tail: Vec<WriteBatch>,
     gc_safe_point: Timestamp,
     fail_next_write: bool,
@@ -49,18 +49,18 @@ struct Maps {
 }
 
 impl MemoryEngine {
-    /// An empty engine.
+    /// Creates an empty engine.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A power cut: everything that is not durable is lost.
+    /// Simulates a power failure, discarding everything that is not durable.
     pub fn crash(&self) {
         self.crash_keeping(0);
     }
 
-    /// A power cut that finds the first `batches` of the buffered ones on disk.
+    /// Simulates a power failure in which the first `batches` buffered batches reached the disk.
     pub fn crash_keeping(&self, batches: usize) {
         let mut state = self.state();
         let kept = batches.min(state.tail.len());
@@ -70,18 +70,18 @@ impl MemoryEngine {
         state.gc_safe_point = Timestamp::ZERO;
     }
 
-    /// Batches that a crash would lose.
+    /// Returns the number of batches that a crash would lose.
     #[must_use]
     pub fn buffered_batches(&self) -> usize {
         self.state().tail.len()
     }
 
-    /// Lets the next write fail without effect.
+    /// Makes the next write fail with no effect.
     pub fn fail_next_write(&self) {
         self.state().fail_next_write = true;
     }
 
-    /// Lets the next sync fail: of a synced write (whose changes stay buffered), or of
+    /// Makes the next sync fail, either in a synced write (whose changes stay buffered) or in
     /// [`KvEngine::make_durable`].
     pub fn fail_next_make_durable(&self) {
         self.state().fail_next_sync = true;
@@ -136,7 +136,7 @@ impl Maps {
                 Modify::Delete(cf, key) => {
                     self.of_mut(*cf).remove(key);
                 }
-                // Settled when the batch was written.
+                // Already resolved when the batch was written.
                 Modify::ReplaceRecord(..) => {}
                 Modify::DeleteRange(cf, range) => {
                     let doomed: Vec<_> =
@@ -159,7 +159,7 @@ fn rows<'a>(
     map: &'a Map,
     range: &'a KeyRange,
 ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Bytes)> {
-    // An iterator over `start > end` panics.
+    // `BTreeMap::range` panics if `start > end`.
     let start = if range.is_empty() { &range.end } else { &range.start };
     let end =
         if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
@@ -179,7 +179,7 @@ impl KvSnapshot for Maps {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError> {
         let mut visit = |(key, value): (&Bytes, &Bytes)| visit(key, value);
-        // A visitor that breaks is not an error.
+        // Stopping early is not an error.
         let _ = if reverse {
             rows(self.of(cf), range).rev().try_for_each(&mut visit)
         } else {
@@ -247,7 +247,7 @@ impl KvEngine for MemoryEngine {
             let content = std::fs::read(&file.path)
                 .map_err(|e| StorageError::io("reading", &file.path, e))?;
             let rows = decode_rows(content.into()).ok_or_else(|| StorageError::Inconsistent {
-                detail: format!("{} ends within a row", file.path.display()),
+                detail: format!("{} is truncated in the middle of a row", file.path.display()),
             })?;
             changes.extend(rows.into_iter().map(|(key, value)| Modify::Put(cf, key, value)));
         }

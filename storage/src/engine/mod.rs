@@ -1,11 +1,11 @@
 //! The key-value engine of a Store.
 //!
-//! The Raft log is the write-ahead log of applied data: applying writes with
-//! [`Durability::Buffered`], and the Raft log of a Region is cut only up to an applied index that
-//! [`KvEngine::make_durable`] has covered. What must survive by itself (a replica's birth, the
-//! intent to apply a snapshot, a tombstone) is written with [`Durability::Synced`].
+//! The Raft log serves as the write-ahead log. Entries are applied with [`Durability::Buffered`],
+//! and a Region's log is truncated only up to an applied index that [`KvEngine::make_durable`] has
+//! persisted. Writes that must survive without the log (such as the intent to apply a snapshot, or
+//! a tombstone) use [`Durability::Synced`].
 //!
-//! Any error of a write or sync is fatal for the Store: the caller ends the process (see
+//! Any write or sync error is fatal for the Store: the caller aborts the process (see
 //! [`crate::failure`]).
 use crate::error::StorageError;
 use bytes::Bytes;
@@ -29,21 +29,21 @@ pub(crate) mod contract;
 pub enum Cf {
     /// Values: raw rows, PD's rows, long transactional values.
     Default,
-    /// Locks of transactions.
+    /// Transaction locks.
     Lock,
-    /// Commit records of transactions.
+    /// Commit records.
     Write,
-    /// What the Store persists about its replicas (see [`crate::region_state`]).
+    /// The Store's replica metadata (see [`crate::region_state`]).
     Raft,
 }
 
 impl Cf {
     /// All column families.
     pub const ALL: [Self; 4] = [Self::Default, Self::Lock, Self::Write, Self::Raft];
-    /// Those that hold the data of Regions.
+    /// The column families that hold Region data.
     pub const DATA: [Self; 3] = [Self::Default, Self::Lock, Self::Write];
 
-    /// Name on disk.
+    /// Returns the on-disk name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,42 +54,39 @@ impl Cf {
         }
     }
 
-    /// The column family with this name on disk.
+    /// Looks up a column family by its on-disk name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|cf| cf.name() == name)
     }
 }
 
-/// One change of the engine.
+/// A single change in a [`WriteBatch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Modify {
-    /// Set.
     Put(Cf, Bytes, Bytes),
-    /// Remove.
     Delete(Cf, Bytes),
-    /// Remove every key of the range.
     DeleteRange(Cf, KeyRange),
-    /// Set a row of [`Cf::Write`] if it is there, and else do nothing. Never brings back what
-    /// [`KvEngine::collect_garbage`] removes at the same time.
+    /// Overwrites a row in [`Cf::Write`] only if it exists. Never resurrects a record that
+    /// [`KvEngine::collect_garbage`] removes concurrently.
     ReplaceRecord(Bytes, Bytes),
 }
 
-/// Changes that take effect together, in order.
+/// Changes that are applied atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
-    /// In order; a later change of the same key wins.
+    /// A later change to the same key wins.
     pub changes: Vec<Modify>,
 }
 
 impl WriteBatch {
-    /// Is there a change that depends on what is stored?
+    /// Returns whether any change depends on the stored state.
     fn is_conditional(&self) -> bool {
         self.changes.iter().any(|change| matches!(change, Modify::ReplaceRecord(..)))
     }
 
-    /// The same batch without [`Modify::ReplaceRecord`]: each is a put, or nothing. `is_stored` tells of
-    /// the state before the batch.
+    /// Resolves each [`Modify::ReplaceRecord`] into a put, or drops it. `is_stored` reports whether
+    /// a record existed before the batch.
     fn settled(
         self,
         is_stored: impl Fn(&[u8]) -> Result<bool, StorageError>,
@@ -110,7 +107,7 @@ impl WriteBatch {
 }
 
 impl Modify {
-    /// Is the record `key` there behind this change? `None` if the change is not about it.
+    /// Returns whether the record `key` exists after this change, or `None` if it is unaffected.
     fn leaves_record(&self, key: &[u8]) -> Option<bool> {
         match self {
             Self::Put(Cf::Write, of, _) if of == key => Some(true),
@@ -123,50 +120,48 @@ impl Modify {
     }
 }
 
-/// How much a write must survive when it returns.
+/// The durability that a write guarantees when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Nothing yet. A crash, of the process as of the machine, may lose it together with every
-    /// later buffered write, but never an earlier one without it.
+    /// Not durable yet. A process or machine crash may lose buffered writes, but only a suffix of
+    /// them: if one is lost, so are all later ones.
     Buffered,
-    /// Everything; earlier buffered writes become durable with it.
+    /// Durable, along with all earlier buffered writes.
     Synced,
 }
 
-/// A file that [`KvEngine::export`] wrote, and what it holds.
+/// A file written by [`KvEngine::export`], with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportedFile {
-    /// Where it is.
     pub path: PathBuf,
-    /// Column family, length, checksum, keys.
     pub meta: SnapshotFile,
 }
 
-/// What a call of [`KvEngine::collect_garbage`] did.
+/// The result of a call to [`KvEngine::collect_garbage`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Records removed by this call, or in compactions since the last one.
+    /// Number of records removed by this call or by compactions since the previous call.
     pub records: u64,
-    /// There is more to do: call again soon.
+    /// Whether work remains. If so, call again soon.
     pub has_more: bool,
 }
 
-/// Takes one row of a scan, key and value, and may end the scan.
+/// A scan callback. Receives each key and value, and may stop the scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// A consistent view of the engine. Holds resources: drop it soon.
+/// A consistent view of the engine. It pins resources, so drop it promptly.
 pub trait KvSnapshot: Send + Sync {
-    /// The value of `key`.
+    /// Returns the value of `key`.
     ///
     /// # Errors
-    /// Reading the disk failed, or a block's checksum is wrong.
+    /// Fails on a disk read error or a block checksum mismatch.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// Calls `visit` with each key and value of `range`, in key order or, with `reverse`, from the
-    /// last to the first, until it breaks.
+    /// Calls `visit` with each key and value in `range` until it returns `Break`. Keys are visited
+    /// in ascending order, or descending if `reverse` is set.
     ///
     /// # Errors
-    /// As [`KvSnapshot::get`].
+    /// See [`KvSnapshot::get`].
     fn scan(
         &self,
         cf: Cf,
@@ -175,56 +170,50 @@ pub trait KvSnapshot: Send + Sync {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
 
-    /// The same view for a thread that must not wait for a disk: a read of anything that memory does not
-    /// hold fails with [`StorageError::NotInMemory`]. `None` if everything is in memory.
+    /// Returns a view for threads that must not block on I/O: reads that need the disk fail with
+    /// [`StorageError::NotInMemory`]. Returns `None` if all data is in memory anyway.
     fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         None
     }
 
-    /// The same view for a walk through rows that are not needed again soon: it leaves the cache to others.
-    /// `None` if there is no cache.
+    /// Returns a view that does not fill the cache, for scanning rows that will not be needed again
+    /// soon. Returns `None` if there is no cache.
     fn uncached(&self) -> Option<Box<dyn KvSnapshot + '_>> {
         None
     }
 }
 
-/// Applied data of a Store. Calls block: never on an arbiter that serves others, save
-/// [`KvEngine::get`] of one key.
+/// The applied data of a Store. Calls block, so they must not run on a shared arbiter, except for
+/// a single-key [`KvEngine::get`].
 pub trait KvEngine: Send + Sync + 'static {
-    /// The value of `key` as of now.
-    ///
-    /// # Errors
-    /// As [`KvSnapshot::get`].
+    /// Returns the current value of `key`.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// The value of `key` as a power cut at this moment would leave it; never forces anything to
-    /// disk. A change that is not durable yet is not seen, be it a put, a delete or a deleted range.
-    ///
-    /// # Errors
-    /// As [`KvSnapshot::get`].
+    /// Returns the value that `key` would have after a power failure right now. Ignores puts,
+    /// deletes and range deletes that are not durable yet, and never forces anything to disk.
     fn get_persisted(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 
-    /// A consistent view of now.
+    /// Returns a consistent view of the current state.
     fn snapshot(&self) -> Arc<dyn KvSnapshot>;
 
-    /// Makes all changes visible together. Waits for room while the disk is full.
+    /// Applies `batch` atomically. Blocks while the disk is full.
     ///
     /// # Errors
-    /// Fatal for the Store.
+    /// Any error is fatal for the Store.
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError>;
 
-    /// Returns when everything written before the call would survive a power cut.
+    /// Blocks until all earlier writes would survive a power failure.
     ///
     /// # Errors
-    /// [`StorageError::DiskFull`], without waiting for room: try again later. Anything else is fatal for the
-    /// Store.
+    /// Returns [`StorageError::DiskFull`] without waiting for free space; retry later. Any other
+    /// error is fatal for the Store.
     fn make_durable(&self) -> Result<(), StorageError>;
 
-    /// Writes the rows of `range` in `snapshot` (all of [`Cf::DATA`]) into new SST files in `dir`
-    /// (which exists). A column family without rows gets no file.
+    /// Exports the [`Cf::DATA`] rows of `range` from `snapshot` to new SST files in `dir`, which
+    /// must exist. A column family without rows produces no file.
     ///
     /// # Errors
-    /// Writing the files failed. Nothing of the engine has changed.
+    /// Fails if the files cannot be written. The engine is unaffected.
     fn export(
         &self,
         snapshot: &dyn KvSnapshot,
@@ -232,61 +221,61 @@ pub trait KvEngine: Send + Sync + 'static {
         dir: &Path,
     ) -> Result<Vec<ExportedFile>, StorageError>;
 
-    /// Replaces all rows of `range` in [`Cf::DATA`] by the content of `files`, which [`verify_files`]
-    /// has checked, and makes that durable. May take minutes; other ranges are read and written
-    /// meanwhile. Repeating it gives the same result, so a crash in the middle is mended by doing it
-    /// again; `files` stay where they are.
+    /// Durably replaces the [`Cf::DATA`] rows of `range` with the contents of `files`, which must
+    /// have passed [`verify_files`]. May take minutes; other ranges remain readable and writable.
+    /// The call is idempotent and leaves `files` in place, so repeat it to recover from a crash.
     ///
-    /// The caller keeps writers of `range` out. Snapshots taken before the call keep their rows; those
-    /// taken before it returns see any mixture of old and new ones.
+    /// The caller must prevent writes to `range`. Snapshots taken before the call keep their rows;
+    /// snapshots taken during the call may see any mix of old and new rows.
     ///
     /// # Errors
-    /// [`StorageError::Inconsistent`]: a file cannot be used. [`StorageError::DiskFull`]: try again later.
-    /// Anything else is fatal for the Store.
+    /// Returns [`StorageError::Inconsistent`] if a file is unusable. On [`StorageError::DiskFull`],
+    /// retry later. Any other error is fatal for the Store.
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError>;
 
-    /// Deletes all rows of `range` in [`Cf::DATA`] and applies `changes`, in one atomic write that is durable on
-    /// return. `changes` must not touch `range`, and the caller keeps other writers out of it. Files that hold only
-    /// this range are freed at once unless a snapshot still needs them; compaction frees the rest. May be repeated.
+    /// Deletes the [`Cf::DATA`] rows of `range` and applies `changes` in one atomic, durable write.
+    /// `changes` must not touch `range`, and the caller must prevent other writes to it. Files that
+    /// lie entirely within the range are freed immediately unless a snapshot still needs them;
+    /// compaction frees the rest. Idempotent.
     ///
     /// # Errors
-    /// [`StorageError::DiskFull`]: try again later. Anything else is fatal for the Store.
+    /// On [`StorageError::DiskFull`], retry later. Any other error is fatal for the Store.
     fn remove_range(&self, range: &KeyRange, mut changes: Vec<Modify>) -> Result<(), StorageError> {
         changes.extend(Cf::DATA.map(|cf| Modify::DeleteRange(cf, range.clone())));
         self.write(WriteBatch { changes }, Durability::Synced)
     }
 
-    /// From now on versions that nobody can read at or above `safe_point` are garbage (see
-    /// [`crate::gc`]). Never goes back. Not remembered over a restart: then nothing is garbage until
-    /// this is called again.
+    /// Declares versions that no read at or above `safe_point` can see to be garbage (see
+    /// [`crate::gc`]). The safe point never moves back. It is not persisted: after a restart,
+    /// nothing is garbage until this is called again.
     ///
-    /// The caller sees to it that nobody reads or changes anything below `safe_point` any more.
+    /// The caller must ensure that there are no more reads or writes below `safe_point`.
     fn set_gc_safe_point(&self, safe_point: Timestamp);
 
-    /// Removes garbage: rows that are in each other's way together, so that no view and no crash
-    /// shows a record without its value. May take long, and leaves the rest for the next call.
+    /// Removes garbage. Dependent rows are removed atomically, so neither a snapshot nor a crash
+    /// exposes a record without its value. May be slow, and may leave work for the next call.
     ///
     /// # Errors
-    /// Fatal for the Store.
+    /// Any error is fatal for the Store.
     fn collect_garbage(&self) -> Result<Collected, StorageError>;
 
-    /// Rough bytes on disk of `range` in [`Cf::DATA`].
+    /// Estimates the on-disk size of `range` across [`Cf::DATA`].
     fn approximate_bytes(&self, range: &KeyRange) -> u64;
 
-    /// Adapts to the free space of the disk. To be called now and then, by a thread that nothing else holds up.
-    /// Returns how many bytes should be free on the disk so that the engine can still free the space of deleted data;
-    /// 0 if there are surely enough.
+    /// Adapts the engine to the free disk space. Call periodically from a thread that nothing else
+    /// blocks. Returns the free space, in bytes, that the engine needs to reclaim deleted data, or
+    /// 0 if there is clearly enough.
     ///
     /// # Errors
-    /// Fatal for the Store.
+    /// Any error is fatal for the Store.
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {
         Ok(0)
     }
 
-    /// Figures for the metrics page: name and value. Polled every second; also the place where
-    /// background errors are noticed.
+    /// Returns named statistics for the metrics page and checks for background errors. Polled
+    /// every second.
     ///
     /// # Errors
-    /// The engine reports a background error: fatal.
+    /// Fails if the engine reports a background error, which is fatal.
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError>;
 }

@@ -1,23 +1,24 @@
-//! RocksDB behind [`KvEngine`].
+//! The RocksDB implementation of [`KvEngine`].
 //!
-//! The write-ahead log is off for every write: with it on for some, recovery would bring back those
-//! and lose others in between. What makes applied data durable is a flush. `atomic_flush` flushes
-//! all column families to one point in time, so that what a power cut leaves is always a prefix of
-//! the batches, with the apply state of each Region in step with its data. Therefore:
+//! The write-ahead log is disabled for all writes. If only some used it, recovery would restore
+//! those and lose the writes in between. Data becomes durable when it is flushed. `atomic_flush`
+//! flushes all column families to the same point, so a power failure always leaves a prefix of the
+//! batches, and each Region's apply state stays consistent with its data.
 //!
 //! | operation | what RocksDB does |
 //! |---|---|
 //! | buffered write | memtables only |
-//! | synced write | memtables, then a flush of all column families, awaited |
-//! | `make_durable` | that flush |
+//! | synced write | memtables, then a blocking flush of all column families |
+//! | `make_durable` | a blocking flush of all column families |
 //! | `get_persisted` | a read that skips the memtables |
 //!
-//! Garbage of the transactional space is dropped by compactions of the write column family (see
-//! [`collect`]); what a compaction must not drop by itself is removed by ordinary writes.
+//! Compactions of the write column family drop MVCC garbage (see [`collect`]). Garbage that a
+//! compaction cannot safely drop is removed by ordinary writes.
 //!
-//! Every error of a write or flush is fatal for the Store: RocksDB may have stopped writing. The exception
-//! is a full disk. RocksDB then refuses writes, keeps what it has in memory, looks for room every five
-//! seconds, and goes on by itself. So a write waits, and a flush says [`StorageError::DiskFull`].
+//! A write or flush error is fatal for the Store, because RocksDB may have stopped writing. The
+//! exception is a full disk: RocksDB rejects writes, keeps its in-memory data, checks for free
+//! space every five seconds and resumes automatically. Until then, writes block and flushes return
+//! [`StorageError::DiskFull`].
 use super::{
     Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Visit, WriteBatch,
 };
@@ -44,32 +45,32 @@ mod stalls;
 
 pub use options::RocksOptions;
 
-/// Stands for "no end" where RocksDB wants one. Every data key starts with the byte of its space
-/// and every other key with a tag, all of them below `0xff`.
+/// The end key used for unbounded ranges where RocksDB requires one. Every key starts with a key
+/// space prefix or a tag, all of which are below `0xff`.
 const BEHIND_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 
-/// See the module.
+/// A [`KvEngine`] backed by RocksDB, with the write-ahead log disabled.
 pub struct RocksEngine {
     db: Arc<DB>,
     options: RocksOptions,
     garbage: Arc<Garbage>,
-    /// Background errors that RocksDB has got over.
+    /// Number of background errors that RocksDB has recovered from.
     survived_errors: AtomicU64,
     /// See [`stalls`].
     stalls_lifted: Mutex<bool>,
-    /// Held from a look at records to the write that rests on it. Holds the ranges that are being
-    /// replaced: what is seen of them is half the truth.
+    /// Held from reading commit records until the write that depends on them completes. Contains
+    /// the ranges that are being replaced, whose contents may be incomplete.
     looking: Mutex<Vec<KeyRange>>,
 }
 
 impl RocksEngine {
-    /// Opens the database in the folder `path`, or creates it there.
+    /// Opens the database in the directory `path`, creating it if necessary.
     ///
     /// # Errors
-    /// The folder cannot be made, another process has the database open, or its files are damaged.
+    /// Fails if the directory cannot be created, or the database is corrupt or already in use.
     pub fn open(path: &Path, options: &RocksOptions) -> Result<Self, StorageError> {
         std::fs::create_dir_all(path)
-            .map_err(|e| StorageError::io("creating the folder", path, e))?;
+            .map_err(|e| StorageError::io("creating the directory", path, e))?;
         let database = options.database().map_err(StorageError::engine)?;
         let garbage = Arc::new(Garbage::default());
         let db = DB::open_cf_descriptors(&database, path, options.column_families(&garbage))
@@ -95,7 +96,7 @@ impl RocksEngine {
         self.looking.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`RocksEngine::write_buffered`], with changes that depend on records.
+    /// Like [`RocksEngine::write_buffered`], for batches that depend on stored records.
     fn write_conditional(&self, batch: WriteBatch) -> Result<(), StorageError> {
         let _look = self.look_at_records();
         let batch = batch.settled(|key| Ok(self.get(Cf::Write, key)?.is_some()))?;
@@ -116,7 +117,7 @@ impl RocksEngine {
                 Modify::Put(cf, key, value) => writes.put_cf(self.cf(*cf), key, value),
                 Modify::Delete(cf, key) => writes.delete_cf(self.cf(*cf), key),
                 Modify::DeleteRange(cf, range) => self.stage_delete_range(&mut writes, *cf, range),
-                Modify::ReplaceRecord(..) => unreachable!("the batch was settled"),
+                Modify::ReplaceRecord(..) => unreachable!("conditional changes were resolved"),
             }
         }
         let mut options = WriteOptions::default();
@@ -124,14 +125,14 @@ impl RocksEngine {
         self.db.write_opt(writes, &options).map_err(StorageError::engine)
     }
 
-    /// RocksDB refuses a range that ends before it starts.
+    /// Skips empty ranges, because RocksDB rejects a range that ends before it starts.
     fn stage_delete_range(&self, to: &mut rocksdb::WriteBatch, cf: Cf, range: &KeyRange) {
         if !range.is_empty() {
             to.delete_range_cf(self.cf(cf), range.start.as_ref(), end_of(range));
         }
     }
 
-    /// Deletes `range` in one write with `changes`. Does not wait for room.
+    /// Atomically deletes `range` and applies `changes`. Does not wait for free space.
     fn delete_ranges(
         &self,
         cfs: &[Cf],
@@ -144,8 +145,8 @@ impl RocksEngine {
 
     fn flush(&self) -> Result<(), StorageError> {
         self.adapt_stalls()?;
-        // RocksDB queues flushes also while it refuses all writes, and recovers from a full disk only when its
-        // queue is empty: a caller that asked again and again would keep it from that for ever.
+        // RocksDB queues flushes even while it rejects writes, and recovers from a full disk only
+        // once that queue is empty. Probe with an empty write so that retries cannot block recovery.
         self.write_once(&WriteBatch::default())?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
@@ -153,8 +154,8 @@ impl RocksEngine {
         self.db.flush_cfs_opt(&cfs, &options).map_err(StorageError::engine)
     }
 
-    /// After a full disk RocksDB goes on, but its counter of errors stays. After any other error it has
-    /// stopped.
+    /// Checks that RocksDB has not stopped. It resumes after a full disk, without resetting its
+    /// error counter, but stops after any other error.
     fn check_that_it_writes(&self, errors: u64) -> Result<(), StorageError> {
         match self.write_once(&WriteBatch::default()) {
             Ok(()) => self.survived_errors.store(errors, Ordering::Relaxed),
@@ -179,10 +180,10 @@ impl RocksEngine {
     }
 }
 
-/// Time between two attempts to write to a full disk.
+/// Delay between attempts to write to a full disk.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Repeats `write` while the disk is full. For threads that may block.
+/// Retries `write` while the disk is full, blocking the calling thread.
 fn waiting_for_room(write: impl Fn() -> Result<(), StorageError>) -> Result<(), StorageError> {
     let mut is_told = false;
     loop {
@@ -191,22 +192,22 @@ fn waiting_for_room(write: impl Fn() -> Result<(), StorageError>) -> Result<(), 
             done => return done,
         }
         if !std::mem::replace(&mut is_told, true) {
-            tracing::warn!("the disk is full: the engine waits for room");
+            tracing::warn!("the disk is full: the engine is waiting for free space");
         }
         std::thread::sleep(RETRY);
     }
 }
 
 fn handle(db: &DB, cf: Cf) -> &ColumnFamily {
-    db.cf_handle(cf.name()).expect("invariant: opening names all column families")
+    db.cf_handle(cf.name()).expect("invariant: all column families are open")
 }
 
-/// The key behind `range` as RocksDB takes it.
+/// Returns the exclusive end key of `range` to pass to RocksDB.
 fn end_of(range: &KeyRange) -> &[u8] {
     if range.end.is_empty() { BEHIND_ALL_KEYS } else { &range.end }
 }
 
-/// Room that the batch takes in RocksDB's format, roughly.
+/// Estimates the size of `batch` in RocksDB's format.
 fn batch_bytes(batch: &WriteBatch) -> usize {
     const CHANGE_OVERHEAD: usize = 12;
     let change = |change: &Modify| match change {
@@ -349,7 +350,7 @@ impl KvSnapshot for OwnedSnapshot {
     }
 }
 
-/// A snapshot, read as far as `tier` allows.
+/// A view of a snapshot whose reads are restricted to `tier`.
 struct View<'a> {
     of: &'a OwnedSnapshot,
     tier: ReadTier,
@@ -412,7 +413,7 @@ fn walk(
         }
         if reverse { rows.prev() } else { rows.next() }
     }
-    // An iterator ends at an error as it does behind the last row.
+    // An iterator also stops on an error, so check its status.
     rows.status().map_err(StorageError::engine)
 }
 

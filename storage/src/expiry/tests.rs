@@ -1,11 +1,11 @@
-//! What is found of values that have ended.
+//! Tests the scan for expired values.
 use super::*;
 use crate::engine::contract::buffered;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::{KvEngine, Modify};
 
 fn put(key: &'static str, end: Option<u64>) -> Modify {
-    // The value ends like one with a time to live.
+    // The value's last bytes look like a TTL trailer.
     let value =
         RawValue { value: Bytes::from_static(b"12345678\x01"), expires_at: end.map(UnixMillis) };
     Modify::Put(Cf::Default, key.into(), value.encode())

@@ -1,4 +1,4 @@
-//! What happens in a panic before anything unwinds, and what the thread was doing then.
+//! The panic hook and the thread-local context it relies on.
 use super::end_process;
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -10,7 +10,7 @@ thread_local! {
     static STORAGE_CALLS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Parts of source paths whose panics leave shared storage in doubt.
+/// Path fragments of source files in which a panic may leave shared storage inconsistent.
 const STORAGE_PATHS: [&str; 5] = [
     "/raft-engine-",
     "/rocksdb-",
@@ -19,23 +19,23 @@ const STORAGE_PATHS: [&str; 5] = [
     "storage/src/raft_log",
 ];
 
-/// Longest text of a panic that is logged.
+/// Panic messages are truncated to this length when logged.
 const MAX_MESSAGE_CHARS: usize = 400;
 
-/// Says that this thread works for a Region, until it is dropped: a panic names the Region.
+/// A guard that associates the current thread with a Region, so that panic reports can name it.
 pub struct RegionScope {
     outer: Option<RegionId>,
     not_send: PhantomData<*const ()>,
 }
 
 impl RegionScope {
-    /// From here on this thread works for `region`.
+    /// Associates the current thread with `region` until the guard is dropped.
     #[must_use]
     pub fn enter(region: RegionId) -> Self {
         Self { outer: REGION.replace(Some(region)), not_send: PhantomData }
     }
 
-    /// The Region that this thread works for, if any.
+    /// Returns the Region that the current thread is working on, if any.
     #[must_use]
     pub fn current() -> Option<RegionId> {
         REGION.get()
@@ -48,20 +48,20 @@ impl Drop for RegionScope {
     }
 }
 
-/// Says that this thread is inside shared storage, until it is dropped: a panic is fatal.
+/// A guard that marks the current thread as inside shared storage, where any panic is fatal.
 pub struct StorageCall {
     not_send: PhantomData<*const ()>,
 }
 
 impl StorageCall {
-    /// From here on this thread is inside shared storage.
+    /// Marks the current thread until the guard is dropped.
     #[must_use]
     pub fn enter() -> Self {
         STORAGE_CALLS.set(STORAGE_CALLS.get() + 1);
         Self { not_send: PhantomData }
     }
 
-    /// Is this thread inside shared storage?
+    /// Returns whether the current thread is inside shared storage.
     #[must_use]
     pub fn is_active() -> bool {
         STORAGE_CALLS.get() > 0
@@ -74,13 +74,13 @@ impl Drop for StorageCall {
     }
 }
 
-/// Payload of a panic that ends the process: `std::panic::panic_any(StoreFatal(reason))`.
+/// A panic payload that aborts the process: `std::panic::panic_any(StoreFatal(reason))`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreFatal(pub String);
 
-/// Installs the process's panic hook; call it first in `main`. A panic that leaves shared storage
-/// in doubt ends the process with an abort, before anything unwinds. Any other one is logged,
-/// given to `extra`, and left to unwind.
+/// Installs the panic hook; call this first in `main`. A panic that may leave shared storage
+/// inconsistent aborts the process before unwinding. Any other panic is logged, passed to `extra`
+/// and allowed to unwind.
 pub fn install_panic_hook(extra: fn(&PanicHookInfo<'_>)) {
     std::panic::set_hook(Box::new(move |info| {
         let report = describe(info);
@@ -102,7 +102,7 @@ pub(super) fn is_storage_path(file: &str) -> bool {
     STORAGE_PATHS.iter().any(|part| file.contains(part))
 }
 
-/// One line about a panic, without user data.
+/// Describes a panic in one line, with user data redacted.
 fn describe(info: &PanicHookInfo<'_>) -> String {
     let thread = std::thread::current();
     let location = info.location().map_or_else(|| "?".to_owned(), ToString::to_string);
@@ -110,7 +110,7 @@ fn describe(info: &PanicHookInfo<'_>) -> String {
         .map_or_else(|| "no region".to_owned(), |region| format!("region {region}"));
     let message = match info.payload().downcast_ref::<StoreFatal>() {
         Some(StoreFatal(reason)) => reason.as_str(),
-        None => payload_text(info).unwrap_or("payload is no text"),
+        None => payload_text(info).unwrap_or("non-string panic payload"),
     };
     let thread = thread.name().unwrap_or("unnamed").to_owned();
     format!("panic at {location} in thread {thread}, {region}: {}", redact(message))
@@ -122,8 +122,8 @@ fn payload_text<'a>(info: &'a PanicHookInfo<'_>) -> Option<&'a str> {
     literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str))
 }
 
-/// `text` without what may be user data: strings in quotes and lists of bytes. Keys and values are
-/// only ever formatted as those.
+/// Removes potential user data from `text`: quoted strings and byte lists, the only forms in which
+/// keys and values are printed.
 #[must_use]
 pub fn redact(text: &str) -> String {
     let mut kept = String::with_capacity(text.len().min(MAX_MESSAGE_CHARS));

@@ -1,37 +1,33 @@
-//! The mark that a fatal end leaves for the next start.
+//! The panic mark, which records aborts for the next startup.
 //!
-//! `PANIC_MARK` is a text file with one line an end, oldest first:
+//! `PANIC_MARK` is a text file with one line per abort, oldest first:
 //!
 //! ```text
-//! <Unix milliseconds> <why, without line breaks>
+//! <Unix milliseconds> <reason, without line breaks>
 //! ```
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Result, Write};
 use std::path::{Path, PathBuf};
 use troupe_types::UnixMillis;
 
-/// Name of the file in the node's folder.
+/// Name of the mark file in the node's data directory.
 pub const PANIC_MARK: &str = "PANIC_MARK";
 
-/// Fatal ends older than this do not count any more.
+/// Aborts older than this are not counted.
 pub const WINDOW_MS: u64 = 10 * 60 * 1000;
 
-/// With so many fatal ends in the window the node does not serve.
+/// The node does not serve once it has aborted this many times within the window.
 pub const MAX_ENDS_IN_WINDOW: usize = 3;
 
-/// A fatal end of the process.
+/// One abort recorded in the panic mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FatalEnd {
-    /// When.
     pub at: UnixMillis,
-    /// Why, for people. Holds no user data.
+    /// Human-readable, and free of user data.
     pub reason: String,
 }
 
-/// Adds an end to the mark in `folder` and syncs it.
-///
-/// # Errors
-/// The file cannot be written.
+/// Appends an abort to the mark file in `folder` and syncs it.
 pub fn write_mark(folder: &Path, end: &FatalEnd) -> Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(path(folder))?;
     let reason = end.reason.replace(['\n', '\r'], " ");
@@ -40,11 +36,8 @@ pub fn write_mark(folder: &Path, end: &FatalEnd) -> Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// All ends that the mark in `folder` names, oldest first; none if there is no mark. A line that
-/// was torn by a power cut is left out.
-///
-/// # Errors
-/// The file cannot be read.
+/// Returns the aborts recorded in `folder`, oldest first, or none if there is no mark file. Skips
+/// lines torn by a power failure.
 pub fn read_marks(folder: &Path) -> Result<Vec<FatalEnd>> {
     match std::fs::read(path(folder)) {
         Ok(content) => {
@@ -55,10 +48,7 @@ pub fn read_marks(folder: &Path) -> Result<Vec<FatalEnd>> {
     }
 }
 
-/// Removes the mark: the node has served for a while, or an operator says so.
-///
-/// # Errors
-/// The file cannot be removed.
+/// Removes the mark file, after the node has served for a while or at an operator's request.
 pub fn clear_marks(folder: &Path) -> Result<()> {
     match std::fs::remove_file(path(folder)) {
         Ok(()) => Ok(()),
@@ -67,7 +57,7 @@ pub fn clear_marks(folder: &Path) -> Result<()> {
     }
 }
 
-/// May a node with these ends behind it serve, or would it only die again?
+/// Returns whether the node may serve, which it may not if `ends` indicates a crash loop.
 #[must_use]
 pub fn may_serve(ends: &[FatalEnd], now: UnixMillis) -> bool {
     let recent = |end: &&FatalEnd| now.get().saturating_sub(end.at.get()) < WINDOW_MS;

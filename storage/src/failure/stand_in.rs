@@ -1,9 +1,9 @@
-//! What happens in place of an abort where a thread plays many processes.
+//! Replaces the process abort when one thread simulates many processes.
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Payload of the unwinding that ends a simulated process. Whoever plays the process catches it and
-/// lets nothing of that process run on.
+/// The unwind payload that aborts a simulated process. The simulator must catch it and stop running
+/// that process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended;
 
@@ -13,14 +13,14 @@ thread_local! {
     static STAND_IN: RefCell<Option<OnEnd>> = const { RefCell::new(None) };
 }
 
-/// From here on the end of the process, on this thread only, calls `on_end` with the reason and then
-/// unwinds with [`Ended`]. `on_end` must see to it that nothing the process does afterwards is seen by
-/// anybody. For simulators: a real process never calls this.
+/// Makes aborts on the current thread call `on_end` with the reason and then unwind with [`Ended`].
+/// `on_end` must ensure that nothing the process does afterwards is observable. For simulators
+/// only.
 pub fn stand_in_for_end(on_end: impl Fn(&str) + 'static) {
     STAND_IN.set(Some(Rc::new(on_end)));
 }
 
-/// Has a stand-in of this thread taken note of the end?
+/// Calls the current thread's abort handler, if any, and returns whether there was one.
 pub(super) fn takes_over(reason: &str) -> bool {
     let on_end = STAND_IN.with_borrow(Clone::clone);
     on_end.inspect(|on_end| on_end(reason)).is_some()

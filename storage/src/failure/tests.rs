@@ -1,4 +1,4 @@
-//! What ends the process, what it leaves behind, and what the next start makes of it.
+//! Tests which failures abort the process, the marks they leave, and their effect on startup.
 use super::hook::is_storage_path;
 use super::*;
 use std::path::Path;
@@ -7,12 +7,12 @@ use troupe_types::RegionId;
 
 pub(crate) const CHILD: &str = "TROUPE_STORAGE_TEST_CHILD";
 
-/// The folder to work in, if this process is the child of a test.
+/// Returns the working directory if this process was spawned by a test.
 pub(crate) fn child_folder() -> Option<PathBuf> {
     std::env::var_os(CHILD).map(PathBuf::from)
 }
 
-/// Runs the test `name` of this binary in a process of its own.
+/// Runs the test `name` from this binary in a child process.
 pub(crate) fn run_as_child(name: &str, folder: &Path) -> Output {
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args([name, "--exact", "--nocapture", "--test-threads=1"]).env(CHILD, folder);
@@ -32,7 +32,7 @@ fn announce(_: &std::panic::PanicHookInfo<'_>) {
     println!("seen by the extra hook");
 }
 
-/// Panics by `panic` with the hook installed, and says so when it was left to unwind.
+/// Calls `panic` with the hook installed and prints whether it unwound.
 fn panic_hooked(folder: PathBuf, extra: fn(&std::panic::PanicHookInfo<'_>), panic: fn()) {
     set_mark_folder(folder);
     install_panic_hook(extra);

@@ -1,4 +1,4 @@
-//! What is dropped, and that no read at or above the safe point can tell.
+//! Tests which records are dropped, and that reads at or above the safe point are unaffected.
 use super::*;
 use crate::engine::KvEngine;
 use crate::engine::contract::buffered;
@@ -37,7 +37,7 @@ fn expiring(start_ms: u64, end: u64) -> WriteRecord {
     WriteRecord { expires_at: Some(UnixMillis(end)), ..put(start_ms) }
 }
 
-/// Verdicts of the filter on records of one key, newest first, at a safe point of 50 ms.
+/// Returns the filter's verdicts for one key's records, newest first, at a safe point of 50 ms.
 fn verdicts(records: &[(u64, WriteRecord)]) -> Vec<Verdict> {
     let mut filter = WriteFilter::new(ts(50));
     let key = encoded("k");
@@ -119,8 +119,8 @@ fn a_key_is_cleaned_as_a_whole_and_a_long_value_goes_with_its_record() {
     assert_eq!(keys, [(Cf::Default, join(&kept, ts(25))), (Cf::Write, join(&kept, ts(30)))]);
 }
 
-/// However few records are looked at in one go, the same ones go in the end, and never the end of a value
-/// before what it hides.
+/// The same records are eventually removed for any batch size, and a delete is never removed before
+/// the records it shadows.
 #[test]
 fn looking_at_a_few_records_at_a_time_finds_the_same() {
     let delete = |start| record(WriteKind::Delete, start);
@@ -140,7 +140,7 @@ fn looking_at_a_few_records_at_a_time_finds_the_same() {
                 .map(|(ms, record)| Modify::Put(Cf::Write, join(&key, ts(*ms)), record.encode()));
             buffered(&engine, rows.collect());
         }
-        // What does not decode stays, with all that is older and the delete that may hide it.
+        // An undecodable record is kept, as are older records and the delete that may shadow it.
         let (bad, hidden) = (join(&encoded("bad"), ts(30)), join(&encoded("bad"), ts(20)));
         buffered(
             &engine,
@@ -160,7 +160,7 @@ fn looking_at_a_few_records_at_a_time_finds_the_same() {
                     let key = KeyRange::prefix(&encoded("1"));
                     visible_rows(&*engine.snapshot(), &key, ts(50)).unwrap()
                 };
-                assert_eq!(visible(&engine), [], "a value came back");
+                assert_eq!(visible(&engine), [], "a deleted value reappeared");
             }
             next = found.rest;
         }

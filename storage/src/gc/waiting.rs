@@ -1,54 +1,53 @@
-//! Where garbage waits to be [found](super::find), in bounded memory. Pure.
+//! A bounded queue of key ranges to [scan](super::find) for garbage. Pure.
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use troupe_types::KeyRange;
 use troupe_types::key::prefix_end;
 
-/// Most ranges that are remembered.
 const MAX_RANGES: usize = 4096;
 
-/// Ranges of encoded keys. Each begins as one key. When there are too many, neighbours become one range
-/// that covers the keys between them as well, so nothing is ever forgotten.
+/// A set of encoded key ranges, each initially a single key. When there are too many, neighbouring
+/// ranges are merged along with the gap between them, so no key is ever lost.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    /// Start and end, exclusive. They may overlap: looking twice does no harm.
+    /// Maps start to exclusive end. Ranges may overlap, since scanning twice is harmless.
     ranges: BTreeMap<Bytes, Bytes>,
 }
 
 impl Waiting {
-    /// Something waits at `key`.
+    /// Queues all versions of `key`.
     pub fn add_key(&mut self, key: &[u8]) {
         if !self.covers(key, key) {
             self.insert(Bytes::copy_from_slice(key), prefix_end(key));
         }
     }
 
-    /// Something may wait anywhere in `range`, which has an end.
+    /// Queues `range`, which must be bounded.
     pub fn add(&mut self, range: KeyRange) {
         if !range.is_empty() && !self.covers(&range.start, &range.end) {
             self.insert(range.start, range.end);
         }
     }
 
-    /// Takes the first range.
+    /// Removes and returns the first range.
     pub fn pop_first(&mut self) -> Option<KeyRange> {
         self.ranges.pop_first().map(|(start, end)| KeyRange::new(start, end))
     }
 
-    /// Number of ranges.
+    /// Returns the number of queued ranges.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    /// Does nothing wait?
+    /// Returns whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// Does one range hold `start` and all behind it up to `end`?
+    /// Returns whether a single queued range contains `start` and extends to `end`.
     fn covers(&self, start: &[u8], end: &[u8]) -> bool {
         let up_to = (Bound::Unbounded, Bound::Included(start));
         let before = self.ranges.range::<[u8], _>(up_to).next_back();

@@ -1,4 +1,4 @@
-//! Keys whose newest value has ended: what the one who removes them looks for.
+//! Finds keys whose newest value has expired, so that they can be removed.
 use super::keys::{Ordered, stored_key};
 use super::reader::{Reader, Version};
 use super::view::has_ended;
@@ -9,11 +9,8 @@ use std::ops::ControlFlow;
 use troupe_types::txn::WriteKind;
 use troupe_types::{Key, KeyRange, ReadReply, Timestamp, UnixMillis};
 
-/// Unlocked keys of the range whose newest committed value has ended at `now`: at most `limit`, by
-/// looking at no more than about `max_rows` records.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns up to `limit` unlocked keys in `range` whose newest committed value has expired by
+/// `now`. Stops after scanning about `max_rows` records.
 pub fn scan_expired(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,

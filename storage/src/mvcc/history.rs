@@ -1,4 +1,4 @@
-//! All that is stored about a key, for people who look into it.
+//! Reads a key's full MVCC history, for inspection and debugging.
 use super::keys::{Ordered, rows_of, split, stored_key};
 use super::reader::{Reader, Version};
 use super::record::{Lock, WriteRecord};
@@ -8,14 +8,11 @@ use std::ops::ControlFlow;
 use troupe_types::txn::{MvccHistory, MvccVersion, WriteKind};
 use troupe_types::{Footprint, Key, KeyRange, Timestamp};
 
-/// A history ends with the version that makes it this large.
+/// A history is truncated once it reaches this size.
 const HISTORY_BYTES: u64 = 8 << 20;
 
-/// The lock of a key and its versions from `newest` down, all if they are not too large; `None` if there is
-/// nothing.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns the lock on `key` and its versions from `newest` down, subject to a size limit. Returns
+/// `None` if there is neither a lock nor a version.
 pub fn by_key(
     snapshot: &dyn KvSnapshot,
     key: &Key,
@@ -60,11 +57,8 @@ fn version(
     })
 }
 
-/// The first key of the range that a transaction locked, committed or rolled back. Looks at every
-/// row up to it.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns the history of the first key in `range` that the transaction locked, committed or rolled
+/// back. Scans every row up to that key.
 pub fn by_start(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,

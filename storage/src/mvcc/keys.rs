@@ -1,14 +1,14 @@
-//! Keys of transactional rows in the engine: `ordered(key)`, and behind it an inverted timestamp.
+//! Engine keys for transactional rows: `ordered(key)` followed by an inverted timestamp.
 use crate::error::StorageError;
 use bytes::Bytes;
 use troupe_types::key::{decode_ordered, encode_ordered, encode_ordered_to, ordered_len};
 use troupe_types::{Key, KeyRange, Timestamp};
 
-/// Bytes of an inverted timestamp.
+/// Length of the timestamp suffix.
 const TS_LEN: usize = size_of::<u64>();
 
-/// A key as the engine orders it, without a timestamp: the row of its lock, and what all its
-/// versions begin with.
+/// A key in order-preserving encoding, without a timestamp. It is the engine key of the lock and
+/// the common prefix of all versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ordered(Bytes);
 
@@ -19,19 +19,19 @@ impl Ordered {
         Self(encode_ordered(key))
     }
 
-    /// Takes bytes that are encoded already.
+    /// Copies a key that is already encoded.
     #[must_use]
     pub fn from_encoded(encoded: &[u8]) -> Self {
         Self(Bytes::copy_from_slice(encoded))
     }
 
-    /// The row of the lock.
+    /// Returns the engine key of the lock.
     #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         &self.0
     }
 
-    /// The row of the version with this timestamp.
+    /// Returns the engine key of the version at `ts`.
     #[must_use]
     pub fn at(&self, ts: Timestamp) -> Bytes {
         let mut row = Vec::with_capacity(self.0.len() + TS_LEN);
@@ -40,8 +40,8 @@ impl Ordered {
         row.into()
     }
 
-    /// The rows of the versions with timestamps of `newest` and below, newest first. Timestamp 0
-    /// is none of a version.
+    /// Returns the range of versions at or below `newest`, newest first. No version has timestamp
+    /// 0, so it serves as the exclusive end.
     #[must_use]
     pub fn versions(&self, newest: Timestamp) -> KeyRange {
         let len = self.0.len() + TS_LEN;
@@ -54,7 +54,7 @@ impl Ordered {
         KeyRange { start: both.slice(..len), end: both.slice(len..) }
     }
 
-    /// The first place behind all versions.
+    /// Returns the first engine key after all versions.
     #[must_use]
     pub fn behind(&self) -> Bytes {
         let mut row = Vec::with_capacity(self.0.len() + TS_LEN + 1);
@@ -65,7 +65,7 @@ impl Ordered {
     }
 }
 
-/// The row of a version, encoded in one go.
+/// Returns the engine key of the version at `ts`, using a single allocation.
 #[must_use]
 pub fn versioned(key: &Key, ts: Timestamp) -> Bytes {
     let mut row = Vec::with_capacity(ordered_len(key.len()) + TS_LEN);
@@ -78,19 +78,19 @@ fn push_ts(row: &mut Vec<u8>, ts: Timestamp) {
     row.extend_from_slice(&(!ts.get()).to_be_bytes());
 }
 
-/// Takes the row of a version apart: encoded key, timestamp.
+/// Splits a version's engine key into the encoded key and the timestamp.
 ///
 /// # Errors
-/// It is too short to be one.
+/// Fails if `row` is too short to contain a timestamp.
 pub fn split(row: &[u8]) -> Result<(&[u8], Timestamp), StorageError> {
     let (ordered, ts) = row.split_last_chunk::<TS_LEN>().ok_or_else(|| not_a_row(row))?;
     Ok((ordered, Timestamp(!u64::from_be_bytes(*ts))))
 }
 
-/// The stored key of an encoded one.
+/// Decodes an encoded key back into the stored key.
 ///
 /// # Errors
-/// It does not decode.
+/// Fails unless `ordered` is exactly one valid encoded key.
 pub fn stored_key(ordered: &[u8]) -> Result<Key, StorageError> {
     match decode_ordered(ordered) {
         Some((key, len)) if len == ordered.len() => Ok(key),
@@ -98,7 +98,7 @@ pub fn stored_key(ordered: &[u8]) -> Result<Key, StorageError> {
     }
 }
 
-/// The range of rows that belong to a range of stored keys.
+/// Converts a range of stored keys into a range of engine keys.
 #[must_use]
 pub fn rows_of(range: &KeyRange) -> KeyRange {
     let end = if range.end.is_empty() { Bytes::new() } else { encode_ordered(&range.end) };
@@ -107,6 +107,6 @@ pub fn rows_of(range: &KeyRange) -> KeyRange {
 
 fn not_a_row(row: &[u8]) -> StorageError {
     StorageError::Inconsistent {
-        detail: format!("{} is no row of the transactional space", row.escape_ascii()),
+        detail: format!("{} is not a valid transactional row key", row.escape_ascii()),
     }
 }

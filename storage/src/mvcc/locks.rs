@@ -1,4 +1,4 @@
-//! Locks of a range.
+//! Scans a range for locks.
 use super::keys::{rows_of, stored_key};
 use super::reader::Reader;
 use super::record::Lock;
@@ -9,10 +9,7 @@ use crate::error::StorageError;
 use std::ops::ControlFlow;
 use troupe_types::{KeyRange, ReadReply, Timestamp};
 
-/// Stored locks of transactions that began at or below `max_ts`, at most `limit` of them.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns up to `limit` stored locks held by transactions that started at or before `max_ts`.
 pub fn scan_locks(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,

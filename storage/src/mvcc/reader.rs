@@ -1,4 +1,4 @@
-//! Reads of one key: its lock, its commit records, its values.
+//! Reads the lock, commit records and values of a single key.
 use super::keys::{Ordered, split};
 use super::record::{LastChange, Lock, WriteRecord};
 use crate::engine::{Cf, KvSnapshot};
@@ -8,26 +8,24 @@ use std::ops::ControlFlow;
 use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp, UnixMillis};
 
-/// Takes one version of a key: when it was committed, and its record.
+/// A callback that receives a version's commit timestamp and encoded record.
 type VisitVersion<'a> = dyn FnMut(Timestamp, &[u8]) -> Result<ControlFlow<()>, StorageError> + 'a;
-/// Takes one row, key and value.
+/// A callback that receives a row's key and value.
 type VisitRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StorageError> + 'a;
 
-/// So many versions are walked over one by one; a new scan that starts behind more of them is
-/// cheaper.
+/// Maximum number of versions to step over one by one. Beyond this, seeking is cheaper.
 pub(crate) const WALK_AT_MOST: u64 = 16;
 
-/// A commit record and when it was committed.
+/// A commit record and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// Commit timestamp; of a rollback the start timestamp.
+    /// For a rollback, this is the start timestamp.
     pub commit_ts: Timestamp,
-    /// The record.
     pub record: WriteRecord,
 }
 
 impl Version {
-    /// Is it a value, and not ended at `clock`?
+    /// Returns whether this is a put that has not expired by `clock`.
     #[must_use]
     pub fn is_live(&self, clock: UnixMillis) -> bool {
         self.record.kind == WriteKind::Put && self.record.expires_at.is_none_or(|at| at > clock)
@@ -35,7 +33,7 @@ impl Version {
 }
 
 impl WriteRecord {
-    /// Does it change the key's value?
+    /// Returns whether the record changes the key's value.
     #[must_use]
     pub const fn is_change(&self) -> bool {
         match self.kind {
@@ -45,23 +43,23 @@ impl WriteRecord {
     }
 }
 
-/// Reads keys of a snapshot.
+/// Reads MVCC data from a snapshot.
 #[derive(Clone, Copy)]
 pub struct Reader<'a> {
     snapshot: &'a dyn KvSnapshot,
 }
 
 impl<'a> Reader<'a> {
-    /// Of `snapshot`.
+    /// Creates a reader over `snapshot`.
     #[must_use]
     pub const fn new(snapshot: &'a dyn KvSnapshot) -> Self {
         Self { snapshot }
     }
 
-    /// The stored lock of a key.
+    /// Returns the stored lock on `key`.
     ///
     /// # Errors
-    /// Reading failed, or the row does not decode; so with all reads here.
+    /// Like all of the reader's methods, fails on a read error or an undecodable row.
     pub fn lock(&self, key: &Ordered) -> Result<Option<Lock>, StorageError> {
         let stored = self.snapshot.get(Cf::Lock, key.bytes())?;
         stored.map(|stored| Lock::decode(&stored)).transpose()
@@ -80,7 +78,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The newest put or delete at or below `newest`.
+    /// Returns the newest put or delete at or below `newest`.
     pub fn newest_change(
         &self,
         key: &Ordered,
@@ -105,8 +103,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The newest change of a key for a record that changes nothing and is committed at
-    /// `commit_ts`, on top of all others.
+    /// Computes the [`LastChange`] hint for a record that changes no value and is about to become
+    /// the key's newest, at `commit_ts`.
     pub fn last_change(
         &self,
         key: &Ordered,
@@ -126,7 +124,7 @@ impl<'a> Reader<'a> {
         Ok(hint.unwrap_or(LastChange { commit_ts: Timestamp::ZERO, distance: between + 1 }))
     }
 
-    /// The value of a put.
+    /// Returns the value of a put record.
     pub fn value(&self, key: &Ordered, record: &WriteRecord) -> Result<Bytes, StorageError> {
         match &record.short_value {
             Some(value) => Ok(value.clone()),
@@ -136,7 +134,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The value that a lock holds back.
+    /// Returns the pending value of a put lock.
     pub fn locked_value(&self, key: &Ordered, lock: &Lock) -> Result<Bytes, StorageError> {
         match &lock.short_value {
             Some(value) => Ok(value.clone()),
@@ -144,7 +142,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The long value that a transaction left, unless it is gone.
+    /// Returns the long value written by the transaction, if it still exists.
     pub(crate) fn long_value(
         &self,
         key: &Ordered,
@@ -172,13 +170,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Where a search for the newest change of a key stands behind a record.
+/// The state of a search for a key's newest change after visiting a record.
 pub(crate) enum Walk {
-    /// Nothing yet; look at the next record.
+    /// Nothing found yet; continue with the next record.
     Nothing,
     Found(Version),
     Absent,
-    /// It is far below, at this timestamp.
+    /// The change is many records away; seek to this timestamp.
     Jump(Timestamp),
 }
 
@@ -197,5 +195,7 @@ impl Walk {
 
 fn missing(key: &Ordered, start_ts: Timestamp) -> StorageError {
     let key = key.bytes().escape_ascii();
-    StorageError::Inconsistent { detail: format!("{key} has no value of {start_ts}") }
+    StorageError::Inconsistent {
+        detail: format!("{key} is missing the value written at {start_ts}"),
+    }
 }

@@ -1,27 +1,25 @@
-//! Locks and commit records as they are stored: the versioned codec of [`troupe_types::codec`].
+//! The stored form of locks and commit records, encoded with the versioned [`troupe_types::codec`].
 use crate::error::StorageError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use troupe_types::txn::{LockInfo, LockKind, WriteKind};
 use troupe_types::{Key, Timestamp, UnixMillis, codec};
 
-/// Longest value that stands in a lock or a commit record itself.
+/// Maximum length of a value that is inlined in a lock or commit record.
 pub const SHORT_VALUE_BYTES: usize = 255;
 
-/// A lock of one key.
+/// A transaction's lock on a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// Kind.
     pub kind: LockKind,
-    /// The key that decides.
+    /// The key that determines the transaction's outcome.
     pub primary: Key,
-    /// Which transaction.
     pub start_ts: Timestamp,
     /// See [`LockInfo::ttl_ms`].
     pub ttl_ms: u64,
-    /// The value, if it is short.
+    /// The value, if it is short enough to inline.
     pub short_value: Option<Bytes>,
-    /// When the value ends.
+    /// When the value (not the lock) expires.
     pub expires_at: Option<UnixMillis>,
     /// See [`LockInfo::for_update_ts`].
     pub for_update_ts: Timestamp,
@@ -33,33 +31,30 @@ pub struct Lock {
     pub use_async_commit: bool,
     /// See [`LockInfo::secondaries`].
     pub secondaries: Vec<Key>,
-    /// Transactions rolled back on this key since: their rollback cannot be a record of its own if
-    /// this transaction commits at exactly their start timestamp.
+    /// Start timestamps of other transactions rolled back on this key. If this transaction commits
+    /// at one of them, its commit record must also stand in for that rollback record.
     pub rollbacks: Vec<Timestamp>,
-    /// See [`troupe_types::TxnCommand::Flush`]; 0 = not flushed.
+    /// See [`troupe_types::TxnCommand::Flush`]. 0 if the lock was not written by a flush.
     pub generation: u64,
-    /// A pessimistic lock taken in spite of a newer commit.
+    /// Whether this pessimistic lock was acquired despite a newer commit.
     pub locked_with_conflict: bool,
-    /// Until then readers wait for the end of the transaction, and do not make it commit later.
+    /// Until this time, readers wait for the transaction instead of pushing its `min_commit_ts`.
     pub readers_wait_until: Timestamp,
 }
 
 impl Lock {
-    /// Its bytes.
+    /// Encodes the lock for storage.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::encode(self).into()
     }
 
-    /// Reads what [`Lock::encode`] wrote.
-    ///
-    /// # Errors
-    /// The bytes are no lock.
+    /// Decodes the output of [`Lock::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StorageError> {
         codec::decode(bytes).map_err(|source| StorageError::Corrupt { what: "lock", source })
     }
 
-    /// As others see it.
+    /// Returns the description of this lock that is reported to other transactions.
     #[must_use]
     pub fn info(&self, key: Key) -> LockInfo {
         LockInfo {
@@ -77,45 +72,40 @@ impl Lock {
     }
 }
 
-/// A commit record of one version of a key, or a rollback.
+/// The record of a commit or rollback on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRecord {
-    /// Kind.
     pub kind: WriteKind,
-    /// Which transaction.
     pub start_ts: Timestamp,
-    /// The value of a put, if it is short.
+    /// The value of a put, if it is short enough to inline.
     pub short_value: Option<Bytes>,
-    /// When the value ends.
+    /// When the value expires.
     pub expires_at: Option<UnixMillis>,
-    /// On a rollback: it must not be collapsed. On a commit: it stands also for the rollback of the
-    /// transaction that began at this record's commit timestamp.
+    /// On a rollback, prevents the record from being collapsed. On a commit, also records the
+    /// rollback of the transaction that started at this record's commit timestamp.
     pub protects_rollback: bool,
-    /// On a lock or rollback record: where the newest put or delete below it is, so that readers
-    /// need not walk. `None` = not known.
+    /// On a lock or rollback record, points to the preceding put or delete so that readers can seek
+    /// to it. `None` if unknown.
     pub last_change: Option<LastChange>,
 }
 
-/// The newest put or delete below a record that changes nothing.
+/// A hint that points from a lock or rollback record to the preceding put or delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastChange {
-    /// When it was committed; 0 = there is none.
+    /// 0 if there is no such change.
     pub commit_ts: Timestamp,
-    /// How many records lie between, at least.
+    /// A lower bound on the distance to the change, in records.
     pub distance: u64,
 }
 
 impl WriteRecord {
-    /// Its bytes.
+    /// Encodes the record for storage.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::encode(self).into()
     }
 
-    /// Reads what [`WriteRecord::encode`] wrote.
-    ///
-    /// # Errors
-    /// The bytes are no record.
+    /// Decodes the output of [`WriteRecord::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StorageError> {
         codec::decode(bytes)
             .map_err(|source| StorageError::Corrupt { what: "commit record", source })

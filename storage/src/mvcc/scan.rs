@@ -1,5 +1,5 @@
-//! Pages of rows: one pass over the commit records fills a page, one over the locks of the stretch
-//! that it covers cuts it at the first lock in the way.
+//! Paginated scans. One pass over the commit records fills a page. A second pass over the locks in
+//! the same range truncates the page at the first blocking lock.
 use super::keys::{Ordered, rows_of, stored_key};
 use super::reader::{Reader, Version};
 use super::record::Lock;
@@ -13,30 +13,24 @@ use std::ops::ControlFlow;
 use troupe_types::txn::{LockInfo, ReadIsolation, ReadView, TxnRow, WriteKind};
 use troupe_types::{Key, KeyRange, ReadReply, UnixMillis};
 
-/// A page that has met so many removed or expired keys ends, lest it take for ever. So does one that
-/// has met so many records, or so many locks that are not in the way.
+/// Bounds the work per page. A page ends after skipping this many deleted or expired keys, records
+/// or non-blocking locks.
 pub const MAX_SKIPPED: u64 = 4096;
 
-/// Which page.
+/// The parameters for one page of a scan.
 pub struct Scan<'a> {
-    /// Stored keys.
+    /// A range of stored keys.
     pub range: &'a KeyRange,
-    /// As of when.
     pub view: &'a ReadView,
-    /// At most so many rows.
+    /// Maximum number of rows.
     pub limit: u32,
-    /// Stop after so many bytes of keys and values. See [`troupe_types::ReadCommand::TxnScan`] for the first row.
+    /// Maximum size of keys and values. For the first row, see [`troupe_types::ReadCommand::TxnScan`].
     pub max_bytes: u64,
-    /// From the end of the range.
     pub reverse: bool,
-    /// Leave values out.
     pub keys_only: bool,
 }
 
-/// Reads a page.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Reads one page of rows.
 pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, StorageError> {
     let reader = Reader::new(snapshot);
     let max_rows = usize::try_from(scan.limit).unwrap_or(usize::MAX).max(1);
@@ -72,7 +66,7 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
     Ok(too_long.unwrap_or(ReadReply::TxnRows { rows, rest, lock }))
 }
 
-/// How many of the first `rows` have room, at least one: locked rows were added to those that had.
+/// Returns how many leading `rows` fit, at least one. Rows added from locks can overfill a page.
 fn fitting(rows: &[TxnRow], max_bytes: u64) -> usize {
     let mut bytes = 0;
     let has_room = |row: &&TxnRow| {
@@ -124,7 +118,7 @@ impl Sink for Filling<'_> {
     }
 }
 
-/// Cuts the page at the first lock in the way, and puts in what counts as committed.
+/// Truncates the page at the first blocking lock and merges in locks known to be committed.
 fn look_at_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(), StorageError> {
     let (mut passed, mut added) = (0, 0);
     let mut end: Option<(Key, Option<Lock>)> = None;
@@ -160,8 +154,8 @@ fn look_at_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result
     Ok(())
 }
 
-/// The first lock beside the page that a snapshot read would have to wait for. Behind very many others, any lock
-/// is taken for one.
+/// Returns the first lock in the page's range that would block a snapshot read. After
+/// [`MAX_SKIPPED`] non-blocking locks, the next one is treated as blocking.
 fn passed_lock(
     reader: Reader<'_>,
     scan: &Scan<'_>,
@@ -182,7 +176,7 @@ fn passed_lock(
     Ok(found)
 }
 
-/// The part of the range that the page covers, when `left` is left.
+/// Returns the part of the range that the page covers, given that `left` remains.
 fn covered(scan: &Scan<'_>, left: Option<&KeyRange>) -> KeyRange {
     match left {
         None => scan.range.clone(),
@@ -195,7 +189,7 @@ fn is_before(scan: &Scan<'_>, a: &Key, b: &Key) -> bool {
     if scan.reverse { a > b } else { a < b }
 }
 
-/// Sets the row of `key`, or takes it out.
+/// Inserts, replaces or removes the row for `key`.
 fn put_in(scan: &Scan<'_>, rows: &mut Vec<TxnRow>, key: &Key, row: Option<TxnRow>) {
     let at = rows.partition_point(|row| is_before(scan, &row.key, key));
     if rows.get(at).is_some_and(|row| row.key == *key) {

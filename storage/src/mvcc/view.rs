@@ -1,4 +1,4 @@
-//! What a read at a timestamp makes of a lock, and point reads.
+//! Point reads, and how locks affect a read at a timestamp.
 use super::keys::Ordered;
 use super::reader::Reader;
 use super::record::Lock;
@@ -8,19 +8,19 @@ use bytes::Bytes;
 use troupe_types::txn::{LockKind, ReadIsolation, ReadView, TxnRow, TxnValue};
 use troupe_types::{Key, Timestamp, UnixMillis};
 
-/// How a lock stands to a read.
+/// The effect of a lock on a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// It does not matter.
+    /// The lock can be ignored.
     Free,
-    /// It must be resolved first.
+    /// The lock must be resolved first.
     Blocked,
-    /// What it holds back counts as committed.
+    /// The lock's pending write counts as committed.
     Committed,
 }
 
-/// How `lock` stands to a read with `view`. A read of the newest is blocked by each lock that may
-/// change the value: whatever it is promised not to commit below, it may be committed by now.
+/// Returns how `lock` affects a read with `view`. A read of the latest value is blocked by any lock
+/// that may change the value, regardless of `min_commit_ts`, since it may already be committed.
 #[must_use]
 pub fn sight(lock: &Lock, view: &ReadView) -> Sight {
     let changes = match lock.kind {
@@ -42,15 +42,12 @@ pub fn sight(lock: &Lock, view: &ReadView) -> Sight {
     }
 }
 
-/// Has a value that ends at `expires_at` ended at `clock`?
+/// Returns whether a value with the given expiry time has expired by `clock`.
 pub(crate) fn has_ended(expires_at: Option<UnixMillis>, clock: UnixMillis) -> bool {
     expires_at.is_some_and(|at| at <= clock)
 }
 
-/// The value of a key, or the lock that hides it.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns the value of `key`, or the lock that blocks the read.
 pub fn get(
     snapshot: &dyn KvSnapshot,
     key: &Key,
@@ -86,8 +83,8 @@ pub fn get(
     })))
 }
 
-/// The row that a lock holds back, as if it were committed at the earliest; `None` if it removes
-/// the key.
+/// Returns the lock's pending row as if committed at the earliest possible timestamp, or `None` if
+/// the lock is not a put.
 pub(crate) fn locked_row(
     reader: Reader<'_>,
     (key, ordered): (&Key, &Ordered),
@@ -106,11 +103,8 @@ pub(crate) fn locked_row(
     }))
 }
 
-/// What a transaction has flushed and not committed, in the order asked. A key that it removes or
-/// only locks is answered with that lock, a key that it did not flush without a row.
-///
-/// # Errors
-/// Reading failed, or a row does not decode.
+/// Returns a transaction's flushed but uncommitted writes, in the order of `keys`. A key that it
+/// deleted or only locked yields the lock; a key that it did not flush yields no row.
 pub fn buffer_get(
     snapshot: &dyn KvSnapshot,
     keys: &[Key],

@@ -1,6 +1,5 @@
-//! Walks a range of keys and hands on, of each, the newest put or delete at or below a timestamp:
-//! one pass over the commit records, both ways. Many versions of one key are not walked through,
-//! but jumped over by a new scan.
+//! Walks a key range and yields each key's newest put or delete at or below a timestamp. Makes one
+//! pass over the commit records, in either direction, and seeks past long runs of versions.
 use super::keys::{Ordered, rows_of, split, stored_key};
 use super::reader::{Reader, Version, WALK_AT_MOST, Walk};
 use super::record::WriteRecord;
@@ -11,23 +10,23 @@ use std::ops::ControlFlow;
 use troupe_types::key::successor;
 use troupe_types::{Key, KeyRange, Timestamp};
 
-/// What a walk hands keys to.
+/// Receives the keys that a walk yields.
 pub(crate) trait Sink {
-    /// Takes a key (encoded) and its newest change. [`ControlFlow::Break`] if it does not fit any
-    /// more; the walk then ends before it.
+    /// Accepts an encoded key and its newest change. Returns [`ControlFlow::Break`] if the sink is
+    /// full, in which case the walk stops before this key.
     fn take(&mut self, key: &[u8], newest: Version) -> Result<ControlFlow<()>, StorageError>;
 }
 
-/// What to walk.
+/// The parameters of a walk.
 pub(crate) struct Route<'a> {
     pub(crate) range: &'a KeyRange,
     pub(crate) newest: Timestamp,
     pub(crate) reverse: bool,
-    /// Ends before the first key that it meets after so many records.
+    /// After this many records, the walk stops before the next key.
     pub(crate) max_rows: u64,
 }
 
-/// Walks, and says what is left of the range.
+/// Feeds `sink` and returns the part of the range that remains.
 pub(crate) fn walk(
     reader: Reader<'_>,
     route: &Route<'_>,
@@ -57,12 +56,12 @@ pub(crate) fn walk(
     }
 }
 
-/// What is left of the range if the walk ends before `key`.
+/// Returns the remaining range if the walk stops before `key`.
 pub(crate) fn left(route: &Route<'_>, key: &Key) -> KeyRange {
     rest(route.range, route.reverse, key)
 }
 
-/// What is left of `range` before `key` was taken.
+/// Returns the part of `range` from `key` onwards, in scan direction.
 pub(crate) fn rest(range: &KeyRange, reverse: bool, key: &Key) -> KeyRange {
     if reverse {
         KeyRange::new(range.start.clone(), successor(key))
@@ -73,19 +72,19 @@ pub(crate) fn rest(range: &KeyRange, reverse: bool, key: &Key) -> KeyRange {
 
 /// Why a scan ends early.
 enum Stop {
-    /// Go on there (forward: from there; in reverse: below it).
+    /// Seek to this engine key: inclusive when scanning forwards, exclusive in reverse.
     Jump(Bytes),
     /// The walk ends before this key.
     Before(Key),
 }
 
-/// Where the walk stands in the versions of the current key.
+/// The walk's progress through the versions of the current key.
 enum At {
-    /// Looking for the newest change. In reverse: nothing found that is old enough.
+    /// Searching for the newest change. In reverse, no old enough change has been found yet.
     Looking,
-    /// In reverse: this one, if no newer one comes.
+    /// Reverse only: the newest change so far.
     Candidate(Version),
-    /// Done with it.
+    /// Finished with this key.
     Behind,
 }
 
@@ -96,9 +95,9 @@ struct Walker<'a, 'b> {
     /// Current key, encoded; empty at the start.
     key: Vec<u8>,
     at: At,
-    /// Records met in all.
+    /// Total number of records visited.
     rows: u64,
-    /// Records of the current key met one by one.
+    /// Number of records visited for the current key.
     steps: u64,
 }
 
@@ -125,7 +124,7 @@ impl Walker<'_, '_> {
         }
     }
 
-    /// Newest version first.
+    /// Visits a record in a forward walk, which sees the newest version first.
     fn step_on(&mut self, ts: Timestamp, stored: &[u8]) -> Result<Option<Stop>, StorageError> {
         let far = self.steps > WALK_AT_MOST;
         if matches!(self.at, At::Behind) {
@@ -143,10 +142,10 @@ impl Walker<'_, '_> {
         Ok(None)
     }
 
-    /// Oldest version first.
+    /// Visits a record in a reverse walk, which sees the oldest version first.
     fn step_back(&mut self, ts: Timestamp, stored: &[u8]) -> Result<Option<Stop>, StorageError> {
         if matches!(self.at, At::Behind) || ts > self.route.newest {
-            // Newer versions only from here to the next key.
+            // All remaining versions of this key are newer.
             let far = self.steps > WALK_AT_MOST;
             return Ok(far.then(|| Stop::Jump(self.ordered().bytes().clone())));
         }
@@ -162,7 +161,7 @@ impl Walker<'_, '_> {
         Ok(None)
     }
 
-    /// Hands on what is known of the current key. Its stored key, if it does not fit any more.
+    /// Passes the current candidate, if any, to the sink. Returns its stored key if it did not fit.
     fn finish(&mut self) -> Result<Option<Key>, StorageError> {
         match std::mem::replace(&mut self.at, At::Behind) {
             At::Candidate(version) => self.hand(version),

@@ -1,5 +1,5 @@
-//! What every Raft log must do, run against the real one and its twin: `contract_tests!(open)`,
-//! where `open` gives an empty log and what must live as long as the test.
+//! Contract tests for raft-engine and the in-memory log. Instantiate with `contract_tests!(open)`,
+//! where `open` returns an empty log and a guard that must live as long as the test.
 use super::{LogBatch, LogState, RaftLog, RegionLogWrite};
 use crate::error::StorageError;
 use proptest::prelude::*;
@@ -61,7 +61,7 @@ pub(crate) fn hard_state(term: u64, commit: u64) -> HardState {
     HardState { term, vote: 1, commit, ..Default::default() }
 }
 
-/// Appends to [`REGION`], which starts behind index 5.
+/// Appends to [`REGION`], whose log starts after index 5.
 pub(crate) fn append(log: &dyn RaftLog, indexes: RangeInclusive<u64>, term: u64) {
     let is_new = log.state(REGION).unwrap().is_none();
     let write = RegionLogWrite {
@@ -130,14 +130,14 @@ pub(crate) fn reads_are_bounded(log: &dyn RaftLog) {
     assert!(matches!(term(log, 4), Err(StorageError::Compacted { first: LogIndex(6) })));
     assert!(matches!(term(log, 16), Err(StorageError::Unavailable { index: LogIndex(16) })));
     assert_eq!(term(log, 5).unwrap(), 5);
-    assert_eq!(log.term(RegionId(99), LogIndex(0)).unwrap(), Term(0), "in front of all entries");
+    assert_eq!(log.term(RegionId(99), LogIndex(0)).unwrap(), Term(0), "index 0 has term 0");
     let unknown = log.term(RegionId(99), LogIndex(1));
     assert!(matches!(unknown, Err(StorageError::Unavailable { .. })));
     let unknown = log.entries(RegionId(99), LogIndex(1), LogIndex(2), 1);
     assert!(matches!(unknown, Err(StorageError::Unavailable { .. })));
 }
 
-/// Cuts the log of [`REGION`].
+/// Truncates the log of [`REGION`] up to and including `through`.
 pub(crate) fn cut(log: &dyn RaftLog, through: u64) -> Result<(), StorageError> {
     let through = LogIndex(through);
     let term = log.term(REGION, through).unwrap_or_default();
@@ -185,11 +185,11 @@ pub(crate) fn a_reset_empties_the_log(log: &dyn RaftLog) {
 /// One step of a random history.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// Append so many entries, so far behind the start of the log.
+    /// Appends entries: (offset from the start of the log, count).
     Append(u64, u64),
-    /// Compact so far behind the start.
+    /// Compacts up to this offset from the start of the log.
     Compact(u64),
-    /// Start again so far behind the end, with so many entries.
+    /// Resets the log: (offset past its end, number of new entries).
     Reset(u64, u64),
     Remove,
     Reopen,
@@ -205,7 +205,7 @@ pub(crate) fn step_strategy() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Does `step` to `log`; the term makes entries of different steps different.
+/// Applies `step` to `log`. `term` distinguishes the entries of different steps.
 pub(crate) fn take_step(log: &dyn RaftLog, step: &Step, term: u64) {
     let known = log.state(REGION).unwrap().unwrap_or_default();
     let (start, last) = (known.truncated.0.get(), known.last_index.get());
@@ -234,7 +234,7 @@ pub(crate) fn take_step(log: &dyn RaftLog, step: &Step, term: u64) {
     }
 }
 
-/// Both logs know the same.
+/// Asserts that both logs have the same state and entries.
 pub(crate) fn assert_same(a: &dyn RaftLog, b: &dyn RaftLog) {
     let known = a.state(REGION).unwrap();
     assert_eq!(known, b.state(REGION).unwrap());

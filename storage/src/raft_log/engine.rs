@@ -1,4 +1,4 @@
-//! raft-engine behind [`RaftLog`].
+//! The raft-engine implementation of [`RaftLog`].
 //!
 //! Each Region is a raft-engine group with its entries and two values:
 //!
@@ -6,13 +6,13 @@
 //! 'h'   HardState, protobuf
 //! 't'   truncation point: index u64 big endian | term u64 big endian
 //! ```
-//! The first entry is always the one behind the truncation point. All that a batch says about a
-//! Region is in one raft-engine batch, a *block*, which recovery takes whole or not at all. To read an entry,
-//! raft-engine reads, checks and unpacks its whole block. So a round of many Regions is written as several
-//! blocks with one sync behind the last. Their order does not matter, nor does it if a crash leaves some of
-//! them: nobody was told of any, and Regions do not depend on each other.
+//! The first entry always directly follows the truncation point. A batch's changes to one Region go
+//! into a single raft-engine batch, or *block*, which is recovered atomically. To read an entry,
+//! raft-engine reads, verifies and decompresses its entire block, so a batch with many Regions is
+//! split into several blocks followed by one sync. Their order does not matter, and a crash may
+//! keep any of them: none has been acknowledged, and Regions are independent.
 //!
-//! Group 0 is no Region: see [`EngineRaftLog::purge`].
+//! Group 0 is not a Region; see [`EngineRaftLog::purge`].
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
 use super::{Cut, LogBatch, LogFigures, LogState, RaftLog, RegionLogWrite, check_contiguous};
@@ -29,28 +29,28 @@ use troupe_types::{LogIndex, RegionId, Term};
 mod cache;
 
 const MIB: u64 = 1024 * 1024;
-/// A block with so many bytes takes no further Region.
+/// No more Regions are added to a block once it reaches this size.
 const BLOCK_BYTES: usize = 16 * 1024;
 const HARD_STATE_KEY: &[u8] = b"h";
 const TRUNCATED_KEY: &[u8] = b"t";
-/// Group of the marker that a purge writes; no Region has this id.
+/// The group that holds the purge marker. No Region has this id.
 const MARKER_GROUP: u64 = 0;
 const MARKER_KEY: &[u8] = b"p";
 
-/// Sizes that a deployment may want to change.
+/// Tunable raft-engine settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftLogOptions {
-    /// A file is closed when it has grown beyond this, in bytes.
+    /// Size at which a log file is rotated.
     pub target_file_bytes: u64,
-    /// From how many bytes of files on old ones are freed or rewritten. At least
+    /// Total size above which old files are freed or rewritten. Must be at least
     /// `target_file_bytes`.
     pub purge_threshold_bytes: u64,
-    /// Files of about so many bytes are prepared at the first start, so that appending overwrites
-    /// them instead of growing a file.
+    /// Approximate total size of the files preallocated on first start, so that appends overwrite
+    /// existing blocks instead of growing a file.
     pub prefill_bytes: u64,
-    /// A batch of more bytes is compressed; 0 never.
+    /// Larger batches are compressed. 0 disables compression.
     pub compression_threshold_bytes: u64,
-    /// Threads that read the log at the start.
+    /// Number of threads that read the log on startup.
     pub recovery_threads: usize,
 }
 
@@ -86,7 +86,7 @@ impl RaftLogOptions {
     }
 }
 
-/// How raft-engine sees an entry.
+/// Describes the entry type to raft-engine.
 struct RaftEntry;
 
 impl MessageExt for RaftEntry {
@@ -97,7 +97,7 @@ impl MessageExt for RaftEntry {
     }
 }
 
-/// See the module.
+/// A [`RaftLog`] backed by raft-engine.
 pub struct EngineRaftLog {
     engine: Engine<AbortingFileSystem>,
     watch: Arc<DiskWatch>,
@@ -108,38 +108,35 @@ pub struct EngineRaftLog {
     lazy: Mutex<LazyWrites>,
 }
 
-/// Writes that need no sync of their own, and the purge that may not overtake them.
+/// Tracks unsynced writes, which must become durable before a purge acts on them.
 #[derive(Default)]
 struct LazyWrites {
-    /// A purge runs: it frees files by what it finds in memory, so that must be durable.
+    /// A purge is running. It frees files based on in-memory state, so that state must be durable.
     purging: bool,
-    /// Something was written since the last purge and not synced.
+    /// There has been an unsynced write since the last purge.
     unsynced: bool,
 }
 
 impl EngineRaftLog {
-    /// Opens the log in the folder `dir`, or creates it there. A torn end of the last file is
-    /// normal after a power cut and is cut off: it was never acknowledged (see `synced.rs`).
+    /// Opens the log in `dir`, creating it if necessary. A torn write at the end of the last file
+    /// is normal after a power failure. It was never acknowledged and is dropped (see `synced.rs`).
     ///
     /// # Errors
-    /// Any other damage, or another process has the log open.
+    /// Fails on any other corruption, or if another process has the log open.
     pub fn open(dir: &Path, options: &RaftLogOptions) -> Result<Self, StorageError> {
         Self::open_watched(dir, options, Arc::default())
     }
 
-    /// [`EngineRaftLog::open`] with a watch by which a test makes the disk fail.
-    ///
-    /// # Errors
-    /// As [`EngineRaftLog::open`].
+    /// Like [`EngineRaftLog::open`], but lets a test inject disk failures through `watch`.
     pub fn open_watched(
         dir: &Path,
         options: &RaftLogOptions,
         watch: Arc<DiskWatch>,
     ) -> Result<Self, StorageError> {
         std::fs::create_dir_all(dir)
-            .map_err(|e| StorageError::io("creating the folder", dir, e))?;
+            .map_err(|e| StorageError::io("creating the directory", dir, e))?;
         let files = AbortingFileSystem::new(dir, Arc::clone(&watch))
-            .map_err(|e| StorageError::io("opening the synced ends", dir, e))?;
+            .map_err(|e| StorageError::io("opening the SYNCED file", dir, e))?;
         let synced = files.synced();
         let files = Arc::new(files);
         let engine = Engine::open_with_file_system(options.to_config(dir)?, files)
@@ -155,7 +152,7 @@ impl EngineRaftLog {
         })
     }
 
-    /// Bytes of all log files.
+    /// Returns the total size of the log files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.engine.get_used_size() as u64
@@ -191,7 +188,7 @@ impl EngineRaftLog {
         to.add_entries::<RaftEntry>(group, &write.entries).map_err(StorageError::Log)
     }
 
-    /// Index of the truncation point and of the last entry.
+    /// Returns the indexes of the truncation point and the last entry.
     fn span(&self, region: RegionId) -> Result<(LogIndex, LogIndex), StorageError> {
         let group = region.get();
         if let (Some(first), Some(last)) =
@@ -203,24 +200,25 @@ impl EngineRaftLog {
         Ok((at, at))
     }
 
-    /// Hands `batch` to raft-engine. It does nothing for an empty batch, not even sync.
+    /// Writes `batch`. Note that raft-engine ignores an empty batch and does not even sync.
     fn write(&self, mut batch: raft_engine::LogBatch, sync: bool) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
         self.engine.write(&mut batch, sync).map(|_| ()).map_err(survivable)
     }
 
-    /// Writes without a sync, save while a purge runs.
+    /// Writes without syncing, unless a purge is running.
     fn write_lazily(&self, batch: raft_engine::LogBatch) -> Result<(), StorageError> {
         let mut lazy = self.lazy();
         lazy.unsynced |= !lazy.purging;
         self.write(batch, lazy.purging)
     }
 
-    /// Writes all blocks of a round with one sync.
+    /// Writes all blocks of a batch with a single sync.
     ///
-    /// A purge frees files by what it finds in memory, which may not be durable before the sync. So none begins
-    /// while the first blocks are written, and whichever begins later syncs first, since they count as unsynced
-    /// (see [`EngineRaftLog::purge`]). While a purge runs, the round is one block.
+    /// A purge frees files based on in-memory state, which may not be durable before the sync. So
+    /// no purge can start while the leading blocks are written, and they are flagged as unsynced to
+    /// make a later purge sync first (see [`EngineRaftLog::purge`]). If a purge is already running,
+    /// the blocks are merged into one.
     fn write_blocks(&self, mut blocks: Vec<raft_engine::LogBatch>) -> Result<(), StorageError> {
         // raft-engine does not sync for an empty batch.
         blocks.retain(|block| !block.is_empty());
@@ -240,7 +238,7 @@ impl EngineRaftLog {
     }
 
     fn lazy(&self) -> MutexGuard<'_, LazyWrites> {
-        self.lazy.lock().expect("invariant: a panic in the log ends the process")
+        self.lazy.lock().expect("invariant: a panic in the log aborts the process")
     }
 
     fn truncated(&self, region: RegionId) -> Result<Option<(LogIndex, Term)>, StorageError> {
@@ -267,7 +265,7 @@ impl EngineRaftLog {
     }
 }
 
-/// A full disk is waited for; any other failure of a write ends the process.
+/// Returns a disk-full error to the caller. Any other write error aborts the process.
 fn survivable(error: raft_engine::Error) -> StorageError {
     match StorageError::log(error) {
         StorageError::DiskFull => StorageError::DiskFull,
@@ -377,7 +375,7 @@ impl RaftLog for EngineRaftLog {
         if let Some(entry) = entry.map_err(StorageError::Log)? {
             return Ok(Term(entry.term));
         }
-        // Read again: the entry may have been cut off meanwhile.
+        // Read the truncation point again, since the entry may have just been compacted.
         let first = self.truncated(region)?.unwrap_or_default().0.next();
         if index < first {
             return Err(StorageError::Compacted { first });
@@ -413,10 +411,9 @@ impl RaftLog for EngineRaftLog {
         self.write_lazily(batch)
     }
 
-    /// raft-engine frees files by its state in memory. A compaction that is in memory but not
-    /// durable would come undone in a power cut, with its entries gone. So what is unsynced is
-    /// synced first, by a marker (raft-engine syncs for no empty batch), and a compaction that comes
-    /// while the purge runs is synced.
+    /// raft-engine frees files based on its in-memory state. A power failure could undo an unsynced
+    /// compaction whose entries were already freed. To prevent that, this first syncs by writing a
+    /// marker (an empty batch would not be synced), and compactions during the purge are synced.
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError> {
         if !self.start_purge()? {
             return Ok(Vec::new());

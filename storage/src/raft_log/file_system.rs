@@ -1,17 +1,17 @@
-//! The file system under the Raft log: it counts, and it ends the process when a sync fails.
+//! The Raft log's file system layer, which counts I/O and aborts the process when a sync fails.
 //!
-//! raft-engine panics in the leader of a write group when a sync fails, and yet the other writers
-//! of that group get `Ok`. Whatever unwinds then would acknowledge lost entries. So nothing
-//! unwinds: a failed sync aborts inside [`Handle::sync`], before raft-engine learns of it. It is
-//! never tried again either, since the kernel may have dropped the dirty pages.
+//! When a sync fails, raft-engine panics in the write group's leader but returns `Ok` to the other
+//! writers, so unwinding would acknowledge lost entries. A failed sync therefore aborts inside
+//! [`Handle::sync`], before raft-engine sees the error. It is never retried, because the kernel may
+//! have dropped the dirty pages.
 //!
-//! A full disk is the only failure handed on, in the form that raft-engine knows: an error whose
-//! text has the word `nospace` makes it undo the write and go to a new file once. If there is no room
-//! for the header of that file either, raft-engine goes on with the old one and forgets the new one,
-//! which a start would then take for the last: the zeros behind the end of the old one, normal in a
-//! last file, would be damage. So a file without a header is removed on the spot.
+//! The only failure passed on is a full disk. An error containing `nospace` makes raft-engine undo
+//! the write and retry once in a new file. If even that file's header does not fit, raft-engine
+//! abandons it and continues with the old file. Recovery would then treat the abandoned file as the
+//! last one and report the old file's trailing zeros, which are normal in a last file, as
+//! corruption. A file without a header is therefore removed immediately.
 //!
-//! It also keeps a start from cutting off what was synced: see [`super::synced`].
+//! This layer also prevents recovery from truncating synced data; see [`super::synced`].
 use super::synced::SyncedEnds;
 use crate::error::is_disk_full;
 use crate::failure::end_process;
@@ -25,7 +25,7 @@ type InnerHandle = <DefaultFileSystem as FileSystem>::Handle;
 type InnerReader = <DefaultFileSystem as FileSystem>::Reader;
 type InnerWriter = <DefaultFileSystem as FileSystem>::Writer;
 
-/// What the files of one Raft log did, and what they shall fail at. Shared with tests.
+/// I/O counters and fault injection for one Raft log. Shared with tests.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
     syncs: AtomicU64,
@@ -38,30 +38,30 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Calls of fdatasync so far.
+    /// Returns the number of fdatasync calls so far.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    /// Bytes handed to the file system so far.
+    /// Returns the number of bytes written to the file system so far.
     #[must_use]
     pub fn bytes_written(&self) -> u64 {
         self.bytes_written.load(Ordering::Relaxed)
     }
 
-    /// Bytes read from the file system so far.
+    /// Returns the number of bytes read from the file system so far.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Relaxed)
     }
 
-    /// Lets every sync fail from here on. The process will not survive one.
+    /// Makes all subsequent syncs fail, which aborts the process.
     pub fn fail_syncs(&self) {
         self.fail_sync.store(true, Ordering::SeqCst);
     }
 
-    /// Lets the next sync fail, and no other. The process will not survive it.
+    /// Makes only the next sync fail, which aborts the process.
     pub fn fail_next_sync(&self) {
         self.fail_next_sync.store(true, Ordering::SeqCst);
     }
@@ -70,18 +70,18 @@ impl DiskWatch {
         self.fail_next_sync.swap(false, Ordering::SeqCst) || self.fail_sync.load(Ordering::SeqCst)
     }
 
-    /// Lets every write fail from here on. The process will not survive one.
+    /// Makes all subsequent writes fail, which aborts the process.
     pub fn fail_writes(&self) {
         self.fail_write.store(true, Ordering::SeqCst);
     }
 
-    /// Lets every write find the disk full, or not any more.
+    /// Sets whether writes fail as if the disk were full.
     pub fn set_disk_full(&self, full: bool) {
         self.disk_full.store(full, Ordering::SeqCst);
     }
 }
 
-/// See the module.
+/// A raft-engine file system that aborts on a failed sync, or on a write error other than a full disk.
 pub struct AbortingFileSystem {
     inner: DefaultFileSystem,
     watch: Arc<DiskWatch>,
@@ -89,10 +89,10 @@ pub struct AbortingFileSystem {
 }
 
 impl AbortingFileSystem {
-    /// Files of the log in `dir` that report to `watch`.
+    /// Creates the file system for the log in `dir`, reporting to `watch`.
     ///
     /// # Errors
-    /// The notes of synced ends cannot be opened.
+    /// Fails if the `SYNCED` file cannot be opened.
     pub fn new(dir: &Path, watch: Arc<DiskWatch>) -> Result<Self> {
         let synced = Arc::new(SyncedEnds::open(dir)?);
         Ok(Self { inner: DefaultFileSystem, watch, synced })
@@ -125,8 +125,8 @@ impl FileSystem for AbortingFileSystem {
         let handle = self.wrap(inner, path.as_ref(), permission);
         handle.file.check_end(handle.file_size()?)?;
         if permission == Permission::ReadWrite {
-            // The newest file of a log that is opened. A process that was killed may have written to it without a
-            // sync, and what is found there counts as durable. Older files were synced when they were closed.
+            // This is the log's newest file. Its contents are treated as durable, but a killed
+            // process may have left unsynced writes in it. Older files were synced when closed.
             handle.sync()?;
         }
         Ok(handle)
@@ -157,7 +157,7 @@ struct WatchedFile {
     path: PathBuf,
     watch: Arc<DiskWatch>,
     synced: Arc<SyncedEnds>,
-    /// Where the last write ended; 0 = nothing was written since it was opened.
+    /// End offset of the last write, or 0 if nothing was written since the file was opened.
     end: Arc<AtomicU64>,
 }
 
@@ -166,7 +166,7 @@ impl WatchedFile {
         end_process(&format!("{what} of {} failed: {error}", self.path.display()))
     }
 
-    /// Refuses to go on with a file that ends at `end` if more of it had been synced.
+    /// Fails if the file is known to have been synced beyond `end`.
     fn check_end(&self, end: usize) -> Result<()> {
         let synced = self.synced.end_of(&self.path);
         if end as u64 >= synced {
@@ -180,7 +180,7 @@ impl WatchedFile {
         Err(Error::new(ErrorKind::InvalidData, detail))
     }
 
-    /// Removes the file, durably.
+    /// Removes the file and syncs its directory.
     fn remove(&self) {
         let folder = self.path.parent().unwrap_or(Path::new("."));
         let removed =
@@ -200,8 +200,8 @@ pub struct WatchedHandle {
 
 impl Handle for WatchedHandle {
     fn truncate(&self, offset: usize) -> Result<()> {
-        // While opening, raft-engine cuts damaged ends also of files behind which others follow.
-        // Entries of those files were durable: to cut them is to lose them.
+        // During recovery, raft-engine truncates corrupt tails even in files other than the last.
+        // Those entries were durable, so truncating would lose them.
         if self.permission == Permission::ReadOnly {
             let path = self.file.path.display();
             return Err(Error::new(
@@ -261,7 +261,7 @@ impl Seek for WatchedReader {
 pub struct WatchedWriter {
     inner: InnerWriter,
     file: WatchedFile,
-    /// Where the next write goes: 0 = this file has no header yet.
+    /// Offset of the next write. 0 means that the file has no header yet.
     position: u64,
 }
 
@@ -311,7 +311,7 @@ impl WriteExt for WatchedWriter {
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> Result<()> {
-        // Only an optimisation: raft-engine logs a failure and goes on.
+        // This is only an optimisation: raft-engine logs a failure and continues.
         self.inner.allocate(offset, size)
     }
 }

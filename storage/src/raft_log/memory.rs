@@ -1,8 +1,8 @@
-//! Memory twin of the Raft log, with the crash semantics of the real one.
+//! In-memory implementation of the Raft log, with the same crash semantics as raft-engine.
 //!
-//! An append is durable when it returns, and everything lazy before it becomes durable with it. A
-//! crash undoes what was lazy. A simulator that lets the crash fall *into* an append, before its
-//! success was told to anybody, uses [`MemoryRaftLog::crash_losing_last_append`].
+//! An append is durable when it returns, along with all earlier lazy changes. A crash undoes later
+//! lazy changes. To simulate a crash *during* an append, before it is acknowledged, use
+//! [`MemoryRaftLog::crash_losing_last_append`].
 use super::{Cut, LogBatch, LogFigures, LogState, RaftLog, RegionLogWrite, check_contiguous};
 use crate::error::StorageError;
 use protobuf::Message;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use troupe_types::{LogIndex, RegionId, Term};
 
-/// See the module.
+/// An in-memory [`RaftLog`] that can simulate crashes and I/O failures.
 #[derive(Default)]
 pub struct MemoryRaftLog {
     state: Mutex<State>,
@@ -20,11 +20,11 @@ pub struct MemoryRaftLog {
 #[derive(Default)]
 struct State {
     now: Image,
-    /// What is on disk without `last`.
+    /// The on-disk state, excluding `last`.
     durable: Image,
-    /// Changes up to and with the last append; durable too, but a test may choose to lose them.
+    /// The last append and the lazy changes before it. Durable, unless a test discards them.
     last: Vec<Change>,
-    /// Lazy changes behind the last append.
+    /// Lazy changes since the last append.
     lazy: Vec<Change>,
     disk_full: bool,
     fail_next_append: bool,
@@ -47,7 +47,7 @@ struct Image {
 struct RegionLog {
     hard_state: HardState,
     truncated: (LogIndex, Term),
-    /// Contiguous, from the truncation point on.
+    /// Contiguous, starting right after the truncation point.
     entries: Vec<Entry>,
 }
 
@@ -56,7 +56,7 @@ impl RegionLog {
         LogIndex(self.truncated.0.get() + self.entries.len() as u64)
     }
 
-    /// Place of `index` in `entries`.
+    /// Returns the position of `index` in `entries`.
     fn position(&self, index: LogIndex) -> Result<usize, StorageError> {
         let first = self.truncated.0.next();
         let Some(offset) = index.get().checked_sub(first.get()) else {
@@ -65,7 +65,7 @@ impl RegionLog {
         if index > self.last_index() {
             return Err(StorageError::Unavailable { index });
         }
-        Ok(usize::try_from(offset).expect("invariant: it is an index of `entries`"))
+        Ok(usize::try_from(offset).expect("invariant: the offset is within `entries`"))
     }
 
     fn term(&self, index: LogIndex) -> Result<Term, StorageError> {
@@ -130,7 +130,7 @@ impl Image {
 }
 
 impl State {
-    /// Settles the last append for good.
+    /// Makes the last append permanent.
     fn settle(&mut self) {
         for change in std::mem::take(&mut self.last) {
             self.durable.apply(&change);
@@ -150,37 +150,37 @@ impl State {
 }
 
 impl MemoryRaftLog {
-    /// An empty log.
+    /// Creates an empty log.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A power cut: lazy changes behind the last append are undone.
+    /// Simulates a power failure, undoing the lazy changes since the last append.
     pub fn crash(&self) {
         let mut state = self.state();
         state.settle();
         state.restart();
     }
 
-    /// A power cut in the middle of the last append: the append and the lazy changes in front of
-    /// it are undone. Only right if nobody acted on that append yet.
+    /// Simulates a power failure during the last append, undoing it and the lazy changes before it.
+    /// Valid only if nothing has acted on that append yet.
     pub fn crash_losing_last_append(&self) {
         self.state().restart();
     }
 
-    /// Lets appends find the disk full, or not any more.
+    /// Sets whether appends fail as if the disk were full.
     pub fn set_disk_full(&self, full: bool) {
         self.state().disk_full = full;
     }
 
-    /// Lets the next append fail without effect, with an error that ends a Store.
+    /// Makes the next append fail with a fatal error and no effect.
     pub fn fail_next_append(&self) {
         self.state().fail_next_append = true;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("invariant: a panic in the log ends its Store")
+        self.state.lock().expect("invariant: a panic in the log is fatal for the Store")
     }
 }
 

@@ -1,8 +1,7 @@
 //! The Raft log of a Store: entries, hard state and truncation point of all its Regions.
 //!
-//! One [`LogBatch`] carries what many Regions want to persist; one sync makes it durable. A failed
-//! sync ends the process inside the call (see [`crate::failure`]): it is never reported, never
-//! tried again.
+//! A [`LogBatch`] combines the writes of many Regions so that one sync makes them all durable. A
+//! failed sync is never returned or retried: it aborts the process (see [`crate::failure`]).
 use crate::error::StorageError;
 use raft::eraftpb::{Entry, HardState};
 use troupe_types::{LogIndex, RegionId, Term};
@@ -15,64 +14,60 @@ mod synced;
 #[cfg(test)]
 pub(crate) mod contract;
 
-/// What one Region wants to persist.
+/// One Region's part of a [`LogBatch`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RegionLogWrite {
-    /// New tail. Entries that the log already has at the first index and behind are replaced.
+    /// Entries to append. They replace all existing entries from their first index onwards.
     pub entries: Vec<Entry>,
-    /// New hard state.
     pub hard_state: Option<HardState>,
-    /// The log is emptied and starts behind this point (a snapshot was accepted). Done before
-    /// `entries` are appended.
+    /// Empties the log and restarts it after this point, because a snapshot was accepted. Takes
+    /// effect before `entries` are appended.
     pub reset_to: Option<(LogIndex, Term)>,
 }
 
-/// What all Regions want to persist together.
+/// The writes of several Regions, persisted with one sync.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogBatch {
-    /// By Region; a Region stands here at most once.
+    /// Each Region appears at most once.
     pub regions: Vec<(RegionId, RegionLogWrite)>,
 }
 
-/// The last entry to be forgotten in the log of a Region, and its term.
+/// A request to truncate a Region's log, with the index and term of the last entry to remove.
 pub type Cut = (RegionId, (LogIndex, Term));
 
-/// What the log knows of one Region.
+/// The persistent Raft state of one Region.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogState {
-    /// Term, vote, commit.
+    /// Term, vote and commit index.
     pub hard_state: HardState,
-    /// The entry in front of the first: everything up to it is gone.
+    /// The truncation point: the last entry that has been removed.
     pub truncated: (LogIndex, Term),
-    /// Last entry; equals the truncation point if the log is empty.
+    /// Equals the truncation point if the log is empty.
     pub last_index: LogIndex,
 }
 
 /// Persistent Raft state of all Regions of a Store.
 ///
-/// `append` blocks for a sync and is called by the log writer's thread alone. `entries` and `term`
+/// `append` blocks on a sync and is called only by the log writer's thread. `entries` and `term`
 /// may be called from any thread.
 pub trait RaftLog: Send + Sync + 'static {
     /// Persists `batch` with one sync. Everything in it is durable when this returns.
     ///
     /// # Errors
-    /// The disk is full: nobody may count on any of the batch, and it may be tried again. All other
-    /// failures end the process.
+    /// Fails if the disk is full. No part of the batch may then be assumed durable, and it can be
+    /// retried. Any other failure aborts the process.
     fn append(&self, batch: LogBatch) -> Result<(), StorageError>;
 
-    /// State of `region`, `None` if the log has never heard of it.
-    ///
-    /// # Errors
-    /// Stored bytes do not decode.
+    /// Returns the state of `region`, or `None` if it is not in the log.
     fn state(&self, region: RegionId) -> Result<Option<LogState>, StorageError>;
 
-    /// All Regions that the log has heard of and not forgotten, in order.
+    /// Returns all Regions in the log, in ascending order.
     fn regions(&self) -> Vec<RegionId>;
 
-    /// Entries `[low, high)`, cut behind `max_bytes` but at least one.
+    /// Returns the entries in `[low, high)`, up to `max_bytes` but always at least one.
     ///
     /// # Errors
-    /// [`StorageError::Compacted`] if `low` is cut off already; [`StorageError::Unavailable`] if
+    /// [`StorageError::Compacted`] if `low` has been truncated; [`StorageError::Unavailable`] if
     /// the log ends before `high`.
     fn entries(
         &self,
@@ -82,54 +77,52 @@ pub trait RaftLog: Send + Sync + 'static {
         max_bytes: u64,
     ) -> Result<Vec<Entry>, StorageError>;
 
-    /// Term of the entry at `index`; also answers for the truncation point.
+    /// Returns the term of the entry at `index`, which may be the truncation point.
     ///
     /// # Errors
-    /// As [`RaftLog::entries`]; [`StorageError::Unavailable`] behind the last entry.
+    /// Like [`RaftLog::entries`]; [`StorageError::Unavailable`] if `index` is past the last entry.
     fn term(&self, region: RegionId, index: LogIndex) -> Result<Term, StorageError>;
 
-    /// Forgets the entries of each Region up to and with the given one. Lazy: durable with a later sync. No
-    /// effect on a log that already starts behind that entry.
+    /// Truncates each Region's log up to and including the given entry, unless it already starts
+    /// later. The change is lazy: it becomes durable with a later sync.
     ///
     /// # Errors
-    /// As [`RaftLog::append`]; [`StorageError::Unavailable`] if such an entry is behind the last one: then no
-    /// log is cut.
+    /// Like [`RaftLog::append`]. Returns [`StorageError::Unavailable`], and truncates nothing, if
+    /// any of the entries is past the end of its log.
     fn compact(&self, cuts: &[Cut]) -> Result<(), StorageError>;
 
-    /// Forgets a Region that was destroyed. Lazy, as [`RaftLog::compact`].
+    /// Removes the log of a destroyed replica. Lazy, like [`RaftLog::compact`].
     ///
     /// # Errors
-    /// As [`RaftLog::append`].
+    /// See [`RaftLog::append`].
     fn remove(&self, region: RegionId) -> Result<(), StorageError>;
 
-    /// Frees files that hold nothing live. Slow: on a background thread. Answers Regions whose old
-    /// entries hold back space, and up to which index at most they should be compacted (their last
-    /// one; what is not applied durably yet must stay).
+    /// Frees files that contain no live data. This is slow, so call it on a background thread.
+    /// Returns the Regions whose old entries pin disk space, each with its last index as an upper
+    /// bound for compaction. Entries that are not yet durably applied must still be kept.
     ///
     /// # Errors
-    /// As [`RaftLog::append`].
+    /// See [`RaftLog::append`].
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError>;
 
-    /// Syncs made and bytes written since the start.
+    /// Returns the I/O statistics since the log was opened.
     fn figures(&self) -> LogFigures;
 }
 
-/// Counters of a Raft log since its start.
+/// Cumulative counters since a Raft log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogFigures {
-    /// Calls of fdatasync and fsync.
+    /// Number of fdatasync and fsync calls.
     pub syncs: u64,
-    /// Bytes handed to the file system.
+    /// Bytes written to the file system.
     pub bytes_written: u64,
-    /// Batches appended.
     pub batches: u64,
-    /// Entries appended.
     pub entries: u64,
 }
 
-/// A hole in a log, or an entry where one was cut off, is a bug of the caller.
+/// Panics if `entries` would leave a gap or overwrite truncated entries, which is a caller bug.
 ///
-/// `span` is the truncation point's index and the last index in front of `entries`.
+/// `span` is the log's truncation index and last index before the append.
 fn check_contiguous(region: RegionId, span: (LogIndex, LogIndex), entries: &[Entry]) {
     let (truncated, last) = span;
     let Some(first) = entries.first() else {

@@ -1,54 +1,54 @@
-//! How far the newest files of the Raft log are known to be durable.
+//! Records how much of the newest Raft log files is known to be durable.
 //!
-//! raft-engine truncates the newest file at the first record that it cannot read. After a power cut that
-//! removes a torn write, which was never acknowledged. But damage before synced records looks the same, and
-//! truncation would lose confirmed votes and entries. So the synced length is noted in `SYNCED` after each
-//! sync, and a start that would truncate below it fails.
+//! raft-engine truncates the newest file at the first unreadable record. After a power failure this
+//! removes a torn write that was never acknowledged. But corruption of synced data looks the same,
+//! and truncating there would lose acknowledged votes and entries. The synced length is therefore
+//! recorded in `SYNCED` after each sync, and recovery fails rather than truncate below it.
 //!
-//! The note itself is not synced with each write, so that it costs no second sync. After a power cut it
-//! may name an earlier end, never a later one: damage in the last seconds before the cut can pass for a
-//! torn write, but a torn write never passes for damage.
+//! To avoid a second sync, `SYNCED` itself is not synced on every write. After a power failure it
+//! may understate the length, but never overstates it. Corruption in the last few seconds of data
+//! can be mistaken for a torn write, but a torn write is never mistaken for corruption.
 //!
-//! The file has a slot for each queue of raft-engine (`raftlog`, `rewrite`):
+//! The file has one slot per raft-engine queue (`raftlog`, `rewrite`):
 //!
 //! ```text
-//! number of the file u64 | its durable end u64 | CRC-32C of both u32      little endian
+//! file number u64 | synced length u64 | CRC-32C of both u32      little endian
 //! ```
 use std::fs::{File, OpenOptions};
 use std::io::Result;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Name of the file in the log's folder.
+/// Name of the file in the log's directory.
 pub const SYNCED: &str = "SYNCED";
 
 const SLOT_BYTES: usize = 20;
 const QUEUES: [&str; 2] = ["raftlog", "rewrite"];
 
-/// See the module.
+/// A handle to the `SYNCED` file.
 #[derive(Debug)]
 pub(super) struct SyncedEnds {
     file: File,
 }
 
 impl SyncedEnds {
-    /// Of the log in the folder `dir`.
+    /// Opens or creates the file for the log in `dir`.
     pub(super) fn open(dir: &Path) -> Result<Self> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false);
         Ok(Self { file: file.open(dir.join(SYNCED))? })
     }
 
-    /// Notes that the log file `path` is durable up to `end`.
+    /// Records that the log file `path` is durable up to `end`.
     pub(super) fn note(&self, path: &Path, end: u64) {
         let Some((slot, number)) = place_of(path) else { return };
         let mut bytes = [number.to_le_bytes(), end.to_le_bytes()].concat();
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        // Without it, the earlier note stands, which promises less.
+        // If this fails, the previous, more conservative record remains.
         let _ = self.file.write_all_at(&bytes, slot);
     }
 
-    /// The noted end of the log file `path`, 0 if there is none.
+    /// Returns the recorded synced length of the log file `path`, or 0 if there is none.
     pub(super) fn end_of(&self, path: &Path) -> u64 {
         let Some((slot, number)) = place_of(path) else { return 0 };
         let mut bytes = [0; SLOT_BYTES];
@@ -62,20 +62,20 @@ impl SyncedEnds {
         if is_whole && is_for_it { end } else { 0 }
     }
 
-    /// A new file takes the name `path`.
+    /// Clears the record for `path` before a new file reuses that name.
     pub(super) fn forget(&self, path: &Path) {
         if self.end_of(path) > 0 {
             self.note(path, 0);
         }
     }
 
-    /// Makes the notes durable.
+    /// Makes the recorded lengths durable.
     pub(super) fn sync(&self) -> Result<()> {
         self.file.sync_data()
     }
 }
 
-/// Where the note of a log file lies, and the number of that file.
+/// Returns the slot offset and the file number for a log file.
 fn place_of(path: &Path) -> Option<(u64, u64)> {
     let queue = path.extension()?;
     let slot = QUEUES.iter().position(|known| queue == *known)? * SLOT_BYTES;

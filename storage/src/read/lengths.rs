@@ -1,12 +1,12 @@
-//! Lengths of values that did not fit.
+//! Caches the lengths of values that were too large for a read.
 //!
-//! A small read of a large value only learns how long it is, and its client comes again when there is memory for it. If
-//! there is none, it gives up and asks anew, and so do others. So the length is remembered for a few seconds, in which
-//! the value is not read for it again.
+//! A small read of a large value returns only its length, and the client retries once it has enough
+//! memory. If none is available, it gives up and starts over, as do other clients. The length is
+//! cached for a few seconds so that these attempts do not each read the value again.
 //!
-//! In the transactional space the length counts only for the version of the key that was read. Raw values have no
-//! versions: whoever reads a shorter one that was stored meanwhile may have to take memory for the longer one. So only
-//! small reads go by it, which come again with more memory.
+//! In the transactional key space, a cached length applies only to the version that was read. Raw
+//! values have no versions, so a reader may have to reserve memory for a value that has since been
+//! replaced by a shorter one. Only small reads use the cache, because they retry with more memory.
 use super::read;
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
@@ -17,16 +17,16 @@ use troupe_types::command::{SMALL_READ, SMALL_VALUE};
 use troupe_types::txn::TxnValue;
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
-/// Lengths that are remembered at most.
+/// Maximum number of cached lengths.
 const PLACES: usize = 256;
-/// How long they are.
+/// How long a cached length stays valid.
 const REMEMBERED_MS: u64 = 5_000;
 
-/// The lengths that a Store remembers. A new one takes the place of an older one.
+/// A Store's fixed-size cache of value lengths. A new entry evicts the one in its slot.
 #[derive(Debug)]
 pub struct Lengths(Vec<Mutex<Option<Known>>>);
 
-/// The kind of a command, and where the first value is that it reads.
+/// The cache key: the kind of command and the location of the first value it reads.
 type Asked = (Discriminant<ReadCommand>, KeyRange);
 
 #[derive(Debug)]
@@ -44,10 +44,7 @@ impl Default for Lengths {
 }
 
 impl Lengths {
-    /// As [`read`], but a value that did not fit a moment ago is not read again to learn its length.
-    ///
-    /// # Errors
-    /// As [`read`].
+    /// Like [`read`], but uses the cached length of a value that recently did not fit.
     pub fn read(
         &self,
         snapshot: &dyn KvSnapshot,
@@ -68,7 +65,7 @@ impl Lengths {
             && let Some(version) = version_of(snapshot, command, now)?
         {
             let mut place = self.place(&asked.1);
-            // A key may be a part of the whole request.
+            // Copy the keys, since they may be slices that keep the entire request alive.
             let [start, end] = [asked.1.start, asked.1.end].map(|key| Key::copy_from_slice(&key));
             let asked = (asked.0, KeyRange::new(start, end));
             *place = Some(Known { asked, version, bytes, since: now });
@@ -76,7 +73,7 @@ impl Lengths {
         Ok(reply)
     }
 
-    /// Version and length.
+    /// Returns the cached version and length, if still valid.
     fn known(&self, asked: &Asked, now: UnixMillis) -> Option<(Timestamp, u64)> {
         let place = self.place(&asked.1);
         let known = place.as_ref().filter(|known| known.asked == *asked)?;
@@ -92,7 +89,7 @@ impl Lengths {
     }
 }
 
-/// Where the first value is that `command` reads, and how long it may be.
+/// Returns the location and size limit of the first value that `command` reads.
 fn first_of(command: &ReadCommand) -> Option<(KeyRange, u64)> {
     let of_key = |key: &Key| KeyRange::new(key.clone(), Key::new());
     match command {
@@ -109,7 +106,8 @@ fn first_of(command: &ReadCommand) -> Option<(KeyRange, u64)> {
     }
 }
 
-/// The version of the first value, which is not read; `None` if there is no value, or a lock in front of it.
+/// Returns the version of the first value without reading the value itself, or `None` if it is
+/// absent or blocked by a lock.
 fn version_of(
     snapshot: &dyn KvSnapshot,
     command: &ReadCommand,

@@ -1,4 +1,4 @@
-//! Reads over a small space, and paging against the whole.
+//! Tests reads on a small data set, and that paginated results match the full result.
 use super::*;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::{Durability, KvEngine, Modify, WriteBatch};
@@ -83,7 +83,7 @@ fn a_page_ends_by_rows_or_bytes_and_says_what_is_left() {
     let snapshot = three_live_rows();
     let key = |user: &str| raw_key(0, user.as_bytes());
     let space = KeyRange::raw_space();
-    // A row of this space has a key of 5 bytes.
+    // Each key here is 5 bytes long, including its prefix.
     for (limit, max_bytes, reverse, found, rest) in [
         (2, 999, false, &["a", "c"][..], Some(KeyRange::new(key("d"), space.end.clone()))),
         (2, 999, true, &["d", "c"], Some(KeyRange::new(space.start.clone(), successor(&key("b"))))),
@@ -100,13 +100,13 @@ fn a_page_ends_by_rows_or_bytes_and_says_what_is_left() {
     }
 }
 
-/// Whoever asked for one row of 6 MiB got it, however many others did so too.
+/// Regression test: a 6 MiB first row was always returned, however many readers requested it.
 #[test]
 fn a_large_first_row_is_read_only_by_those_who_have_room_for_it() {
     let large = "x".repeat(SMALL_VALUE as usize);
     let snapshot = snapshot(vec![row("a", &large, None), row("b", "1", None)]);
     let page = |max_bytes| read(&*snapshot, &scan(9, max_bytes, false), NOW).unwrap();
-    let ReadReply::TooLong(needed) = page(100) else { panic!("it was read") };
+    let ReadReply::TooLong(needed) = page(100) else { panic!("expected TooLong") };
     assert!(needed > SMALL_VALUE);
     assert_eq!(page(needed - 1), ReadReply::TooLong(needed));
     assert_eq!(user_keys(&rows(page(needed)).0)[0], "a");
@@ -118,7 +118,7 @@ fn keys_only_leaves_values_out() {
     let command =
         ReadCommand::RawScan { range, limit: 9, max_bytes: 15, reverse: false, keys_only: true };
     let (found, _) = rows(read(&*three_live_rows(), &command, NOW).unwrap());
-    assert_eq!(user_keys(&found), ["a", "c", "d"], "values take no room");
+    assert_eq!(user_keys(&found), ["a", "c", "d"], "values do not count towards the limit");
     assert!(found.iter().all(|row| row.value.is_empty()));
 }
 
@@ -159,7 +159,7 @@ fn checksums_of_pages_add_up() {
         (left, pages) = (rest, pages + 1);
     }
     assert_eq!(sum, whole);
-    assert_eq!(pages, 4, "an expired row counts as one looked at");
+    assert_eq!(pages, 4, "an expired row counts towards the limit");
     let mut expected = RawChecksum::default();
     for (key, value) in [("a", "1"), ("c", "22"), ("d", "333")] {
         expected.add(key.as_bytes(), value.as_bytes());
@@ -167,7 +167,7 @@ fn checksums_of_pages_add_up() {
     assert_eq!(whole, expected);
 }
 
-/// One request for a checksum read 50,000 values of any length, and all other reads waited.
+/// Regression test: one checksum request read 50,000 values of any size, blocking all other reads.
 #[test]
 fn a_checksum_looks_at_few_large_values_at_a_time() {
     let value = "v".repeat(MAX_CHECKSUM_BYTES / 4);
@@ -176,7 +176,7 @@ fn a_checksum_looks_at_few_large_values_at_a_time() {
     while let Some(range) = left {
         let command = ReadCommand::RawChecksum { range, limit: 50_000 };
         let ReadReply::Checksum { sum, rest } = read(&*snapshot, &command, NOW).unwrap() else {
-            panic!("a checksum")
+            panic!("expected a checksum")
         };
         pages.push(sum.rows);
         left = rest;
@@ -213,7 +213,7 @@ fn a_value_that_does_not_decode_is_an_error() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// Pages of any size, in both directions, give each live row once and in order.
+    /// Pages of any size, in either direction, return each live row exactly once and in order.
     #[test]
     fn pages_add_up(
         all in prop::collection::btree_map("[a-c]{0,3}", ("[x-z]{0,4}", prop::option::of(999..1002_u64)), 0..20),
@@ -244,7 +244,7 @@ proptest! {
     }
 }
 
-/// A value that did not fit is not read again for its length. That must not keep anybody from a shorter one for long.
+/// A cached length must expire quickly, so that it does not block reads of a newer, shorter value.
 #[test]
 fn the_length_of_a_raw_value_counts_for_a_few_seconds() {
     let large = "x".repeat(SMALL_VALUE as usize);
@@ -264,7 +264,7 @@ fn the_length_of_a_raw_value_counts_for_a_few_seconds() {
         assert_eq!(
             read(&*small, &room, 4_999),
             short,
-            "whoever has room for the longer one reads it"
+            "a read with a large enough limit bypasses the cache"
         );
         assert_eq!(read(&*small, &command, 5_000), short);
     }

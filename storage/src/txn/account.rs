@@ -1,5 +1,5 @@
-//! What the commit records of a key say about a transaction: one pass from the newest down to where
-//! the transaction began.
+//! Summarises a key's commit records for one transaction, in a single pass from the newest record
+//! down to the transaction's start timestamp.
 use crate::error::StorageError;
 use crate::mvcc::keys::Ordered;
 use crate::mvcc::{Reader, Version, WriteRecord};
@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 use troupe_types::Timestamp;
 use troupe_types::txn::WriteKind;
 
-/// What became of the transaction on this key, by the records.
+/// The transaction's outcome on this key, according to the commit records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// No record of it.
+    /// The transaction has no record yet.
     #[default]
     Open,
     Committed(Timestamp),
@@ -19,27 +19,26 @@ pub(super) enum Fate {
 
 #[derive(Debug, Default)]
 pub(super) struct Account {
-    /// Of the transaction.
     pub(super) fate: Fate,
-    /// The newest commit of another transaction behind the start: start and commit timestamp.
+    /// Start and commit timestamps of the newest commit by another transaction since the start.
     pub(super) newest: Option<(Timestamp, Timestamp)>,
-    /// Other transactions that began later and are rolled back here. If this one commits at such a
-    /// timestamp, its record takes the place of that rollback.
+    /// Start timestamps of later transactions rolled back on this key. If this transaction commits
+    /// at one of them, its record overwrites that rollback record.
     pub(super) rollbacks: Vec<Timestamp>,
-    /// Another transaction committed at exactly the start timestamp.
+    /// The record of another transaction that committed at exactly the start timestamp.
     pub(super) at_start: Option<WriteRecord>,
-    /// The newest put or delete, if there is one at or behind the start.
+    /// The newest put or delete at or after the start timestamp.
     pub(super) change: Option<Version>,
-    /// The newest record before the start, if asked for.
+    /// The newest record before the start timestamp. Set only with [`Depth::Below`].
     pub(super) below: Option<Version>,
 }
 
-/// How far to look.
+/// How far back to scan.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Down to the start.
+    /// Down to the start timestamp.
     Start,
-    /// Down to the first record before it.
+    /// Down to the first record before the start timestamp.
     Below,
 }
 
@@ -65,7 +64,7 @@ impl Account {
         Ok(account)
     }
 
-    /// Takes a record at or behind the start.
+    /// Adds a record at or after the start timestamp.
     fn add(&mut self, start_ts: Timestamp, version: Version) {
         let Version { commit_ts, record } = &version;
         let own = record.start_ts == start_ts;
@@ -92,7 +91,7 @@ impl Account {
         }
     }
 
-    /// The newest put or delete of the key. Asks for [`Depth::Below`].
+    /// Returns the key's newest put or delete. Requires [`Depth::Below`].
     pub(super) fn newest_change(
         self,
         reader: Reader<'_>,

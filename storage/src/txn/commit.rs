@@ -1,4 +1,4 @@
-//! Commit: the locks of a transaction turn into commit records.
+//! Commit: turns a transaction's locks into commit records.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::draft::{Decision, Draft, Held, Place, Stop, behind, commit_kind};
@@ -7,7 +7,7 @@ use crate::mvcc::{LastChange, Lock, WriteRecord};
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
 use troupe_types::{Key, Timestamp};
 
-/// [`troupe_types::TxnCommand::Commit`].
+/// Executes [`troupe_types::TxnCommand::Commit`].
 pub(super) fn commit(
     keys: &[Key],
     (start_ts, commit_ts): (Timestamp, Timestamp),
@@ -27,7 +27,7 @@ pub(super) fn commit(
                     let key = key.clone();
                     return Err(TxnError::LockNotFound { start_ts, commit_ts, key }.into());
                 };
-                // A pessimistic lock that was taken again by a late request is left over.
+                // Remove a stale pessimistic lock that a delayed request reacquired.
                 if let Some(stale) = held.filter(|held| held.is_of(start_ts)) {
                     draft.end_lock(&place, &stale);
                 }
@@ -37,7 +37,7 @@ pub(super) fn commit(
     Ok(TxnReply::Done)
 }
 
-/// Turns a lock that holds something back into a commit record.
+/// Turns a prewritten lock into a commit record.
 pub(super) fn commit_lock(
     place: &Place<'_>,
     held: Held,
@@ -56,12 +56,12 @@ pub(super) fn commit_lock(
     Ok(())
 }
 
-/// The least timestamp at which a lock may commit.
+/// Returns the earliest timestamp at which `lock` may commit.
 pub(super) fn least_commit_ts(lock: &Lock) -> Timestamp {
     lock.min_commit_ts.max(behind(lock.start_ts)).max(behind(lock.for_update_ts))
 }
 
-/// The record of `lock`, committed at `commit_ts`.
+/// Builds the record that commits `lock` at `commit_ts`.
 pub(super) fn commit_record(
     place: &Place<'_>,
     lock: &Lock,

@@ -1,4 +1,4 @@
-//! What a command has decided so far.
+//! Accumulates a command's output as it executes.
 use super::{Executed, TxnContext};
 use crate::error::StorageError;
 use crate::mvcc::keys::Ordered;
@@ -11,7 +11,7 @@ use troupe_types::{Key, Timestamp};
 /// Why a command ends early.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// It is refused and changes nothing.
+    /// The command is rejected and changes nothing.
     Refused(TxnError),
     Failed(StorageError),
 }
@@ -28,19 +28,19 @@ impl From<StorageError> for Stop {
     }
 }
 
-/// A reply, or why there is none.
+/// A reply, or the reason why the command stopped early.
 pub(super) type Decision = Result<TxnReply, Stop>;
 
-/// The lock of a key as a command finds it.
+/// An existing lock on a key.
 #[derive(Clone, Debug)]
 pub(super) struct Held {
     pub(super) lock: Lock,
-    /// It is held in memory, and not stored.
+    /// Whether the lock exists only in memory.
     pub(super) in_memory: bool,
 }
 
 impl Held {
-    /// Is it this transaction's?
+    /// Returns whether the lock belongs to the transaction `start_ts`.
     pub(super) fn is_of(&self, start_ts: Timestamp) -> bool {
         self.lock.start_ts == start_ts
     }
@@ -50,7 +50,7 @@ impl Held {
     }
 }
 
-/// A key that a command works on, in both forms.
+/// A key in both its stored and encoded forms.
 pub(super) struct Place<'a> {
     pub(super) key: &'a Key,
     pub(super) ordered: Ordered,
@@ -67,7 +67,7 @@ impl<'a> TxnContext<'a> {
         Reader::new(self.snapshot)
     }
 
-    /// The lock of a key; memory first.
+    /// Returns the lock on a key, checking in-memory locks first.
     pub(super) fn lock(&self, place: &Place<'_>) -> Result<Option<Held>, StorageError> {
         if let Some(lock) = self.memory.get(place.key) {
             return Ok(Some(Held { lock: lock.clone(), in_memory: true }));
@@ -77,7 +77,7 @@ impl<'a> TxnContext<'a> {
     }
 }
 
-/// Changes so far.
+/// A command's output so far.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) out: Executed,
@@ -88,7 +88,7 @@ impl Draft {
         self.out.changes.push(TxnChange { cf, key, value, if_present: false });
     }
 
-    /// Stores a lock, in place of `replaced`.
+    /// Stores `lock`, superseding `replaced`.
     pub(super) fn store_lock(&mut self, place: &Place<'_>, lock: &Lock, replaced: Option<&Held>) {
         self.change(TxnCf::Lock, place.ordered.bytes().clone(), Some(lock.encode()));
         if replaced.is_some_and(|held| held.in_memory) {
@@ -96,7 +96,7 @@ impl Draft {
         }
     }
 
-    /// Leaves a changed lock where it was.
+    /// Writes a modified lock back to where it is held: memory or the engine.
     pub(super) fn update_lock(&mut self, place: &Place<'_>, changed: Held) {
         if changed.in_memory {
             self.out.remembered.push((place.key.clone(), changed.lock));
@@ -118,7 +118,7 @@ impl Draft {
         self.change(TxnCf::Write, place.ordered.at(ts), Some(record.encode()));
     }
 
-    /// Changes a record that is there. Another replica may have collected it: there it stays away.
+    /// Updates an existing record, without resurrecting it on replicas that garbage-collected it.
     pub(super) fn mark_record(&mut self, place: &Place<'_>, ts: Timestamp, record: &WriteRecord) {
         let (key, value) = (place.ordered.at(ts), Some(record.encode()));
         self.out.changes.push(TxnChange { cf: TxnCf::Write, key, value, if_present: true });
@@ -132,7 +132,7 @@ impl Draft {
         self.change(TxnCf::Default, place.ordered.at(ts), Some(value.clone()));
     }
 
-    /// Removes the long value that a lock holds back, if there is one.
+    /// Removes the lock's pending long value, if any.
     pub(super) fn remove_value(&mut self, place: &Place<'_>, lock: &Lock) {
         if has_long_value(lock) {
             self.change(TxnCf::Default, place.ordered.at(lock.start_ts), None);
@@ -140,12 +140,12 @@ impl Draft {
     }
 }
 
-/// Does the value that this lock holds back stand in a row of its own?
+/// Returns whether the lock's pending value is stored in a separate row.
 pub(super) fn has_long_value(lock: &Lock) -> bool {
     lock.kind == LockKind::Put && lock.short_value.is_none()
 }
 
-/// The record of a commit of this kind. A pessimistic lock holds nothing back.
+/// Returns the record kind that a lock commits as. A pessimistic lock has no pending write.
 pub(super) const fn commit_kind(kind: LockKind) -> WriteKind {
     match kind {
         LockKind::Put => WriteKind::Put,
@@ -154,12 +154,12 @@ pub(super) const fn commit_kind(kind: LockKind) -> WriteKind {
     }
 }
 
-/// Is the transaction of `lock` past its time?
+/// Returns whether the lock's TTL has elapsed by `current_ts`.
 pub(super) const fn has_expired(lock: &Lock, current_ts: Timestamp) -> bool {
     troupe_types::txn::has_expired(lock.start_ts, lock.ttl_ms, current_ts)
 }
 
-/// The timestamp behind `ts`; none lies behind the last.
+/// Returns the timestamp after `ts`, saturating at the maximum.
 pub(super) const fn behind(ts: Timestamp) -> Timestamp {
     Timestamp(ts.get().saturating_add(1))
 }

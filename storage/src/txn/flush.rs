@@ -1,4 +1,4 @@
-//! Flush: a part of a transaction that is larger than memory, locked ahead of its commit.
+//! Flush: locks part of a larger-than-memory transaction ahead of its commit.
 use super::TxnContext;
 use super::draft::{Decision, Draft, behind};
 use super::judge::{Judge, Verdict};
@@ -8,7 +8,7 @@ use crate::mvcc::record::SHORT_VALUE_BYTES;
 use troupe_types::txn::{Mutation, TxnReply};
 use troupe_types::{Key, Timestamp};
 
-/// A part of a transaction.
+/// The part of a transaction written by one flush.
 pub(super) struct Part<'a> {
     pub(super) mutations: &'a [Mutation],
     pub(super) primary: &'a Key,
@@ -17,7 +17,7 @@ pub(super) struct Part<'a> {
     pub(super) generation: u64,
 }
 
-/// [`troupe_types::TxnCommand::Flush`].
+/// Executes [`troupe_types::TxnCommand::Flush`].
 pub(super) fn flush(part: &Part<'_>, context: &TxnContext<'_>, draft: &mut Draft) -> Decision {
     let judge = Judge {
         context,
@@ -64,7 +64,7 @@ fn lock_of(part: &Part<'_>, key: &Fresh<'_>) -> Lock {
         short_value: value.filter(|value| value.len() <= SHORT_VALUE_BYTES).cloned(),
         expires_at,
         for_update_ts: held.map_or(Timestamp::ZERO, |held| held.for_update_ts),
-        // Nobody knows yet: more than any limit by which small transactions are told.
+        // The size is not known yet, so make sure the transaction never counts as small.
         txn_size: u64::MAX,
         min_commit_ts: held_min.max(behind(part.start_ts)).max(key.floor),
         use_async_commit: false,

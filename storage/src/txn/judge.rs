@@ -1,4 +1,4 @@
-//! Judges one key of a prewrite: may the transaction lock it?
+//! Checks whether a prewrite may lock a key.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::draft::{Held, Place, Stop, behind};
@@ -8,27 +8,27 @@ use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{Assertion, LockKind, Mutation, MutationOp, PessimisticAction, TxnError};
 use troupe_types::{Key, Timestamp, UnixMillis};
 
-/// What the keys are judged by.
+/// Checks keys on behalf of one transaction.
 pub(super) struct Judge<'a> {
     pub(super) context: &'a TxnContext<'a>,
     pub(super) start_ts: Timestamp,
     /// 0 for an optimistic transaction.
     pub(super) for_update_ts: Timestamp,
     pub(super) primary: &'a Key,
-    /// Of a flush; 0 for a prewrite.
+    /// The flush generation, or 0 for a prewrite.
     pub(super) generation: u64,
 }
 
-/// What comes of a key.
+/// The result of checking a key.
 pub(super) enum Verdict<'a> {
-    /// It is to be locked.
+    /// The key should be locked.
     Fresh(Fresh<'a>),
     Checked,
-    /// An earlier delivery has locked it.
+    /// An earlier delivery of the request already locked the key.
     Repeated(Box<Lock>),
-    /// Somebody else holds it.
+    /// Another transaction holds the lock.
     Blocked(InTheWay),
-    /// An assertion does not hold; it counts only if nothing else is in the way.
+    /// An assertion failed. Reported only if there is no other conflict.
     Failed(TxnError),
     Committed(Timestamp),
 }
@@ -45,7 +45,7 @@ impl<'a> Judge<'a> {
         let held = self.context.lock(&place)?;
         match held {
             Some(held) if !held.is_of(self.start_ts) => {
-                // Nobody else can have had it while the transaction held it.
+                // Another transaction holds the key, so our pessimistic lock must have been lost.
                 if checks {
                     return Err(self.lost(&place));
                 }
@@ -62,7 +62,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The transaction has prewritten the key.
+    /// Checks a key that this transaction has already prewritten.
     fn own(
         &self,
         mutation: &'a Mutation,
@@ -93,7 +93,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Nobody else holds the key; `is_safe`: nobody can have committed since the transaction read it.
+    /// Checks a key that no other transaction has locked. `is_safe` means that there can have been
+    /// no commit since this transaction read it.
     fn unlocked(
         &self,
         mutation: &'a Mutation,
@@ -125,7 +126,7 @@ impl<'a> Judge<'a> {
         Ok(fresh(mutation, (place, held), Some((behind_all, rollbacks))))
     }
 
-    /// The commit timestamp of the transaction, if one of these keys has its commit record. Refuses
+    /// Returns the transaction's commit timestamp if any of the keys has its commit record. Fails
     /// if the transaction was rolled back.
     pub(super) fn committed_at(&self, mutations: &[Mutation]) -> Result<Option<Timestamp>, Stop> {
         let mut rolled_back = None;
@@ -141,7 +142,7 @@ impl<'a> Judge<'a> {
         rolled_back.map_or(Ok(None), |key| Err(self.rolled_back(key)))
     }
 
-    /// Refuses if the transaction was rolled back or somebody committed since it read the key.
+    /// Fails if the transaction was rolled back, or another one committed since it read the key.
     fn conflict(
         &self,
         mutation: &Mutation,
@@ -155,7 +156,7 @@ impl<'a> Judge<'a> {
         let is_pessimistic = self.for_update_ts.get() > 0;
         match (mutation.pessimistic, account.newest) {
             (PessimisticAction::Skip, _) if is_pessimistic => Ok(()),
-            // What it was locked against may be gone; only an untouched key can be locked anew.
+            // The pessimistic lock was lost, so the key can be relocked only if it is unchanged.
             (PessimisticAction::Check, newest) if is_pessimistic => {
                 let touched = newest.is_some() || account.at_start.is_some();
                 if touched { Err(self.lost(place)) } else { Ok(()) }
@@ -168,7 +169,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// What the value that is there means for the mutation, if anything.
+    /// Checks the mutation's existence constraints against the current value.
     fn value(
         &self,
         mutation: &Mutation,
@@ -201,7 +202,7 @@ impl<'a> Judge<'a> {
         Ok((mutation.op == MutationOp::CheckNotExists).then_some(Verdict::Checked))
     }
 
-    /// The clock by which values end: that of what the transaction last read.
+    /// Returns the time used for expiry checks: that of the transaction's latest read.
     fn clock(&self) -> UnixMillis {
         UnixMillis(self.start_ts.max(self.for_update_ts).physical_ms())
     }
@@ -244,7 +245,8 @@ fn needs_value(mutation: &Mutation) -> bool {
     by_op || mutation.assertion != Assertion::None
 }
 
-/// A key to lock. `known`: what its records say, if they were read.
+/// Builds the verdict for a key to lock. `known` has the commit floor and the rollbacks from the
+/// key's records, if they were read.
 fn fresh<'a>(
     mutation: &'a Mutation,
     (place, held): (Place<'a>, Option<Held>),

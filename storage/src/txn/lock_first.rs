@@ -1,14 +1,14 @@
-//! Locks the first free keys of a list: those that another transaction holds are passed over.
+//! Locks the first available keys in a list, skipping those locked by other transactions.
 use super::TxnContext;
 use super::draft::{Decision, Draft, Held, Place, Stop, has_expired};
 use super::pessimistic::lock_key;
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::{PessimisticLock, TxnError, TxnReply};
 
-/// [`troupe_types::TxnCommand::LockFirst`].
+/// Executes [`troupe_types::TxnCommand::LockFirst`].
 ///
-/// If an earlier delivery of the command has locked some of the keys, these are the answer. A second
-/// choice could leave locks that nobody knows of.
+/// If an earlier delivery of the command already locked some keys, returns those keys. Choosing
+/// again could leave behind locks that the client does not know about.
 pub(super) fn lock_first(
     request: &PessimisticLock,
     (rows, bytes): (u32, u64),
@@ -29,7 +29,7 @@ pub(super) fn lock_first(
     for (place, held) in places.iter().zip(held) {
         let is_full = rows == 0 || bytes == 0;
         if is_full || (only_repeated && !is_repeated(&held)) {
-            // In a repeat nobody has looked whether the key is free: it does not count as gone.
+            // A retry does not check the other keys, so they must not be reported as deleted.
             let is_held = !is_full;
             found.push(LockedKey { skipped: true, is_held, ..LockedKey::default() });
             continue;
@@ -49,8 +49,8 @@ pub(super) fn lock_first(
     Ok(TxnReply::Locked(found))
 }
 
-/// Was this lock taken by an earlier delivery of the same request? Each request has a `for_update_ts` of
-/// its own.
+/// Returns whether an earlier delivery of the same request acquired this lock. Each request has a
+/// unique `for_update_ts`.
 fn is_same(request: &PessimisticLock, held: &Held) -> bool {
     held.is_of(request.start_ts)
         && held.is_pessimistic()

@@ -1,4 +1,4 @@
-//! Pessimistic locks: taken before the prewrite, dropped without a trace.
+//! Pessimistic locks, which are acquired before the prewrite and leave no record when released.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::draft::{Decision, Draft, Held, Place, Stop};
@@ -8,13 +8,13 @@ use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{LockInfo, LockKind, PessimisticLock, TxnError, TxnReply};
 use troupe_types::{Key, Timestamp, UnixMillis};
 
-/// Locked, or to be tried again when a lock has gone.
+/// The locked keys, or the lock to wait for before retrying.
 pub(super) enum Outcome {
     Locked(Vec<LockedKey>),
     Wait(Box<LockInfo>),
 }
 
-/// [`troupe_types::TxnCommand::PessimisticLock`].
+/// Executes [`troupe_types::TxnCommand::PessimisticLock`].
 pub(super) fn lock(
     request: &PessimisticLock,
     context: &TxnContext<'_>,
@@ -39,7 +39,7 @@ pub(super) fn lock(
     Ok(Outcome::Locked(locked))
 }
 
-/// The key is not locked by others.
+/// Locks a key that no other transaction holds.
 pub(super) fn lock_key(
     request: &PessimisticLock,
     (place, held, must_be_absent): (&Place<'_>, Option<Held>, bool),
@@ -48,7 +48,7 @@ pub(super) fn lock_key(
 ) -> Result<LockedKey, Stop> {
     let (start_ts, key) = (request.start_ts, place.key);
     if held.as_ref().is_some_and(|held| !held.is_pessimistic()) {
-        // A late delivery: the prewrite has taken the place of the lock.
+        // This is a delayed request: the prewrite has already replaced the pessimistic lock.
         return Err(TxnError::PessimisticLockNotFound { start_ts, key: key.clone() }.into());
     }
     let wants_value = request.return_values || request.check_existence || must_be_absent;
@@ -77,7 +77,7 @@ pub(super) fn lock_key(
     Ok(locked)
 }
 
-/// The commit that the transaction does not see but locks in spite of; 0 if there is none.
+/// Checks for a write conflict. Returns the timestamp of a tolerated conflict, or 0 if there is none.
 fn conflict(
     request: &PessimisticLock,
     key: &Key,
@@ -102,7 +102,7 @@ fn conflict(
     }
 }
 
-/// Notes what the key holds, and refuses if it must hold nothing.
+/// Records the key's value in `locked`. Fails if the key exists but must be absent.
 fn read(
     request: &PessimisticLock,
     (place, must_be_absent): (&Place<'_>, bool),
@@ -124,7 +124,7 @@ fn read(
     Ok(())
 }
 
-/// Takes the lock, or brings it up to date.
+/// Acquires or renews the lock.
 fn take(
     request: &PessimisticLock,
     (place, held): (&Place<'_>, Option<Held>),
@@ -164,7 +164,7 @@ fn take(
     }
 }
 
-/// A lock that is asked for again. A late delivery changes nothing that a newer one has set.
+/// Merges a repeated request into an existing lock. A delayed request never overrides a newer one.
 fn renewed(held: &Lock, asked: Lock) -> Lock {
     let newer = asked.for_update_ts > held.for_update_ts;
     let mut lock = held.clone();
@@ -178,7 +178,7 @@ fn renewed(held: &Lock, asked: Lock) -> Lock {
     lock
 }
 
-/// [`troupe_types::TxnCommand::PessimisticRollback`].
+/// Executes [`troupe_types::TxnCommand::PessimisticRollback`].
 pub(super) fn rollback(
     keys: &[Key],
     (start_ts, for_update_ts): (Timestamp, Timestamp),
@@ -199,7 +199,7 @@ pub(super) fn rollback(
     Ok(TxnReply::Done)
 }
 
-/// [`troupe_types::TxnCommand::PersistLocks`].
+/// Executes [`troupe_types::TxnCommand::PersistLocks`].
 pub(super) fn persist(context: &TxnContext<'_>, draft: &mut Draft) -> TxnReply {
     for (key, lock) in context.memory {
         let held = Held { lock: lock.clone(), in_memory: true };

@@ -1,12 +1,11 @@
-//! Prewrite: phase one of a commit, or all of it.
+//! Prewrite: the first phase of a commit, or the whole of a one-phase commit.
 //!
-//! First every key is judged and nothing changed; then the way to commit is chosen for all of them:
-//! at once, asynchronously, or in two phases if neither can be.
+//! All keys are checked before anything is changed. One commit mode is then chosen for all of them:
+//! one-phase, async, or two-phase if neither is possible.
 //!
-//! A request whose reply was lost comes again, possibly after the transaction has ended and others
-//! have changed or locked its keys. So before a request fails, the transaction's own records are
-//! looked for at all of its keys, not only at the one that it fails at: a key that is only checked
-//! has no record.
+//! A request whose reply was lost is retried, possibly after the transaction has finished and others
+//! have changed or locked its keys. So before failing, a prewrite looks for the transaction's own
+//! records on all its keys. The failing key is not enough, since check-only keys have no record.
 use super::TxnContext;
 use super::commit::commit_record;
 use super::draft::{Decision, Draft, Held, Place, Stop, behind, has_long_value};
@@ -25,7 +24,7 @@ pub(super) struct Fresh<'a> {
     pub(super) mutation: &'a Mutation,
     /// The transaction's earlier lock, which is replaced.
     pub(super) held: Option<Held>,
-    /// The key has a commit that a lock's own timestamps do not cover: commit behind it.
+    /// Minimum commit timestamp, to order this commit after one not covered by the lock's timestamps.
     pub(super) floor: Timestamp,
     /// See [`Lock::rollbacks`].
     pub(super) rollbacks: Vec<Timestamp>,
@@ -34,14 +33,14 @@ pub(super) struct Fresh<'a> {
 /// How the keys of a prewrite commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
-    /// At this timestamp, at once.
+    /// Immediately, at this timestamp.
     OnePhase(Timestamp),
-    /// Asynchronously, at this timestamp or behind it.
+    /// Asynchronously, at or after this timestamp.
     Async(Timestamp),
     TwoPhase,
 }
 
-/// [`troupe_types::TxnCommand::Prewrite`].
+/// Executes [`troupe_types::TxnCommand::Prewrite`].
 pub(super) fn prewrite(
     request: &Prewrite,
     context: &TxnContext<'_>,
@@ -93,7 +92,7 @@ fn lock_or_commit(judge: &Judge<'_>, request: &Prewrite, draft: &mut Draft) -> D
     Ok(answer(way, &repeated))
 }
 
-/// Answer of a prewrite that comes again after the commit.
+/// Returns the reply to a prewrite that is retried after the commit.
 fn committed(request: &Prewrite, commit_ts: Timestamp) -> TxnReply {
     let (min_commit_ts, one_pc_commit_ts) = if request.try_one_pc {
         (Timestamp::ZERO, commit_ts)
@@ -109,7 +108,7 @@ fn committed(request: &Prewrite, commit_ts: Timestamp) -> TxnReply {
 #[derive(Default)]
 struct Repeated {
     any: bool,
-    /// One of them commits in two phases.
+    /// Whether any of the locks uses two-phase commit.
     in_two_phases: bool,
     min_commit_ts: Timestamp,
 }
@@ -122,7 +121,7 @@ impl Repeated {
     }
 }
 
-/// What an earlier delivery chose stays: it may have been answered.
+/// Chooses the commit mode. An earlier delivery's choice stands, as the client may have seen it.
 fn choose(
     request: &Prewrite,
     context: &TxnContext<'_>,
@@ -150,13 +149,13 @@ fn choose(
 }
 
 impl Fresh<'_> {
-    /// Behind what is known of the key and of the lock that is replaced.
+    /// Returns the earliest commit timestamp allowed by the key's records and the replaced lock.
     fn least(&self, for_update_ts: Timestamp) -> Timestamp {
         let held = self.held.as_ref().map_or(Timestamp::ZERO, |held| held.lock.min_commit_ts);
         behind(self.for_update_ts(for_update_ts)).max(self.floor).max(held)
     }
 
-    /// Of the transaction, or the later one of the lock that is replaced.
+    /// Returns the later of the transaction's and the replaced lock's `for_update_ts`.
     fn for_update_ts(&self, of_txn: Timestamp) -> Timestamp {
         self.held.as_ref().map_or(of_txn, |held| of_txn.max(held.lock.for_update_ts))
     }
@@ -206,7 +205,7 @@ fn answer(way: Way, repeated: &Repeated) -> TxnReply {
 }
 
 impl Fresh<'_> {
-    /// Its lock, for a commit in two phases.
+    /// Builds the key's lock for a two-phase commit.
     fn lock(&self, request: &Prewrite) -> Lock {
         let held = self.held.as_ref().map(|held| &held.lock);
         let (kind, value, expires_at) = content(&self.mutation.op);
@@ -232,7 +231,7 @@ impl Fresh<'_> {
         }
     }
 
-    /// Stores the value if it is too long for the lock, and removes what an earlier lock left.
+    /// Stores the value if it is too long to inline. Otherwise removes the old lock's long value.
     pub(super) fn leave_value(&self, lock: &Lock, draft: &mut Draft) {
         let (_, value, _) = content(&self.mutation.op);
         match value {
@@ -248,7 +247,7 @@ impl Fresh<'_> {
     }
 }
 
-/// Kind of lock, value and its end.
+/// Returns the lock kind, value and expiry time for `op`.
 pub(super) fn content(op: &MutationOp) -> (LockKind, Option<&Bytes>, Option<UnixMillis>) {
     match op {
         MutationOp::Put { value, expires_at } | MutationOp::Insert { value, expires_at } => {

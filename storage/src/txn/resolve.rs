@@ -1,4 +1,4 @@
-//! Resolving locks whose transaction's fate is known.
+//! Resolves the locks of a transaction whose outcome is known.
 use super::TxnContext;
 use super::commit::commit_lock;
 use super::draft::{Decision, Draft, Place};
@@ -6,8 +6,8 @@ use super::rollback::roll_back;
 use troupe_types::txn::TxnReply;
 use troupe_types::{Key, Timestamp};
 
-/// [`troupe_types::TxnCommand::ResolveKeys`]. Keys without a lock of the transaction are left as
-/// they are. A pessimistic lock holds nothing back: with a commit it is only dropped.
+/// Executes [`troupe_types::TxnCommand::ResolveKeys`], skipping keys that the transaction has not
+/// locked. A pessimistic lock has no pending write, so a commit simply releases it.
 pub(super) fn resolve_keys(
     keys: &[Key],
     (start_ts, commit_ts): (Timestamp, Timestamp),

@@ -1,5 +1,5 @@
-//! Rollback: the lock and the value of a transaction go, and a record stays that keeps a late
-//! prewrite out.
+//! Rollback: removes a transaction's lock and value, and leaves a record that rejects a delayed
+//! prewrite.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::commit::least_commit_ts;
@@ -8,7 +8,7 @@ use crate::mvcc::{Version, WriteRecord};
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
 use troupe_types::{Key, Timestamp};
 
-/// [`troupe_types::TxnCommand::Rollback`].
+/// Executes [`troupe_types::TxnCommand::Rollback`].
 pub(super) fn rollback(
     keys: &[Key],
     start_ts: Timestamp,
@@ -23,7 +23,7 @@ pub(super) fn rollback(
     Ok(TxnReply::Done)
 }
 
-/// [`troupe_types::TxnCommand::Cleanup`].
+/// Executes [`troupe_types::TxnCommand::Cleanup`].
 pub(super) fn cleanup(
     key: &Key,
     (start_ts, current_ts): (Timestamp, Timestamp),
@@ -43,7 +43,7 @@ pub(super) fn cleanup(
     Ok(TxnReply::Done)
 }
 
-/// Rolls a key back, whoever holds it.
+/// Rolls the transaction back on one key, whether or not it holds the lock.
 pub(super) fn roll_back(
     place: &Place<'_>,
     held: Option<Held>,
@@ -54,8 +54,8 @@ pub(super) fn roll_back(
     if let Fate::Committed(commit_ts) = account.fate {
         return Err(TxnError::Committed { start_ts, commit_ts, key: place.key.clone() }.into());
     }
-    // Only a pessimistic lock of a secondary needs no record that lasts: a prewrite that expects
-    // the lock is refused without it, or leaves a lock that its primary resolves.
+    // Protect the record, except for a pessimistic lock on a secondary. There, a delayed prewrite
+    // either fails because the lock is missing or leaves a lock that is resolved via the primary.
     let lasts = held.as_ref().is_none_or(|held| {
         !held.is_of(start_ts) || !held.is_pessimistic() || held.lock.primary == *place.key
     });
@@ -63,7 +63,7 @@ pub(super) fn roll_back(
     Ok(())
 }
 
-/// Rolls a key back that the transaction has not prewritten, with a record that lasts.
+/// Writes a protected rollback for a key that the transaction has not prewritten.
 pub(super) fn leave_protected(
     place: &Place<'_>,
     held: Option<Held>,
@@ -73,8 +73,9 @@ pub(super) fn leave_protected(
     end(place, held, (start_ts, true, account), (context.gc_safe_point, draft));
 }
 
-/// Of a transaction from before `settled` nothing can come any more, so nothing needs to keep it out.
-/// A record at its timestamp would take the place of one that is collected here, and not yet elsewhere.
+/// Releases the lock and records the rollback. No record is written below `settled`: no request of
+/// such a transaction can still arrive, and the record could overwrite one that was
+/// garbage-collected here but not yet on other replicas.
 fn end(
     place: &Place<'_>,
     held: Option<Held>,
@@ -94,7 +95,7 @@ fn end(
     }
 }
 
-/// Leaves the record of a rollback, or marks the commit record that stands in its place.
+/// Writes a rollback record, or marks the commit record that already has its timestamp.
 fn leave_rollback(
     place: &Place<'_>,
     (start_ts, protected): (Timestamp, bool),
@@ -126,7 +127,7 @@ fn rollback_record(start_ts: Timestamp, protected: bool) -> WriteRecord {
     }
 }
 
-/// Notes the rollback on another's lock, if that may commit at exactly this timestamp.
+/// Records the rollback on another transaction's lock if that lock could commit at `start_ts`.
 fn mark_on(place: &Place<'_>, mut other: Held, start_ts: Timestamp, draft: &mut Draft) {
     let may_meet = start_ts >= least_commit_ts(&other.lock);
     if may_meet && !other.lock.rollbacks.contains(&start_ts) {

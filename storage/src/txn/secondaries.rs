@@ -1,4 +1,4 @@
-//! Are the secondaries of an asynchronous commit locked?
+//! Checks whether the secondary keys of an async commit are locked.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::draft::{Decision, Draft, Held, Place};
@@ -6,7 +6,8 @@ use super::rollback::leave_protected;
 use troupe_types::txn::TxnReply;
 use troupe_types::{Key, Timestamp};
 
-/// [`troupe_types::TxnCommand::CheckSecondaryLocks`]. Ends at the first key that decides.
+/// Executes [`troupe_types::TxnCommand::CheckSecondaryLocks`]. Stops at the first key that
+/// determines the outcome.
 pub(super) fn check(
     keys: &[Key],
     start_ts: Timestamp,

@@ -1,4 +1,4 @@
-//! What became of a transaction, by its primary; and the heartbeat that keeps it alive.
+//! Status checks and heartbeats on a transaction's primary key.
 use super::TxnContext;
 use super::account::{Account, Depth, Fate};
 use super::draft::{Decision, Draft, Held, Place, behind, has_expired};
@@ -7,7 +7,7 @@ use troupe_types::Timestamp;
 use troupe_types::txn::command::StatusAction;
 use troupe_types::txn::{CheckTxnStatus, HeartBeat, TxnError, TxnReply, TxnStatus};
 
-/// [`troupe_types::TxnCommand::CheckTxnStatus`].
+/// Executes [`troupe_types::TxnCommand::CheckTxnStatus`].
 pub(super) fn check_txn_status(
     check: &CheckTxnStatus,
     context: &TxnContext<'_>,
@@ -20,7 +20,7 @@ pub(super) fn check_txn_status(
             if is_primary {
                 locked(check, (&place, held), context, draft)?
             } else if held.is_pessimistic() && !check.resolving_pessimistic_lock {
-                // A transaction that prewrites has settled on its primary: this lock is from before that.
+                // The primary is fixed once a transaction prewrites, so this lock is stale.
                 draft.end_lock(&place, &held);
                 missing(check, (&place, None), context, draft)?
             } else {
@@ -33,7 +33,7 @@ pub(super) fn check_txn_status(
     Ok(TxnReply::Status(status))
 }
 
-/// The primary is locked.
+/// Handles a primary key that the transaction still has locked.
 fn locked(
     check: &CheckTxnStatus,
     (place, held): (&Place<'_>, Held),
@@ -44,7 +44,7 @@ fn locked(
         lock: Box::new(held.lock.info(place.key.clone())),
         action,
     };
-    // Its locks decide, however old they are: they may all be there.
+    // An async commit is committed once all its locks exist, so its age alone decides nothing.
     if held.lock.use_async_commit && !check.force_sync_commit {
         return Ok(alive(&held, StatusAction::None));
     }
@@ -71,8 +71,8 @@ fn locked(
     Ok(alive(&status, StatusAction::MinCommitTsPushed))
 }
 
-/// The lock, so that it commits behind the caller. One who reads the newest reads past it as it is:
-/// it is not committed now.
+/// Pushes the lock's `min_commit_ts` past the caller's timestamp. A read of the latest value needs
+/// no push: it can ignore the lock, which is not committed at this point.
 fn push(check: &CheckTxnStatus, mut held: Held) -> Held {
     let (caller, min_commit_ts) = (check.caller_start_ts, held.lock.min_commit_ts);
     if caller != Timestamp::MAX && caller >= min_commit_ts {
@@ -81,7 +81,7 @@ fn push(check: &CheckTxnStatus, mut held: Held) -> Held {
     held
 }
 
-/// The primary is not locked by the transaction.
+/// Handles a primary key that the transaction has no lock on.
 fn missing(
     check: &CheckTxnStatus,
     (place, other): (&Place<'_>, Option<Held>),
@@ -105,8 +105,8 @@ fn missing(
     Ok(TxnStatus::RolledBack { action })
 }
 
-/// [`troupe_types::TxnCommand::HeartBeat`]. Who needs one runs for long: a primary lock that the leader
-/// holds in memory only is replicated, so that the transaction outlives a crash of the leader.
+/// Executes [`troupe_types::TxnCommand::HeartBeat`]. A heartbeat implies a long-running
+/// transaction, so an in-memory primary lock is replicated to let it survive a leader crash.
 pub(super) fn heart_beat(
     beat: &HeartBeat,
     context: &TxnContext<'_>,

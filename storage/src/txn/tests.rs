@@ -1,4 +1,4 @@
-//! Commands against a memory engine: retries, late deliveries, and the known bugs of this protocol.
+//! Tests commands on the in-memory engine: retries, delayed requests and known protocol bugs.
 use super::*;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
@@ -20,7 +20,7 @@ mod status;
 mod values;
 mod views;
 
-/// A timestamp of this millisecond, for what depends on clocks.
+/// Returns a timestamp with the given physical time, for tests that depend on the clock.
 fn at(ms: u64) -> u64 {
     Timestamp::compose(ms, 0).get()
 }
@@ -36,7 +36,7 @@ struct World {
 }
 
 impl World {
-    /// Executes and applies.
+    /// Executes `command` and applies its changes.
     fn run(&mut self, command: &TxnCommand) -> TxnResult {
         let snapshot = self.engine.snapshot();
         let context = TxnContext {
@@ -69,14 +69,14 @@ impl World {
         done.result.unwrap_or_else(|| Err(TxnError::Locked(done.waits_for.unwrap())))
     }
 
-    /// All that is stored about a key.
+    /// Returns the lock and versions stored for `key`.
     fn stored(&self, key: &Key) -> Option<MvccHistory> {
         crate::mvcc::history::by_key(&*self.engine.snapshot(), key, Timestamp::MAX)
             .unwrap()
             .map(|found| *found)
     }
 
-    /// Its stored lock.
+    /// Returns the stored lock on `key`.
     fn locked(&self, key: &Key) -> Option<LockInfo> {
         self.stored(key).and_then(|stored| stored.lock)
     }
@@ -86,7 +86,7 @@ impl World {
         crate::mvcc::view::get(&*snapshot, key, view, false).unwrap()
     }
 
-    /// The value that a snapshot read sees; a lock in its way is an error of the test.
+    /// Returns the value that a snapshot read sees. Panics if a lock blocks the read.
     fn value(&self, key: &Key, ts: u64) -> Option<Bytes> {
         match self.get(key, &ReadView::at(Timestamp(ts))) {
             TxnValue::Row(row) => row.map(|row| row.value),
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// Stores a value in two phases.
+    /// Writes `mutation` with a two-phase commit.
     fn store(&mut self, mutation: Mutation, start_ts: u64, commit_ts: u64) {
         let key = mutation.key.clone();
         self.run(&TxnCommand::Prewrite(prewrite(vec![mutation], start_ts))).unwrap();
@@ -124,7 +124,7 @@ fn put_value(key: &Key, value: &str) -> Mutation {
     mutation(key, MutationOp::Put { value, expires_at: None })
 }
 
-/// A prewrite that comes after the transaction was rolled back.
+/// Returns whether a prewrite was rejected because its transaction had been rolled back.
 fn is_refused_as_rolled_back(result: &TxnResult) -> bool {
     let reason = ConflictReason::SelfRolledBack;
     matches!(result, Err(TxnError::WriteConflict { reason: found, .. }) if *found == reason)
@@ -182,7 +182,7 @@ fn prewritten(min_commit_ts: u64, one_pc_commit_ts: u64) -> TxnResult {
     })
 }
 
-/// B16: a prewrite that comes after the rollback is refused, even behind later rollbacks.
+/// B16: a prewrite that arrives after its rollback is rejected, even after further rollbacks.
 #[test]
 fn b16_a_prewrite_behind_its_rollback_is_refused() {
     let (mut world, a) = (World::default(), key("a"));
@@ -196,7 +196,7 @@ fn b16_a_prewrite_behind_its_rollback_is_refused() {
     assert!(self_rolled_back, "{refused:?}");
 }
 
-/// B17: a pessimistic lock that is asked for again after the commit takes no lock.
+/// B17: a pessimistic lock request repeated after the commit acquires no lock.
 #[test]
 fn b17_a_late_lock_behind_the_commit_is_refused() {
     for may_remember in [false, true] {
@@ -214,11 +214,11 @@ fn b17_a_late_lock_behind_the_commit_is_refused() {
     }
 }
 
-/// A commit after either timestamp is one that the transaction has not seen.
+/// A commit after either `for_update_ts` or `unchanged_since` is a conflict.
 #[test]
 fn a_pessimistic_lock_is_refused_after_a_commit_that_was_not_seen() {
     let a = key("a");
-    // (`for_update_ts`, `unchanged_since`, is it locked), where the last commit was at 50
+    // The last commit is at 50.
     for (for_update_ts, unchanged_since, is_locked) in [
         (60, None, true),
         (60, Some(60), true),
@@ -241,7 +241,7 @@ fn a_pessimistic_lock_is_refused_after_a_commit_that_was_not_seen() {
     }
 }
 
-/// B18: a status check at a key that is not the primary any more names the one that is.
+/// B18: a status check on a former primary key reports the current primary.
 #[test]
 fn b18_a_status_check_at_another_primary_is_refused() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
@@ -262,7 +262,7 @@ fn b18_a_status_check_at_another_primary_is_refused() {
     }
 }
 
-/// B20: a prewrite that is sent again answers as the first time, before and after the commit.
+/// B20: a retried prewrite gets the original reply, both before and after the commit.
 #[test]
 fn b20_a_repeated_prewrite_never_chooses_another_timestamp() {
     let (mut world, a) = (World { max_ts: 14, ..World::default() }, key("a"));

@@ -1,4 +1,4 @@
-//! Real crashes of real processes under load: `make crash EVENTS=300 SEED=1`.
+//! Crash-tests real processes under load: `make crash EVENTS=300 SEED=1`.
 use std::process::ExitCode;
 
 fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! One operation over HTTP, and what its answer says about its effect.
+//! Sends raw key-value operations over HTTP and classifies their outcomes.
 use super::nodes::{Nodes, Sent};
 use super::text::{number, text};
 use crate::workload::{Op, Outcome};
@@ -6,14 +6,14 @@ use reqwest::{RequestBuilder, StatusCode};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
 
-/// How fresh a read must be. All three promise linearizability.
+/// Consistency level of a read. All three levels guarantee linearizability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// By the leader's lease.
+    /// Served under the leader's lease.
     Leader,
-    /// A majority is asked.
+    /// Confirmed by a majority.
     Majority,
-    /// By any replica that has applied what the leader confirms.
+    /// Served by any replica that has applied the leader's read index.
     Follower,
 }
 
@@ -27,37 +27,34 @@ impl Freshness {
     }
 }
 
-/// What to ask, whom, and for how long.
+/// An operation with its target node and timeout.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Number of the node, from 0.
+    /// Zero-based node index.
     pub node: usize,
-    /// The key's bytes.
     pub key: Vec<u8>,
-    /// What.
     pub op: Op,
-    /// Of a read.
+    /// Applies to reads only.
     pub freshness: Freshness,
-    /// The deadline that the node is told. The client waits a second longer.
+    /// Timeout sent to the node. The client waits one second longer.
     pub patience: Duration,
 }
 
-/// How much longer a client waits than it lets the node try.
+/// How long the client waits beyond the timeout it gives the node.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// Requests of single operations.
+/// HTTP client for single-key operations.
 pub struct Api {
-    /// Who is asked.
     pub nodes: Nodes,
 }
 
-/// Lower-case hexadecimal digits.
+/// Encodes `bytes` as lower-case hex.
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Api {
-    /// To nodes that listen at `urls`.
+    /// Creates a client for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>) -> Self {
         Self { nodes: Nodes::new(urls) }
@@ -110,7 +107,7 @@ impl Api {
             Op::Cas { .. } => {
                 let answer: Json = serde_json::from_str(body).expect("a reply is JSON");
                 Outcome::Swapped {
-                    succeeded: answer["succeeded"].as_bool().expect("a swap says how it went"),
+                    succeeded: answer["succeeded"].as_bool().expect("CAS reply has `succeeded`"),
                     previous: answer["previous"].as_str().map(number),
                 }
             }
@@ -118,8 +115,8 @@ impl Api {
     }
 
     fn refused(&self, op: Op, status: StatusCode, body: &str) -> Outcome {
-        // The server's HTTP layer itself refuses what it takes for a slow client, without a problem
-        // document: a node that was paused finds many of those.
+        // The server's HTTP layer rejects slow clients without a problem document. A node that has
+        // just resumed from a pause sees many clients as slow.
         let problem: Json = serde_json::from_str(body).unwrap_or_default();
         let Some(code) = problem["code"].as_str() else {
             self.nodes.note(&format!("status {} without a code", status.as_u16()));
@@ -129,7 +126,7 @@ impl Api {
             return Outcome::Read(None);
         }
         self.nodes.note(code);
-        assert!(status != StatusCode::BAD_REQUEST, "the request was good: {body}");
+        assert!(status != StatusCode::BAD_REQUEST, "valid request was rejected: {body}");
         match (op, problem["outcome"].as_str()) {
             (Op::Get, _) | (_, Some("not_applied")) => Outcome::Failed,
             _ => Outcome::Unknown,

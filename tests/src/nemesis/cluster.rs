@@ -1,4 +1,4 @@
-//! Real nodes: one process each, killed, paused, ended and started again on the same data.
+//! A cluster of real node processes that can be killed, paused, stopped and restarted.
 use super::disk::{self, FaultyDisk};
 use super::links::{Links, source_address};
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,30 +14,29 @@ use troupe_actors::snapshot::core::RECEIVED;
 use troupe_actors::snapshot::folders;
 use troupe_config::{ByteSize, Config};
 
-/// Time between two looks at what is waited for.
+/// Polling interval.
 pub const POLL: Duration = Duration::from_millis(10);
-/// Time for a cluster to be founded, and for nodes to stop.
+/// Timeout for starting the cluster and for stopping a node.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a cluster is made of.
+/// Parameters for creating a cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Program of a node.
+    /// Path to the node binary.
     pub troupe: PathBuf,
-    /// Where data, configuration and logs go.
+    /// Directory for data, configuration and logs.
     pub folder: PathBuf,
-    /// How many nodes.
     pub nodes: usize,
-    /// Into how many Regions each key space is cut.
+    /// Number of Regions per key space.
     pub regions: u32,
-    /// What all nodes have in common besides.
+    /// Base configuration for all nodes.
     pub config: Config,
-    /// Does a proxy stand before each node's gRPC port? Without one, [`Cluster::links`] do nothing.
+    /// Whether each node's gRPC port is behind a proxy. If not, [`Cluster::links`] has no effect.
     pub has_proxies: bool,
 }
 
 impl Plan {
-    /// Small nodes of the fast clock profile, with proxies.
+    /// Returns a plan for small nodes with proxies and the fast clock profile.
     #[must_use]
     pub fn new(troupe: PathBuf, folder: PathBuf, nodes: usize, regions: u32) -> Self {
         let mut config = Config::default().fast_clock();
@@ -47,10 +46,10 @@ impl Plan {
     }
 }
 
-/// The program `troupe` that cargo built beside this one.
+/// Returns the path of the `troupe` binary that cargo built alongside this executable.
 ///
 /// # Panics
-/// It is not built.
+/// Panics if the binary has not been built.
 #[must_use]
 pub fn built_troupe() -> PathBuf {
     let here = std::env::current_exe().expect("this program's own path");
@@ -74,22 +73,21 @@ pub struct Cluster {
     plan: Plan,
     library: PathBuf,
     nodes: Vec<Node>,
-    /// The network between the nodes.
     pub links: Arc<Links>,
 }
 
 fn free_address() -> SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("its address")
+    listener.local_addr().expect("listener has an address")
 }
 
 impl Cluster {
-    /// Founds a cluster in an empty folder, and waits until every node is ready.
+    /// Creates a cluster in an empty directory and waits until every node is ready.
     ///
     /// # Panics
-    /// It does not come up.
+    /// Panics if the cluster fails to start.
     pub async fn found(plan: Plan) -> Self {
-        std::fs::create_dir_all(&plan.folder).expect("a folder");
+        std::fs::create_dir_all(&plan.folder).expect("create cluster directory");
         let library = disk::build_library(&plan.folder);
         let links = Links::new(plan.nodes);
         let mut cluster = Self { library, nodes: Vec::new(), links, plan };
@@ -97,8 +95,8 @@ impl Cluster {
             let node = cluster.prepare(number).await;
             cluster.nodes.push(node);
             cluster.start(number);
-            // One after the other, so that ids follow the order of the nodes.
-            cluster.until(number, "/livez").await.expect("a new node lives");
+            // Start nodes one at a time so that ids are assigned in order.
+            cluster.until(number, "/livez").await.expect("a new node is live");
         }
         for number in 0..cluster.plan.nodes {
             cluster.until(number, "/readyz").await.expect("a new node is ready");
@@ -108,15 +106,15 @@ impl Cluster {
 
     async fn prepare(&self, number: usize) -> Node {
         let folder = self.plan.folder.join(format!("node-{}", number + 1));
-        std::fs::create_dir_all(&folder).expect("a node's folder");
-        let folder = std::fs::canonicalize(folder).expect("its full path");
+        std::fs::create_dir_all(&folder).expect("create node directory");
+        let folder = std::fs::canonicalize(folder).expect("resolve node directory");
         let (http, grpc) = (free_address(), free_address());
         let mut config = self.plan.config.clone();
         config.node.http_address = http.to_string();
         config.node.grpc_address = grpc.to_string();
         if self.plan.has_proxies {
             let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-            let address = proxy.local_addr().expect("its address");
+            let address = proxy.local_addr().expect("proxy has an address");
             config.node.advertise_grpc = Some(address.to_string());
             tokio::spawn(self.links.clone().serve(proxy, number, grpc));
         }
@@ -127,7 +125,7 @@ impl Cluster {
         config.cluster.bootstrap_stores = u32::try_from(self.plan.nodes).unwrap();
         config.cluster.bootstrap_regions = self.plan.regions;
         let file = folder.join("troupe.toml");
-        std::fs::write(&file, config.to_toml()).expect("its configuration");
+        std::fs::write(&file, config.to_toml()).expect("write node configuration");
         Node {
             config: file,
             log: folder.join("log.txt"),
@@ -138,37 +136,37 @@ impl Cluster {
         }
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Its HTTP address.
+    /// Returns a node's base URL.
     #[must_use]
     pub fn url(&self, node: usize) -> String {
         format!("http://{}", self.nodes[node].http)
     }
 
-    /// HTTP addresses of all nodes.
+    /// Returns the base URLs of all nodes.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
         (0..self.size()).map(|node| self.url(node)).collect()
     }
 
-    /// Its disk.
+    /// Returns the fault controls for a node's disk.
     #[must_use]
     pub fn disk(&self, node: usize) -> &FaultyDisk {
         &self.nodes[node].disk
     }
 
-    /// Its data directory.
+    /// Returns a node's data directory.
     #[must_use]
     pub fn data(&self, node: usize) -> &Path {
         &self.nodes[node].data
     }
 
-    /// Bytes of the snapshots that a node receives or installs; `None` = there is none.
+    /// Returns the total bytes of the snapshots a node is receiving or installing, if any.
     #[must_use]
     pub fn incoming(&self, node: usize) -> Option<u64> {
         let parent = self.data(node).join("snap");
@@ -178,25 +176,25 @@ impl Cluster {
         bytes.reduce(|sum, bytes| sum + bytes)
     }
 
-    /// Bytes of a node's log so far.
+    /// Returns the current size of a node's log file.
     #[must_use]
     pub fn log_bytes(&self, node: usize) -> u64 {
         std::fs::metadata(&self.nodes[node].log).expect("a log file").len()
     }
 
-    /// How often a node has logged `text` since its log had `bytes`.
+    /// Counts the lines that contain `text` in a node's log, starting at offset `bytes`.
     #[must_use]
     pub fn logged(&self, node: usize, text: &str, bytes: u64) -> usize {
         let mut log = File::open(&self.nodes[node].log).expect("a log file");
         let mut new = Vec::new();
-        log.seek(SeekFrom::Start(bytes)).and_then(|_| log.read_to_end(&mut new)).expect("its end");
+        log.seek(SeekFrom::Start(bytes)).and_then(|_| log.read_to_end(&mut new)).expect("read log");
         String::from_utf8_lossy(&new).lines().filter(|line| line.contains(text)).count()
     }
 
-    /// Starts a node that does not run, on the data that its last life left.
+    /// Starts a stopped node on its existing data.
     pub fn start(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        assert!(node.life.is_none(), "node {} runs already", number + 1);
+        assert!(node.life.is_none(), "node {} is already running", number + 1);
         let log = File::options().create(true).append(true).open(&node.log).expect("a log file");
         let mut command = Command::new(&self.plan.troupe);
         command
@@ -213,28 +211,28 @@ impl Cluster {
     }
 
     fn signal(&self, number: usize, signal: Signal) {
-        let life = self.nodes[number].life.as_ref().expect("the node runs");
+        let life = self.nodes[number].life.as_ref().expect("node is running");
         kill_process(Pid::from_child(life), signal).expect("the node is a child of this process");
     }
 
-    /// Kills a node, by `SIGKILL`.
+    /// Kills a node with `SIGKILL`.
     pub fn kill(&mut self, number: usize) {
-        let mut life = self.nodes[number].life.take().expect("the node runs");
+        let mut life = self.nodes[number].life.take().expect("node is running");
         life.kill().expect("the node is a child of this process");
-        life.wait().expect("a child that was killed ends");
+        life.wait().expect("a killed child exits");
     }
 
-    /// Stops a node where it stands, by `SIGSTOP`.
+    /// Pauses a node with `SIGSTOP`.
     pub fn pause(&self, number: usize) {
         self.signal(number, Signal::STOP);
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     pub fn resume(&self, number: usize) {
         self.signal(number, Signal::CONT);
     }
 
-    /// How a node ended by itself, if it did since it was started. It does not run then.
+    /// If a node has exited on its own, marks it as stopped and returns its exit status.
     pub fn take_end(&mut self, number: usize) -> Option<ExitStatus> {
         let life = self.nodes[number].life.as_mut()?;
         let status = life.try_wait().expect("the node is a child of this process")?;
@@ -242,13 +240,13 @@ impl Cluster {
         Some(status)
     }
 
-    /// Does it run, as far as anybody looked?
+    /// Returns whether a node was running when last checked.
     #[must_use]
     pub fn runs(&self, number: usize) -> bool {
         self.nodes[number].life.is_some()
     }
 
-    /// Waits until a node ends by itself; `None` = it does not, for that long.
+    /// Waits for a node to exit on its own. Returns `None` on timeout.
     pub async fn until_ended(&mut self, number: usize, patience: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + patience;
         loop {
@@ -260,7 +258,7 @@ impl Cluster {
         }
     }
 
-    /// Asks all nodes to stop, and waits for it. Answers those that did not end well.
+    /// Shuts down all nodes. Returns an error message for each one that did not exit cleanly.
     pub async fn stop(&mut self) -> Vec<String> {
         for number in 0..self.size() {
             self.signal(number, Signal::TERM);
@@ -270,22 +268,22 @@ impl Cluster {
             match self.until_ended(number, PATIENCE).await {
                 Some(status) if status.success() => {}
                 Some(status) => wrong.push(format!("node {} stopped with {status}", number + 1)),
-                None => wrong.push(format!("node {} does not stop", number + 1)),
+                None => wrong.push(format!("node {} did not stop", number + 1)),
             }
         }
         wrong
     }
 
-    /// Forgets why a node ended, as the person does who has looked at it.
+    /// Clears a node's panic mark, as an administrator would after investigating.
     pub fn clear_mark(&self, number: usize) {
         let data = &self.nodes[number].data;
         troupe_storage::failure::clear_marks(data).expect("the mark is removed");
     }
 
-    /// Waits until a node answers `path` with success, and answers how long that took.
+    /// Polls `path` on a node until the request succeeds. Returns the elapsed time.
     ///
     /// # Errors
-    /// It ended, or does not answer in time.
+    /// Fails if the node exits or does not respond in time.
     pub async fn until(&mut self, number: usize, path: &str) -> Result<Duration, String> {
         let client = reqwest::Client::builder().timeout(Duration::from_secs(2)).build().unwrap();
         let url = format!("{}{path}", self.url(number));
@@ -293,10 +291,10 @@ impl Cluster {
         while !client.get(&url).send().await.is_ok_and(|answer| answer.status().is_success()) {
             let log = self.nodes[number].log.clone();
             if let Some(status) = self.take_end(number) {
-                return Err(format!("node {} ended with {status}{}", number + 1, end_of(&log)));
+                return Err(format!("node {} exited with {status}{}", number + 1, end_of(&log)));
             }
             if started.elapsed() > PATIENCE {
-                return Err(format!("{url} does not answer{}", end_of(&log)));
+                return Err(format!("timed out waiting for {url}{}", end_of(&log)));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -307,17 +305,17 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for life in self.nodes.iter_mut().filter_map(|node| node.life.as_mut()) {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ = life.kill();
             let _ = life.wait();
         }
     }
 }
 
-/// The last lines of a log, for a report: its folder may be gone by then.
+/// Returns the tail of a log to quote in a report, which may outlive the log file.
 fn end_of(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     let last = &lines[lines.len().saturating_sub(20)..];
-    format!("; the end of its log:\n{}", last.join("\n"))
+    format!("; last lines of its log:\n{}", last.join("\n"))
 }

@@ -1,14 +1,14 @@
-//! Faults of a node's disk: a C library that is preloaded into the node, and the file that switches it.
+//! Disk fault injection: a C library preloaded into the node, driven by a control file.
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The library's source is part of this program, so that it is found wherever that runs.
+/// Embedded so that this program can build the library wherever it runs.
 const SOURCE: &str = include_str!("faulty_disk.c");
 
-/// Size of the control file; the library's source has its layout.
+/// Size of the control file. See `faulty_disk.c` for the layout.
 const SIZE: u64 = 64;
 const SYNC_ERROR: u64 = 0;
 const WRITE_ERROR: u64 = 4;
@@ -21,21 +21,21 @@ const HOLD_AT: u64 = 48;
 const HOLD_AFTER: u64 = 52;
 const IS_HELD: u64 = 56;
 
-/// Steps of the installation of a snapshot.
+/// A step in installing a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstallStep {
-    /// The old data is given up: the row `Applying` is durable.
+    /// The old data has been discarded: the `Applying` row is durable.
     GivenUp = 1,
     /// A file is about to be linked into the engine.
     Links = 2,
-    /// The new data is durable, and the log has not begun anew. Snapshots without rows are passed over.
+    /// The new data is durable, but the log has not been reset. Empty snapshots skip this step.
     Durable = 3,
 }
 
 /// Builds the library in `folder`.
 ///
 /// # Panics
-/// There is no C compiler (`cc`), which RocksDB needs too.
+/// Panics if there is no C compiler (`cc`), which RocksDB also requires.
 #[must_use]
 pub fn build_library(folder: &Path) -> PathBuf {
     let (source, library) = (folder.join("faulty_disk.c"), folder.join("faulty_disk.so"));
@@ -51,7 +51,7 @@ pub fn build_library(folder: &Path) -> PathBuf {
     library
 }
 
-/// The switches of one node's disk. They outlive the node.
+/// Fault controls for one node's disk. They persist across node restarts.
 #[derive(Debug)]
 pub struct FaultyDisk {
     file: File,
@@ -59,16 +59,16 @@ pub struct FaultyDisk {
 }
 
 impl FaultyDisk {
-    /// A disk without faults, switched by a new file at `path`.
+    /// Creates a control file at `path` with all faults disabled.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         let file = File::options().read(true).write(true).create_new(true).open(&path);
         let file = file.expect("a control file");
-        file.set_len(SIZE).expect("room for the switches");
+        file.set_len(SIZE).expect("resize control file");
         Self { file, path }
     }
 
-    /// Loads the library into the node that `command` will start, with its data below `data`.
+    /// Preloads the library into `command`. Faults apply to files under `data`.
     pub fn attach(&self, command: &mut Command, library: &Path, data: &Path) {
         command
             .env("LD_PRELOAD", library)
@@ -86,55 +86,55 @@ impl FaultyDisk {
         u64::from_ne_bytes(bytes)
     }
 
-    /// Every sync fails with EIO from here on.
+    /// Makes all subsequent syncs fail with `EIO`.
     pub fn fail_syncs(&self) {
         self.set(SYNC_ERROR, rustix::io::Errno::IO.raw_os_error().unsigned_abs());
     }
 
-    /// Every write finds the disk full from here on.
+    /// Makes all subsequent writes fail with `ENOSPC`.
     pub fn fill(&self) {
         self.set(WRITE_ERROR, rustix::io::Errno::NOSPC.raw_os_error().unsigned_abs());
     }
 
-    /// Every sync takes `delay` longer from here on.
+    /// Adds `delay` to all subsequent syncs.
     pub fn slow_down(&self, delay: Duration) {
         self.set(SYNC_DELAY, u32::try_from(delay.as_millis()).unwrap_or(u32::MAX));
     }
 
-    /// No fault from here on. What waits goes on at once.
+    /// Clears all faults and immediately releases any blocked calls.
     pub fn heal(&self) {
         for switch in [SYNC_ERROR, WRITE_ERROR, SYNC_DELAY, HOLD_AT] {
             self.set(switch, 0);
         }
     }
 
-    /// The next installation of a snapshot that comes to `step`, after `others` such steps, waits there.
+    /// Blocks snapshot installation at `step`, after skipping `others` occurrences of that step.
     pub fn hold_installation(&self, step: InstallStep, others: u32) {
-        // A node that was killed while it waited left its sign.
+        // The flag is still set if the node was killed while blocked.
         self.set(IS_HELD, 0);
         self.set(HOLD_AFTER, others);
         self.set(HOLD_AT, step as u32);
     }
 
-    /// Does an installation wait?
+    /// Returns whether an installation is blocked.
     #[must_use]
     pub fn holds_installation(&self) -> bool {
         self.number(IS_HELD) & u64::from(u32::MAX) != 0
     }
 
-    /// Lets installations go on.
+    /// Unblocks snapshot installation.
     pub fn release_installation(&self) {
         self.set(HOLD_AT, 0);
     }
 
-    /// When the first sync failed, in nanoseconds of the monotonic clock.
+    /// Returns the time of the first failed sync, in nanoseconds on the monotonic clock.
     #[must_use]
     pub fn first_failed_sync_ns(&self) -> Option<i64> {
         let ns = self.number(FIRST_FAILED);
         (ns != 0).then(|| ns.cast_signed())
     }
 
-    /// Faults that were met so far: failed syncs, failed writes, slow syncs.
+    /// Returns the number of failed syncs, failed writes and slow syncs so far.
     #[must_use]
     pub fn met(&self) -> (u64, u64, u64) {
         (self.number(FAILED_SYNCS), self.number(FAILED_WRITES), self.number(SLOW_SYNCS))

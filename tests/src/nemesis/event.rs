@@ -1,4 +1,4 @@
-//! What may happen to the cluster, drawn from the seed.
+//! Fault events, generated from the seed.
 use super::moment::Moment;
 use std::fmt;
 use std::time::Duration;
@@ -13,32 +13,32 @@ pub enum Kind {
     KillTwo,
     /// `kill -9` of all nodes.
     KillAll,
-    /// SIGSTOP of one node for 2 to 5 leases, SIGCONT, and reads at once.
+    /// SIGSTOP one node for 2 to 5 lease periods, then SIGCONT and read from it immediately.
     Pause,
-    /// One node hears nobody and is heard by nobody.
+    /// One node is partitioned from all others.
     Isolate,
-    /// One node is heard and hears nothing, or the other way round.
+    /// One node can send but not receive, or vice versa.
     OneWay,
-    /// Two nodes do not reach each other; both reach the third.
+    /// Two nodes cannot reach each other, but both can reach the third.
     Partial,
-    /// All that one node sends and hears is late.
+    /// All traffic to and from one node is delayed.
     SlowNetwork,
-    /// Writes of one node find no space.
+    /// Writes on one node fail with `ENOSPC`.
     DiskFull,
-    /// Syncs of one node fail. It has to end itself.
+    /// Syncs on one node fail. The node must abort.
     DiskFails,
-    /// Syncs of one node take long.
+    /// Syncs on one node are slow.
     SlowDisk,
-    /// One node is away until the others have cut their logs, and gets snapshots over a slow network.
+    /// One node stays down until the logs are truncated, then gets snapshots over a slow network.
     Snapshot,
-    /// The same, and its disk is full for a while during the installation.
+    /// Like `Snapshot`, but the disk is temporarily full during installation.
     SnapshotFull,
-    /// The same, with `kill -9` during the installation.
+    /// Like `Snapshot`, with `kill -9` during installation.
     SnapshotKill,
 }
 
 impl Kind {
-    /// All kinds, and how often each is drawn in a round.
+    /// Every kind, with its number of occurrences per round.
     pub const ROUND: [(Self, usize); 14] = [
         (Self::KillOne, 4),
         (Self::KillTwo, 2),
@@ -56,7 +56,7 @@ impl Kind {
         (Self::SnapshotKill, 2),
     ];
 
-    /// Its name in lines, tables and JSON.
+    /// Returns the name used in text and JSON output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -81,17 +81,16 @@ impl Kind {
 /// One event. Nodes are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What.
     pub kind: Kind,
-    /// The nodes in a random order; it hits as many from the front as its kind says.
+    /// All nodes in random order. The event affects the first one or more, depending on its kind.
     pub order: Vec<usize>,
-    /// How long it lasts.
+    /// How long the fault lasts.
     pub hold: Duration,
-    /// Delay of bytes or syncs, where the kind has one.
+    /// Added network or sync latency, if applicable.
     pub delay: Duration,
-    /// Of kinds that have two forms: the second?
+    /// Selects the second variant, for kinds that have two.
     pub other_form: bool,
-    /// Of kinds that disturb an installation: when.
+    /// When to interrupt snapshot installation, if applicable.
     pub moment: Moment,
 }
 
@@ -107,12 +106,12 @@ impl fmt::Display for Event {
             Kind::Pause | Kind::DiskFull => write!(f, "node {a} for {hold} ms"),
             Kind::Isolate if self.other_form => write!(f, "node {a} for {hold} ms, with resets"),
             Kind::Isolate => write!(f, "node {a} for {hold} ms"),
-            Kind::OneWay if self.other_form => write!(f, "node {a} hears nothing for {hold} ms"),
-            Kind::OneWay => write!(f, "node {a} is not heard for {hold} ms"),
+            Kind::OneWay if self.other_form => write!(f, "node {a} cannot receive for {hold} ms"),
+            Kind::OneWay => write!(f, "node {a} cannot send for {hold} ms"),
             Kind::Partial => write!(f, "nodes {a} and {b} for {hold} ms"),
             Kind::SlowNetwork => write!(f, "node {a} by {delay} ms for {hold} ms"),
             Kind::DiskFails => write!(f, "node {a}"),
-            Kind::SlowDisk => write!(f, "node {a} by {delay} ms a sync for {hold} ms"),
+            Kind::SlowDisk => write!(f, "node {a} by {delay} ms per sync for {hold} ms"),
             Kind::Snapshot => write!(f, "node {a}"),
             Kind::SnapshotFull => write!(f, "node {a} {} for {hold} ms", self.moment),
             Kind::SnapshotKill => write!(f, "node {a} {}", self.moment),
@@ -120,7 +119,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// Draws events: in each round every kind comes as often as [`Kind::ROUND`] says, in random order.
+/// Generates events in shuffled rounds, with the frequencies in [`Kind::ROUND`].
 pub struct Events {
     rng: Box<dyn Rng>,
     nodes: usize,
@@ -130,14 +129,14 @@ pub struct Events {
 }
 
 impl Events {
-    /// Of all kinds.
+    /// Creates a generator for all event kinds.
     #[must_use]
     pub fn new(rng: Box<dyn Rng>, nodes: usize, lease: Duration) -> Self {
         let many = Kind::ROUND.iter().flat_map(|(kind, count)| std::iter::repeat_n(*kind, *count));
         Self { rng, nodes, lease, round: many.collect(), left: Vec::new() }
     }
 
-    /// Of these kinds, each once a round.
+    /// Creates a generator that yields each of `kinds` once per round.
     #[must_use]
     pub fn of(kinds: &[Kind], rng: Box<dyn Rng>, nodes: usize, lease: Duration) -> Self {
         Self { rng, nodes, lease, round: kinds.to_vec(), left: Vec::new() }
@@ -152,7 +151,7 @@ impl Events {
         Duration::from_millis(self.rng.between(low, high))
     }
 
-    /// The next one.
+    /// Returns the next event.
     pub fn draw(&mut self) -> Event {
         if self.left.is_empty() {
             self.left.clone_from(&self.round);

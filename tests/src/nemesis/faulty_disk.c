@@ -1,26 +1,26 @@
-/* Faults of one node's disk, and the address that its connections come from. Loaded into a real node
- * by LD_PRELOAD.
+/* Injects disk faults and sets the source address of outgoing connections. Loaded into a real node
+ * with LD_PRELOAD.
  *
- * NEMESIS_CONTROL names a file that is mapped here and changed from outside while the node runs:
+ * NEMESIS_CONTROL names a memory-mapped file that the test modifies while the node runs:
  *
- *   byte  0  u32  error number that syncs fail with; 0 = they work
- *   byte  4  u32  error number that writes fail with; 0 = they work
- *   byte  8  u32  milliseconds that a sync takes longer
+ *   byte  0  u32  errno for syncs; 0 = succeed
+ *   byte  4  u32  errno for writes; 0 = succeed
+ *   byte  8  u32  added sync latency in milliseconds
  *   byte 16  i64  when the first sync failed, in nanoseconds of CLOCK_MONOTONIC; 0 = none did
  *   byte 24  u64  syncs that failed
  *   byte 32  u64  writes that failed
  *   byte 40  u64  syncs that were slow
- *   byte 48  u32  step at which the installation of a snapshot waits; 0 = none
- *   byte 52  u32  how many such steps it takes before that
- *   byte 56  u32  1 while it waits
+ *   byte 48  u32  step at which snapshot installation blocks; 0 = none
+ *   byte 52  u32  occurrences of that step to skip first
+ *   byte 56  u32  1 while blocked
  *
- * Steps: 1 = the old data is given up (the row `Applying` is durable), 2 = a file is about to be linked
- * into the engine, 3 = the new data is durable. They are what the thread that installs snapshots is seen to do:
- * it logs the first, links each file, and then removes them.
+ * Steps: 1 = the old data is discarded (the `Applying` row is durable), 2 = a file is about to be
+ * linked into the engine, 3 = the new data is durable. They are inferred from the install thread's
+ * system calls: it logs step 1, links each file, and then removes the files.
  *
- * Only files whose path contains NEMESIS_DATA are touched. While all switches are off, a call
- * costs one read of memory. NEMESIS_SOURCE is an address in 127.0.0.0/8: connections to a loopback
- * address start from it, so that a proxy sees which node dials. */
+ * Only files whose path contains NEMESIS_DATA are affected. With all faults disabled, the overhead
+ * is one memory read per call. NEMESIS_SOURCE is an address in 127.0.0.0/8. Loopback connections
+ * are bound to it so that a proxy can identify the dialling node. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
@@ -70,7 +70,7 @@ __attribute__((constructor)) static void start(void) {
     static __typeof__(name) *real; \
     if (!real) real = (__typeof__(name) *)dlsym(RTLD_NEXT, #name)
 
-/* Does the path of `fd` contain `part`? */
+/* Returns whether the path of `fd` contains `part`. */
 static int is_below(int fd, const char *part) {
     char link[64], path[4096];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -91,13 +91,13 @@ static void note_failure(void) {
     __atomic_fetch_add(&control->failed_syncs, 1, __ATOMIC_SEQ_CST);
 }
 
-/* Waits as long as a slow disk would, but not longer than the disk stays slow. */
+/* Sleeps for the sync delay, returning early if the fault is cleared. */
 static void wait_for_disk(void) {
     __atomic_fetch_add(&control->slow_syncs, 1, __ATOMIC_SEQ_CST);
     for (uint32_t waited = 0; waited < control->sync_delay_ms; waited += 5) usleep(5000);
 }
 
-/* The error that this sync shall fail with, or 0. */
+/* Returns the errno to inject for this sync, or 0. */
 static int sync_fault(int fd) {
     if (!(control->sync_error | control->sync_delay_ms) || !is_data(fd)) return 0;
     if (control->sync_delay_ms) wait_for_disk();
@@ -113,15 +113,15 @@ static int write_fault(int fd) {
     return error;
 }
 
-/* Does this thread install snapshots? Its name is `s<store>-install-0`. */
+/* Returns whether a hold is set and this is an install thread (`s<store>-install-0`). */
 static int installs(void) {
     char name[17] = "";
     return control->hold_at && !prctl(PR_GET_NAME, name) && strstr(name, "-install");
 }
 
-#define GIVES_UP "takes the place of the old data"
+#define GIVES_UP "replacing the old data with a snapshot"
 
-/* Has the present installation linked a file? */
+/* Whether the current installation has linked a file. */
 static volatile int has_linked;
 
 static void reach(enum step step) {
@@ -205,7 +205,7 @@ int connect(int fd, const struct sockaddr *to, socklen_t size) {
         inet_pton(AF_INET, source, &from.sin_addr);
         int late_port = 1;
         setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &late_port, sizeof late_port);
-        /* A socket that is bound already keeps its address. */
+        /* An already bound socket keeps its address. */
         (void)!bind(fd, (struct sockaddr *)&from, sizeof from);
     }
     return real(fd, to, size);

@@ -1,4 +1,4 @@
-//! Making an event happen, and healing it.
+//! Injects faults and heals them.
 use super::api::Freshness;
 use super::cluster::Cluster;
 use super::event::{Event, Kind};
@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A node whose disk fails has to be gone after that.
+/// A node must exit within this time after its disk fails.
 const DIES_WITHIN: Duration = Duration::from_secs(20);
-/// Time between the kills of one event.
+/// Delay between kills within one event.
 const STAGGER: Duration = Duration::from_millis(30);
-/// SIGABRT: how a node ends itself.
+/// SIGABRT, which a node raises on a fatal error.
 const ABORT: i32 = 6;
 
-/// Performs `event`, and heals it: all nodes run and reach each other afterwards. Answers what is
-/// worth telling.
+/// Injects `event` and heals it, leaving all nodes running and connected. Returns a note for the
+/// progress line.
 ///
 /// # Errors
-/// A node ended that must not have, or did not end that must have.
+/// Fails if a node exits unexpectedly, or survives a fault that should be fatal.
 pub async fn perform(
     cluster: &mut Cluster,
     load: &Arc<Load>,
@@ -66,7 +66,7 @@ async fn kill(cluster: &mut Cluster, event: &Event, count: usize) {
     }
 }
 
-/// Reads are under way to the node before it goes on: it meets them before it hears from others.
+/// Queues reads before resuming the node, so that it sees them before it hears from its peers.
 async fn pause(cluster: &Cluster, load: &Arc<Load>, node: usize, hold: Duration) {
     cluster.pause(node);
     tokio::time::sleep(hold).await;
@@ -76,11 +76,11 @@ async fn pause(cluster: &Cluster, load: &Arc<Load>, node: usize, hold: Duration)
     cluster.resume(node);
     burst(&mut reads, load, node);
     while let Some(read) = reads.join_next().await {
-        read.expect("a read met an answer that it did not expect");
+        read.expect("a read got an unexpected response");
     }
 }
 
-/// Reads of every key of the window, all at once.
+/// Reads every key of the current window concurrently.
 fn burst(reads: &mut JoinSet<()>, load: &Arc<Load>, node: usize) {
     for key in 0..KEYS {
         let load = load.clone();
@@ -126,7 +126,7 @@ async fn cut(cluster: &Cluster, event: &Event) {
     links.heal();
 }
 
-/// A full disk makes a node refuse writes, and never ends it.
+/// A node with a full disk must reject writes but keep running.
 async fn fill_disk(cluster: &mut Cluster, event: &Event) -> Result<String, String> {
     let node = event.order[0];
     let (_, before, _) = cluster.disk(node).met();
@@ -136,8 +136,8 @@ async fn fill_disk(cluster: &mut Cluster, event: &Event) -> Result<String, Strin
     cluster.disk(node).heal();
     let refused = after - before;
     match ended {
-        None => Ok(format!("{refused} writes refused")),
-        Some(status) => Err(format!("a full disk ended node {} with {status}", node + 1)),
+        None => Ok(format!("{refused} writes rejected")),
+        Some(status) => Err(format!("node {} exited with {status} on a full disk", node + 1)),
     }
 }
 
@@ -149,9 +149,9 @@ async fn fail_disk(cluster: &mut Cluster, node: usize) -> Result<String, String>
         Some(status) if status.signal() == Some(ABORT) => {
             cluster.clear_mark(node);
             cluster.start(node);
-            Ok("the node ended itself".to_owned())
+            Ok("the node aborted".to_owned())
         }
-        Some(status) => Err(format!("a failed sync ended node {} with {status}", node + 1)),
-        None => Err(format!("node {} outlives a failed sync", node + 1)),
+        Some(status) => Err(format!("node {} exited with {status} on a failed sync", node + 1)),
+        None => Err(format!("node {} kept running after a failed sync", node + 1)),
     }
 }

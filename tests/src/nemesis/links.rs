@@ -1,8 +1,8 @@
-//! The network between the nodes: a proxy in front of each node, which tells by the address that a
-//! connection comes from which node dials, and stops or delays the bytes of each direction by itself.
+//! Network fault injection. A proxy in front of each node identifies the dialling node by its
+//! source address, and can block or delay each direction independently.
 //!
-//! A cut is silent: bytes wait, as behind a network that loses packets, and come late when it heals.
-//! [`Links::reset`] also breaks the connections, as a node behind the cut might see it.
+//! Partitions are silent: as with packet loss, bytes are held up and arrive once the link heals.
+//! [`Links::reset`] also breaks the connections, which a real partition may do too.
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +11,21 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// How bytes from one node to another fare.
+/// State of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flow {
-    /// They arrive.
     #[default]
     Open,
-    /// They wait.
+    /// Bytes are held until the link heals.
     Cut,
-    /// They arrive so much later.
+    /// Bytes are delayed by this duration.
     Slow(Duration),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
     flow: Flow,
-    /// Counts up when connections over this link are to break.
+    /// Incremented to break all connections on this link.
     resets: u64,
 }
 
@@ -36,14 +35,14 @@ pub struct Links {
     links: Vec<watch::Sender<Link>>,
 }
 
-/// The address that connections of `node` come from.
+/// Returns the source address of connections from `node`.
 #[must_use]
 pub fn source_address(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, 1 + u8::try_from(node).unwrap())
 }
 
 impl Links {
-    /// Open links between `nodes` nodes.
+    /// Creates open links between `nodes` nodes.
     #[must_use]
     pub fn new(nodes: usize) -> Arc<Self> {
         let links = (0..nodes * nodes).map(|_| watch::Sender::new(Link::default())).collect();
@@ -54,7 +53,7 @@ impl Links {
         &self.links[from * self.nodes + to]
     }
 
-    /// Changes how bytes from `from` to `to` fare.
+    /// Sets the state of the link from `from` to `to`.
     pub fn set(&self, from: usize, to: usize, flow: Flow) {
         self.link(from, to).send_modify(|link| link.flow = flow);
     }
@@ -71,16 +70,16 @@ impl Links {
         }
     }
 
-    /// Carries what comes to `listener` to `node`, which listens at `address`.
+    /// Proxies connections from `listener` to `node`, which listens on `address`.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, node: usize, address: SocketAddr) {
         loop {
-            // Without a descriptor left, connections wait in the listener's queue.
+            // If file descriptors run out, connections wait in the listen backlog.
             let Ok((stream, peer)) = listener.accept().await else {
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 continue;
             };
             let from = (0..self.nodes).find(|node| peer.ip() == source_address(*node));
-            let from = from.unwrap_or_else(|| panic!("{peer} is no node: is the library loaded?"));
+            let from = from.unwrap_or_else(|| panic!("unknown peer {peer}; is LD_PRELOAD set?"));
             tokio::spawn(self.clone().carry(stream, (from, node), address));
         }
     }
@@ -96,7 +95,7 @@ impl Links {
         let _ = (dialler.set_nodelay(true), node.set_nodelay(true));
         let (dialler_reads, dialler_writes) = dialler.into_split();
         let (node_reads, node_writes) = node.into_split();
-        // Whichever direction ends, the connection is over for both.
+        // Close the connection as soon as either direction ends.
         tokio::select! {
             () = pump(dialler_reads, node_writes, there) => {}
             () = pump(node_reads, dialler_writes, back) => {}
@@ -104,7 +103,7 @@ impl Links {
     }
 }
 
-/// Carries bytes until a side closes or the link is reset.
+/// Copies bytes until either side closes or the link is reset.
 async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut link: watch::Receiver<Link>) {
     let resets = link.borrow().resets;
     let mut broken = link.clone();

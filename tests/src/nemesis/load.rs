@@ -1,7 +1,7 @@
-//! Clients that work on the cluster all the time, spread over its nodes, and what they saw.
+//! Clients that keep all nodes under continuous load and record the history.
 //!
-//! The history is cut into *windows*, each with keys of its own, so that the operations of a key stay
-//! few enough to be checked. When a window is over, nobody writes its keys any more.
+//! The history is split into *windows*, each with its own keys, to keep the number of operations
+//! per key small enough to check. Once a window closes, its keys are never written again.
 use super::api::{Api, Call, Freshness};
 use super::text::large;
 use crate::workload::{Generator, History, Op, Outcome, Record};
@@ -11,23 +11,22 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use troupe_actors::env::{Rng, Rngs};
 
-/// Keys of a window that the clients use.
+/// Number of client keys per window.
 pub const KEYS: u32 = 24;
-/// Keys that show whether every Region serves. They lie behind those of the clients.
+/// Number of keys used to probe every Region's availability. Numbered after the client keys.
 pub const PROBES: u32 = 8;
-/// Clients of a node.
 const CLIENTS_PER_NODE: usize = 8;
-/// Client number of probes, bursts and last reads.
+/// Client number for probes, bursts and final reads.
 pub const PROBER: u32 = 1_000;
-/// One in so many writes of the clients is of a large value. The next write to its key removes it, so
-/// that what is stored stays small.
+/// One in this many client writes uses a large value. The next write to the key replaces it, so
+/// the data set stays small.
 const LARGE_EVERY: u64 = 150;
-/// Sizes of large values in KiB.
+/// Size range of large values.
 const LARGE_KIB: (u64, u64) = (200, 2_000);
 
 /// Operations on one set of keys.
 pub struct Window {
-    /// Which, from 0.
+    /// Zero-based window index.
     pub number: u32,
     history: Mutex<History>,
     under_way: AtomicUsize,
@@ -38,19 +37,19 @@ impl Window {
         Arc::new(Self { number, history: Mutex::default(), under_way: AtomicUsize::new(0) })
     }
 
-    /// All operations so far.
+    /// Returns all operations recorded so far.
     #[must_use]
     pub fn records(&self) -> Vec<Record> {
         self.history.lock().unwrap().records().to_vec()
     }
 
-    /// Operations so far.
+    /// Returns the number of recorded operations.
     #[must_use]
     pub fn len(&self) -> usize {
         self.history.lock().unwrap().records().len()
     }
 
-    /// Was nothing asked yet?
+    /// Returns whether no operations have been recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -62,14 +61,14 @@ impl Window {
         self.history.lock().unwrap().counts()
     }
 
-    /// Operations that were asked for and have not returned.
+    /// Returns the number of operations in flight.
     #[must_use]
     pub fn under_way(&self) -> usize {
         self.under_way.load(Ordering::SeqCst)
     }
 }
 
-/// The bytes of a key: keys of a window lie evenly in the key space, and so in all Regions.
+/// Encodes a key. Each window's keys are spread evenly over the key space to cover all Regions.
 #[must_use]
 pub fn key_bytes(window: u32, key: u32) -> Vec<u8> {
     let (place, count) = if key < KEYS { (key, KEYS) } else { (key - KEYS, PROBES) };
@@ -79,9 +78,8 @@ pub fn key_bytes(window: u32, key: u32) -> Vec<u8> {
     bytes
 }
 
-/// What the clients share.
+/// State shared by the clients.
 pub struct Load {
-    /// How they reach the nodes.
     pub api: Api,
     rngs: Box<dyn Rngs>,
     current: Mutex<Arc<Window>>,
@@ -90,7 +88,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Clients of nodes that listen at `urls`, with choices from `rngs`.
+    /// Creates a workload for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>, rngs: Box<dyn Rngs>) -> Arc<Self> {
         Arc::new(Self {
@@ -102,32 +100,32 @@ impl Load {
         })
     }
 
-    /// Starts the clients. They end after [`Load::stop`].
+    /// Starts the clients, which run until [`Load::stop`].
     #[must_use]
     pub fn start(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
         let clients = self.api.nodes.count() * CLIENTS_PER_NODE;
         (0..clients).map(|client| tokio::spawn(self.clone().one(client))).collect()
     }
 
-    /// Lets the clients end after what they do.
+    /// Signals the clients to stop after their current operation.
     pub fn stop(&self) {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
-    /// The window in which the clients work.
+    /// Returns the active window.
     #[must_use]
     pub fn current(&self) -> Arc<Window> {
         self.current.lock().unwrap().clone()
     }
 
-    /// Begins the next window, and answers the one that is over.
+    /// Opens the next window and returns the previous one.
     pub fn next_window(&self) -> Arc<Window> {
         let mut current = self.current.lock().unwrap();
         let next = Window::new(current.number + 1);
         std::mem::replace(&mut *current, next)
     }
 
-    /// A value that nobody has written.
+    /// Returns a value that has never been written.
     #[must_use]
     pub fn value(&self) -> u64 {
         let mut values = self.values.lock().unwrap();
@@ -153,13 +151,13 @@ impl Load {
             let freshness = freshness(rng.as_mut());
             let outcome = self.ask(&window, number, node, (key, op), freshness, patience).await;
             generator.learn(key, op, outcome);
-            // A node that is down refuses at once: do not fill the history with that.
+            // Requests to a down node fail immediately. Back off to avoid flooding the history.
             let slowest = if outcome == Outcome::Failed { 60 } else { 14 };
             tokio::time::sleep(Duration::from_millis(rng.between(1, slowest))).await;
         }
     }
 
-    /// One operation through `node`, noted in the history of `window`.
+    /// Sends one operation to `node` and records it in `window`.
     pub async fn ask(
         &self,
         window: &Window,

@@ -1,22 +1,21 @@
-//! Acknowledged writes that are gone.
+//! Detects lost acknowledged writes.
 //!
-//! A key's last read shows one value. Whoever wrote it came after every write that is not there any
-//! more; so an acknowledged write that was asked for after *that* one had returned is lost. This says
-//! less than linearizability, and says it as a number.
+//! The write seen by the final read of a key must be the last to have taken effect. Any
+//! acknowledged write invoked after that write returned is therefore lost. This check is weaker
+//! than linearizability, but it yields a count.
 use crate::workload::{Op, Outcome, Record};
 
-/// What became of the acknowledged writes of one key.
+/// Result of checking one key for lost writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fate {
-    /// Writes, deletions and swaps that were acknowledged.
+    /// Number of acknowledged puts, deletes and swaps.
     pub acknowledged: u64,
-    /// Those among them that are lost.
     pub lost: Vec<Record>,
-    /// The last read showed a value that nobody wrote.
+    /// Whether the final read returned a value that was never written.
     pub is_ghost: bool,
 }
 
-/// Was it a write that its client knows to have taken effect?
+/// Returns whether `record` is a write that the client knows took effect.
 #[must_use]
 pub fn is_acknowledged(record: &Record) -> bool {
     match (record.op, record.outcome) {
@@ -40,7 +39,7 @@ fn leaves(record: &Record) -> Option<u64> {
     }
 }
 
-/// When the effect of `record` was surely over: never, if its outcome is unknown.
+/// Returns the latest time at which `record` can take effect; unbounded if its outcome is unknown.
 fn over(record: &Record) -> u64 {
     match record.outcome {
         Outcome::Unknown => u64::MAX,
@@ -50,7 +49,7 @@ fn over(record: &Record) -> u64 {
     }
 }
 
-/// Judges all operations of one key by the last read of it.
+/// Checks all operations on one key against its final read.
 #[must_use]
 pub fn fate(records: &[Record]) -> Fate {
     let acknowledged: Vec<&Record> = records.iter().filter(|r| is_acknowledged(r)).collect();

@@ -1,4 +1,4 @@
-//! Real processes under load while they are killed, paused, cut off and robbed of their disks.
+//! Crash tests: real processes under load face kills, pauses, partitions and disk faults.
 //!
 //! ```text
 //!   clients ──HTTP──► node 1 ┐            ┌── SIGKILL, SIGSTOP, SIGCONT
@@ -11,21 +11,21 @@
 //! | file | subject |
 //! |---|---|
 //! | [`cluster`] | the processes and their files |
-//! | [`disk`] | faults of a node's disk, by a preloaded C library (`faulty_disk.c`) |
-//! | [`links`] | the network between nodes, by a proxy |
-//! | [`api`], [`text`] | one operation over HTTP, and what its answer means; how values are stored |
-//! | [`load`] | clients, windows of the history |
-//! | [`txn_api`], [`txns`] | clients that run transactions, and what they saw |
-//! | [`event`] | what may happen, drawn from the seed |
-//! | [`inject`] | making it happen, and healing it |
-//! | [`snapshots`], [`moment`] | events in which a node needs snapshots; moments of an installation |
-//! | [`regions`] | Regions and their replicas, as the cluster shows them |
-//! | [`recovery`] | waiting until every Region serves again |
-//! | [`lost`] | acknowledged writes that are gone |
-//! | [`verdict`] | the claims about a window, and about the Stores at the end |
-//! | [`run`] | a run from founding to verdict |
-//! | [`report`] | what people and programs read about it |
-//! | [`options`] | the command line of the program `nemesis` |
+//! | [`disk`] | disk faults, injected by a preloaded C library (`faulty_disk.c`) |
+//! | [`links`] | network faults, injected by a proxy |
+//! | [`api`], [`text`] | raw operations over HTTP and their outcomes; value encoding |
+//! | [`load`] | clients and history windows |
+//! | [`txn_api`], [`txns`] | transactional clients and their history |
+//! | [`event`] | fault events, generated from the seed |
+//! | [`inject`] | injecting and healing faults |
+//! | [`snapshots`], [`moment`] | events that force snapshots; stages of snapshot installation |
+//! | [`regions`] | Region and replica status, as reported by the cluster |
+//! | [`recovery`] | waiting until every Region is available again |
+//! | [`lost`] | detecting lost writes |
+//! | [`verdict`] | checks on each window and on the final state of the Stores |
+//! | [`run`] | one run, from cluster creation to verdict |
+//! | [`report`] | text and JSON reports |
+//! | [`options`] | the `nemesis` command line |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod api;
 pub mod cluster;

@@ -1,23 +1,22 @@
-//! Moments in the life of a snapshot at its receiver, found by what is on the disk or by holding the
-//! installation there: never by waiting for some time.
+//! Stages of receiving and installing a snapshot. Each is detected by inspecting the disk or by
+//! blocking the installation, never by sleeping for a fixed time.
 use super::cluster::{Cluster, POLL};
 use super::disk::InstallStep;
 use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// See the module.
+/// A point at which to inject a fault into a snapshot's receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// So many bytes have arrived.
+    /// This many bytes have arrived.
     Received(u64),
-    /// The old data is given up, and the new is not there.
+    /// The old data has been discarded and the new data is not yet in place.
     GivenUp,
-    /// So many files are in the engine, and the next one is about to be.
+    /// This many files have been ingested, and the next is about to be.
     Ingested(u32),
-    /// The new data is durable, and the log has not begun anew.
+    /// The new data is durable, but the log has not been reset.
     Durable,
-    /// The installation is over.
     Installed,
 }
 
@@ -34,7 +33,7 @@ impl fmt::Display for Moment {
 }
 
 impl Moment {
-    /// Arms the trap on a node, before its snapshot comes.
+    /// Sets up a node to block at this moment. Call before the snapshot arrives.
     pub fn arm(self, cluster: &Cluster, node: usize) {
         let disk = cluster.disk(node);
         match self {
@@ -45,10 +44,7 @@ impl Moment {
         }
     }
 
-    /// Waits for it. The installation stands still then, until it is released.
-    ///
-    /// # Errors
-    /// It does not come within `patience`.
+    /// Waits until `node` reaches this moment. A blocked installation stays blocked until released.
     pub async fn wait(
         self,
         cluster: &Cluster,

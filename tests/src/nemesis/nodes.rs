@@ -1,4 +1,4 @@
-//! HTTP clients of a cluster, and what went wrong with their requests.
+//! An HTTP client for the cluster that counts errors by kind.
 use reqwest::{Client, RequestBuilder, StatusCode};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,54 +6,52 @@ use std::time::Duration;
 
 /// How a request ended.
 pub enum Sent {
-    /// No connection came about, so nothing was sent.
+    /// Connecting failed, so nothing was sent.
     NotSent,
-    /// The connection broke, or no answer came in time.
+    /// The connection broke or the request timed out.
     Broken,
-    /// Answered.
     Answer(StatusCode, String),
 }
 
 /// The nodes of a cluster.
 pub struct Nodes {
     urls: Vec<String>,
-    /// Makes requests.
     pub client: Client,
     codes: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Nodes {
-    /// They listen at `urls`.
+    /// Creates a client for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>) -> Self {
         let client = Client::builder().connect_timeout(Duration::from_secs(1)).build().unwrap();
         Self { urls, client, codes: Mutex::default() }
     }
 
-    /// How many there are.
+    /// Returns the number of nodes.
     #[must_use]
     pub fn count(&self) -> usize {
         self.urls.len()
     }
 
-    /// Where a node listens.
+    /// Returns a node's base URL.
     #[must_use]
     pub fn url(&self, node: usize) -> &str {
         &self.urls[node]
     }
 
-    /// Error codes seen so far, and failures of connections by kind.
+    /// Returns the count of each error code and kind of connection failure seen so far.
     #[must_use]
     pub fn codes(&self) -> BTreeMap<String, u64> {
         self.codes.lock().unwrap().clone()
     }
 
-    /// One more of `code` was seen.
+    /// Records one occurrence of `code`.
     pub fn note(&self, code: &str) {
         *self.codes.lock().unwrap().entry(code.to_owned()).or_default() += 1;
     }
 
-    /// Sends a request, and notes it if its connection fails.
+    /// Sends a request and records any connection failure.
     pub async fn send(&self, request: RequestBuilder) -> Sent {
         let broken = |error: reqwest::Error| {
             self.note(if error.is_timeout() { "no answer in time" } else { "connection broken" });

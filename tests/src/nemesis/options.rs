@@ -1,4 +1,4 @@
-//! The command line of the program `nemesis`.
+//! The `nemesis` command line.
 use super::cluster::built_troupe;
 use super::event::Kind;
 use super::report::{Judgement, Report};
@@ -9,27 +9,27 @@ use std::process::ExitCode;
 use troupe_actors::env::Rngs;
 use troupe_actors::real_env::SeededRngs;
 
-/// Starts three nodes, works on them, kills, pauses, cuts off and robs them of their disks, and
-/// checks that nothing was lost.
+/// Run three nodes under load, inject kills, pauses, partitions and disk faults, and check that no
+/// data is lost.
 #[derive(Debug, Parser)]
 #[command(name = "nemesis")]
 pub struct Options {
-    /// How many events.
+    /// Number of fault events to inject.
     #[arg(long, default_value_t = 60)]
     events: usize,
-    /// Decides which events happen, and when; without it, a new one is made up and printed.
+    /// Seed for the choice and timing of events. By default, a random seed is chosen and printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Only events of this kind, e.g. `snapshot-kill`; may be given again.
+    /// Inject only events of this kind, e.g. `snapshot-kill`. May be repeated.
     #[arg(long = "kind", value_name = "KIND", value_parser = kind)]
     kinds: Vec<Kind>,
-    /// Where to write the results as JSON.
+    /// Write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Program of a node; without it, the one beside this program.
+    /// Path to the node binary. Defaults to the `troupe` next to this executable.
     #[arg(long, value_name = "PROGRAM")]
     troupe: Option<PathBuf>,
-    /// Keep data and logs even when nothing was wrong.
+    /// Keep data and logs even if the run passes.
     #[arg(long)]
     keep: bool,
 }
@@ -38,11 +38,11 @@ fn kind(name: &str) -> Result<Kind, String> {
     let mut kinds = Kind::ROUND.into_iter().map(|(kind, _)| kind);
     kinds.find(|kind| kind.name() == name).ok_or_else(|| {
         let names = Kind::ROUND.map(|(kind, _)| kind.name());
-        format!("one of {}", names.join(", "))
+        format!("expected one of {}", names.join(", "))
     })
 }
 
-/// Runs what the command line asks for. Status 0: passed; 1: a promise was broken; 2: void.
+/// Runs the crash test. Exits with 0 if it passes, 1 on a violation, and 2 if inconclusive.
 #[must_use]
 pub fn main() -> ExitCode {
     let options = Options::parse();
@@ -71,7 +71,7 @@ fn end(options: &Options, report: &Report) -> ExitCode {
     match report.judgement() {
         Judgement::Passed if options.keep => println!("kept {}", report.folder.display()),
         Judgement::Passed => {
-            // Nobody needs them; whatever cannot be removed stays in the temporary folder.
+            // Best effort: any leftovers are in the temporary directory.
             let _ = std::fs::remove_dir_all(&report.folder);
         }
         Judgement::Void => return ExitCode::from(2),

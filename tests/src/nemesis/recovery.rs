@@ -1,4 +1,4 @@
-//! Waiting until every Region serves writes again, through every node.
+//! Waits until every Region accepts writes again through every node.
 use super::api::Freshness;
 use super::cluster::POLL;
 use super::load::{KEYS, Load, PROBER, PROBES, Window};
@@ -7,15 +7,15 @@ use futures::future::join_all;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest time until everything serves after a fault is over.
+/// Maximum recovery time after a fault is healed.
 pub const LIVENESS: Duration = Duration::from_secs(30);
-/// How long one probe waits before it is asked again.
+/// Timeout for one probe attempt.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Writes to each Region through each node until all were acknowledged. Answers how long it took.
+/// Writes to each Region through each node until all are acknowledged. Returns the elapsed time.
 ///
 /// # Errors
-/// What did not serve within [`LIVENESS`].
+/// Lists the nodes that did not recover within [`LIVENESS`].
 pub async fn until_serving(load: &Load) -> Result<Duration, String> {
     let started = Instant::now();
     let window = load.current();
@@ -38,7 +38,7 @@ async fn through(load: &Load, window: &Window, node: usize) -> Result<(), String
             }
             if Instant::now() > deadline {
                 let (node, limit) = (node + 1, LIVENESS.as_secs());
-                return Err(format!("node {node} serves no write to key {key} after {limit} s"));
+                return Err(format!("node {node} still cannot write key {key} after {limit} s"));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -46,11 +46,11 @@ async fn through(load: &Load, window: &Window, node: usize) -> Result<(), String
     Ok(())
 }
 
-/// Waits until every replica has applied what its leader knew to be committed: each node reads each
-/// Region at its own replica.
+/// Waits until every replica has applied its leader's commit index, by issuing a follower read
+/// for each Region on each node.
 ///
 /// # Errors
-/// A replica that is not level within [`LIVENESS`].
+/// Fails if a replica does not catch up within [`LIVENESS`].
 pub async fn until_level(load: &Load) -> Result<(), String> {
     let window = load.current();
     let places =
@@ -59,10 +59,10 @@ pub async fn until_level(load: &Load) -> Result<(), String> {
     join_all(reads).await.into_iter().collect()
 }
 
-/// Reads every key of a window once more, with the consent of a majority.
+/// Performs a quorum read of every key in a window.
 ///
 /// # Errors
-/// A key that cannot be read within [`LIVENESS`].
+/// Fails if a key cannot be read within [`LIVENESS`].
 pub async fn read_all(load: &Load, window: &Window) -> Result<(), String> {
     let keys = (0..KEYS + PROBES).map(|key| {
         let node = usize::try_from(key).unwrap() % load.api.nodes.count();
@@ -85,7 +85,7 @@ async fn read(
         }
         if Instant::now() > deadline {
             let window = window.number;
-            return Err(format!("key {key} of window {window} is not read by node {}", node + 1));
+            return Err(format!("node {} cannot read key {key} of window {window}", node + 1));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -1,38 +1,33 @@
-//! Regions and their replicas, as the cluster itself shows them.
+//! Region and replica status, as reported by the cluster.
 use super::cluster::POLL;
 use super::nodes::{Nodes, Sent};
 use serde_json::Value as Json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long one question may take. A replica that is gone is not waited for.
+/// Timeout for one query. Kept short to avoid waiting for replicas that are down.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Regions that are looked at.
+/// Maximum number of Regions to list.
 const MOST: usize = 1_000;
 
-/// What a replica says of itself. Stores are numbered from 1, nodes from 0.
+/// Log indexes reported by a replica. Stores are numbered from 1, nodes from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Node that the replica is on.
     pub node: usize,
-    /// First entry of its log.
     pub first: u64,
-    /// Last entry of its log.
     pub last: u64,
-    /// Last entry that it has applied.
     pub applied: u64,
 }
 
 /// A Region, as PD and its replicas describe it.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Id of the Region.
     pub id: u64,
-    /// Node of its leader, as last reported.
+    /// The leader's node, as last reported.
     pub leader: Option<usize>,
-    /// Nodes that have a replica, and whether it votes.
+    /// Each replica's node, and whether the replica is a voter.
     pub replicas: Vec<(usize, bool)>,
-    /// Replicas that answered.
+    /// Status of the replicas that responded.
     pub standings: Vec<Standing>,
 }
 
@@ -64,7 +59,7 @@ fn shape(region: &Json) -> Option<Shape> {
     })
 }
 
-/// Gets a path of `node`; `None`: no answer, or a refusal.
+/// Sends `GET path` to `node`. Returns `None` on any failure.
 pub async fn get(nodes: &Nodes, node: usize, path: &str) -> Option<Json> {
     let between = if path.contains('?') { '&' } else { '?' };
     let url = format!("{}{path}{between}timeout={}ms", nodes.url(node), PATIENCE.as_millis());
@@ -74,29 +69,28 @@ pub async fn get(nodes: &Nodes, node: usize, path: &str) -> Option<Json> {
     }
 }
 
-/// A Region with what its replicas say now, by way of `node`.
+/// Queries `node` for a Region and the current status of its replicas.
 pub async fn region(nodes: &Nodes, node: usize, id: u64) -> Option<Shape> {
     get(nodes, node, &format!("/v1/regions/{id}")).await.as_ref().and_then(shape)
 }
 
-/// The Region of a raw key.
+/// Returns the id of the Region that contains a raw key.
 pub async fn region_of(nodes: &Nodes, node: usize, key: &[u8]) -> Option<u64> {
     let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
     let path = format!("/v1/regions?space=raw&kenc=hex&key={key}");
     get(nodes, node, &path).await?["items"][0]["id"].as_u64()
 }
 
-/// Waits until every replica of every Region has applied what any replica of it had applied at the
-/// beginning.
+/// Waits, for each Region, until all replicas reach the highest applied index first observed.
 ///
 /// # Errors
-/// The Region in which it is not so within `patience`.
+/// Fails on timeout, naming the lagging Region.
 pub async fn until_caught_up(nodes: &Nodes, node: usize, patience: Duration) -> Result<(), String> {
     let deadline = Instant::now() + patience;
     let all = loop {
         match get(nodes, node, &format!("/v1/regions?limit={MOST}")).await {
             Some(all) => break all,
-            None if Instant::now() > deadline => return Err("no list of Regions".to_owned()),
+            None if Instant::now() > deadline => return Err("cannot list Regions".to_owned()),
             None => tokio::time::sleep(POLL).await,
         }
     };
@@ -114,7 +108,7 @@ pub async fn until_caught_up(nodes: &Nodes, node: usize, patience: Duration) -> 
             }
             if Instant::now() > deadline {
                 let limit = patience.as_secs();
-                return Err(format!("region {id} has a replica behind after {limit} s: {now:?}"));
+                return Err(format!("region {id} has a lagging replica after {limit} s: {now:?}"));
             }
             tokio::time::sleep(POLL).await;
         }

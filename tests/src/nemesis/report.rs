@@ -1,4 +1,4 @@
-//! What people and programs read about a run.
+//! Text and JSON reports for a run.
 use super::event::Kind;
 use super::load::Window;
 use super::verdict::WindowVerdict;
@@ -10,72 +10,66 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A run with fewer answers a second shows nothing.
+/// A run with lower throughput is inconclusive.
 const LEAST_ANSWERS_PER_S: f64 = 100.0;
-/// Nor does one in which more outcomes are unknown than this share.
+/// A run with a higher fraction of unknown outcomes is inconclusive.
 const MOST_UNKNOWN: f64 = 0.2;
 
-/// An event that went well.
+/// An event from which the cluster recovered.
 #[derive(Clone, Copy, Debug)]
 pub struct Happened {
-    /// What.
     pub kind: Kind,
-    /// From its end until every Region served writes through every node.
+    /// Time from healing the fault until every Region accepted writes through every node.
     pub recovery: Duration,
 }
 
-/// What a run came to.
+/// Results of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
-    /// Data, configuration and logs of the nodes.
+    /// Directory with the nodes' data, configuration and logs.
     pub folder: PathBuf,
-    /// Events that went well.
     pub events: Vec<Happened>,
-    /// How long the clients worked.
+    /// How long the clients ran.
     pub load_time: Duration,
-    /// Operations that were answered.
+    /// Operations that succeeded.
     pub answered: u64,
     /// Operations that had no effect.
     pub failed: u64,
     /// Operations of unknown outcome.
     pub unknown: u64,
-    /// Windows of the history.
     pub windows: u64,
-    /// All windows together.
+    /// Totals over all windows.
     pub history: WindowVerdict,
-    /// How transactions ended.
     pub transactions: Counts,
-    /// What the checkers of transactions looked at.
+    /// Results of the transaction checkers.
     pub looked_at: Verdict,
-    /// Errors that transactions met, by code.
+    /// Transaction error counts, by code.
     pub txn_codes: BTreeMap<String, u64>,
-    /// Errors that clients met, by code.
+    /// Raw operation error counts, by code.
     pub codes: BTreeMap<String, u64>,
-    /// Snapshots that nodes installed.
+    /// Number of snapshots installed.
     pub snapshots: usize,
     /// Replicas that were compared at the end.
     pub replicas: usize,
-    /// Pairs among them at the same entry.
+    /// Number of replica pairs with the same applied index.
     pub level_pairs: usize,
-    /// What was wrong; empty = nothing.
+    /// Violations found.
     pub wrong: Vec<String>,
 }
 
-/// How a run is judged.
+/// Overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// Nothing was wrong.
     Passed,
-    /// Too little worked, or could be checked, to say anything.
+    /// Inconclusive: too few operations succeeded or could be checked.
     Void,
-    /// A promise was broken.
+    /// A guarantee was violated.
     Violated,
 }
 
 impl Report {
-    /// Of a run that begins.
+    /// Creates an empty report.
     #[must_use]
     pub fn new(seed: u64, folder: PathBuf) -> Self {
         Self {
@@ -99,7 +93,7 @@ impl Report {
         }
     }
 
-    /// Adds the check of a window with so many answered, failed and unknown operations.
+    /// Adds a window's verdict and its counts of successful, failed and unknown operations.
     pub fn add_window(&mut self, counts: (usize, usize, usize), verdict: WindowVerdict) {
         let (answered, failed, unknown) = counts;
         self.windows += 1;
@@ -128,26 +122,26 @@ impl Report {
         self.txn_codes = codes;
     }
 
-    /// Writes the operations of a window beside the nodes' logs, a JSON object a line.
+    /// Saves a window's history as JSON Lines next to the node logs.
     pub fn keep_history(&self, window: &Window) {
         let path = self.folder.join(format!("history-{}.jsonl", window.number));
         let lines: Vec<String> = window.records().iter().map(line).collect();
         std::fs::write(path, lines.join("\n")).expect("the history is written");
     }
 
-    /// Answered operations a second.
+    /// Returns the number of successful operations per second.
     #[must_use]
     pub fn answers_per_s(&self) -> f64 {
         self.answered as f64 / self.load_time.as_secs_f64().max(0.001)
     }
 
-    /// Share of unknown outcomes among operations that may have had an effect.
+    /// Returns the fraction of unknown outcomes among operations that may have taken effect.
     #[must_use]
     pub fn unknown_share(&self) -> f64 {
         self.unknown as f64 / (self.answered + self.unknown).max(1) as f64
     }
 
-    /// See [`Judgement`].
+    /// Returns the overall result.
     #[must_use]
     pub fn judgement(&self) -> Judgement {
         let shows_little = self.answers_per_s() < LEAST_ANSWERS_PER_S
@@ -160,7 +154,7 @@ impl Report {
         }
     }
 
-    /// For programs.
+    /// Returns the report as JSON.
     #[must_use]
     pub fn json(&self) -> Json {
         let kinds = self.by_kind().into_iter().map(|(kind, times)| {
@@ -205,9 +199,6 @@ impl Report {
     }
 
     /// Writes [`Report::json`] to `path`.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn write_json(&self, path: &Path) -> std::io::Result<()> {
         std::fs::write(path, format!("{:#}\n", self.json()))
     }
@@ -236,7 +227,7 @@ fn line(record: &Record) -> String {
     .to_string()
 }
 
-/// The middle one of sorted times.
+/// Returns the median of sorted durations.
 fn middle(times: &[Duration]) -> Duration {
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
@@ -258,7 +249,7 @@ impl fmt::Display for Report {
         writeln!(f, "{:<14}{:>7}{p50:>13} ms{max:>13} ms\n", "all", all.len())?;
         writeln!(
             f,
-            "operations          {} answered ({:.0} a second), {} without effect, {} unknown ({:.2} %)",
+            "operations          {} succeeded ({:.0}/s), {} not applied, {} unknown ({:.2} %)",
             self.answered,
             self.answers_per_s(),
             self.failed,
@@ -269,38 +260,38 @@ impl fmt::Display for Report {
         writeln!(f, "transactions        {}", self.transactions)?;
         writeln!(
             f,
-            "                    compared: {} on lists ({} write skews where allowed), {} sums of all \
-             accounts, {} sendings under idempotency keys",
+            "                    checked: {} on lists ({} permitted write skews), {} account totals, \
+             {} attempts with idempotency keys",
             seen.lists.counted, seen.lists.write_skews, seen.balances, seen.attempts
         )?;
         let errors: Vec<_> = self.txn_codes.iter().map(|(code, n)| format!("{code} {n}")).collect();
-        writeln!(f, "                    errors met: {}", errors.join(", "))?;
+        writeln!(f, "                    errors: {}", errors.join(", "))?;
         let errors: Vec<_> = self.codes.iter().map(|(code, n)| format!("{code} {n}")).collect();
-        writeln!(f, "errors met          {}", errors.join(", "))?;
+        writeln!(f, "errors              {}", errors.join(", "))?;
         let history = &self.history;
         let (lost, written, large) = (history.lost, history.acknowledged, history.large);
-        writeln!(f, "acknowledged lost   {lost} of {written} ({large} of large values)")?;
+        writeln!(f, "lost writes         {lost} of {written} acknowledged ({large} large)")?;
         writeln!(f, "snapshots installed {}", self.snapshots)?;
         writeln!(
             f,
             "history             {} keys linearizable, {} undecided, in {} windows; at most {} \
-             operations a key",
+             operations per key",
             history.linearizable, history.undecided, self.windows, history.busiest
         )?;
         writeln!(
             f,
-            "replicas            {} compared, {} pairs at the same entry",
+            "replicas            {} compared, {} pairs at the same index",
             self.replicas, self.level_pairs
         )?;
         for wrong in &self.wrong {
-            writeln!(f, "WRONG: {wrong}")?;
+            writeln!(f, "VIOLATION: {wrong}")?;
         }
         match self.judgement() {
             Judgement::Passed => write!(f, "passed (seed {})", self.seed),
             Judgement::Void => write!(
                 f,
-                "void (seed {}): it takes {LEAST_ANSWERS_PER_S} answers a second, at most {} % unknown, \
-                 and no key undecided; logs are in {}",
+                "void (seed {}): a run needs {LEAST_ANSWERS_PER_S} operations/s, at most {} % unknown \
+                 outcomes and no undecided keys; logs are in {}",
                 self.seed,
                 MOST_UNKNOWN * 100.0,
                 self.folder.display()

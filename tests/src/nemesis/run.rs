@@ -1,4 +1,4 @@
-//! A run from founding to verdict.
+//! One run, from cluster creation to verdict.
 use super::cluster::{Cluster, Plan};
 use super::event::{Event, Events, Kind};
 use super::inject;
@@ -17,29 +17,27 @@ use troupe_actors::env::Rngs;
 use troupe_actors::real_env::SeededRngs;
 use troupe_config::Config;
 
-/// Nodes of a cluster under test.
 const NODES: usize = 3;
-/// Regions of it, besides the system Region.
+/// Number of Regions per key space.
 const REGIONS: u32 = 6;
-/// A window ends after so many events.
+/// A window closes after this many events.
 const WINDOW_EVENTS: usize = 10;
-/// … or with so many operations: well below what can be checked for each of its keys.
+/// A window also closes after this many operations, well below the checker's per-key limit.
 const WINDOW_OPERATIONS: usize = KEYS as usize * 5_000;
-/// Longest time for clients to get their last answers.
+/// Timeout for in-flight operations to finish.
 const DRAIN: Duration = Duration::from_secs(10);
 
-/// What to run.
+/// Parameters of a run.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
-    /// Decides which events happen, to whom and for how long, and what clients ask for.
+    /// Determines the events, their targets and durations, and the client operations.
     pub seed: u64,
-    /// How many events.
     pub events: usize,
-    /// Only these kinds, each as often; empty = all, as often as [`Kind::ROUND`] says.
+    /// Kinds to inject, with equal frequency. If empty, uses [`Kind::ROUND`].
     pub kinds: Vec<Kind>,
-    /// Program of a node.
+    /// Path to the node binary.
     pub troupe: PathBuf,
-    /// Where data, configuration and logs go. Must be empty.
+    /// Directory for data, configuration and logs. Must be empty.
     pub folder: PathBuf,
 }
 
@@ -48,13 +46,13 @@ struct Run {
     cluster: Cluster,
     load: Arc<Load>,
     txns: Arc<TxnLoad>,
-    /// Windows that are over.
+    /// Closed windows.
     windows: Vec<Arc<Window>>,
     report: Report,
     started: Instant,
 }
 
-/// Runs all events, or as many as go well, and checks what came of it.
+/// Injects the events, stopping at the first failure, and checks the results.
 pub async fn run(options: RunOptions) -> Report {
     let mut plan = Plan::new(options.troupe.clone(), options.folder.clone(), NODES, REGIONS);
     shorten_logs(&mut plan.config);
@@ -62,7 +60,7 @@ pub async fn run(options: RunOptions) -> Report {
     let load = Load::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
     let txns = TxnLoad::new(cluster.urls(), Box::new(SeededRngs::new(options.seed)));
     let report = Report::new(options.seed, options.folder.clone());
-    println!("three nodes serve in {}; seed {}", options.folder.display(), options.seed);
+    println!("started three nodes in {}; seed {}", options.folder.display(), options.seed);
     let started = Instant::now();
     let mut run = Run { options, cluster, load, txns, windows: Vec::new(), report, started };
     run.everything().await;
@@ -85,12 +83,12 @@ impl Run {
         self.txns.stop();
         for client in clients {
             if client.await.is_err() {
-                self.report.wrong.push("a client met an answer that it did not expect".to_owned());
+                self.report.wrong.push("a client got an unexpected response".to_owned());
             }
         }
         self.report.load_time = self.started.elapsed();
         self.windows.push(self.load.current());
-        // A cluster that does not serve any more is not asked again: what was seen is judged.
+        // If the cluster has failed, skip the final reads and check the history recorded so far.
         if self.report.wrong.is_empty() {
             self.report.wrong.extend(self.txns.last_look().await.err());
         }
@@ -139,7 +137,7 @@ impl Run {
         let happened = Happened { kind: event.kind, recovery };
         let (at, total) = (self.started.elapsed().as_secs(), self.options.events);
         println!(
-            "[{number:>3}/{total}] {:>4} s  {event}; serves after {} ms; {answered} answers{}",
+            "[{number:>3}/{total}] {:>4} s  {event}; recovered in {} ms; {answered} operations{}",
             at,
             recovery.as_millis(),
             if note.is_empty() { note } else { format!("; {note}") }
@@ -148,17 +146,21 @@ impl Run {
         Ok(())
     }
 
-    /// Nobody ends behind our back.
+    /// Checks that no node has exited unexpectedly.
     fn check_lives(&mut self, kind: Kind) -> Result<(), String> {
         for node in 0..self.cluster.size() {
             if let Some(status) = self.cluster.take_end(node) {
-                return Err(format!("node {} ended with {status} after {}", node + 1, kind.name()));
+                return Err(format!(
+                    "node {} exited with {status} after {}",
+                    node + 1,
+                    kind.name()
+                ));
             }
         }
         Ok(())
     }
 
-    /// Goes on with other keys, and checks those of the window that is over.
+    /// Moves the clients to a new window and checks the previous one.
     async fn end_window(&mut self) -> Result<(), String> {
         let window = self.load.next_window();
         self.windows.push(window.clone());
@@ -180,14 +182,14 @@ impl Run {
         let deadline = Instant::now() + DRAIN;
         while window.under_way() > 0 {
             if Instant::now() > deadline {
-                return Err(format!("clients still wait {} s after the end", DRAIN.as_secs()));
+                return Err(format!("operations still in flight after {} s", DRAIN.as_secs()));
             }
             tokio::time::sleep(super::cluster::POLL).await;
         }
         Ok(())
     }
 
-    /// Every key of every window once more, at the end.
+    /// Reads every key of every window one last time.
     async fn last_reads(&self) -> Result<(), String> {
         for window in &self.windows {
             self.drained(window).await?;
@@ -229,7 +231,6 @@ impl Run {
     }
 }
 
-/// The first line of what may be many.
 fn headline(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }

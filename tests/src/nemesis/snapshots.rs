@@ -1,5 +1,5 @@
-//! Events in which a node needs snapshots: it stays away until the others have cut their logs, and comes
-//! back behind a network that is slow enough for a snapshot to take seconds.
+//! Events that force snapshots. A node stays down until its peers have truncated their logs, then
+//! rejoins over a network so slow that a snapshot takes seconds.
 use super::api::Freshness;
 use super::cluster::{Cluster, POLL};
 use super::event::{Event, Kind};
@@ -16,17 +16,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupe_config::{ByteSize, Config};
 
-/// Delay of each 64 KiB on the way to the node: it gets at most 2.2 MB/s from each of the others.
+/// Delay per 64 KiB sent to the node, which limits each peer to 2.2 MB/s.
 const SLOWNESS: Duration = Duration::from_millis(30);
 /// Each Region gets a value of this size, so that its snapshot takes more than [`SECONDS`].
 const BULK_KIB: u64 = 1_500;
-/// What "slow" means at least.
+/// Minimum duration of a slow transfer.
 const SECONDS: Duration = Duration::from_secs(1);
-/// Time for whatever is waited for here.
+/// Timeout for every wait in this module.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Makes logs so short that a node which was away for some seconds needs snapshots, and their files so small
-/// that large values do not fill the disk.
+/// Shortens Raft logs so that a few seconds of downtime require a snapshot, and shrinks log files
+/// so that large values do not fill the disk.
 pub fn shorten_logs(config: &mut Config) {
     config.limits.value = ByteSize::mib(3);
     config.raft.max_entry_bytes = ByteSize::mib(4);
@@ -36,10 +36,10 @@ pub fn shorten_logs(config: &mut Config) {
     config.storage.flush_interval = Duration::from_secs(3);
 }
 
-/// Performs one of the events with snapshots. Answers what is worth telling.
+/// Injects a snapshot event. Returns a note for the progress line.
 ///
 /// # Errors
-/// The node needed no snapshot, did not get it, ended, or did not catch up.
+/// Fails if the node needs or receives no snapshot, exits, or does not catch up.
 pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Result<String, String> {
     let (node, others) = (event.order[0], &event.order[1..]);
     cluster.kill(node);
@@ -64,7 +64,7 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
             event.moment.wait(cluster, node, PATIENCE).await?;
             cluster.kill(node);
             cluster.disk(node).release_installation();
-            // It was killed before it could log this one.
+            // The node was killed before it could log this installation.
             installed += usize::from(event.moment == Moment::Durable);
             tokio::time::sleep(event.hold).await;
             cluster.start(node);
@@ -75,21 +75,21 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
     if event.kind != Kind::Snapshot {
         cluster.links.heal();
     }
-    // With a slow network all of them take seconds.
+    // Over the slow network, the transfers must take seconds in total.
     let least = if event.kind == Kind::Snapshot { SECONDS } else { Duration::ZERO };
     let (more, took) = until_installed(cluster, node, (log, installed), least).await?;
     installed += more;
     cluster.links.heal();
     until_caught_up(&load.api.nodes, others[0], LIVENESS).await?;
     let took = took.as_millis();
-    Ok(format!("away for {away} s, {installed} snapshots in {took} ms{disturbance}"))
+    Ok(format!("down for {away} s, {installed} snapshots in {took} ms{disturbance}"))
 }
 
-/// Writes large values until no log of `others` reaches back to where it was at the beginning.
+/// Writes large values until every log on `others` is truncated past its initial last index.
 async fn until_logs_are_cut(load: &Load, others: &[usize]) -> Result<(), String> {
     let (nodes, deadline) = (&load.api.nodes, Instant::now() + PATIENCE);
     let window = load.current();
-    // All at the same time: each question waits for the node that is gone.
+    // Query concurrently, because each query waits for the node that is down.
     let logs = |key| {
         let key = key_bytes(window.number, key);
         async move {
@@ -98,7 +98,7 @@ async fn until_logs_are_cut(load: &Load, others: &[usize]) -> Result<(), String>
             (now.standings.len() == others.len()).then_some(now.standings)
         }
     };
-    // By key: the last entry that the absent node can have.
+    // For each key, the highest log index that the down node can have.
     let mut marks: BTreeMap<u32, u64> = BTreeMap::new();
     let mut cut: BTreeSet<u32> = BTreeSet::new();
     while cut.len() < PROBES as usize {
@@ -119,13 +119,13 @@ async fn until_logs_are_cut(load: &Load, others: &[usize]) -> Result<(), String>
         }
         if Instant::now() > deadline {
             let limit = PATIENCE.as_secs();
-            return Err(format!("logs of {cut:?} alone are cut within {limit} s: {marks:?}"));
+            return Err(format!("only logs {cut:?} were truncated within {limit} s: {marks:?}"));
         }
     }
     Ok(())
 }
 
-/// Lets the installation go on with a full disk, and makes room again after `hold`.
+/// Resumes the installation with a full disk, then frees the space after `hold`.
 async fn fill_disk(
     cluster: &mut Cluster,
     node: usize,
@@ -137,16 +137,16 @@ async fn fill_disk(
     let ended = cluster.until_ended(node, hold).await;
     let (_, after, _) = cluster.disk(node).met();
     cluster.disk(node).heal();
-    let waited = cluster.logged(node, "disk full: the installation", log);
+    let waited = cluster.logged(node, "disk full: retrying the snapshot installation", log);
     match ended {
-        Some(status) => Err(format!("a full disk ended node {} with {status}", node + 1)),
-        None if after == before => Err("the full disk was not written to".to_owned()),
-        None => Ok(format!(", {} writes refused, {waited} installations waited", after - before)),
+        Some(status) => Err(format!("node {} exited with {status} on a full disk", node + 1)),
+        None if after == before => Err("no write hit the full disk".to_owned()),
+        None => Ok(format!(", {} writes rejected, {waited} installations waited", after - before)),
     }
 }
 
-/// Waits until `node` has installed at least one snapshot, none is under way, and transfers have taken at least
-/// `min_under_way`. Returns how many were installed, and how long transfers took.
+/// Waits until `node` has installed a snapshot, none is in flight, and transfers have taken at
+/// least `min_under_way`. Returns the number installed and the total transfer time.
 async fn until_installed(
     cluster: &mut Cluster,
     node: usize,
@@ -167,7 +167,7 @@ async fn until_installed(
             return Ok((installed, under_way));
         }
         if let Some(status) = cluster.take_end(node) {
-            return Err(format!("node {} ended with {status}", node + 1));
+            return Err(format!("node {} exited with {status}", node + 1));
         }
         if now - started > PATIENCE {
             let (node, limit) = (node + 1, PATIENCE.as_secs());

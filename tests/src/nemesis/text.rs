@@ -1,26 +1,26 @@
-//! How a value's number is stored. A large value carries filler that follows from its number and does not
-//! compress, so that a lost or foreign piece of it is noticed.
+//! Encodes numbers as stored values. A large value is padded with incompressible filler derived
+//! from its number, so missing or foreign bytes are detected.
 use crate::workload::Value;
 
-/// Numbers from here on are of large values: the number divided by this is their size in KiB.
+/// Smallest number that denotes a large value. Dividing a number by this gives its size in KiB.
 const LARGE: u64 = 10_000_000_000_000;
-/// Characters of the filler; each takes six bits.
+/// Filler alphabet: six bits per character.
 const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
 
-/// The number of a value that takes about `kib`.
+/// Tags `number` so that it encodes to about `kib` KiB.
 #[must_use]
 pub fn large(number: Value, kib: u64) -> Value {
-    assert!(number < LARGE && kib < u64::MAX / LARGE, "the parts of the number stay apart");
+    assert!(number < LARGE && kib < u64::MAX / LARGE, "number or size out of range");
     kib * LARGE + number
 }
 
-/// Is it a large one?
+/// Returns whether `number` denotes a large value.
 #[must_use]
 pub fn is_large(number: Value) -> bool {
     number >= LARGE
 }
 
-/// What is stored for a number.
+/// Encodes a number as a stored value.
 #[must_use]
 pub fn text(number: Value) -> String {
     let mut text = number.to_string();
@@ -32,7 +32,7 @@ pub fn text(number: Value) -> String {
     text
 }
 
-/// Appends `bytes` letters that follow from `seed` and do not compress.
+/// Appends `bytes` incompressible characters derived from `seed`.
 pub fn fill(text: &mut String, seed: u64, bytes: usize) {
     let end = text.len() + bytes;
     text.reserve(bytes + 10);
@@ -50,16 +50,16 @@ pub fn fill(text: &mut String, seed: u64, bytes: usize) {
     text.truncate(end);
 }
 
-/// The number of a stored value.
+/// Decodes a stored value.
 ///
 /// # Panics
-/// No client wrote it like this.
+/// Panics if no client could have written the value.
 #[must_use]
 pub fn number(stored: &str) -> Value {
     let digits = stored.split(' ').next().unwrap_or_default();
     let number = digits.parse().ok().filter(|number| text(*number) == stored);
     let head: String = stored.chars().take(40).collect();
-    number.unwrap_or_else(|| panic!("`{head}` ({} bytes) is no value of a client", stored.len()))
+    number.unwrap_or_else(|| panic!("`{head}` ({} bytes) is not a valid value", stored.len()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Requests of the transactional space over HTTP, and what their answers say about their effect.
+//! Sends transactional requests over HTTP and classifies their outcomes.
 use super::nodes::{Nodes, Sent};
 use crate::workload::txn::Fate;
 use reqwest::RequestBuilder;
@@ -6,22 +6,21 @@ use serde_json::Value as Json;
 use std::time::Duration;
 use troupe_types::Timestamp;
 
-/// How much longer a client waits than it lets the node try.
+/// How long the client waits beyond the timeout it gives the node.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// What came of a request.
+/// Outcome of a request.
 #[derive(Clone, Debug)]
 pub enum Heard {
-    /// Done.
     Answer(Json),
-    /// Not done, now or later.
+    /// Not applied, and never will be.
     Refused,
-    /// Done, or not, or still on its way.
+    /// May have been applied, or may still be in flight.
     Unknown,
 }
 
 impl Heard {
-    /// The same as a fate.
+    /// Returns the corresponding transaction outcome.
     #[must_use]
     pub fn fate(&self) -> Fate {
         match self {
@@ -32,20 +31,19 @@ impl Heard {
     }
 }
 
-/// Requests of the transactional space.
+/// HTTP client for the transactional key space.
 pub struct TxnApi {
-    /// Who is asked.
     pub nodes: Nodes,
 }
 
 impl TxnApi {
-    /// To nodes that listen at `urls`.
+    /// Creates a client for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>) -> Self {
         Self { nodes: Nodes::new(urls) }
     }
 
-    /// Posts `body` to a path of `node`, under an idempotency key if there is one.
+    /// Sends `POST path` to `node`, with an optional idempotency key.
     pub async fn post(
         &self,
         node: usize,
@@ -69,7 +67,7 @@ impl TxnApi {
         self.heard(request).await
     }
 
-    /// Gets a path of `node`.
+    /// Sends `GET path` to `node`.
     pub async fn get(&self, node: usize, path: &str) -> Heard {
         let request = self.nodes.client.get(format!("{}{path}", self.nodes.url(node)));
         self.heard(request.timeout(Duration::from_secs(10))).await
@@ -85,7 +83,7 @@ impl TxnApi {
         if status.is_success() {
             return Heard::Answer(json);
         }
-        assert!(status.as_u16() != 400, "the request was good: {body}");
+        assert!(status.as_u16() != 400, "valid request was rejected: {body}");
         self.nodes.note(json["code"].as_str().unwrap_or("a status without a code"));
         match json["outcome"].as_str() {
             Some("not_applied") => Heard::Refused,
@@ -94,7 +92,7 @@ impl TxnApi {
     }
 }
 
-/// A timestamp in a reply.
+/// Parses a timestamp field of a reply.
 #[must_use]
 pub fn timestamp(field: &Json) -> Option<Timestamp> {
     field.as_str()?.parse().ok().map(Timestamp)

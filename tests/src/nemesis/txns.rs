@@ -1,7 +1,7 @@
-//! Clients that run transactions on the cluster all the time: lists, transfers, and requests that are sent
-//! again under their idempotency key through another node.
+//! Clients that run transactions continuously: list appends, bank transfers, and idempotent
+//! retries through other nodes.
 //!
-//! Lists are replaced by new ones now and then, so that they stay short.
+//! The lists are replaced periodically to keep them short.
 use super::txn_api::{Heard, TxnApi, timestamp};
 use crate::sim::checkers::txn::bank::Balances;
 use crate::sim::checkers::txn::book::{Book, Counts, ListEnd, ListId, Verdict};
@@ -17,19 +17,19 @@ use troupe_actors::env::{Rng, Rngs};
 
 /// Lists in use at a time.
 const LISTS: u32 = 6;
-/// Appends after which the lists are replaced.
+/// Number of appends after which the lists are replaced.
 const GENERATION: u32 = 300;
 const ACCOUNTS: u32 = 8;
-/// What each account holds at first.
+/// Initial balance of each account.
 const EACH: i64 = 1_000;
-/// Clients of a node on lists, and as many on accounts.
+/// Applies to the list and bank workloads separately.
 const CLIENTS_PER_NODE: usize = 2;
-/// Sendings of one request.
+/// Maximum attempts per request.
 const ATTEMPTS: usize = 5;
-/// Longest time for the last look at everything.
+/// Timeout for each final check.
 const LIVENESS: Duration = Duration::from_secs(60);
 
-/// What the clients share.
+/// State shared by the transactional clients.
 pub struct TxnLoad {
     api: TxnApi,
     rngs: Box<dyn Rngs>,
@@ -38,7 +38,7 @@ pub struct TxnLoad {
     is_over: AtomicBool,
 }
 
-/// A key whose first byte spreads a kind of data over all Regions.
+/// Returns a key whose first byte spreads each kind of data over all Regions.
 fn key(kind: &str, number: u32) -> Json {
     let first = u8::try_from(number * 53 % 256).unwrap();
     let name: String = format!("{kind} {number}").bytes().map(|b| format!("{b:02x}")).collect();
@@ -56,12 +56,12 @@ fn text_of(list: &[u64], new: u64) -> String {
 }
 
 fn reads(lists: &[u32], items: &Json) -> Vec<ListStep> {
-    let items = items.as_array().expect("an answer for each key");
+    let items = items.as_array().expect("one item per key");
     lists.iter().zip(items).map(|(list, item)| ListStep::Read(*list, list_of(item))).collect()
 }
 
 impl TxnLoad {
-    /// Clients of nodes that listen at `urls`, with choices from `rngs`.
+    /// Creates a workload for the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>, rngs: Box<dyn Rngs>) -> Arc<Self> {
         Arc::new(Self {
@@ -73,30 +73,27 @@ impl TxnLoad {
         })
     }
 
-    /// How they reach the nodes.
+    /// Returns the HTTP client.
     #[must_use]
     pub fn api(&self) -> &TxnApi {
         &self.api
     }
 
-    /// How many transactions ended how.
+    /// Returns transaction counts by outcome.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.book.lock().unwrap().counts()
     }
 
-    /// Is all that the clients saw as promised?
+    /// Checks the recorded history against the transaction guarantees.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        // A copy: judging takes a while.
+        // Checking is slow, so work on a copy.
         let book = self.book.lock().unwrap().clone();
         book.verdict(i64::from(ACCOUNTS) * EACH)
     }
 
-    /// Opens the accounts, and starts the clients. They end after [`TxnLoad::stop`].
-    ///
-    /// # Errors
-    /// The accounts cannot be opened.
+    /// Opens the accounts and starts the clients, which run until [`TxnLoad::stop`].
     pub async fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, String> {
         let put =
             |number| json!({"put": {"key": key("account", number), "value": EACH.to_string()}});
@@ -117,7 +114,7 @@ impl TxnLoad {
         Ok(lists.chain(bank).collect())
     }
 
-    /// Lets the clients end after what they do.
+    /// Signals the clients to stop after their current transaction.
     pub fn stop(&self) {
         self.is_over.store(true, Ordering::SeqCst);
     }
@@ -169,7 +166,7 @@ impl TxnLoad {
         Some(answer["items"].clone())
     }
 
-    /// Appends to the lists if they are as they were; otherwise reads them.
+    /// Appends to the lists if they are unchanged; otherwise reads them.
     async fn append(
         &self,
         rng: &mut dyn Rng,
@@ -218,7 +215,7 @@ impl TxnLoad {
         } else {
             reads(written, &answer["results"])
         };
-        // A record of the request is a write, too.
+        // Storing the idempotency record also counts as a write.
         let commit_ts = at.filter(|_| wrote || name.is_some());
         book.end(id, Fate::Committed, ListEnd { steps: Some(steps), read_ts: None, commit_ts });
     }
@@ -254,7 +251,7 @@ impl TxnLoad {
         }
     }
 
-    /// All accounts of one moment; answers whether `node` served.
+    /// Reads all accounts from one snapshot. Returns whether the read succeeded.
     async fn count_money(&self, node: usize, patience: Duration) -> bool {
         let keys: Vec<Json> = (0..ACCOUNTS).map(|number| key("account", number)).collect();
         let body = json!({ "keys": keys });
@@ -263,7 +260,7 @@ impl TxnLoad {
         else {
             return false;
         };
-        let items = answer["items"].as_array().expect("an answer for each key");
+        let items = answer["items"].as_array().expect("one item per key");
         let balance = |item: &Json| item["value"].as_str().and_then(|text| text.parse().ok());
         let accounts = items.iter().map(balance).collect();
         let how = format!("{} by node {}", answer["read_ts"], node + 1);
@@ -271,7 +268,7 @@ impl TxnLoad {
         true
     }
 
-    /// Sends a transaction; under a name as often as is needed, through any node.
+    /// Sends a transaction. Given an idempotency key in `name`, retries through random nodes.
     async fn send(&self, rng: &mut dyn Rng, body: &Json, name: Option<&str>) -> Heard {
         let attempts = if name.is_some() { ATTEMPTS } else { 1 };
         let mut known = Heard::Refused;
@@ -314,11 +311,11 @@ impl TxnLoad {
         usize::try_from(rng.between(0, self.api.nodes.count() as u64)).unwrap()
     }
 
-    /// Once no fault is left: every node serves all accounts and lists, no lock stays, and every replica
-    /// is where its leader is.
+    /// Checks, after all faults are healed, that every node serves all accounts and lists, no locks
+    /// remain, and every replica has caught up.
     ///
     /// # Errors
-    /// What is not so in time.
+    /// Returns the first condition that is not met in time.
     pub async fn last_look(&self) -> Result<(), String> {
         let patience = Duration::from_secs(5);
         let last = self.appends.load(Ordering::SeqCst) / GENERATION * LISTS;
@@ -352,7 +349,7 @@ impl TxnLoad {
                 let heard = self.api.get(node, path).await;
                 matches!(heard, Heard::Answer(page) if page["stopped_by"] != "time")
             };
-            until("replicas are level", is_level).await?;
+            until("replicas have caught up", is_level).await?;
         }
         Ok(())
     }
@@ -362,7 +359,7 @@ async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) -> R
     let deadline = Instant::now() + LIVENESS;
     while !is_so().await {
         if Instant::now() > deadline {
-            return Err(format!("not so within {} s: {what}", LIVENESS.as_secs()));
+            return Err(format!("timed out after {} s waiting until {what}", LIVENESS.as_secs()));
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -373,7 +370,7 @@ fn patience(rng: &mut dyn Rng) -> Duration {
     Duration::from_millis(rng.between(1_000, 4_000))
 }
 
-/// `count` different numbers below `high`.
+/// Returns `count` distinct random numbers below `high`.
 fn some(rng: &mut dyn Rng, count: u64, high: u32) -> Vec<u32> {
     let mut rest: Vec<u32> = (0..high).collect();
     let take = |_| rest.swap_remove(usize::try_from(rng.between(0, rest.len() as u64)).unwrap());

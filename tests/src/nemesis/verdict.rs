@@ -1,4 +1,4 @@
-//! The claims about a window of the history, and about the Stores at the end.
+//! Checks on each history window and on the final state of the Stores.
 use super::cluster::Cluster;
 use super::load::Window;
 use super::lost::{fate, is_acknowledged};
@@ -11,22 +11,22 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
 use troupe_types::{RegionId, SYSTEM_REGION, StoreId};
 
-/// What the check of a window came to.
+/// Result of checking a window.
 #[derive(Clone, Debug, Default)]
 pub struct WindowVerdict {
-    /// Keys whose operations have an order that explains them.
+    /// Keys with a linearizable history.
     pub linearizable: u64,
-    /// Keys with too many possibilities. Never counts as passed.
+    /// Keys whose search space was too large. Never counted as passing.
     pub undecided: u64,
     /// Acknowledged writes.
     pub acknowledged: u64,
-    /// Acknowledged writes that are gone.
+    /// Acknowledged writes that were lost.
     pub lost: u64,
     /// Acknowledged writes of large values.
     pub large: u64,
-    /// Most operations on one key.
+    /// Highest number of operations on any key.
     pub busiest: u64,
-    /// What is wrong, for people.
+    /// Descriptions of the violations found.
     pub wrong: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ pub fn check_window(window: &Window) -> WindowVerdict {
         all.lost += fate.lost.len() as u64;
         all.large += records.iter().filter(|record| is_large_write(record)).count() as u64;
         if fate.is_ghost {
-            all.wrong.push(format!("{name} has a value that nobody wrote"));
+            all.wrong.push(format!("{name} has a value that was never written"));
         }
         if let Some(first) = fate.lost.first() {
             let count = fate.lost.len();
@@ -68,10 +68,10 @@ fn is_large_write(record: &Record) -> bool {
     }
 }
 
-/// Opens the Stores of nodes that were stopped, and compares their replicas.
+/// Opens the Stores of a stopped cluster and summarises their replicas.
 ///
 /// # Panics
-/// A Store does not open.
+/// Panics if a Store cannot be opened.
 #[must_use]
 pub fn stored(cluster: &Cluster) -> BTreeMap<RegionId, Vec<Replica>> {
     let open = |node| {
@@ -85,28 +85,29 @@ pub fn stored(cluster: &Cluster) -> BTreeMap<RegionId, Vec<Replica>> {
     replicas(&borrowed)
 }
 
-/// What is wrong with the replicas of `nodes` Stores, when all clients had ended and every replica
-/// had applied their writes before the stop. Leaders that hand over while they stop add empty
-/// entries, and write down locks that they only remembered, so replicas may stand at different ones then;
-/// besides locks their data must be equal all the same. Only the system Region is written by the nodes
-/// themselves: there, equal entries make equal data.
+/// Returns the inconsistencies among the replicas on `nodes` Stores. All client writes must have
+/// been applied everywhere before shutdown.
+///
+/// Leader transfers during shutdown append empty entries and persist in-memory locks, so applied
+/// indexes may differ, but all data other than locks must match. The system Region, which the
+/// nodes write themselves, is compared only at equal indexes.
 #[must_use]
 pub fn check_replicas(all: &BTreeMap<RegionId, Vec<Replica>>, nodes: usize) -> Vec<String> {
     let mut wrong = differences(all);
     for (region, replicas) in all {
         if replicas.len() != nodes {
-            wrong.push(format!("region {region} has not {nodes} replicas but {replicas:?}"));
+            wrong.push(format!("region {region}: expected {nodes} replicas, found {replicas:?}"));
         }
         let is_equal =
             replicas.windows(2).all(|pair| pair[0].without_locks == pair[1].without_locks);
         if *region != SYSTEM_REGION && !is_equal {
-            wrong.push(format!("region {region} holds unequal data: {replicas:?}"));
+            wrong.push(format!("replicas of region {region} have diverged: {replicas:?}"));
         }
     }
     wrong
 }
 
-/// Pairs of replicas that stand at the same entry.
+/// Counts the pairs of replicas with the same applied index.
 #[must_use]
 pub fn level_pairs(all: &BTreeMap<RegionId, Vec<Replica>>) -> usize {
     let pairs = all.values().flat_map(|replicas| {

@@ -1,21 +1,21 @@
-//! Replaces a replica of one large Region under steady writes: what does it cost the writers, and does the
-//! receiving node start again wherever it is killed? `make replace GIB=4`.
+//! Replaces a replica of a large Region under steady writes. Measures the impact on write latency
+//! and checks that the receiver recovers from a kill at any stage. Run with `make replace GIB=4`.
 //!
 //! ```text
-//!   load ──► normal minute ──► PD moves the leader's replica to the fourth node ──► ratio of both p99
+//!   load ──► 60 s baseline ──► PD moves the leader's replica to the fourth node ──► compare p99
 //!                                      │
-//!                                      └─► again and again: the receiver is killed at another moment,
-//!                                          starts, catches up, and all replicas have one checksum
+//!                                      └─► repeat: kill the receiver at a different stage,
+//!                                          restart it, let it catch up, compare checksums
 //! ```
 //! | file | subject |
 //! |---|---|
-//! | [`rows`] | what is stored, and loading it |
+//! | [`rows`] | generating and loading the data |
 //! | [`steady`] | writes at a fixed rate, and their latency |
-//! | [`run`] | a run from founding to report |
-//! | [`report`] | what people and programs read about it |
-//! | [`options`] | the command line of the program `replace` |
+//! | [`run`] | one run, from cluster creation to report |
+//! | [`report`] | text and JSON reports |
+//! | [`options`] | the `replace` command line |
 //!
-//! The nodes, and the moments of an installation, are those of [`crate::nemesis`].
+//! Reuses the cluster and snapshot fault injection from [`crate::nemesis`].
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod options;
 pub mod report;

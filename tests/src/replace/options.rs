@@ -1,4 +1,4 @@
-//! The command line of the program `replace`.
+//! The `replace` command line.
 use super::run::{RunOptions, run};
 use crate::nemesis::cluster::built_troupe;
 use clap::Parser;
@@ -6,42 +6,43 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Starts four nodes, fills one Region, replaces one of its replicas under steady writes, and kills the
-/// receiving node at several moments of it.
+/// Start four nodes, fill one Region, replace a replica under steady writes, and kill the
+/// receiving node at several stages of the transfer.
 #[derive(Debug, Parser)]
 #[command(name = "replace")]
 pub struct Options {
-    /// Size of the Region.
+    /// Region size in GiB.
     #[arg(long, default_value_t = 0.1)]
     gib: f64,
-    /// Writes a second, of 4 KiB each.
+    /// Writes per second, 4 KiB each.
     #[arg(long, default_value_t = 200)]
     rate: u32,
-    /// How long to measure normal writes [default: 60, below 1 GiB 10]
+    /// Duration of the baseline measurement [default: 60, or 10 below 1 GiB]
     #[arg(long, value_name = "SECONDS")]
     normal: Option<u64>,
-    /// How often to kill the receiving node, each time at another moment.
+    /// Number of times to kill the receiving node, each at a different stage.
     #[arg(long, default_value_t = 6)]
     kills: usize,
-    /// Setting of all nodes besides the fast clock, e.g. `snapshot.rate-per-second=50MiB`.
+    /// Override a setting of the fast clock profile on all nodes, e.g.
+    /// `snapshot.rate-per-second=50MiB`.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
-    /// Where the fourth node keeps its data. On a disk of its own, or in memory (/dev/shm), it does not slow
-    /// down the disk of the others, as in a real cluster.
+    /// Data directory for the fourth node. Use a separate disk or /dev/shm so that, as in a real
+    /// cluster, it does not compete with the other nodes for I/O.
     #[arg(long, value_name = "DIR")]
     fourth: Option<PathBuf>,
-    /// Where to write the results as JSON.
+    /// Write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Program of a node; without it, the one beside this program.
+    /// Path to the node binary. Defaults to the `troupe` next to this executable.
     #[arg(long, value_name = "PROGRAM")]
     troupe: Option<PathBuf>,
-    /// Keep data and logs even when nothing was wrong.
+    /// Keep data and logs even if the run passes.
     #[arg(long)]
     keep: bool,
 }
 
-/// Runs what the command line asks for. Status 0: passed; 1: a promise was broken.
+/// Runs the replacement test. Exits with 0 if it passes and 1 on a violation.
 #[must_use]
 pub fn main() -> ExitCode {
     let options = Options::parse();
@@ -54,7 +55,7 @@ pub fn main() -> ExitCode {
         kills: options.kills,
         settings: options.settings,
         troupe: options.troupe.unwrap_or_else(built_troupe),
-        // Named after the folder of the others.
+        // Reuse the name of the run's temporary directory.
         fourth: options.fourth.map(|disk| disk.join(folder.file_name().expect("it has a name"))),
         folder,
     };
@@ -74,7 +75,7 @@ pub fn main() -> ExitCode {
     if options.keep {
         println!("kept {}", report.folder.display());
     } else {
-        // Nobody needs them; whatever cannot be removed stays in the temporary folder.
+        // Best effort: any leftovers are in the temporary directory.
         let _ = std::fs::remove_dir_all(&report.folder);
         let _ = fourth.map(std::fs::remove_dir_all);
     }

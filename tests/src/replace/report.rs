@@ -1,4 +1,4 @@
-//! What people and programs read about a replacement.
+//! Text and JSON reports for a replacement run.
 use super::steady::Latency;
 use crate::nemesis::moment::Moment;
 use serde_json::{Value as Json, json};
@@ -6,70 +6,66 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The p99 of writes may grow by this factor while a replica is replaced.
+/// Limit on p99 write latency during a replacement, as a multiple of the baseline.
 pub const ALLOWED: f64 = 2.0;
-/// Regions smaller than that are replaced too quickly to judge it.
+/// Smaller Regions are replaced too quickly for a meaningful latency check.
 pub const JUDGED_FROM_GIB: f64 = 1.0;
 
-/// A part of the run, and the writes in it.
+/// A phase of the run and its write latency.
 #[derive(Clone, Copy, Debug)]
 pub struct Part {
-    /// Name, as printed.
     pub name: &'static str,
-    /// How long it took.
     pub took: Duration,
-    /// Writes that were due in it.
+    /// Covers the writes scheduled during this phase.
     pub latency: Latency,
 }
 
-/// What came of a node that was killed while it got a snapshot.
+/// Recovery times of a node that was killed while receiving a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Killed {
-    /// When it was killed.
     pub moment: Moment,
-    /// From the start of the process until it answered.
+    /// Time from restart until the node responded.
     pub started: Duration,
-    /// From the start of the process until its replica voted and had caught up.
+    /// Time from restart until its replica was a voter and had caught up.
     pub caught_up: Duration,
 }
 
-/// What a run came to.
+/// Results of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Size of the Region.
     pub gib: f64,
     /// How long loading took.
     pub load: Duration,
-    /// Writes while nothing else happened.
+    /// The baseline phase.
     pub normal: Option<Part>,
-    /// Making, sending and installing the snapshot; together, and each.
+    /// Generating, sending and installing the snapshot: first the total, then each phase.
     pub replacement: Vec<Part>,
-    /// Nodes that were killed and came back.
     pub killed: Vec<Killed>,
-    /// Errors that writers met, by code.
+    /// Write error counts, by code.
     pub errors: Vec<String>,
-    /// Data, configuration and logs of the nodes.
+    /// Directory with the nodes' data, configuration and logs.
     pub folder: PathBuf,
-    /// What was wrong; empty = nothing.
+    /// Violations found.
     pub wrong: Vec<String>,
 }
 
 impl Report {
-    /// How many times the normal p99 was reached during the replacement.
+    /// Returns the p99 latency during the replacement divided by the baseline p99.
     #[must_use]
     pub fn ratio(&self) -> Option<f64> {
         let (normal, replacement) = (self.normal?, self.replacement.first()?);
         Some(replacement.latency.p99.as_secs_f64() / normal.latency.p99.as_secs_f64().max(1e-9))
     }
 
-    /// Did everything hold that can be judged?
+    /// Returns whether all applicable checks passed.
     #[must_use]
     pub fn has_passed(&self) -> bool {
         let is_slow = self.gib >= JUDGED_FROM_GIB && self.ratio().is_none_or(|it| it >= ALLOWED);
         self.wrong.is_empty() && !is_slow
     }
 
-    /// For programs.
+    /// Returns the report as JSON.
     #[must_use]
     pub fn json(&self) -> Json {
         let part = |part: &Part| {
@@ -114,7 +110,7 @@ fn millis(time: Duration) -> f64 {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let load = self.load.as_secs();
-        writeln!(f, "\n{} GiB in one Region, loaded in {load} s; writes meanwhile:\n", self.gib)?;
+        writeln!(f, "\n{} GiB in one Region, loaded in {load} s; write latency:\n", self.gib)?;
         writeln!(
             f,
             "{:<26}{:>8}{:>8}{:>8}{:>12}{:>12}{:>12}",
@@ -127,9 +123,9 @@ impl fmt::Display for Report {
             writeln!(f, "{name:<26}{took:>8.1}{writes:>8}{failed:>8}{p50:>12}{p99:>12}{max:>12}")?;
         }
         if let Some(ratio) = self.ratio() {
-            write!(f, "\np99 was {ratio:.2} times its normal value; allowed: less than {ALLOWED}")?;
+            write!(f, "\np99 was {ratio:.2} times the baseline; must be below {ALLOWED}")?;
             let is_judged = self.gib >= JUDGED_FROM_GIB;
-            writeln!(f, "{}", if is_judged { "" } else { " (not judged below 1 GiB)" })?;
+            writeln!(f, "{}", if is_judged { "" } else { " (not enforced below 1 GiB)" })?;
         }
         if !self.killed.is_empty() {
             writeln!(f, "\n{:<38}{:>14}{:>14}", "receiver killed", "started", "caught up")?;
@@ -139,9 +135,9 @@ impl fmt::Display for Report {
             let (started, caught_up) = (started.as_millis(), caught_up.as_millis());
             writeln!(f, "{moment:<38}{started:>11} ms{caught_up:>11} ms")?;
         }
-        writeln!(f, "\nerrors met by writers: {}", self.errors.join(", "))?;
+        writeln!(f, "\nwrite errors: {}", self.errors.join(", "))?;
         for wrong in &self.wrong {
-            writeln!(f, "WRONG: {wrong}")?;
+            writeln!(f, "VIOLATION: {wrong}")?;
         }
         if self.has_passed() {
             write!(f, "passed")

@@ -1,4 +1,4 @@
-//! Rows that do not compress, and loading many of them.
+//! Generates and bulk-loads incompressible rows.
 use crate::nemesis::nodes::{Nodes, Sent};
 use crate::nemesis::text::fill;
 use futures::future::join_all;
@@ -6,32 +6,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of a value.
+/// Size of each value.
 pub const VALUE_BYTES: usize = 4 << 10;
-/// Rows of one request.
+/// Rows per request.
 const BATCH: u64 = 256;
-/// Requests at the same time.
+/// Number of concurrent requests.
 const WRITERS: usize = 8;
-/// A request that was refused is sent again after this time …
+/// Backoff before retrying a failed request.
 const PAUSE: Duration = Duration::from_millis(50);
-/// … for so long.
+/// How long to keep retrying.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The key of a row.
+/// Returns the key of a row.
 #[must_use]
 pub fn key(row: u64) -> String {
     format!("row-{row:010}")
 }
 
-/// Appends a value that follows from `seed`.
+/// Appends a value derived from `seed`.
 pub fn append_value(text: &mut String, seed: u64) {
     fill(text, seed, VALUE_BYTES);
 }
 
-/// Writes rows `0..count` through `node`, in the order of their keys, so that RocksDB has little to compact.
+/// Writes rows `0..count` through `node`, in key order to minimise RocksDB compaction.
 ///
 /// # Errors
-/// Requests were refused for too long.
+/// Fails if a request keeps failing until the timeout.
 pub async fn load(nodes: &Nodes, node: usize, count: u64) -> Result<(), String> {
     let next = AtomicU64::new(0);
     let writer = || async {
@@ -62,10 +62,10 @@ async fn put(nodes: &Nodes, node: usize, rows: std::ops::Range<u64>) -> Result<(
         let why = match nodes.send(request.body(body.clone())).await {
             Sent::Answer(status, _) if status.as_u16() == 200 => return Ok(()),
             Sent::Answer(_, body) => body,
-            Sent::Broken | Sent::NotSent => "no answer".to_owned(),
+            Sent::Broken | Sent::NotSent => "no response".to_owned(),
         };
         if Instant::now() > deadline {
-            return Err(format!("rows are not taken: {why}"));
+            return Err(format!("cannot load rows: {why}"));
         }
         tokio::time::sleep(PAUSE).await;
     }

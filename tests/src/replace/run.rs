@@ -1,4 +1,4 @@
-//! A run from founding to report.
+//! One run, from cluster creation to report.
 use super::report::{Killed, Part, Report};
 use super::rows::{VALUE_BYTES, key, load};
 use super::steady::{Latency, Steady};
@@ -15,35 +15,35 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupe_config::{ByteSize, Layers};
 
-/// One more than a Region has replicas.
+/// One more than the replication factor.
 const NODES: usize = 4;
-/// Size of a snapshot's files, roughly.
+/// Approximate size of each snapshot file.
 const FILE_BYTES: u64 = 100 << 20;
-/// Parts of the Region that are summed by one request each.
+/// Bytes covered by each checksum request.
 const SUMMED_BYTES: u64 = 128 << 20;
-/// What a node logs when it has a whole snapshot and installs it.
-const INSTALLS: &str = "a snapshot takes the place of the old data";
-/// Time for a step of the run, and as much again for each GiB.
+/// Logged by a node when it starts installing a fully received snapshot.
+const INSTALLS: &str = "replacing the old data with a snapshot";
+/// Base timeout per step. The same amount is added for each GiB.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Size, load and kills of a run.
+/// Parameters of a run.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// Size of the Region.
     pub gib: f64,
-    /// Writes a second.
+    /// Writes per second.
     pub rate: u32,
-    /// How long to measure normal writes.
+    /// Duration of the baseline measurement.
     pub normal: Duration,
-    /// How often to kill the receiving node.
+    /// Number of times to kill the receiving node.
     pub kills: usize,
     /// `section.key=value` for all nodes.
     pub settings: Vec<String>,
-    /// Where the fourth node keeps its data, if not beside the others.
+    /// Separate data directory for the fourth node.
     pub fourth: Option<PathBuf>,
-    /// Program of a node.
+    /// Path to the node binary.
     pub troupe: PathBuf,
-    /// Where data, configuration and logs go. Must be empty.
+    /// Directory for data, configuration and logs. Must be empty.
     pub folder: PathBuf,
 }
 
@@ -57,7 +57,7 @@ struct Run {
     report: Report,
 }
 
-/// Moments at which the receiver is killed, of a snapshot of `bytes`.
+/// Returns the points at which to kill the receiver of a snapshot of size `bytes`.
 fn moments(bytes: u64) -> [Moment; 6] {
     let files = u32::try_from(bytes / FILE_BYTES).unwrap();
     [
@@ -70,7 +70,7 @@ fn moments(bytes: u64) -> [Moment; 6] {
     ]
 }
 
-/// Loads, measures, replaces, kills and compares, as far as it goes well.
+/// Runs all phases (load, baseline, replacement, kills, comparison), stopping at the first failure.
 pub async fn run(options: RunOptions) -> Report {
     let mut plan = Plan::new(options.troupe.clone(), options.folder.clone(), NODES, 1);
     plan.has_proxies = false;
@@ -80,17 +80,17 @@ pub async fn run(options: RunOptions) -> Report {
     layers.profile("replace", &plan.config);
     for setting in &options.settings {
         let (key, value) = setting.split_once('=').expect("a setting is KEY=VALUE");
-        layers.flag("--set", key, value).expect("a setting of a node");
+        layers.flag("--set", key, value).expect("valid node setting");
     }
-    plan.config = layers.load().expect("the settings fit together").config;
+    plan.config = layers.load().expect("settings are consistent").config;
     if let Some(data) = &options.fourth {
         let node = options.folder.join(format!("node-{NODES}"));
-        std::fs::create_dir_all(data).expect("a folder for the fourth node");
-        std::fs::create_dir_all(&node).expect("a node's folder");
-        std::os::unix::fs::symlink(data, node.join("data")).expect("a link to it");
+        std::fs::create_dir_all(data).expect("create the fourth node's data directory");
+        std::fs::create_dir_all(&node).expect("create node directory");
+        std::os::unix::fs::symlink(data, node.join("data")).expect("link data directory");
     }
     let cluster = Cluster::found(plan).await;
-    println!("four nodes serve in {}", options.folder.display());
+    println!("started four nodes in {}", options.folder.display());
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "some GiB")]
     let rows = (options.gib * f64::from(1 << 30)) as u64 / VALUE_BYTES as u64;
     let steady = Steady::new(cluster.urls(), rows, options.rate);
@@ -112,7 +112,7 @@ pub async fn run(options: RunOptions) -> Report {
 impl Run {
     async fn everything(&mut self) -> Result<(), String> {
         let id = region_of(&self.steady.nodes, self.steady.gateway(), key(0).as_bytes()).await;
-        self.region = id.ok_or("nobody knows the Region")?;
+        self.region = id.ok_or("cannot find the Region")?;
         let leader = self.shape().await?.leader.unwrap_or_default();
         let started = Instant::now();
         load(&self.steady.nodes, leader, self.rows).await?;
@@ -138,7 +138,7 @@ impl Run {
         Ok(())
     }
 
-    /// Time for a step that depends on the size of the Region.
+    /// Returns the step timeout, scaled by Region size.
     fn patience(&self) -> Duration {
         PATIENCE + PATIENCE.mul_f64(self.options.gib)
     }
@@ -157,7 +157,7 @@ impl Run {
         }
     }
 
-    /// Writes that were due in `time`, once all of them are over.
+    /// Waits for the writes scheduled during `time` and summarises their latency.
     async fn part(&self, name: &'static str, time: &Range<Instant>) -> Part {
         self.steady.settle(time.end).await;
         let part = Part { name, took: time.end - time.start, latency: self.steady.latency(time) };
@@ -166,14 +166,14 @@ impl Run {
         part
     }
 
-    /// Waits until no engine has anything to compact, so that the normal time is one.
+    /// Waits for all pending compactions so that they do not skew the baseline.
     async fn until_compacted(&self) -> Result<(), String> {
         let deadline = Instant::now() + self.patience();
         for node in 0..NODES {
             while self.figure(node, r#"property="pending_compaction_bytes""#).await != Some(0.0) {
                 if Instant::now() > deadline {
                     return Err(format!(
-                        "node {} does not come to the end of compacting",
+                        "timed out waiting for node {} to finish compacting",
                         node + 1
                     ));
                 }
@@ -183,7 +183,7 @@ impl Run {
         Ok(())
     }
 
-    /// The figure of `/metrics` whose line contains `label`.
+    /// Returns the value of the `/metrics` line that contains `label`.
     async fn figure(&self, node: usize, label: &str) -> Option<f64> {
         let nodes = &self.steady.nodes;
         let request = nodes.client.get(format!("{}/metrics", nodes.url(node)));
@@ -192,7 +192,7 @@ impl Run {
         line.rsplit(' ').next()?.parse().ok()
     }
 
-    /// Asks PD to move a replica, if it does not do so already.
+    /// Asks PD to move a replica, unless an operator is already running.
     async fn order_move(&self, (from, to): (usize, usize)) {
         let (nodes, gateway) = (&self.steady.nodes, self.steady.gateway());
         let under_way = get(nodes, gateway, &format!("/v1/operators?region={}", self.region)).await;
@@ -204,12 +204,12 @@ impl Run {
         let url = format!("{}/v1/regions/{}/move-peer", nodes.url(gateway), self.region);
         let body = json!({ "from": from + 1, "to": to + 1 }).to_string();
         let request = nodes.client.post(url).header("Content-Type", "application/json");
-        // Refused while PD does not know the Region's leader: asked again.
+        // PD rejects the request until it knows the Region's leader. The caller retries.
         let _ = nodes.send(request.body(body)).await;
     }
 
-    /// Waits until a replica has moved. PD forgets its operators when it changes its leader: then it is asked
-    /// again.
+    /// Waits until a replica has moved. Repeats the request as needed, because PD loses its
+    /// operators on a leader change.
     async fn until_moved(&self, (from, to): (usize, usize)) -> Result<(), String> {
         let deadline = Instant::now() + self.patience();
         loop {
@@ -219,22 +219,26 @@ impl Run {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(format!("no move from node {} to {}: {now:?}", from + 1, to + 1));
+                return Err(format!(
+                    "move from node {} to {} timed out: {now:?}",
+                    from + 1,
+                    to + 1
+                ));
             }
             self.order_move((from, to)).await;
             tokio::time::sleep(10 * POLL).await;
         }
     }
 
-    /// Replaces the leader's replica by one on the fourth node, and measures the steps of it.
+    /// Moves the leader's replica to the fourth node and measures each phase.
     async fn replace(&mut self) -> Result<(), String> {
         let shape = self.shape().await?;
         let (from, to) = (shape.leader.unwrap_or_default(), shape.absent()?);
-        println!("the replica of node {} moves to node {}", from + 1, to + 1);
+        println!("moving the replica from node {} to node {}", from + 1, to + 1);
         let (log, begun) = (self.cluster.log_bytes(to), Instant::now());
         self.order_move((from, to)).await;
         let is_made = || self.cluster.incoming(to).is_some();
-        let made = self.until("the snapshot to be made", is_made).await?;
+        let made = self.until("the snapshot to be generated", is_made).await?;
         let is_sent = || self.cluster.logged(to, INSTALLS, log) > 0;
         let sent = self.until("the snapshot to be sent", is_sent).await?;
         let is_installed = || self.cluster.incoming(to).is_none();
@@ -265,7 +269,7 @@ impl Run {
         Ok(Instant::now())
     }
 
-    /// Moves a follower's replica, kills the node that receives it at `moment`, and starts it again.
+    /// Moves a follower's replica, kills the receiving node at `moment`, and restarts it.
     async fn kill(&mut self, moment: Moment) -> Result<Killed, String> {
         let (patience, shape) = (self.patience(), self.shape().await?);
         let to = shape.absent()?;
@@ -288,12 +292,12 @@ impl Run {
         Ok(killed)
     }
 
-    /// Stops the writes for a moment, and compares the sums that each node makes of its own replica.
+    /// Pauses writes and compares the checksums of each node's local replica.
     async fn compare(&self) -> Result<(), String> {
         self.steady.pause().await;
         let replicas = self.shape().await?.replicas;
         if replicas.len() != 3 || replicas.iter().any(|(_, votes)| !votes) {
-            return Err(format!("there are not three voters: {replicas:?}"));
+            return Err(format!("expected three voters, found {replicas:?}"));
         }
         let mut sums = BTreeSet::new();
         for (node, _) in &replicas {
@@ -307,7 +311,7 @@ impl Run {
         }
     }
 
-    /// Rows and checksum of the replica of `node`.
+    /// Returns the row count and checksum of the replica on `node`.
     async fn sum(&self, node: usize) -> Result<(u64, u64), String> {
         let label = format!("troupe_reads_total{{store=\"{}\"}}", node + 1);
         let before = self.figure(node, &label).await;
@@ -322,7 +326,7 @@ impl Run {
         if read_here.is_some_and(|reads| reads >= parts) {
             Ok((rows, sum))
         } else {
-            Err(format!("node {} does not read at its own replica", node + 1))
+            Err(format!("node {} did not read from its local replica", node + 1))
         }
     }
 
@@ -333,7 +337,7 @@ impl Run {
         let body = json!({ "start": key(rows.start), "end": key(rows.end) }).to_string();
         let request = nodes.client.post(&url).header("Content-Type", "application/json");
         let Sent::Answer(_, text) = nodes.send(request.body(body)).await else {
-            return Err(format!("node {} does not answer", node + 1));
+            return Err(format!("node {} did not respond", node + 1));
         };
         let answer: Json = serde_json::from_str(&text).unwrap_or_default();
         let sum = answer["checksum"].as_str().and_then(|sum| u64::from_str_radix(sum, 16).ok());
@@ -342,7 +346,7 @@ impl Run {
 }
 
 impl Shape {
-    /// The node without a replica.
+    /// Returns the node that has no replica.
     fn absent(&self) -> Result<usize, String> {
         let has = |node: &usize| self.replicas.iter().any(|(other, _)| other == node);
         (0..NODES).find(|node| !has(node)).ok_or("every node has a replica".to_owned())

@@ -1,5 +1,5 @@
-//! Writes at a fixed rate, whatever the cluster does (an open loop). The latency of a write counts from the
-//! moment at which it was due, so that a pause of the cluster is charged for every write that it delays.
+//! An open-loop write load at a fixed rate. Latency is measured from each write's scheduled time,
+//! so a stall counts against every write it delays.
 use super::rows::{append_value, key};
 use crate::nemesis::cluster::POLL;
 use crate::nemesis::nodes::{Nodes, Sent};
@@ -10,9 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest time for a write.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Steps through all rows in a scattered order: a prime.
+/// A prime stride, which visits all rows in scattered order.
 const STRIDE: u64 = 7_368_787;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,39 +21,33 @@ struct Sample {
     is_done: bool,
 }
 
-/// Latencies of the writes that were due in some time.
+/// Latency statistics for the writes scheduled in an interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Latency {
-    /// Number of writes.
     pub writes: usize,
-    /// How many of them failed.
     pub failed: usize,
-    /// Half of all took at most this.
     pub p50: Duration,
-    /// 99 % took at most this.
     pub p99: Duration,
-    /// Longest latency.
     pub max: Duration,
 }
 
 /// A steady load of writes.
 pub struct Steady {
-    /// How the nodes are reached.
     pub nodes: Nodes,
     rows: u64,
     interval: Duration,
-    /// The node that no write goes through.
+    /// The node to exclude as a gateway.
     avoided: AtomicUsize,
     is_paused: AtomicBool,
     is_over: AtomicBool,
     written: AtomicU64,
-    /// When the writes were due that are under way.
+    /// Scheduled times of the writes in flight.
     waiting: Mutex<BTreeSet<Instant>>,
     samples: Mutex<Vec<Sample>>,
 }
 
 impl Steady {
-    /// So many writes a second to `rows` rows, through all nodes that listen at `urls` but one.
+    /// Creates a load of `rate` writes per second over `rows` rows, through the nodes at `urls`.
     #[must_use]
     pub fn new(urls: Vec<String>, rows: u64, rate: u32) -> Arc<Self> {
         Arc::new(Self {
@@ -70,12 +63,12 @@ impl Steady {
         })
     }
 
-    /// No write goes through `node` from here on.
+    /// Stops sending writes through `node`.
     pub fn avoid(&self, node: usize) {
         self.avoided.store(node, Ordering::SeqCst);
     }
 
-    /// A node that is not avoided.
+    /// Returns a node other than the avoided one.
     #[must_use]
     pub fn gateway(&self) -> usize {
         usize::from(self.avoided.load(Ordering::SeqCst) == 0)
@@ -94,18 +87,18 @@ impl Steady {
         }
     }
 
-    /// Ends the writes.
+    /// Stops issuing writes.
     pub fn stop(&self) {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
-    /// Makes a pause, and waits until no write is under way.
+    /// Pauses the load and waits for in-flight writes.
     pub async fn pause(&self) {
         self.is_paused.store(true, Ordering::SeqCst);
         self.settle(Instant::now()).await;
     }
 
-    /// Ends the pause.
+    /// Resumes the load.
     pub fn resume(&self) {
         self.is_paused.store(false, Ordering::SeqCst);
     }
@@ -132,14 +125,14 @@ impl Steady {
         self.waiting.lock().unwrap().remove(&due);
     }
 
-    /// Waits until every write is over that was due before `end`.
+    /// Waits for all writes scheduled before `end` to finish.
     pub async fn settle(&self, end: Instant) {
         while self.waiting.lock().unwrap().first().is_some_and(|due| *due < end) {
             tokio::time::sleep(POLL).await;
         }
     }
 
-    /// Latencies of the writes that were due in `time` and are over.
+    /// Returns statistics for the finished writes that were scheduled during `time`.
     #[must_use]
     pub fn latency(&self, time: &Range<Instant>) -> Latency {
         let samples = self.samples.lock().unwrap();

@@ -1,8 +1,8 @@
-//! Many seeds: handed to child processes, one a core, with a progress line and a summary.
+//! Runs many seeds in child processes, one per CPU core, with a progress line and a summary.
 //!
-//! A child is this test binary again, with `SIM_CHILD` set. It reads seeds from its standard input and
-//! writes one line of JSON for each. With two runs a seed, two different children run it, and must see
-//! the same events.
+//! Each child is this test binary with `SIM_CHILD` set. It reads seeds from stdin and writes one
+//! JSON line per seed. With two runs per seed, two different children run the seed and must
+//! produce identical events.
 use super::run::{Report, RunOptions, Violation, quiet_panics, run_or_say};
 use super::summary::Summary;
 use serde_json::{Value, json};
@@ -12,37 +12,37 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// Longest real time of one seed; more is a world that stands still.
+/// Real-time limit per seed, after which the simulation is considered hung.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// What a line of a child begins with, so that the test harness' own lines are no results.
+/// Prefix that distinguishes a child's results from test harness output.
 const MARK: &str = "SIM ";
 
-/// What to run.
+/// Parameters for a multi-seed run.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The first seed.
     pub first: u64,
-    /// How many.
+    /// Number of seeds.
     pub seeds: u64,
-    /// How often each: once, or twice in different processes.
+    /// Runs per seed: 1, or 2 in different processes.
     pub runs: u64,
-    /// Child processes.
+    /// Number of child processes.
     pub jobs: u64,
-    /// End after the first violation.
+    /// Whether to stop at the first violation.
     pub stops_early: bool,
     /// Name of the test that calls [`serve`] when it is a child.
     pub test: &'static str,
 }
 
-/// What came of a seed, told by worker threads.
+/// A seed and its result, as reported by a worker thread.
 type Told = (u64, Result<Value, String>);
 
-/// Serves as a child: runs each seed that comes in.
+/// Runs each seed read from stdin. This is the entry point of a child process.
 pub fn serve() {
     quiet_panics();
     for line in std::io::stdin().lines() {
         let seed: u64 = line.expect("the parent writes").trim().parse().expect("a seed");
-        // A thread of its own: nothing of one world is left for the next.
+        // Use a fresh thread so that no state leaks between worlds.
         let world = std::thread::spawn(move || run_or_say(RunOptions::of_seed(seed)));
         let result = match world.join() {
             Ok(Ok(report)) => to_json(&report),
@@ -90,8 +90,8 @@ impl Worker {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the test runs again");
-        let output = BufReader::new(child.stdout.take().expect("its output is piped"));
+            .expect("spawn test binary");
+        let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (tell, lines) = channel();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
@@ -104,16 +104,16 @@ impl Worker {
     }
 
     fn run(&mut self, seed: u64) -> Result<Value, String> {
-        let input = self.child.stdin.as_mut().expect("its input is piped");
+        let input = self.child.stdin.as_mut().expect("stdin is piped");
         let asked = writeln!(input, "{seed}");
         let told = asked.map_err(|_| RecvTimeoutError::Disconnected);
         let line = told.and_then(|()| self.lines.recv_timeout(PATIENCE));
         let line = line.map_err(|error| match error {
             RecvTimeoutError::Timeout => {
-                format!("VIOLATION in seed {seed}: no end after {PATIENCE:?} of real time")
+                format!("VIOLATION in seed {seed}: timed out after {PATIENCE:?} of real time")
             }
             RecvTimeoutError::Disconnected => {
-                format!("VIOLATION in seed {seed}: the process of the simulator died")
+                format!("VIOLATION in seed {seed}: the simulator process died")
             }
         })?;
         let result: Value = serde_json::from_str(&line).expect("a child writes JSON");
@@ -130,7 +130,7 @@ impl Worker {
     }
 }
 
-/// Runs `seeds` in one child after the other: a new one where the last one died or stood still.
+/// Runs `seeds` sequentially in a child, replacing the child after any failure.
 fn work(test: &str, seeds: &[u64], tell: &Sender<Told>) {
     let mut worker = Worker::start(test);
     for seed in seeds {
@@ -147,16 +147,16 @@ fn work(test: &str, seeds: &[u64], tell: &Sender<Told>) {
 }
 
 impl Campaign {
-    /// Seeds of worker number `worker`: each seed goes to `runs` workers that follow each other.
+    /// Returns the seeds for `worker`. Each seed is assigned to `runs` consecutive workers.
     fn share(&self, worker: u64) -> Vec<u64> {
         let is_mine = |seed: &u64| (0..self.runs).any(|run| (seed + run) % self.jobs == worker);
         (self.first..self.first + self.seeds).filter(is_mine).collect()
     }
 
-    /// Runs all seeds; prints progress, each violation as it comes, and the summary.
+    /// Runs all seeds, printing progress and violations as they occur. Returns the summary.
     #[must_use]
     pub fn run(&self) -> Summary {
-        assert!(self.jobs >= self.runs, "each run of a seed is in a process of its own");
+        assert!(self.jobs >= self.runs, "each run of a seed needs its own process");
         let began = now();
         let mut summary = Summary::default();
         let mut progress = Progress::new(self.seeds * self.runs, began);
@@ -168,7 +168,7 @@ impl Campaign {
                 scope.spawn(move || work(self.test, &seeds, &tell));
             }
             drop(tell);
-            // Moved in: workers end when nobody listens any more.
+            // Move the receiver into this scope: dropping it stops the workers.
             let told = told;
             for (seed, result) in &told {
                 let violation = match result {
@@ -190,12 +190,12 @@ impl Campaign {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "how long a campaign takes is real time")]
+#[expect(clippy::disallowed_methods, reason = "campaign duration is measured in real time")]
 fn now() -> Instant {
     Instant::now()
 }
 
-/// The line that says how far a campaign is.
+/// A campaign's progress line.
 struct Progress {
     all: u64,
     done: u64,
@@ -222,7 +222,7 @@ impl Progress {
         let left = (self.all - self.done) as f64 / rate;
         let (start, end) = if self.is_terminal { ("\r", "   ") } else { ("", "\n") };
         eprint!(
-            "{start}sim: {} of {} runs, {rate:.1} a second, {left:.0} s to go, {violations} \
+            "{start}sim: {} of {} runs, {rate:.1} per second, {left:.0} s to go, {violations} \
              violations{end}",
             self.done, self.all
         );

@@ -1,5 +1,5 @@
-//! Clients of a simulated cluster: the workload through the service layer of any node, and a clerk who
-//! draws timestamps.
+//! Simulated clients. They run the workload through each node's service layer, while a *clerk*
+//! requests timestamps.
 use super::checkers::order::Given;
 use super::faults::pick;
 use super::net::millis;
@@ -17,7 +17,7 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::Consistency;
 use troupe_types::{Class, NodeId, Timestamp};
 
-/// What the clients of a world share.
+/// State shared by a world's clients.
 pub struct Clients {
     world: Rc<World>,
     history: RefCell<History>,
@@ -26,15 +26,15 @@ pub struct Clients {
     is_over: Cell<bool>,
 }
 
-/// Keys that the clients of a world use.
+/// Number of keys used by regular clients.
 pub const KEYS: u32 = 8;
 
-/// Keys of the crowd, all of one Region.
+/// Number of keys used by the crowd, all in one Region.
 const CROWDED_KEYS: u32 = 6;
-/// The first client of the crowd.
+/// First client number in the crowd.
 const CROWD: u32 = 100;
 
-/// Key number `number` of the crowd.
+/// Maps a crowd key index to a world key number.
 #[must_use]
 pub fn crowded_key(number: u32) -> u32 {
     KEYS + number * REGIONS
@@ -43,11 +43,11 @@ pub fn crowded_key(number: u32) -> u32 {
 /// How a client behaves.
 #[derive(Clone, Copy)]
 struct Habits {
-    /// Maps the keys of its generator to those of the world.
+    /// Maps generator keys to world keys.
     key: fn(u32) -> u32,
-    /// Shortest and longest pause between two operations.
+    /// Range of delays between operations.
     pause_ms: (u64, u64),
-    /// How long it waits for an answer.
+    /// Range of request timeouts.
     patience_ms: (u64, u64),
     /// Follows [`World::rushed`].
     rushes: bool,
@@ -59,7 +59,7 @@ impl Default for Habits {
     }
 }
 
-/// Zeros in front make a value longer.
+/// Encodes `value`, zero-padded to `length`.
 fn to_bytes(value: u64, length: usize) -> Bytes {
     Bytes::from(format!("{value:0>length$}"))
 }
@@ -91,8 +91,8 @@ impl Clients {
         clients
     }
 
-    /// Starts `count` more clients that all write to a few keys of one Region, [`crowded_key`], and
-    /// soon lose their patience: a leader without a majority collects many entries from them.
+    /// Starts a *crowd* of `count` clients that write to a few keys of one Region ([`crowded_key`])
+    /// with short timeouts. A leader without a quorum accumulates many entries from them.
     pub fn start_crowd(self: &Rc<Self>, count: u32) {
         for number in CROWD..CROWD + count {
             let rng = self.world.rngs.rng(&format!("client {number}"));
@@ -107,12 +107,12 @@ impl Clients {
         }
     }
 
-    /// Lets the clients end after what they do now. Whatever comes later has no outcome.
+    /// Signals the clients to stop after their current operation.
     pub fn stop(&self) {
         self.is_over.set(true);
     }
 
-    /// What they saw so far.
+    /// Returns all operations recorded so far.
     #[must_use]
     pub fn records(&self) -> Vec<Record> {
         self.history.borrow().records().to_vec()
@@ -124,13 +124,13 @@ impl Clients {
         self.history.borrow().counts()
     }
 
-    /// The same without the crowd, which fails as a whole while its one Region is out of service.
+    /// Returns the counts without the crowd, whose requests all fail while its Region is down.
     #[must_use]
     pub fn counts_without_crowd(&self) -> (usize, usize, usize) {
         self.history.borrow().counts_of(|record| record.key < KEYS)
     }
 
-    /// Timestamps drawn so far.
+    /// Returns the timestamps allocated so far.
     #[must_use]
     pub fn given(&self) -> Vec<Given> {
         self.given.borrow().clone()
@@ -158,7 +158,7 @@ impl Clients {
         }
     }
 
-    /// One operation through `node`, noted in the history.
+    /// Sends one operation to `node` and records it in the history.
     pub async fn ask(
         &self,
         client: u32,
@@ -176,7 +176,7 @@ impl Clients {
             biased;
             () = crashed => Outcome::Unknown,
             outcome = gate.gated(perform(&service, (key, length), op, &options)) => outcome,
-            // Of a node that is held, or whose clock is slow.
+            // A paused node, or one with a slow clock, may overrun its deadline.
             () = tokio::time::sleep(patience * 2 + millis(500)) => Outcome::Unknown,
         };
         self.history.borrow_mut().complete(id, outcome);
@@ -186,7 +186,7 @@ impl Clients {
         outcome
     }
 
-    /// Draws timestamps through the nodes in turn.
+    /// Requests timestamps through random nodes.
     async fn clerk(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("clerk");
         while !self.is_over.get() {
@@ -198,7 +198,7 @@ impl Clients {
         }
     }
 
-    /// Holds all memory that the requests of a node may take, at one node after the other.
+    /// Repeatedly exhausts the request memory budget of a random node.
     async fn hoard(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("hoard");
         while !self.is_over.get() {
@@ -208,7 +208,7 @@ impl Clients {
             if let Some(service) = self.world.service(node) {
                 let share = service.memory().share();
                 share.hold(self.world.plan.memory_bytes);
-                self.world.log.note(node, format_args!("others hold its memory for {held:?}"));
+                self.world.log.note(node, format_args!("request memory exhausted for {held:?}"));
                 tokio::time::sleep(held).await;
             }
             tokio::time::sleep(pause).await;
@@ -225,7 +225,7 @@ impl Clients {
             drawn = gate.gated(service.pd(PdRequest::Timestamps { count }, deadline)) => drawn,
         };
         let Ok(PdReply::Timestamps { last, count: given }) = drawn else { return };
-        assert_eq!(given, count, "as many timestamps as were asked for");
+        assert_eq!(given, count, "PD returned the wrong number of timestamps");
         let first = Timestamp(last.get() - u64::from(count) + 1);
         let returned = self.history.borrow_mut().tick();
         self.world.log.note(node, format_args!("clerk: timestamps {first} to {last}"));
@@ -242,7 +242,7 @@ impl fmt::Display for OpWords {
             Op::Put(value) => write!(f, "put {value}"),
             Op::Delete => f.write_str("delete"),
             Op::Cas { expect: Some(expect), new } => write!(f, "swap {expect} for {new}"),
-            Op::Cas { expect: None, new } => write!(f, "put {new} if nothing is there"),
+            Op::Cas { expect: None, new } => write!(f, "put {new} if absent"),
         }
     }
 }
@@ -256,10 +256,10 @@ impl fmt::Display for OutcomeWords {
             Outcome::Read(None) => f.write_str("nothing"),
             Outcome::Done => f.write_str("done"),
             Outcome::Swapped { succeeded, previous } => {
-                let verdict = if succeeded { "done" } else { "refused" };
-                write!(f, "{verdict}, there was {previous:?}")
+                let verdict = if succeeded { "done" } else { "mismatch" };
+                write!(f, "{verdict}, previous {previous:?}")
             }
-            Outcome::Failed => f.write_str("failed, without effect"),
+            Outcome::Failed => f.write_str("failed, not applied"),
             Outcome::Unknown => f.write_str("unknown"),
         }
     }
@@ -303,11 +303,11 @@ async fn perform(
     }
 }
 
-/// Only an unknown outcome leaves open what a write did.
+/// Classifies a write error. Only the `Unknown` class means that the write may have been applied.
 fn of_failure(error: &ServiceError) -> Outcome {
     match error.code.class() {
         Class::Unknown => Outcome::Unknown,
         Class::Retry | Class::Conflict | Class::BadInput => Outcome::Failed,
-        Class::Fatal => panic!("a healthy cluster answers {error}"),
+        Class::Fatal => panic!("a healthy cluster returned {error}"),
     }
 }

@@ -1,39 +1,38 @@
-//! The clocks of a simulated node: tokio's paused time, at a pace of its own, which its timers follow
-//! too. The monotonic clock may stand still for a moment; the wall clock may step and stand still.
+//! Simulated clocks: tokio's paused time scaled by a per-node rate, which also applies to timers.
+//! The monotonic clock can freeze briefly; the wall clock can freeze or jump.
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::env::Clock;
 use troupe_types::{Moment, UnixMillis};
 
-/// Distance of the first moment from 0, so that "some seconds ago" is never below it.
+/// Initial monotonic time, large enough that subtracting a few seconds never underflows.
 const OFFSET: Duration = Duration::from_secs(3600);
-/// What the wall clocks show at the start: some day in 2026.
+/// Initial wall-clock time, in 2026.
 const UNIX_START_MS: u64 = 1_780_000_000_000;
 
-/// See the module. Invariant: `now` never goes back, whatever pace is set.
+/// A node's monotonic and wall clocks. Invariant: `now` never decreases, whatever the drift.
 pub struct SimClock {
     start: Instant,
     pace: Mutex<Pace>,
 }
 
 struct Pace {
-    /// True time at which this pace was set.
+    /// True time at which this rate was set.
     since: Duration,
-    /// What the clock showed then.
+    /// Monotonic clock reading at `since`.
     shown: u64,
-    /// Parts in a million that it runs too fast.
+    /// Drift in parts per million; positive is fast.
     ppm: i64,
-    /// Milliseconds that the wall clock is ahead.
     unix_ahead_ms: i64,
-    /// True time until which the monotonic clock shows `shown`.
+    /// True time until which the monotonic clock stays at `shown`.
     frozen_until: Duration,
-    /// What the wall clock shows until a true time, if it stands still.
+    /// The frozen wall-clock reading, and the true time at which it unfreezes.
     unix_frozen: Option<(u64, Duration)>,
 }
 
 impl SimClock {
-    /// A clock that runs true from `start` on.
+    /// Creates a clock with no drift, starting at `start`.
     #[must_use]
     pub fn new(start: Instant) -> Self {
         let shown = Moment(0).after(OFFSET).0;
@@ -48,14 +47,14 @@ impl SimClock {
         Self { start, pace: Mutex::new(pace) }
     }
 
-    /// From here on it runs `ppm` parts in a million too fast (negative: too slow).
+    /// Sets the drift in parts per million: positive is fast, negative is slow.
     pub fn set_drift(&self, ppm: i64) {
         let shown = self.now().0;
         let mut pace = self.pace.lock().unwrap();
         *pace = Pace { since: self.start.elapsed(), shown, ppm, ..*pace };
     }
 
-    /// The monotonic clock stands still for so long, and then goes on from there.
+    /// Freezes the monotonic clock for `duration`. It then resumes from the same reading.
     pub fn freeze(&self, duration: Duration) {
         let (shown, now) = (self.now().0, self.start.elapsed());
         let mut pace = self.pace.lock().unwrap();
@@ -63,13 +62,13 @@ impl SimClock {
         *pace = Pace { since: now, shown, frozen_until: until, ..*pace };
     }
 
-    /// The wall clock stands still for so long, and then shows the right time again.
+    /// Freezes the wall clock for `duration`. It then catches up.
     pub fn freeze_unix(&self, duration: Duration) {
         let (shown, until) = (self.unix().0, self.start.elapsed() + duration);
         self.pace.lock().unwrap().unix_frozen = Some((shown, until));
     }
 
-    /// True time that passes while this clock shows `duration`.
+    /// Converts a duration on this clock to true time.
     #[must_use]
     pub fn true_time(&self, duration: Duration) -> Duration {
         let ppm = self.pace.lock().unwrap().ppm;

@@ -1,5 +1,4 @@
-//! The disk of a simulated node as one life sees it: the memory twins of engine and log, and what goes
-//! wrong in the middle of an operation on them.
+//! A simulated disk: the in-memory engine and Raft log, with faults injected into their writes.
 use super::log::EventLog;
 use bytes::Bytes;
 use raft::eraftpb::Entry;
@@ -17,28 +16,26 @@ use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{Cut, LogBatch, LogFigures, LogState, RaftLog};
 use troupe_types::{KeyRange, LogIndex, NodeId, RegionId, Term, Timestamp};
 
-/// What goes wrong in the middle of a write.
+/// A fault that strikes during a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
     /// The process dies before the write.
     CrashBefore,
-    /// The process dies within the write: of an append nothing is left, nor of the lazy changes in
-    /// front of it.
+    /// The process dies mid-write. An append is lost, along with the lazy changes before it.
     CrashWithin,
-    /// The process dies behind the write, and nobody is told of it.
+    /// The process dies after the write, before acknowledging it.
     CrashBehind,
-    /// The write fails, and nothing of it is on the disk.
+    /// The write fails and nothing reaches the disk.
     Fails,
-    /// The write fails, yet it is on the disk.
+    /// The write reports failure but reaches the disk.
     FailsAfterAll,
 }
 
 impl Mishap {
-    /// All of them.
     pub const ALL: [Self; 5] =
         [Self::CrashBefore, Self::CrashWithin, Self::CrashBehind, Self::Fails, Self::FailsAfterAll];
 
-    /// What it is, for people.
+    /// Returns the name used in logs and reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,15 +48,13 @@ impl Mishap {
     }
 }
 
-/// What a node's lives have in common: the content of its disk and its moods.
+/// A node's disk contents and fault settings, which survive restarts.
 pub struct Disk {
-    /// Which node.
     pub node: NodeId,
     /// Applied data.
     pub engine: Arc<MemoryEngine>,
-    /// Raft log.
     pub log: Arc<MemoryRaftLog>,
-    /// Longest extra time of a job in milliseconds: a slow disk.
+    /// Maximum latency added to each job, to simulate a slow disk.
     pub slow_ms: AtomicU64,
     events: Arc<EventLog>,
     state: Mutex<State>,
@@ -67,18 +62,18 @@ pub struct Disk {
 
 #[derive(Default)]
 struct State {
-    /// The mishap that the last of so many further writes meets.
+    /// The number of writes to let through, and the fault to inject after them.
     planned: Option<(u64, Mishap)>,
-    /// Mishaps that were met.
+    /// Faults injected so far.
     met: Vec<Mishap>,
     loses_last_append: bool,
-    /// A file of the next snapshot that arrives will be damaged or gone.
+    /// Whether the next incoming snapshot will lose a file.
     spoils_next_snapshot: bool,
     wrong: Vec<String>,
 }
 
 impl Disk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new(node: NodeId, events: Arc<EventLog>) -> Arc<Self> {
         Arc::new(Self {
@@ -91,26 +86,26 @@ impl Disk {
         })
     }
 
-    /// The write number `after` from now meets `mishap` (0 = the next one).
+    /// Schedules `mishap` after `after` more writes (0 = on the next write).
     pub fn plan(&self, mishap: Mishap, after: u64) {
         self.state.lock().unwrap().planned = Some((after, mishap));
     }
 
-    /// The next snapshot that arrives loses a file before its replica takes it in.
+    /// Makes the next incoming snapshot lose a file before it is installed.
     pub fn spoil_next_snapshot(&self) {
         self.state.lock().unwrap().spoils_next_snapshot = true;
     }
 
-    /// Does to a snapshot in `folder`, which has just arrived, what was planned.
+    /// Deletes a file from the newly received snapshot in `folder`, if that fault is scheduled.
     pub(super) fn spoil_if_planned(&self, folder: &Path) {
         let file = folder.join("0");
         let is_planned = std::mem::take(&mut self.state.lock().unwrap().spoils_next_snapshot);
         if is_planned && std::fs::remove_file(file).is_ok() {
-            self.events.note(self.node, format_args!("disk: a file of a snapshot is lost"));
+            self.events.note(self.node, format_args!("disk: snapshot file lost"));
         }
     }
 
-    /// It works well from here on.
+    /// Clears all faults.
     pub fn mend(&self) {
         let mut state = self.state.lock().unwrap();
         (state.planned, state.spoils_next_snapshot) = (None, false);
@@ -119,20 +114,20 @@ impl Disk {
         self.log.set_disk_full(false);
     }
 
-    /// Mishaps that were met so far.
+    /// Returns the faults injected so far.
     #[must_use]
     pub fn met(&self) -> Vec<Mishap> {
         self.state.lock().unwrap().met.clone()
     }
 
-    /// What a life did that it must not do after its disk had failed.
+    /// Returns a violation for each write that an incarnation attempted after a disk failure.
     #[must_use]
     pub fn wrong(&self) -> Vec<String> {
         self.state.lock().unwrap().wrong.clone()
     }
 
-    /// The power is gone: what is not durable is lost, but for the first `batches` buffered writes of
-    /// the engine.
+    /// Simulates power loss. Discards all unsynced data except the engine's first `batches`
+    /// buffered writes.
     pub fn crash(&self, batches: usize) {
         self.engine.crash_keeping(batches);
         let mut state = self.state.lock().unwrap();
@@ -144,14 +139,14 @@ impl Disk {
         }
     }
 
-    /// The disk as the life with `power` sees it.
+    /// Mounts the disk for the incarnation that owns `power`.
     #[must_use]
     pub fn mount(self: &Arc<Self>, power: &Power) -> Arc<Mounted> {
         let has_failed = AtomicBool::new(false);
         Arc::new(Mounted { disk: self.clone(), power: power.clone(), has_failed })
     }
 
-    /// Counts down to the planned mishap.
+    /// Counts one write and returns the scheduled fault if it is due.
     fn next_mishap(&self) -> Option<Mishap> {
         let mut state = self.state.lock().unwrap();
         let (left, mishap) = state.planned?;
@@ -165,7 +160,7 @@ impl Disk {
     }
 }
 
-/// The disk in one life. Implements engine and log; both count as one sequence of writes.
+/// One incarnation's view of the disk. Engine and log writes count as a single sequence.
 pub struct Mounted {
     disk: Arc<Disk>,
     power: Power,
@@ -180,11 +175,11 @@ impl Mounted {
     ) -> Result<(), StorageError> {
         let disk = &self.disk;
         if !self.power.is_on() {
-            // A dead process writes nothing, whatever its last job goes on to do while it unwinds.
+            // A dead process must not write, even if its last job tries to while unwinding.
             return Err(StorageError::Injected { what });
         }
         if self.has_failed.load(Ordering::Relaxed) {
-            let line = format!("node {} writes ({what}) although its disk has failed", disk.node);
+            let line = format!("node {} wrote ({what}) after its disk failed", disk.node);
             disk.state.lock().unwrap().wrong.push(line);
         }
         let Some(mishap) = disk.next_mishap() else { return act() };
@@ -213,7 +208,7 @@ impl Mounted {
     }
 }
 
-const APPEND: &str = "append to the log";
+const APPEND: &str = "log append";
 
 impl RaftLog for Mounted {
     fn append(&self, batch: LogBatch) -> Result<(), StorageError> {
@@ -243,11 +238,11 @@ impl RaftLog for Mounted {
     }
 
     fn compact(&self, cuts: &[Cut]) -> Result<(), StorageError> {
-        self.write("cut of the log", || self.disk.log.compact(cuts))
+        self.write("log truncation", || self.disk.log.compact(cuts))
     }
 
     fn remove(&self, region: RegionId) -> Result<(), StorageError> {
-        self.write("removal of a log", || self.disk.log.remove(region))
+        self.write("log removal", || self.disk.log.remove(region))
     }
 
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError> {
@@ -273,11 +268,11 @@ impl KvEngine for Mounted {
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
-        Mounted::write(self, "write of the engine", || self.disk.engine.write(batch, durability))
+        Mounted::write(self, "engine write", || self.disk.engine.write(batch, durability))
     }
 
     fn make_durable(&self) -> Result<(), StorageError> {
-        Mounted::write(self, "flush of the engine", || self.disk.engine.make_durable())
+        Mounted::write(self, "engine flush", || self.disk.engine.make_durable())
     }
 
     fn export(
@@ -290,7 +285,7 @@ impl KvEngine for Mounted {
     }
 
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
-        Mounted::write(self, "installation of a snapshot", || {
+        Mounted::write(self, "snapshot installation", || {
             self.disk.engine.replace_range(range, files)
         })
     }

@@ -1,5 +1,5 @@
-//! The environment of a simulated node: numbers from the seed, timers at the pace of its clock, and
-//! blocking work as jobs in virtual time.
+//! A simulated node's environment: seeded randomness, timers that follow the node's clock, and
+//! blocking work run as jobs in virtual time.
 use super::clock::SimClock;
 use super::disk::Disk;
 use super::gate::Gate;
@@ -19,32 +19,29 @@ use troupe_actors::trace::TraceRing;
 
 /// Spans kept by a simulated node.
 const TRACE_SPANS: usize = 4096;
-/// Longest time of an ordinary job, in milliseconds, exclusive.
+/// Exclusive upper bound on the duration of a normal job.
 const JOB_MS: u64 = 4;
-/// Time of a slow job in milliseconds.
+/// Range of durations for a slow job.
 const SLOW_JOB_MS: (u64, u64) = (20, 120);
 
-/// What the environment of one life is made of.
+/// The components of one incarnation's environment.
 pub struct LifeParts {
-    /// All its random choices follow from it.
+    /// Determines all random choices.
     pub seed: u64,
-    /// Clocks of its node.
     pub clock: Arc<SimClock>,
-    /// Panics to come.
+    /// Panics to inject.
     pub faults: Arc<dyn Faults>,
-    /// How slow its disk is.
+    /// Supplies the current disk latency.
     pub disk: Arc<Disk>,
-    /// One job in so many meets a slow disk; 0 = none does.
+    /// One in this many jobs is slow; 0 disables slow jobs.
     pub slow_job: u64,
-    /// Its threads that a test holds up.
+    /// Threads that a test has blocked.
     pub holds: Arc<Holds>,
-    /// Its life.
     pub gate: Arc<Gate>,
-    /// Limits of its cells.
     pub cells: CellOptions,
 }
 
-/// The environment of one life of a node.
+/// Builds the environment for one incarnation of a node.
 #[must_use]
 pub fn sim_env(parts: LifeParts) -> Env {
     let LifeParts { seed, clock, faults, disk, slow_job, holds, gate, cells } = parts;
@@ -75,7 +72,7 @@ impl Pace {
     }
 }
 
-/// Starts everything on the simulator's one thread.
+/// Spawns everything on the simulator's single thread.
 struct SimSpawner {
     gate: Arc<Gate>,
     clock: Arc<SimClock>,
@@ -98,8 +95,8 @@ impl Spawner for SimSpawner {
     }
 }
 
-/// One disk thread: jobs run in order, each some virtual time after it was queued. A job is not done
-/// at all if the power goes before its time; what may happen within one is the disk's to say.
+/// A simulated disk thread. Jobs run in order, each after a virtual delay. A job is skipped if
+/// power is lost before it is due; faults during a job are injected by the disk.
 struct SimWorker {
     name: String,
     holds: Arc<Holds>,
@@ -129,7 +126,7 @@ impl Worker for SimWorker {
             holds.pass(&name).await;
             let job = queue.lock().unwrap().jobs.pop_front();
             if power.is_on() {
-                // As on a real thread: a panic of one job does not end the next.
+                // As on a real worker thread, a panic in one job does not affect the next.
                 let _ = job.map(|job| catch_unwind(AssertUnwindSafe(job)));
             }
         }));

@@ -1,4 +1,4 @@
-//! What can go wrong in a run, in words, and how the seed draws it.
+//! The faults that a run can inject, and their generation from the seed.
 use super::clients::crowded_key;
 use super::disk::Mishap;
 use super::net::{Weather, millis};
@@ -10,67 +10,67 @@ use troupe_actors::env::{FaultPoint, Rng};
 use troupe_types::pd::OperatorRequest;
 use troupe_types::{NodeId, Peer, PeerRole, Region, RegionId, StoreId};
 
-/// Something that goes wrong, or right again, or that an operator does in the worst moment.
+/// A fault, a repair, or a badly timed administrative action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// One node talks to nobody.
+    /// One node is partitioned from all others.
     Isolate(NodeId),
-    /// These nodes and the others do not hear each other.
+    /// These nodes are partitioned from the rest.
     Split(Vec<NodeId>),
-    /// Two halves do not hear each other; the first node hears both.
+    /// Two groups are partitioned, but the first node can reach both.
     Bridge(NodeId, Vec<NodeId>),
-    /// What the first sends to the second is lost.
+    /// Messages from the first node to the second are dropped.
     OneWay(NodeId, NodeId),
-    /// Nobody hears the first node; it hears the second alone.
+    /// The first node cannot send, and receives only from the second.
     OneEar(NodeId, NodeId),
-    /// Two nodes do not hear each other; both hear the others.
+    /// Two nodes cannot reach each other, but both can reach the rest.
     Part(NodeId, NodeId),
-    /// A way between two nodes comes and goes for so long.
+    /// The link between two nodes flaps for this duration.
     Flap(NodeId, NodeId, Duration),
-    /// All cuts are mended.
+    /// All partitions heal.
     Heal,
-    /// The network turns bad or good.
+    /// Network conditions change.
     Weather(Weather),
-    /// A node loses what was not durable, but for some buffered writes, and starts again later.
+    /// A node crashes, loses all but some of its unsynced writes, and restarts later.
     Crash(NodeId),
-    /// All nodes crash at once and start again.
+    /// All nodes crash simultaneously and restart.
     PowerCut,
-    /// A node's process is stopped for so long, and then goes on with all that came meanwhile.
+    /// A node is paused for this duration, then resumes and processes its backlog.
     Hold(NodeId, Duration),
-    /// The next hit of this point in this Region panics.
+    /// The Region's replica panics the next time it reaches this fault point.
     Panic(NodeId, FaultPoint, RegionId),
-    /// A replica panics at this point until it is out of service for good.
+    /// A replica keeps panicking at this point until it is permanently out of service.
     LoseReplica(NodeId, FaultPoint, RegionId),
-    /// A write of a disk goes wrong, after so many good ones.
+    /// A disk fault strikes after this many successful writes.
     Mishap(NodeId, Mishap, u64),
     /// The next snapshot that a node receives loses a file on its disk.
     SpoiltSnapshot(NodeId),
-    /// A disk takes no log entries for so long.
+    /// A disk rejects log appends for this duration.
     FullDisk(NodeId, Duration),
-    /// Every write of a disk takes up to so much longer, for so long.
+    /// Disk writes are delayed by up to the first duration. The fault lasts for the second.
     SlowDisk(NodeId, Duration, Duration),
-    /// The clocks and timers of a node run so many parts in a million too fast.
+    /// A node's clock and timers drift by this many parts per million.
     Drift(NodeId, i64),
-    /// A monotonic clock stands still for so long, and goes on from there.
+    /// A monotonic clock freezes for this duration, then resumes from the same reading.
     Freeze(NodeId, Duration),
-    /// A wall clock steps by so many milliseconds.
+    /// A wall clock jumps by this many milliseconds.
     Step(NodeId, i64),
-    /// A wall clock stands still for so long, then shows the right time again.
+    /// A wall clock freezes for this duration, then catches up.
     FreezeWall(NodeId, Duration),
-    /// A leader is told to hand over.
+    /// A leader transfer is requested.
     Transfer(Region, Peer),
-    /// A leader is cut off until another replica leads, and then leads again at once.
+    /// A leader is isolated until it is replaced, then immediately regains leadership.
     Comeback(Region),
     /// PD is asked to change the replicas of a Region.
     Operator(RegionId, OperatorRequest),
-    /// One node more joins.
+    /// A new node joins.
     Join,
-    /// A Store shall lose all its replicas.
+    /// All replicas are moved off a Store.
     Drain(StoreId),
 }
 
 impl Fault {
-    /// The kind of fault, for counting.
+    /// Returns the label used in fault statistics.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -119,32 +119,32 @@ impl fmt::Display for Names<'_> {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Isolate(node) => write!(f, "node {node} is cut off"),
-            Self::Split(nodes) => write!(f, "nodes {} and the others are split", Names(nodes)),
+            Self::Isolate(node) => write!(f, "node {node} is isolated"),
+            Self::Split(nodes) => write!(f, "nodes {} are partitioned from the rest", Names(nodes)),
             Self::Bridge(node, nodes) => {
-                write!(f, "only node {node} hears both nodes {} and the others", Names(nodes))
+                write!(f, "only node {node} reaches both nodes {} and the rest", Names(nodes))
             }
-            Self::OneWay(from, to) => write!(f, "what node {from} sends to node {to} is lost"),
+            Self::OneWay(from, to) => write!(f, "messages from node {from} to node {to} are lost"),
             Self::OneEar(node, other) => {
-                write!(f, "nobody hears node {node}, which hears node {other} alone")
+                write!(f, "node {node} cannot send, and receives only from node {other}")
             }
-            Self::Part(one, other) => write!(f, "nodes {one} and {other} hear not each other"),
+            Self::Part(one, other) => write!(f, "nodes {one} and {other} cannot reach each other"),
             Self::Flap(one, other, time) => {
-                write!(f, "the way between nodes {one} and {other} comes and goes for {time:?}")
+                write!(f, "the link between nodes {one} and {other} flaps for {time:?}")
             }
-            Self::Heal => f.write_str("all cuts are mended"),
+            Self::Heal => f.write_str("all partitions heal"),
             Self::Weather(weather) => write!(f, "the network is now {weather:?}"),
             Self::Crash(node) => write!(f, "node {node} crashes"),
             Self::PowerCut => f.write_str("all nodes crash"),
-            Self::Hold(node, time) => write!(f, "node {node} is stopped for {time:?}"),
+            Self::Hold(node, time) => write!(f, "node {node} is paused for {time:?}"),
             Self::Panic(node, point, region) => {
-                write!(f, "region {region} of node {node} will panic at {point:?}")
+                write!(f, "region {region} on node {node} will panic at {point:?}")
             }
             Self::LoseReplica(node, point, region) => {
-                write!(f, "region {region} of node {node} will panic at {point:?} again and again")
+                write!(f, "region {region} on node {node} will panic repeatedly at {point:?}")
             }
             Self::Mishap(node, mishap, after) => {
-                write!(f, "the disk of node {node} meets, {after} writes from now: ")?;
+                write!(f, "disk fault on node {node} after {after} more writes: ")?;
                 f.write_str(mishap.name())
             }
             Self::SpoiltSnapshot(node) => {
@@ -152,33 +152,32 @@ impl fmt::Display for Fault {
             }
             Self::FullDisk(node, time) => write!(f, "the disk of node {node} is full for {time:?}"),
             Self::SlowDisk(node, extra, time) => {
-                write!(f, "writes of node {node} take up to {extra:?} longer, for {time:?}")
+                write!(f, "writes on node {node} take up to {extra:?} longer, for {time:?}")
             }
-            Self::Drift(node, ppm) => write!(f, "the clock of node {node} is {ppm} ppm too fast"),
+            Self::Drift(node, ppm) => write!(f, "the clock of node {node} drifts by {ppm} ppm"),
             Self::Freeze(node, time) => {
-                write!(f, "the monotonic clock of node {node} stands still for {time:?}")
+                write!(f, "the monotonic clock of node {node} freezes for {time:?}")
             }
             Self::Step(node, ms) => write!(f, "the wall clock of node {node} steps by {ms} ms"),
             Self::FreezeWall(node, time) => {
-                write!(f, "the wall clock of node {node} stands still for {time:?}")
+                write!(f, "the wall clock of node {node} freezes for {time:?}")
             }
             Self::Transfer(region, to) => {
-                write!(f, "region {} shall be led by replica {} on {}", region.id, to.id, to.store)
+                write!(f, "region {} leader moves to replica {} on {}", region.id, to.id, to.store)
             }
             Self::Comeback(region) => {
-                write!(f, "the leader of region {} is replaced for a moment", region.id)
+                write!(f, "the leader of region {} is briefly replaced", region.id)
             }
             Self::Operator(region, request) => {
-                write!(f, "PD shall change region {region}: {request:?}")
+                write!(f, "PD is asked to change region {region}: {request:?}")
             }
-            Self::Join => f.write_str("one node more joins"),
-            Self::Drain(store) => write!(f, "store {store} shall leave"),
+            Self::Join => f.write_str("a new node joins"),
+            Self::Drain(store) => write!(f, "PD is asked to drain store {store}"),
         }
     }
 }
 
-/// What the draw chooses from: see [`Fault`].
-#[allow(missing_docs, reason = "the faults have the same names")]
+/// A [`Fault`] without its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Isolate,
@@ -210,7 +209,7 @@ pub enum Kind {
     Drain,
 }
 
-/// All kinds, with the usual weight.
+/// All kinds and their default weights.
 const KINDS: [(Kind, u64); 27] = [
     (Kind::Isolate, 10),
     (Kind::Split, 6),
@@ -241,10 +240,10 @@ const KINDS: [(Kind, u64); 27] = [
     (Kind::Drain, 2),
 ];
 
-/// Weight of a kind that a run shall have much of.
+/// Weight of a kind that a run favours.
 const LIKED: u64 = 100;
 
-/// Where panics are planted.
+/// Fault points at which panics are injected.
 const POINTS: [FaultPoint; 4] =
     [FaultPoint::PeerStep, FaultPoint::PeerFlush, FaultPoint::PeerTick, FaultPoint::Apply];
 
@@ -257,15 +256,15 @@ fn signed(rng: &mut dyn Rng, half: u64) -> i64 {
     i64::try_from(number).unwrap() - i64::try_from(half).unwrap()
 }
 
-/// Draws faults. A seed leaves out about a third of the kinds and likes others more, so that rare ones
-/// meet often in some seeds (Groce and others, "Swarm testing", 2012).
+/// Generates faults. Each seed disables about a third of the kinds and boosts others, so that rare
+/// combinations are common in some seeds (Groce et al., "Swarm testing", 2012).
 pub struct Draw {
     rng: Box<dyn Rng>,
     weights: Vec<(Kind, u64)>,
 }
 
 impl Draw {
-    /// All choices come from `rng`. Most faults are of the kinds in `likes`, if there are any.
+    /// Creates a generator driven by `rng` that favours the kinds in `likes`.
     #[must_use]
     pub fn new(mut rng: Box<dyn Rng>, likes: &[Kind]) -> Self {
         let mut liked = |(kind, weight): (Kind, u64)| match (kind, rng.between(0, 6)) {
@@ -278,7 +277,7 @@ impl Draw {
         Self { rng, weights }
     }
 
-    /// A number in `[low, high)`.
+    /// Returns a random number in `[low, high)`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         self.rng.between(low, high)
     }
@@ -295,7 +294,7 @@ impl Draw {
         unreachable!("the number is below the sum of all weights")
     }
 
-    /// The next fault; `None` if the one that was drawn makes no sense now.
+    /// Returns the next fault, or `None` if the chosen kind does not currently apply.
     pub fn next(&mut self, world: &World) -> Option<Fault> {
         let kind = self.kind();
         let rng = &mut *self.rng;
@@ -344,7 +343,7 @@ impl Draw {
     }
 }
 
-/// Some of `ids`, but not all.
+/// Returns a random non-empty proper subset of `ids`.
 fn half(rng: &mut dyn Rng, ids: &[NodeId]) -> Vec<NodeId> {
     let mut rest = ids.to_vec();
     let count = rng.between(1, ids.len() as u64);
@@ -375,7 +374,7 @@ fn region(rng: &mut dyn Rng, world: &World) -> RegionId {
     regions[pick(rng, regions.len())]
 }
 
-/// The Region of the crowd in most cases, or any.
+/// Returns the crowd's Region most of the time, and otherwise a random one.
 fn busy_shape(rng: &mut dyn Rng, world: &World) -> Option<Region> {
     match rng.between(0, 4) {
         0 => shape(rng, world),

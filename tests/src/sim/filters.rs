@@ -1,8 +1,8 @@
-//! Directed control of Raft messages on their way: a test looks at each one as it is sent and says what
-//! becomes of it. Without filters the network does as its weather says.
+//! Filters let a test inspect each Raft message as it is sent and decide what happens to it.
+//! Without filters, only the current network conditions apply.
 //!
 //! ```text
-//!  sender ─► filters, in order ─► the first verdict that is not `Deliver` counts ─► weather ─► receiver
+//!  sender ─► filters, in order ─► first verdict other than `Deliver` wins ─► network ─► receiver
 //!                                  Drop · Hold(handle) · Duplicate · Delay(ms)
 //! ```
 use super::net::Link;
@@ -16,48 +16,41 @@ use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
 /// A Raft message as a filter sees it.
 #[derive(Debug)]
 pub struct Seen<'a> {
-    /// From which node to which.
     pub link: Link,
-    /// Of which Region.
     pub region: RegionId,
-    /// Sender.
     pub from: Peer,
-    /// Receiver.
     pub to: Peer,
-    /// The message.
     pub message: &'a Message,
 }
 
 impl Seen<'_> {
-    /// Is it of this kind?
+    /// Returns whether the message has this type.
     #[must_use]
     pub fn is(&self, kind: MessageType) -> bool {
         self.message.get_msg_type() == kind
     }
 
-    /// Its term.
+    /// Returns the message's term.
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.message.term)
     }
 }
 
-/// What becomes of a message.
+/// What to do with a message.
 #[derive(Clone, Debug)]
 pub enum Verdict {
-    /// Nothing special; the next filter is asked.
+    /// Pass it to the next filter.
     Deliver,
-    /// It is lost.
     Drop,
-    /// It waits until the handle lets it go.
+    /// Hold it until it is released through the handle.
     Hold(Held),
-    /// It comes twice.
     Duplicate,
-    /// It comes so many milliseconds late, and later ones overtake it.
+    /// Delay it by this many milliseconds, letting later messages overtake it.
     Delay(u64),
 }
 
-/// A message that is held, with all that the network needs to send it later.
+/// A held message, with everything needed to send it later.
 #[derive(Clone, Debug)]
 pub(super) struct Parked {
     pub(super) link: Link,
@@ -77,25 +70,25 @@ impl fmt::Debug for Held {
 }
 
 impl Held {
-    /// How many are held.
+    /// Returns the number of held messages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.lock().unwrap().len()
     }
 
-    /// Is none held?
+    /// Returns whether no messages are held.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Copies of them, with the ways that they take.
+    /// Returns copies of the held messages with their links.
     #[must_use]
     pub fn copies(&self) -> Vec<(Link, RaftEnvelope)> {
         self.all().into_iter().map(|parked| (parked.link, parked.envelope)).collect()
     }
 
-    /// Forgets them: they are lost.
+    /// Drops all held messages.
     pub fn clear(&self) {
         self.0.lock().unwrap().clear();
     }
@@ -111,7 +104,7 @@ impl Held {
 
 type Judge = Box<dyn FnMut(&Seen<'_>) -> Verdict + Send>;
 
-/// Handle of a filter, to take it away again.
+/// Handle for removing a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterId(u64);
 
@@ -134,7 +127,7 @@ impl Filters {
         self.list.retain(|(other, _)| *other != id);
     }
 
-    /// The first verdict that is not `Deliver`.
+    /// Returns the first verdict other than `Deliver`, if any.
     pub(super) fn judge(&mut self, link: Link, envelope: &RaftEnvelope) -> Verdict {
         if self.list.is_empty() || envelope.is_tombstone {
             return Verdict::Deliver;
@@ -150,7 +143,7 @@ impl Filters {
     }
 }
 
-/// Loses what nodes send to `node` and what it sends; calls go through.
+/// Returns a filter that drops all Raft messages to and from `node`. RPCs are unaffected.
 pub fn isolates(node: NodeId) -> impl FnMut(&Seen<'_>) -> Verdict + Send + 'static {
     move |seen| match seen.link.0 == node || seen.link.1 == node {
         true => Verdict::Drop,

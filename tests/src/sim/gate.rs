@@ -1,8 +1,7 @@
-//! One life of a simulated process, as its tasks see it: they can be held, as a stopped process is,
-//! and whatever ends the process from within ends this life alone.
+//! Groups tasks into one incarnation of a simulated process. They can be paused together, and a
+//! process abort terminates only that incarnation.
 //!
-//! Everything that a node runs is wrapped by [`Gate::gated`]: its actors, its jobs, and the calls that
-//! others make inside it.
+//! Everything a node runs is wrapped in [`Gate::gated`]: its actors, its jobs and incoming calls.
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
@@ -12,10 +11,10 @@ use tokio::sync::mpsc::UnboundedSender;
 use troupe_actors::env::Power;
 use troupe_types::NodeId;
 
-/// A life that ended from within: which node, and why.
+/// A node that aborted, and the reason.
 pub type Death = (NodeId, String);
 
-/// See the module.
+/// Controls whether the tasks of one incarnation may run.
 pub struct Gate {
     node: NodeId,
     power: Power,
@@ -30,29 +29,29 @@ struct Held {
 }
 
 thread_local! {
-    /// The life whose code runs now.
+    /// The incarnation that is currently executing.
     static CURRENT: RefCell<Option<Arc<Gate>>> = const { RefCell::new(None) };
 }
 
 impl Gate {
-    /// The gate of a new life of `node`, open. Its end from within is told to `deaths`.
+    /// Creates an open gate for a new incarnation of `node`. An abort is reported to `deaths`.
     #[must_use]
     pub fn new(node: NodeId, power: Power, deaths: UnboundedSender<Death>) -> Arc<Self> {
         Arc::new(Self { node, power, deaths, held: Mutex::default() })
     }
 
-    /// The power switch of this life.
+    /// Returns this incarnation's power switch.
     #[must_use]
     pub fn power(&self) -> &Power {
         &self.power
     }
 
-    /// From here on none of its tasks runs.
+    /// Pauses all tasks.
     pub fn shut(&self) {
         self.held.lock().unwrap().is_shut = true;
     }
 
-    /// All its tasks go on, in the order in which they were woken meanwhile.
+    /// Resumes all tasks, in the order they were woken during the pause.
     pub fn open(&self) {
         let waiting = {
             let mut held = self.held.lock().unwrap();
@@ -64,18 +63,18 @@ impl Gate {
         }
     }
 
-    /// Is the life held now?
+    /// Returns whether the incarnation is paused.
     #[must_use]
     pub fn is_shut(&self) -> bool {
         self.held.lock().unwrap().is_shut
     }
 
-    /// `inner` as a task of this life.
+    /// Wraps `inner` so that it runs as part of this incarnation.
     pub fn gated<F: Future>(self: &Arc<Self>, inner: F) -> Gated<F> {
         Gated { gate: self.clone(), inner: Box::pin(inner) }
     }
 
-    /// Runs `act` as code of this life, held or not.
+    /// Runs `act` as part of this incarnation, even while paused.
     pub fn within<T>(self: &Arc<Self>, act: impl FnOnce() -> T) -> T {
         let _scope = self.enter();
         act()
@@ -107,7 +106,7 @@ impl Drop for Scope {
     }
 }
 
-/// A future of one life.
+/// A future that belongs to one incarnation.
 pub struct Gated<F> {
     gate: Arc<Gate>,
     inner: Pin<Box<F>>,
@@ -125,13 +124,13 @@ impl<F: Future> Future for Gated<F> {
     }
 }
 
-/// The process whose code runs now ends: cuts the power of that life and of nothing else.
+/// Aborts the currently executing incarnation by cutting its power.
 ///
 /// # Panics
-/// No simulated process runs now.
+/// Panics if called outside a simulated process.
 pub fn end_current(reason: &str) {
     let Some(gate) = CURRENT.with_borrow(Clone::clone) else {
-        panic!("a process ends, but none runs now: {reason}");
+        panic!("abort outside a simulated process: {reason}");
     };
     if gate.power.is_on() {
         gate.power.cut();

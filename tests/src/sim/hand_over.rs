@@ -1,9 +1,9 @@
-//! Leadership that moves on purpose: by order, or because the leader is cut off until it is replaced and
-//! then gets its Region back.
+//! Forced leader changes: explicit transfers, and isolating a leader until it is replaced and then
+//! transferring leadership back to it.
 //!
-//! A leader that is cut off goes on taking writes until it notices that no majority answers. These
-//! entries are replaced by the next leader's, yet their writers still wait when the replica leads again
-//! and proposes new entries at the same places in the log. So that there are many, the crowd rushes to its node.
+//! An isolated leader accepts writes until it notices that it has lost its quorum. The next leader
+//! overwrites those entries, but their clients are still waiting when the old leader returns and
+//! proposes new entries at the same indexes. The crowd targets its node to create many such entries.
 use super::checkers::order::Claim;
 use super::world::World;
 use std::future::Future;
@@ -14,31 +14,31 @@ use troupe_actors::node::RegionService;
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
 use troupe_types::{NodeId, Peer, Region, RegionId, Term};
 
-/// Longest wait for the answer to an order.
+/// Timeout for a leader transfer request.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longest time that a leader is cut off until it is replaced.
+/// Maximum time to isolate a leader while waiting for its replacement.
 const REPLACED: Duration = Duration::from_secs(5);
-/// Longest time until it leads again.
+/// Maximum time to wait for the old leader to regain leadership.
 const BACK: Duration = Duration::from_secs(2);
-/// How long the crowd rushes to its node from then on.
+/// How long the crowd keeps targeting the node afterwards.
 const RUSH: Duration = Duration::from_millis(500);
-/// Time between two looks at who leads.
+/// Interval for polling leadership.
 const POLL: Duration = Duration::from_millis(5);
 
 impl World {
-    /// The replica that leads `region` under a lease.
+    /// Returns the replica that holds the lease for `region`.
     #[must_use]
     pub fn leader_of(&self, region: RegionId) -> Option<Claim> {
         self.claims().into_iter().find(|claim| claim.region == region && claim.has_lease)
     }
 
-    /// The replica that claims to lead `region` in the newest term, with or without a lease.
+    /// Returns the leader of `region` with the highest term, with or without a lease.
     fn newest_leader_of(&self, region: RegionId) -> Option<Claim> {
         let claims = self.claims().into_iter();
         claims.filter(|claim| claim.region == region && claim.leads).max_by_key(|claim| claim.term)
     }
 
-    /// Orders `leader` to hand `region` over to `to`. `false` if its node is down.
+    /// Asks `leader` to transfer leadership to `to`. Returns `false` if its node is down.
     pub fn order_hand_over(&self, leader: &Claim, region: &Region, to: Peer) -> bool {
         let node = NodeId(leader.store.get());
         let target = RegionTarget { region: region.id, epoch: region.epoch };
@@ -47,12 +47,12 @@ impl World {
         let life =
             self.with_life(node, |life| (life.stores.clone(), life.env.now().after(PATIENCE)));
         let Some((stores, deadline)) = life else { return false };
-        let what = format!("hand-over of region {}", region.id);
+        let what = format!("leader transfer of region {}", region.id);
         self.run_inside(node, what, async move { stores.serve(request, deadline).await.is_ok() });
         true
     }
 
-    /// Runs `call` as code of `node`, and logs its result.
+    /// Spawns `call` on `node` and logs its result.
     pub fn run_inside<T: std::fmt::Debug>(
         &self,
         node: NodeId,
@@ -68,8 +68,8 @@ impl World {
         });
     }
 
-    /// Cuts the leader of `region` off until another replica leads, and then has it lead again at once.
-    /// `false` if nobody leads the Region now.
+    /// Isolates the leader of `region` until it is replaced, then immediately transfers leadership
+    /// back. Returns `false` if the Region has no leader.
     pub fn replace_for_a_moment(self: &Rc<Self>, region: &Region) -> bool {
         let Some(leader) = self.leader_of(region.id) else { return false };
         let Some(peer) = region.peer_on(leader.store) else { return false };
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// Has `peer` lead `region` in a term after `former`.
+    /// Tries to make `peer` the leader of `region` in a term after `former`.
     async fn give_back(&self, region: &Region, peer: Peer, former: Term) {
         let (end, mut ordered_in) = (Instant::now() + BACK, former);
         while Instant::now() < end {

@@ -1,10 +1,10 @@
-//! Disk threads of a node that stand still while a test holds them, as in a sync that does not return.
+//! Lets a test block a node's disk threads, as if a sync had hung.
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
-/// See the module. Holds nothing at first; outlives crashes of its node, and is told by name which
-/// threads to hold: `log`, `apply`, `chores`, `read`, `snap`.
+/// A node's blocked threads, by name: `log`, `apply`, `chores`, `read` or `snap`. Initially empty,
+/// and persists across crashes.
 #[derive(Debug, Default)]
 pub struct Holds {
     held: Mutex<BTreeSet<&'static str>>,
@@ -12,12 +12,12 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// Jobs of the thread `name` begin no more.
+    /// Stops thread `name` from starting new jobs.
     pub fn hold(&self, name: &'static str) {
         self.held.lock().unwrap().insert(name);
     }
 
-    /// They go on.
+    /// Unblocks thread `name`.
     pub fn release(&self, name: &'static str) {
         self.held.lock().unwrap().remove(name);
         self.released.notify_waiters();
@@ -27,10 +27,10 @@ impl Holds {
         self.held.lock().unwrap().iter().any(|name| worker.ends_with(name))
     }
 
-    /// Completes when the thread `worker` is not held.
+    /// Waits until thread `worker` is unblocked.
     pub async fn pass(&self, worker: &str) {
         loop {
-            // Listens before it looks: a release in between is heard.
+            // Subscribe before checking, so that a release in between is not missed.
             let released = self.released.notified();
             if !self.is_held(worker) {
                 return;

@@ -1,8 +1,8 @@
-//! What happened in a simulated world: one line an event, all of them in one hash.
+//! The simulator's event log: one line per event, with a running hash over all lines.
 //!
 //! ```text
 //!   12.345 s  node 1 → 2   append to replica 5 of region 3: …
-//!   time      who          what
+//!   time      place        event
 //! ```
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,17 +11,16 @@ use tokio::time::Instant;
 use troupe_types::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Lines kept for the report of a failure.
+/// Number of lines kept for failure reports.
 const KEPT: usize = 1_000;
 
 /// Where something happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Everywhere or nowhere.
+    /// Not specific to any node.
     World,
-    /// At a node.
     Node(NodeId),
-    /// On the way from the first node to the second.
+    /// In transit from the first node to the second.
     Link(NodeId, NodeId),
 }
 
@@ -37,7 +36,7 @@ impl From<(NodeId, NodeId)> for Place {
     }
 }
 
-/// See the module. Two runs of one seed must write the same lines.
+/// A world's event log. Two runs of the same seed must produce identical lines.
 pub struct EventLog {
     start: Instant,
     is_printing: bool,
@@ -51,20 +50,20 @@ struct State {
 }
 
 impl EventLog {
-    /// An empty log; with `is_printing` each line is printed as it comes.
+    /// Creates an empty log. If `is_printing`, each line is also printed.
     #[must_use]
     pub fn new(start: Instant, is_printing: bool) -> Self {
         let state = State { hash: Xxh3::new(), events: 0, last: VecDeque::new() };
         Self { start, is_printing, state: Mutex::new(state) }
     }
 
-    /// When the world began.
+    /// Returns the time at which the simulation started.
     #[must_use]
     pub fn start(&self) -> Instant {
         self.start
     }
 
-    /// Milliseconds of virtual time since the start.
+    /// Returns the elapsed virtual time in milliseconds.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap()
@@ -74,7 +73,7 @@ impl EventLog {
     pub fn note(&self, place: impl Into<Place>, what: fmt::Arguments<'_>) {
         use fmt::Write;
         let mut state = self.state.lock().unwrap();
-        // The oldest line's memory is used again.
+        // Reuse the oldest line's allocation.
         let mut line = if state.last.len() == KEPT {
             state.last.pop_front().unwrap_or_default()
         } else {
@@ -89,7 +88,7 @@ impl EventLog {
                 Place::Link(from, to) => write!(line, "node {from} → {:<3} ", to.get()),
             })
             .and_then(|()| line.write_fmt(what));
-        written.expect("a string takes any line");
+        written.expect("writing to a String cannot fail");
         if self.is_printing {
             println!("{line}");
         }
@@ -98,14 +97,14 @@ impl EventLog {
         state.last.push_back(line);
     }
 
-    /// Hash over all events, and how many they were.
+    /// Returns the hash of all events and their count.
     #[must_use]
     pub fn digest(&self) -> (u64, u64) {
         let state = self.state.lock().unwrap();
         (state.hash.digest(), state.events)
     }
 
-    /// The newest `lines` events, oldest first.
+    /// Returns the last `lines` events, oldest first.
     #[must_use]
     pub fn tail(&self, lines: usize) -> String {
         let state = self.state.lock().unwrap();

@@ -1,5 +1,5 @@
-//! A whole cluster in one thread on paused time: the real cells and cores, with the memory twins of
-//! the disks, over a network and disks that misbehave. One seed decides everything.
+//! A deterministic simulator. It runs a whole cluster of real cells and cores on one thread in
+//! virtual time, with a faulty network and faulty in-memory disks. One seed determines everything.
 //!
 //! ```text
 //!              ┌────────────────────────── World: one seed ──────────────────────────┐
@@ -7,30 +7,30 @@
 //!  (workload)  │ node 2: …            │ ▲                                            │
 //!  faults  ───►│ node 3: …            ▼ │  SimTransport                              │
 //!              │                  Net: one queue in virtual time                     │
-//!              └─ EventLog: a line an event, one hash ─ checkers at the end ─────────┘
+//!              └─ EventLog: a line per event, one hash ─ checkers at the end ────────┘
 //! ```
 //! | file | subject |
 //! |---|---|
 //! | [`plan`] | sizes and limits, from the seed |
-//! | [`clock`] | a node's clocks: pace, standstill, steps of the wall clock |
-//! | [`disk`] | a node's disk: memory twins, and what goes wrong within a write |
-//! | [`space`] | room for snapshots |
-//! | [`gate`] | one life of a node: held, or ended from within |
-//! | [`env`] | a node's environment: seeded numbers, jobs in virtual time |
-//! | [`net`], [`transport`] | the network, and how a node sees it |
-//! | [`filters`], [`holds`] | directed control for single tests: messages, disk threads |
-//! | [`node`] | one node: started, crashed, started again on the same disks |
-//! | [`world`] | the cluster: founding, looking at it, comparing replicas |
-//! | [`clients`], [`txn`] | the workload against it: single keys, transactions |
-//! | [`faults`] | what can go wrong, drawn from the seed |
-//! | [`hand_over`] | leaders that hand over, or are replaced for a moment |
-//! | [`rage`] | lets it happen, keeps the ledger, puts it right again |
-//! | [`planted`] | panics in the actors of one node, on demand |
+//! | [`clock`] | a node's clocks: drift, freezes and wall-clock jumps |
+//! | [`disk`] | a node's in-memory disk and its write faults |
+//! | [`space`] | free disk space for snapshots |
+//! | [`gate`] | pausing and aborting one incarnation of a node |
+//! | [`env`] | a node's environment: seeded randomness, jobs in virtual time |
+//! | [`net`], [`transport`] | the network, and each node's interface to it |
+//! | [`filters`], [`holds`] | control of messages and disk threads for targeted tests |
+//! | [`node`] | starting, crashing and restarting a node |
+//! | [`world`] | creating and inspecting the cluster; comparing replicas |
+//! | [`clients`], [`txn`] | single-key and transactional workloads |
+//! | [`faults`] | fault kinds, generated from the seed |
+//! | [`hand_over`] | forced leader changes |
+//! | [`rage`] | injecting, recording and healing faults |
+//! | [`planted`] | injecting panics into a node's actors |
 //! | [`run`] | one seed from start to verdict |
-//! | [`older_shape`] | entries of a shape that their Region has no more |
-//! | [`campaign`], [`summary`] | many seeds in child processes, and what they came to |
-//! | [`checkers`] | what must be true |
-//! | [`log`] | what happened, and its hash |
+//! | [`older_shape`] | replaying entries that have a stale epoch |
+//! | [`campaign`], [`summary`] | running many seeds in child processes; aggregate results |
+//! | [`checkers`] | invariant checks |
+//! | [`log`] | the event log and its hash |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod campaign;
 pub mod checkers;

@@ -1,9 +1,9 @@
-//! The network of a simulated world: parcels in one queue ordered by virtual time, lost, doubled,
-//! delayed and cut off by the seed.
+//! The simulated network: a single queue of packets ordered by virtual time. The seed determines
+//! loss, duplication, delays and partitions.
 //!
-//! Raft messages keep their order on a link unless one is chosen to be late. Calls (requests, PD,
-//! snapshots) travel as a parcel there and a parcel back; a lost one is told to the caller later, as a
-//! broken connection would be.
+//! Raft messages stay in order on each link unless chosen for reordering. An RPC (Region request,
+//! PD request or snapshot) takes one packet in each direction. If either is lost, the caller later
+//! sees a broken connection.
 use super::checkers::order::VoteWatch;
 use super::filters::{FilterId, Filters, Held, Parked, Seen, Verdict};
 use super::log::{EventLog, Place};
@@ -20,46 +20,46 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionRequest;
 use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
 
-/// How bad the network is. Chances are in a thousand.
+/// Network conditions. Probabilities are per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weather {
-    /// Parcels that are lost.
+    /// Probability that a packet is lost.
     pub lost: u64,
-    /// Raft messages that come twice.
+    /// Probability that a Raft message is duplicated.
     pub doubled: u64,
-    /// Raft messages that are overtaken by later ones.
+    /// Probability that a Raft message is reordered.
     pub late: u64,
-    /// Raft messages of which one more copy comes seconds later.
+    /// Probability that an extra copy of a Raft message arrives seconds later.
     pub stray: u64,
-    /// Shortest and longest way in milliseconds.
+    /// Minimum and maximum one-way latency.
     pub delay_ms: (u64, u64),
 }
 
 impl Weather {
-    /// Nothing is lost.
+    /// A reliable, low-latency network.
     pub const CALM: Self = Self { lost: 0, doubled: 0, late: 0, stray: 0, delay_ms: (0, 2) };
 }
 
-/// What the network did to parcels.
+/// Counts of packets affected by network faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Harm {
-    /// Lost by chance.
+    /// Dropped at random.
     pub lost: u64,
-    /// Lost at a cut.
+    /// Dropped by a partition.
     pub cut: u64,
     /// Delivered twice.
     pub doubled: u64,
-    /// Overtaken by later ones.
+    /// Reordered.
     pub late: u64,
-    /// Delivered once more, seconds later.
+    /// Delivered again seconds later.
     pub stray: u64,
-    /// Commands of transactions that were delivered twice.
+    /// Transaction commands delivered twice.
     pub echoed: u64,
-    /// Delivered after their receiver had been held.
+    /// Queued until a paused receiver resumed.
     pub held: u64,
 }
 
-/// One way between two nodes.
+/// A directed link: (sender, receiver).
 pub type Link = (NodeId, NodeId);
 
 pub(super) enum Load {
@@ -68,12 +68,12 @@ pub(super) enum Load {
         envelope: RaftEnvelope,
         postmark: Postmark,
     },
-    /// Tells the node itself that a Store does not answer.
+    /// Notifies the sending node that a Store is unreachable.
     Unreachable {
         store: StoreId,
     },
-    /// Part of a call; whoever carries it is told whether it arrived. An answer goes to whoever holds
-    /// the connection, also to a node that is not yet open to others.
+    /// One leg of an RPC; `arrived` reports whether it was delivered. A reply uses the caller's
+    /// connection, so it also reaches a node that is not yet accepting connections.
     Ticket {
         what: String,
         is_answer: bool,
@@ -86,19 +86,19 @@ struct Parcel {
     load: Load,
 }
 
-/// How much later a stray copy comes, in milliseconds.
+/// Range of delays for a stray copy.
 const STRAY_MS: (u64, u64) = (300, 4_000);
-/// Time between two reports that a Store does not answer.
+/// Minimum interval between reports that a Store is unreachable.
 const UNREACHABLE_EVERY_MS: u64 = 500;
 
-/// What becomes of a request to a Region of another node.
+/// What to do with a request to a Region on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallVerdict {
-    /// What the weather says.
+    /// Deliver it, subject to network conditions.
     Deliver,
-    /// Copies of it come so many milliseconds later, too.
+    /// Also deliver a copy after each of these delays, in milliseconds.
     Repeat(Vec<u64>),
-    /// It arrives, and its answer does not.
+    /// Deliver the request but drop the reply.
     LoseAnswer,
 }
 
@@ -113,13 +113,13 @@ struct State {
     cuts: BTreeSet<Link>,
     queue: BTreeMap<(u64, u64), Parcel>,
     next: u64,
-    /// When the last parcel in order arrives, for each link.
+    /// Arrival time of the last in-order packet on each link.
     last_due: BTreeMap<Link, u64>,
     reported: BTreeMap<Link, u64>,
     leaders: BTreeMap<(RegionId, Term), Peer>,
     rivals: Vec<String>,
     votes: VoteWatch,
-    /// Parcels for nodes that are held.
+    /// Packets queued for paused nodes.
     held: BTreeMap<NodeId, Vec<Parcel>>,
     harm: Harm,
     filters: Filters,
@@ -136,7 +136,7 @@ struct Inner {
 }
 
 impl Net {
-    /// A calm network of Stores at their nodes; all its choices come from `rng`.
+    /// Creates a reliable network. `homes` maps Stores to nodes; `rng` drives all random choices.
     #[must_use]
     pub fn new(rng: Box<dyn Rng>, homes: BTreeMap<StoreId, NodeId>, log: Arc<EventLog>) -> Self {
         let state = State {
@@ -164,38 +164,38 @@ impl Net {
         self.0.state.lock().unwrap()
     }
 
-    /// The log of the world.
+    /// Returns the world's event log.
     #[must_use]
     pub fn log(&self) -> &Arc<EventLog> {
         &self.0.log
     }
 
-    /// A node is up.
+    /// Connects a node that has started.
     pub fn plug_in(&self, node: NodeId, end: Endpoint) {
         self.state().ends.insert(node, end);
     }
 
-    /// A node is down.
+    /// Disconnects a node that has stopped.
     pub fn unplug(&self, node: NodeId) {
         self.state().ends.remove(&node);
     }
 
-    /// Sets how bad the network is from here on.
+    /// Sets the network conditions.
     pub fn set_weather(&self, weather: Weather) {
         self.state().weather = weather;
     }
 
-    /// Cuts one way between two nodes; what is under way there is lost.
+    /// Blocks a link in one direction. Packets in flight on it are lost.
     pub fn cut(&self, link: Link) {
         self.state().cuts.insert(link);
     }
 
-    /// Mends one way between two nodes.
+    /// Unblocks a link in one direction.
     pub fn mend(&self, link: Link) {
         self.state().cuts.remove(&link);
     }
 
-    /// Delivers what came for a node while it was held.
+    /// Delivers the packets that arrived while a node was paused.
     pub fn release(&self, node: NodeId) {
         let now = self.0.log.now_ms();
         let mut state = self.state();
@@ -209,29 +209,29 @@ impl Net {
         self.0.wake.notify_one();
     }
 
-    /// A Store has its home at a node.
+    /// Records that `node` hosts `store`.
     pub fn settle(&self, store: StoreId, node: NodeId) {
         self.state().homes.insert(store, node);
     }
 
-    /// What was done to parcels so far.
+    /// Returns the fault counts so far.
     #[must_use]
     pub fn harm(&self) -> Harm {
         self.state().harm
     }
 
-    /// Mends all cuts.
+    /// Heals all partitions.
     pub fn heal(&self) {
         self.state().cuts.clear();
     }
 
-    /// Pairs of replicas that claimed to lead one Region in one term, as seen in their messages.
+    /// Returns the pairs of replicas whose messages claimed leadership of the same Region and term.
     #[must_use]
     pub fn rivals(&self) -> Vec<String> {
         self.state().rivals.clone()
     }
 
-    /// Replicas that gave two votes in one term, as seen in their messages.
+    /// Returns the replicas whose messages show votes for two candidates in one term.
     #[must_use]
     pub fn double_votes(&self) -> Vec<String> {
         self.state().votes.wrong().to_vec()
@@ -245,12 +245,12 @@ impl Net {
         self.state().ends.get(&node).cloned()
     }
 
-    /// A number from the network's own source.
+    /// Returns a number in `[low, high)` from the network's RNG.
     pub(super) fn between(&self, low: u64, high: u64) -> u64 {
         self.state().rng.between(low, high)
     }
 
-    /// Delivers parcels for ever.
+    /// Runs the delivery loop. Never returns.
     pub async fn run(self) {
         loop {
             let next = self.state().queue.first_key_value().map(|(key, _)| *key);
@@ -300,7 +300,7 @@ impl Net {
                 log.note((from, to), format_args!("lost: {}", RaftLine(&envelope)));
             }
             (Load::Unreachable { store }, Some(end)) => {
-                log.note(to, format_args!("is told that store {store} does not answer"));
+                log.note(to, format_args!("learns that store {store} is unreachable"));
                 end.gate.within(|| end.stores.report_unreachable(store));
             }
             (Load::Unreachable { .. }, None) => {}
@@ -352,8 +352,8 @@ impl Net {
         self.0.wake.notify_one();
     }
 
-    /// Does a copy of a call come too, and how much later? Only for calls whose repetition is harmless
-    /// by promise.
+    /// Decides whether to duplicate an RPC, and returns the copy's delay. Use only for RPCs that
+    /// are guaranteed to be safe to repeat.
     pub(super) fn echo(&self) -> Option<Duration> {
         let mut state = self.state();
         if state.chance(|w| w.doubled) {
@@ -366,12 +366,12 @@ impl Net {
         })
     }
 
-    /// Asks `judge` about every Raft message from here on.
+    /// Adds a filter for all subsequent Raft messages.
     pub fn add_filter(&self, judge: impl FnMut(&Seen<'_>) -> Verdict + Send + 'static) -> FilterId {
         self.state().filters.add(Box::new(judge))
     }
 
-    /// Asks `judge` about every request to a Region of another node from here on.
+    /// Sets the filter for all subsequent requests to remote Regions.
     pub fn judge_calls(&self, judge: impl FnMut(&RegionRequest) -> CallVerdict + Send + 'static) {
         self.state().calls = Some(Box::new(judge));
     }
@@ -380,12 +380,12 @@ impl Net {
         self.state().calls.as_mut().map_or(CallVerdict::Deliver, |judge| judge(request))
     }
 
-    /// Takes a filter away.
+    /// Removes a filter.
     pub fn remove_filter(&self, id: FilterId) {
         self.state().filters.remove(id);
     }
 
-    /// Lets a copy of each held message go, past the filters; it stays held, to be sent once more.
+    /// Sends a copy of each held message, bypassing the filters. The originals stay held.
     pub fn replay(&self, held: &Held) {
         let mut state = self.state();
         let now = self.0.log.now_ms();
@@ -396,7 +396,7 @@ impl Net {
         self.0.wake.notify_one();
     }
 
-    /// Puts a forged message on its way, past the filters.
+    /// Sends a forged message, bypassing the filters.
     pub fn inject(&self, link: Link, envelope: RaftEnvelope) {
         let postmark = Postmark::default();
         let parked = Parked { link, store: envelope.to.store, envelope, postmark };
@@ -405,13 +405,13 @@ impl Net {
         self.let_go(&held);
     }
 
-    /// Lets all held messages go, past the filters.
+    /// Releases all held messages, bypassing the filters.
     pub fn let_go(&self, held: &Held) {
         self.replay(held);
         held.clear();
     }
 
-    /// Carries a part of a call over `link`; answers whether it arrived.
+    /// Sends one leg of an RPC over `link`. Returns whether it arrived.
     pub(super) async fn carry(&self, link: Link, what: String, is_answer: bool) -> bool {
         let (arrived, fate) = oneshot::channel();
         {
@@ -427,7 +427,7 @@ impl Net {
         fate.await.unwrap_or(false)
     }
 
-    /// Can a connection over `link` be made now?
+    /// Returns whether a connection can be established over the link.
     pub(super) fn is_up(&self, (from, to): Link) -> bool {
         let state = self.state();
         state.ends.contains_key(&to)
@@ -441,7 +441,7 @@ impl State {
         self.rng.between(0, 1000) < of(&self.weather)
     }
 
-    /// Does with a message what a filter said.
+    /// Applies a filter's verdict to a message.
     fn obey(&mut self, verdict: Verdict, parked: Parked, now: u64) {
         let (copies, wait) = match &verdict {
             Verdict::Deliver => (1, 0),
@@ -489,14 +489,14 @@ impl State {
         self.push(to_itself, Load::Unreachable { store }, false, now);
     }
 
-    /// Raft's first promise: one vote a term.
+    /// Checks that each replica votes at most once per term.
     fn watch_votes(&mut self, envelope: &RaftEnvelope) {
         if let Some((term, candidate)) = super::transport::vote_in(envelope) {
             self.votes.granted(envelope.region, term, (envelope.from.id, candidate));
         }
     }
 
-    /// What follows from it: one leader a term.
+    /// Checks that each term has at most one leader.
     fn watch_leaders(&mut self, envelope: &RaftEnvelope) {
         let Some(term) = super::transport::leads_in(envelope) else { return };
         let known = *self.leaders.entry((envelope.region, term)).or_insert(envelope.from);

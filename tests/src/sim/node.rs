@@ -1,4 +1,4 @@
-//! One simulated node with one Store: wired as a real one, on the memory twins of its disks.
+//! A simulated node with one Store, wired like a real node but using in-memory disks.
 use super::clock::SimClock;
 use super::disk::{Disk, Mounted};
 use super::env::{LifeParts, sim_env};
@@ -43,13 +43,12 @@ use troupe_types::{
     Timestamp, codec,
 };
 
-/// The one cluster of a world.
 const CLUSTER: ClusterId = ClusterId(7);
 
-/// Most interactive transactions that a node has open.
+/// Maximum number of open interactive transactions per node.
 const OPEN_TXNS: usize = 64;
 
-/// PD of a node, which needs its Stores, which need PD.
+/// A late-bound PD handle. Breaks the start-up cycle between a node's PD and its Stores.
 #[derive(Clone, Default)]
 struct LatePd(Arc<OnceLock<PdHandle>>);
 
@@ -66,19 +65,14 @@ impl LocalPd for LatePd {
     }
 }
 
-/// What lives from a start to the next crash.
+/// One incarnation of a node, from start to crash.
 pub struct Life {
-    /// Its environment.
     pub env: Env,
-    /// What holds all its tasks.
     pub gate: Arc<Gate>,
-    /// Its Store.
     pub store: StoreHandle,
-    /// Its Stores as the network sees them.
+    /// The node's Stores, as exposed to the network.
     pub stores: LocalStores,
-    /// Its commands.
     pub service: KvService,
-    /// Its collector.
     pub gc: GcHandle,
     _pd: PdHandle,
     _snapshots: ChildHandle,
@@ -88,36 +82,33 @@ pub struct Life {
 
 /// A node and its disks.
 pub struct SimNode {
-    /// Which node.
     pub id: NodeId,
-    /// Its one Store; nodes get Stores of the same number.
+    /// The node's only Store, which has the same id as the node.
     pub store: StoreId,
-    /// Its disk.
     pub disk: Arc<Disk>,
-    /// Its clocks.
     pub clock: Arc<SimClock>,
-    /// Panics planted into its actors.
+    /// Panics to inject into the node's actors.
     pub planted: Arc<Planted>,
-    /// Its disk threads that a test holds up.
+    /// Disk threads that a test has blocked.
     pub holds: Arc<Holds>,
-    /// Nodes of the cluster, as a real node keeps them in a file.
+    /// The cluster directory. Survives restarts, like the file that a real node keeps.
     directory: SharedDirectory,
-    /// Files of snapshots.
+    /// Directory for snapshot files.
     folder: PathBuf,
     plan: Plan,
     net: Net,
     deaths: UnboundedSender<Death>,
     starts: u64,
-    /// Starts in a row that ended the process again before it was up.
+    /// Number of consecutive starts that aborted during boot.
     pub failed_starts: u32,
-    /// Somebody will start it again.
+    /// Whether a restart is already scheduled.
     pub is_start_planned: bool,
-    /// `None` while it is down.
+    /// `None` while the node is down.
     pub life: Option<Life>,
 }
 
 impl SimNode {
-    /// A node with empty disks that is down. Snapshots lie in `folder`.
+    /// Creates a stopped node with empty disks. Snapshots are stored in `folder`.
     #[must_use]
     pub fn new(
         id: NodeId,
@@ -145,7 +136,7 @@ impl SimNode {
     }
 
     fn disks(&self, engine: Arc<dyn KvEngine>, log: Arc<dyn RaftLog>) -> StoreDisks {
-        // Not there: a reserve needs no space in a simulated world.
+        // A nonexistent directory keeps the space reserve from using any real disk space.
         StoreDisks { folder: self.folder.join("no-such-folder"), engine, log }
     }
 
@@ -167,7 +158,7 @@ impl SimNode {
         let ident = StoreIdent { cluster: CLUSTER, node, store, identity, bootstrapped: false };
         let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(&ident).into());
         let written = self.disk.engine.write(WriteBatch { changes: vec![put] }, Durability::Synced);
-        written.expect("the memory twin writes");
+        written.expect("in-memory writes succeed");
     }
 
     /// Makes this the first node of a cluster.
@@ -181,10 +172,10 @@ impl SimNode {
         };
         let disks = self.disks(self.disk.engine.clone(), self.disk.log.clone());
         let founded = found_system_region(&disks, self.store, &region);
-        founded.expect("the memory twins write");
+        founded.expect("in-memory writes succeed");
     }
 
-    /// Asks the cluster for ids until it gives them: those that its disks expect.
+    /// Joins the cluster, retrying until PD assigns ids. These must match the ids on disk.
     pub fn join(&self) -> impl Future<Output = ()> + use<> {
         self.write_ident();
         let env = self.env(&self.gate());
@@ -198,10 +189,10 @@ impl SimNode {
                 let deadline = env.now().after(Duration::from_secs(5));
                 match asker.call(request.clone(), deadline).await {
                     Ok(PdReply::Joined { node, stores, .. }) => {
-                        assert_eq!((node, stores), expected, "ids are given in order");
+                        assert_eq!((node, stores), expected, "ids are assigned in order");
                         return;
                     }
-                    Ok(other) => panic!("PD answers {other:?}"),
+                    Ok(other) => panic!("unexpected PD reply: {other:?}"),
                     Err(_) => tokio::time::sleep(millis(500)).await,
                 }
             }
@@ -252,21 +243,21 @@ impl SimNode {
         })
     }
 
-    /// Its disk has room for `bytes` more than it holds now, or for anything.
+    /// Limits the disk's free space to `bytes`, or removes the limit if `None`.
     pub fn set_room(&self, bytes: Option<u64>) {
         space::set_room(&self.folder, &self.disk.engine, bytes);
     }
 
-    /// How often it was started.
+    /// Returns the number of times the node has been started.
     #[must_use]
     pub fn starts(&self) -> u64 {
         self.starts
     }
 
-    /// Starts it from its disks. It must be down, and have an identity. It may die while it starts:
-    /// then it is down as before.
+    /// Starts the node from its disks. It must be down and have an identity. If it aborts during
+    /// boot, it stays down.
     pub fn start(&mut self) {
-        assert!(self.life.is_none(), "node {} is up", self.id);
+        assert!(self.life.is_none(), "node {} is already up", self.id);
         self.starts += 1;
         let gate = self.gate();
         let born = gate.within(|| catch_unwind(AssertUnwindSafe(|| self.boot(&gate))));
@@ -288,7 +279,7 @@ impl SimNode {
         let env = self.env(gate);
         let disk = self.disk.mount(&env.power);
         let ident = read_store_ident(&*disk).expect("the row decodes");
-        let ident = ident.expect("the node has founded or joined");
+        let ident = ident.expect("the node has created or joined a cluster");
         let transport = Arc::new(self.transport(&env));
         let (late, directory) = (LatePd::default(), self.directory.clone());
         if directory.load().nodes.is_empty() {
@@ -379,7 +370,7 @@ impl SimNode {
         let folder = self.folder.join("snap");
         let found = find_replicas(&**disk).expect("the rows decode");
         let left_over =
-            snapshot::folders::left_over(&folder, &**disk).expect("the folder is there");
+            snapshot::folders::left_over(&folder, &**disk).expect("list snapshot directory");
         left_over.iter().for_each(|folder| snapshot::folders::remove(folder));
         let parts = SnapshotParts {
             env: env.clone(),
@@ -408,7 +399,7 @@ impl SimNode {
         (store::start(ActorId(0), &setup), snapshots)
     }
 
-    /// Tells PD that the node is here, again and again until PD has heard it.
+    /// Registers the node with PD, retrying until it succeeds.
     fn register(&self, env: &Env, pd: &Arc<dyn PdCaller>, identity: u64) {
         let stores = vec![(self.store, identity, Vec::new())];
         let request = PdRequest::Register { node: self.info(), stores };
@@ -438,13 +429,13 @@ impl SimNode {
         })
     }
 
-    /// Is it up, and has not died from within?
+    /// Returns whether the node has started and has not aborted.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.life.as_ref().is_some_and(|life| life.env.power.is_on())
     }
 
-    /// Ends it at once. Its disks keep what was durable, and the first `batches` buffered writes.
+    /// Crashes the node. Its disks keep all durable data and the first `batches` buffered writes.
     pub fn crash(&mut self, batches: usize) {
         let Some(life) = self.life.take() else { return };
         self.net.unplug(self.id);

@@ -1,9 +1,9 @@
-//! A world in which Regions change their shape between the entries of their logs.
+//! A scenario in which a Region's epoch changes between log entries.
 //!
-//! Nothing but splits and merges changes a Region's version, so this does by hand what they will do: all
-//! nodes lose what they applied last, the version of some Regions is raised on all disks, at the entry
-//! where all replicas stand, and the nodes start again. They replay entries that were routed by
-//! the shape before; these must have no effect, and whoever comes with the old shape learns the new one.
+//! Only splits and merges change a Region's version, so this scenario emulates them. All nodes
+//! crash and lose their most recently applied entries. Some Regions then get a higher version on
+//! every disk, at the same applied index, and the nodes restart. The replayed entries carry the old
+//! epoch and must have no effect. Clients with the old descriptor must learn the new one.
 use super::checkers::state::are_level;
 use super::clients::{Clients, KEYS};
 use super::net::millis;
@@ -21,13 +21,13 @@ use troupe_storage::region_state::{ReplicaState, read_replica_state, replica_key
 use troupe_types::request::Consistency;
 use troupe_types::{LogIndex, NodeId, RegionId, SYSTEM_REGION, codec};
 
-/// Longest virtual time to wait for anything.
+/// Timeout for every wait, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs the world of `seed`; answers how many entries were replayed behind a new shape.
+/// Runs the scenario for `seed`. Returns the number of entries replayed after the epoch change.
 ///
 /// # Panics
-/// An entry of the older shape had an effect, or the Regions do not serve under the new one.
+/// Panics if a stale entry takes effect, or a Region is unavailable in the new epoch.
 #[must_use]
 pub fn run(seed: u64) -> u64 {
     simulate(async move {
@@ -45,10 +45,10 @@ pub fn run(seed: u64) -> u64 {
 
 async fn change_shapes(world: &Rc<World>, clients: &Clients) -> u64 {
     let is_level = || ready(are_level(&world.replicas()));
-    world.until("all replicas to be level", PATIENCE, is_level).await;
+    world.until("all replicas to catch up", PATIENCE, is_level).await;
     for node in world.ids() {
         let made = world.with_node(node, |node| node.disk.engine.make_durable());
-        made.expect("the memory twin syncs");
+        made.expect("in-memory syncs succeed");
     }
     let stood = applied(world);
     write_everywhere(world, clients, 0).await;
@@ -56,7 +56,7 @@ async fn change_shapes(world: &Rc<World>, clients: &Clients) -> u64 {
         world.crash(node, 0);
     }
     let ends = ends(world);
-    // A flush of its own may have kept a replica further on.
+    // A background flush may have preserved a replica's later entries.
     let is_back = |region: &RegionId| applied(world).get(region) == stood.get(region);
     let behind: Vec<RegionId> =
         ends.keys().copied().filter(|r| *r != SYSTEM_REGION && is_back(r)).collect();
@@ -79,7 +79,7 @@ async fn change_shapes(world: &Rc<World>, clients: &Clients) -> u64 {
     for region in &behind {
         let data = |all: &BTreeMap<RegionId, Vec<_>>| all[region].iter().map(data_of).collect();
         let (before, after): (Vec<u64>, Vec<u64>) = (data(&before), data(&after));
-        assert_eq!(before, after, "region {region}: entries of an older shape had an effect");
+        assert_eq!(before, after, "region {region}: entries with an old epoch took effect");
     }
     write_everywhere(world, clients, 1).await;
     behind.iter().map(|region| ends[region].get() - stood[region][0].get()).sum()
@@ -89,19 +89,19 @@ fn data_of(replica: &super::checkers::state::Replica) -> u64 {
     replica.data
 }
 
-/// Where the replicas of each Region stand.
+/// Returns the applied indexes of each Region's replicas.
 fn applied(world: &World) -> BTreeMap<RegionId, Vec<LogIndex>> {
     let all = world.replicas().into_iter();
     all.map(|(region, replicas)| (region, replicas.iter().map(|r| r.applied).collect())).collect()
 }
 
-/// The last entry of each Region in any log.
+/// Returns each Region's highest log index on any node.
 fn ends(world: &World) -> BTreeMap<RegionId, LogIndex> {
     let mut ends = BTreeMap::new();
     for node in world.ids() {
         let log = world.with_node(node, |node| node.disk.log.clone());
         for region in log.regions() {
-            let state = log.state(region).expect("the memory twin reads").unwrap_or_default();
+            let state = log.state(region).expect("in-memory reads succeed").unwrap_or_default();
             let end: &mut LogIndex = ends.entry(region).or_default();
             *end = state.last_index.max(*end);
         }
@@ -119,10 +119,10 @@ fn raise_version(world: &World, node: NodeId, region: RegionId) {
     let row = codec::encode(&ReplicaState::Normal { peer, region: shape });
     let put = Modify::Put(Cf::Raft, replica_key(region), row.into());
     let written = engine.write(WriteBatch { changes: vec![put] }, Durability::Synced);
-    written.expect("the memory twin writes");
+    written.expect("in-memory writes succeed");
 }
 
-/// Every key is written through every node.
+/// Writes every key through every node.
 async fn write_everywhere(world: &World, clients: &Clients, round: u64) {
     let mut value = 800_000_000 + round * 1_000_000;
     for node in world.ids() {

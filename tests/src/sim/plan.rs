@@ -1,4 +1,4 @@
-//! What a world is made from: how many nodes, Regions and replicas, and the limits of all actors.
+//! World configuration: the numbers of nodes, Regions and replicas, and the limits of all actors.
 use super::net::millis;
 use super::space::space_of;
 use std::time::Duration;
@@ -15,54 +15,53 @@ use troupe_actors::supervision::Policy;
 use troupe_pd_actor::PdOptions;
 use troupe_types::NodeId;
 
-/// Time between two Raft ticks. All other times follow from it, as in the fast profile of a real node.
+/// Raft tick interval. Other timings derive from it, as in a real node's fast profile.
 pub const TICK: Duration = Duration::from_millis(100);
 /// Ticks without a leader before an election.
 pub const ELECTION_TICKS: u64 = 10;
 /// Length of a leader's lease.
 pub const LEASE: Duration = Duration::from_millis(800);
 
-/// How long a replica is down before PD replaces it, where replicas are lost for good.
+/// Downtime after which PD replaces a replica, in worlds that can lose replicas permanently.
 const REPLACE_DOWN_AFTER: Duration = Duration::from_secs(10);
-/// How long a Store trusts what it heard of the safe point: a few of its heartbeats.
+/// How long a Store trusts the last safe point it received: a few heartbeat intervals.
 const TRUST: Duration = Duration::from_secs(4);
 
-/// What one request may read.
+/// Maximum bytes that one request may read.
 pub const READ_BYTES: u64 = 16 << 20;
-/// Enough for one large read at a time: its answer needs a third more in base64.
+/// Enough for one large read at a time, including a third extra for base64.
 const LITTLE_MEMORY: u64 = READ_BYTES / 3 * 4 + (1 << 20);
 
-/// What all nodes of a world have in common.
+/// Configuration shared by all nodes in a world.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Decides everything.
     pub seed: u64,
-    /// Data Regions made at the start.
+    /// Initial number of data Regions.
     pub regions: u32,
-    /// Nodes at the start.
+    /// Initial number of nodes.
     pub nodes: u32,
-    /// Replicas of each Region.
+    /// Replicas per Region.
     pub replicas: u32,
-    /// Log entries that are kept for slow replicas; fewer make more snapshots.
+    /// Log entries retained for slow replicas. Lower values cause more snapshots.
     pub log_keep_entries: u64,
-    /// Bytes of log entries that are kept for slow replicas.
+    /// Log bytes retained for slow replicas.
     pub log_keep_bytes: u64,
-    /// One job in so many meets a slow disk; 0 = none does.
+    /// One in this many disk jobs is slow; 0 disables slow jobs.
     pub slow_job: u64,
-    /// How often one replica may crash before it is quarantined.
+    /// Number of restarts allowed before a replica is quarantined.
     pub restarts: u32,
-    /// The node whose replicas may be quarantined or halted for good, one at a time. On all others, panics
-    /// do not happen then: a Region would lose its majority.
+    /// The node whose replicas may be permanently quarantined or halted, one at a time. If set, no
+    /// panics are injected on other nodes, because a Region could lose its quorum.
     pub ailing: Option<NodeId>,
-    /// Wait before the first restart.
+    /// Backoff before the first restart.
     pub restart_after: Duration,
-    /// Messages that may wait in one mailbox.
+    /// Mailbox capacity.
     pub mailbox_messages: usize,
-    /// Messages handled in a row by one actor.
+    /// Messages that an actor handles before yielding.
     pub yield_after_messages: u32,
-    /// Commands that may share an entry.
+    /// Maximum commands per log entry.
     pub batch_commands: usize,
-    /// Largest append message.
+    /// Maximum size of an append message.
     pub max_message_bytes: u64,
     /// Append messages in flight to one replica.
     pub max_inflight_messages: usize,
@@ -70,32 +69,32 @@ pub struct Plan {
     pub proposals: usize,
     /// Bytes of entries that the replicas of a Store hold in memory.
     pub log_memory: u64,
-    /// Snapshots made, and sent, at the same time.
+    /// Concurrency limit for generating snapshots, and for sending them.
     pub snapshots_at_once: usize,
-    /// How far clocks may be off in speed, in parts in a million either way.
+    /// Maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u64,
-    /// How long versions that a newer one hides stay.
+    /// How long superseded versions are retained.
     pub gc_life_time: Duration,
-    /// Clients that write to a few keys of one Region, so that its log has many entries in flight.
+    /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
     pub crowd: u32,
-    /// Least length of raw values in bytes.
+    /// Minimum size of a raw value.
     pub value_bytes: usize,
-    /// What the requests of a node may hold in memory together.
+    /// Memory budget shared by all requests on a node.
     pub memory_bytes: u64,
-    /// Measures the disks of nodes by their folders.
+    /// Reports disk capacity and free space for a node's directory.
     pub space_of: SpaceOf,
-    /// What a Store wants to be free on its disk, beside a reserve of the same size.
+    /// Free space that a Store requires, in addition to a reserve of the same size.
     pub reserve_bytes: u64,
-    /// Longest time that the transfer of a snapshot takes.
+    /// Maximum duration of a snapshot transfer.
     pub snapshot_transfer: Duration,
-    /// Age at which a received snapshot that nobody needs is removed.
+    /// Age at which an unused received snapshot is removed.
     pub keep_received: Duration,
-    /// Disks have little room now and then.
+    /// Whether disks occasionally run low on space.
     pub has_full_disks: bool,
 }
 
 impl Plan {
-    /// Three nodes and four data Regions; short logs, so that who was away needs a snapshot.
+    /// Returns a plan with three nodes, four data Regions, and logs short enough to force snapshots.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
         Self {
@@ -130,9 +129,9 @@ impl Plan {
         }
     }
 
-    /// Like [`Plan::of_seed`], with limits that the seed may make very small, in one seed of five on
-    /// five nodes, and in half of the seeds with clocks that stand still now and then instead of
-    /// running far apart. Replicas may crash as often as they like.
+    /// Like [`Plan::of_seed`], but with randomised limits that can be very small. One seed in five
+    /// uses five nodes, and half of the seeds use clock freezes instead of large drift. Replica
+    /// restarts are unlimited unless `ailing` is set.
     #[must_use]
     pub fn wild(seed: u64) -> Self {
         let mut rng = SeededRngs::new(seed).rng("plan");
@@ -169,19 +168,20 @@ impl Plan {
         }
     }
 
-    /// Must large requests wait for memory, or be refused? Then others hold all of it now and then.
+    /// Returns whether memory is tight enough to delay or reject large requests. If so, the
+    /// workload also exhausts it periodically.
     #[must_use]
     pub fn has_little_memory(&self) -> bool {
         self.memory_bytes == LITTLE_MEMORY
     }
 
-    /// Least length of a list in bytes: several large ones are a large read.
+    /// Returns the minimum size of a list. Reading several large lists counts as a large read.
     #[must_use]
     pub fn list_bytes(&self) -> usize {
         if self.has_little_memory() { 140_000 } else { 0 }
     }
 
-    /// May clocks stand still for [`FREEZE_MS`]? Then they do not run far apart besides.
+    /// Returns whether clocks may freeze for [`FREEZE_MS`]. If so, they drift less.
     #[must_use]
     pub fn has_freezes(&self) -> bool {
         self.drift_ppm == DRIFT_BESIDE_FREEZES_PPM
@@ -273,19 +273,19 @@ impl Plan {
     }
 }
 
-/// Clocks may differ by a tenth in speed; any two of these stay below that.
+/// Maximum drift. Keeps the rates of any two clocks within the permitted 10 %.
 const DRIFT_PPM: u64 = 45_000;
-/// What is left of that beside clocks that stand still.
+/// Maximum drift when clocks can also freeze.
 const DRIFT_BESIDE_FREEZES_PPM: u64 = 15_000;
-/// Shortest and longest time that a monotonic clock stands still: with the drift, and at most once in
-/// a lease, it still loses less than a tenth of the time between two votes.
+/// Range of monotonic clock freezes. With drift and at most one freeze per lease, a clock still
+/// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);
 
 fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.between(0, choices.len() as u64)).unwrap()]
 }
 
-/// The longest time that a job of a slow disk takes, and a node is held.
+/// Returns a random duration between `low` and `high` lease periods.
 #[must_use]
 pub(super) fn leases(rng: &mut dyn Rng, low: u64, high: u64) -> Duration {
     let lease = u64::try_from(LEASE.as_millis()).unwrap();

@@ -1,26 +1,26 @@
-//! Panics planted into one node, on demand.
+//! Injects panics into a node on demand.
 use std::sync::Mutex;
 use troupe_actors::env::{FaultPoint, Faults};
 use troupe_types::RegionId;
 
-/// See the module. Without plan it does nothing.
+/// The panics scheduled for one node. Initially empty.
 #[derive(Debug, Default)]
 pub struct Planted {
     plans: Mutex<Vec<(FaultPoint, RegionId, u32)>>,
 }
 
 impl Planted {
-    /// The next `times` hits of `point` in `region` panic.
+    /// Schedules a panic for the next `times` hits of `point` in `region`.
     pub fn plan(&self, point: FaultPoint, region: RegionId, times: u32) {
         self.plans.lock().unwrap().push((point, region, times));
     }
 
-    /// Plans nothing any more.
+    /// Cancels all scheduled panics.
     pub fn clear(&self) {
         self.plans.lock().unwrap().clear();
     }
 
-    /// Panics that are still to come.
+    /// Returns the number of panics still scheduled.
     #[must_use]
     pub fn left(&self) -> u32 {
         self.plans.lock().unwrap().iter().map(|(_, _, times)| times).sum()

@@ -1,4 +1,4 @@
-//! Lets faults happen for a while, keeps the ledger of them, and puts everything right again.
+//! Injects faults for a period, records them, and then heals the cluster.
 use super::faults::{Draw, Fault, Kind, pick};
 use super::log::Place;
 use super::net::{Weather, millis};
@@ -15,33 +15,33 @@ use troupe_actors::kv_service::ServiceError;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{KeyRange, NodeId, Peer, Region, RegionId, StoreId};
 
-/// Longest wait of a call that is part of a fault.
+/// Timeout for requests sent as part of a fault.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Two standstills of one monotonic clock are at least so far apart.
+/// Minimum interval between freezes of the same monotonic clock.
 const FREEZE_EVERY: Duration = Duration::from_secs(2);
 
-/// What went wrong so far.
+/// A record of the faults injected so far.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Milliseconds of virtual time, and what, in words.
+    /// Each fault's virtual time in milliseconds, and its description.
     pub lines: Vec<(u64, String)>,
-    /// How often, by kind.
+    /// Fault counts by kind.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-/// A run's faults.
+/// Injects the faults for one run.
 pub struct Rage {
     world: Rc<World>,
     ledger: RefCell<Ledger>,
     is_over: Cell<bool>,
     has_joined: Cell<bool>,
-    /// The Store that shall leave.
+    /// The Store being drained.
     leaving: Cell<Option<StoreId>>,
     frozen: RefCell<BTreeMap<NodeId, Instant>>,
 }
 
 impl Rage {
-    /// Nothing went wrong so far. From here on nodes that die from within are started again.
+    /// Creates an injector and spawns a task that restarts any node that aborts.
     #[must_use]
     pub fn new(world: &Rc<World>) -> Rc<Self> {
         let rage = Rc::new(Self {
@@ -56,7 +56,7 @@ impl Rage {
         rage
     }
 
-    /// What went wrong so far.
+    /// Returns the faults injected so far.
     pub fn ledger(&self) -> std::cell::Ref<'_, Ledger> {
         self.ledger.borrow()
     }
@@ -67,22 +67,20 @@ impl Rage {
         ledger.lines.push((self.world.log.now_ms(), line));
     }
 
-    /// Lives that ended from within: their disks lose what a crash loses, and they start again.
+    /// Treats each abort as a crash: discards unsynced data and schedules a restart.
     async fn bury(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("undertaker");
         let mut deaths = self.world.take_deaths();
         while let Some((node, reason)) = deaths.recv().await {
-            self.world.log.note(node, format_args!("its process ends: {reason}"));
-            self.count(
-                "process: ended from within",
-                format!("the process of node {node}: {reason}"),
-            );
+            self.world.log.note(node, format_args!("process aborts: {reason}"));
+            self.count("process: ended from within", format!("node {node} aborts: {reason}"));
             self.world.crash(node, usize::try_from(rng.between(0, 4)).unwrap());
             self.world.plan_start(node, millis(rng.between(50, 3_000)));
         }
     }
 
-    /// Lets faults happen for `duration`, most of them of the kinds in `likes`; then everything is up and whole again.
+    /// Injects faults for `duration`, favouring the kinds in `likes`. Then heals them and waits
+    /// until all nodes are up.
     pub async fn run(self: &Rc<Self>, duration: Duration, likes: &[Kind]) {
         let world = &self.world;
         let mut draw = Draw::new(world.rngs.rng("faults"), likes);
@@ -109,7 +107,7 @@ impl Rage {
         }
         let is_up = || std::future::ready(world.up() == world.ids());
         world.until("all nodes to be up", Duration::from_secs(30), is_up).await;
-        world.log.note(Place::World, format_args!("all faults are over"));
+        world.log.note(Place::World, format_args!("all faults are healed"));
     }
 
     fn apply(self: &Rc<Self>, fault: Fault, draw: &mut Draw) {
@@ -122,7 +120,7 @@ impl Rage {
         self.count(kind, line);
     }
 
-    /// Answers whether it makes sense now.
+    /// Starts `fault`. Returns `false` if it does not currently apply.
     fn begin(self: &Rc<Self>, fault: Fault, draw: &mut Draw) -> bool {
         let world = &self.world;
         match fault {
@@ -205,7 +203,7 @@ impl Rage {
         });
     }
 
-    /// Disks have little room for a while, or for the rest of the time.
+    /// Randomly sets and lifts free space limits on disks until the fault phase ends.
     async fn fill_disks(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("room on disks");
         loop {
@@ -217,13 +215,13 @@ impl Rage {
             let node = ids[pick(&mut *rng, ids.len())];
             let bytes = [None, Some(0), Some(rng.between(0, 64 << 10))][pick(&mut *rng, 3)];
             self.world.with_node(node, |node| node.set_room(bytes));
-            let line = format!("the disk of node {node} has room for {bytes:?} bytes");
+            let line = format!("free space on node {node} is limited to {bytes:?} bytes");
             self.world.log.note(Place::World, format_args!("fault: {line}"));
             self.count("disk: little room for snapshots", line);
         }
     }
 
-    /// Cuts all ways between `nodes` and the others, but for those of `bridge`.
+    /// Partitions `nodes` from all other nodes except `bridge`.
     fn cut_between(&self, nodes: &[NodeId], bridge: Option<NodeId>) {
         for other in self.world.ids() {
             if nodes.contains(&other) || bridge == Some(other) {
@@ -252,7 +250,7 @@ impl Rage {
         });
     }
 
-    /// Crashes a node that is up, and plans its start.
+    /// Crashes a running node and schedules its restart.
     fn crash(&self, node: NodeId, draw: &mut Draw) -> bool {
         if !self.world.up().contains(&node) {
             return false;
@@ -278,12 +276,12 @@ impl Rage {
         leader.is_some_and(|leader| self.world.order_hand_over(&leader, region, to))
     }
 
-    /// Has a replica panic until it is quarantined, or halted if it cannot apply an entry. Only while no
-    /// other one is lost.
+    /// Makes a replica panic until it is quarantined, or halted if it panics while applying. Does
+    /// nothing if another replica is already out of service.
     fn lose_replica(&self, node: NodeId, point: FaultPoint, region: RegionId) -> bool {
         let is_one_lost = !self.world.out_of_service().is_empty();
         let panics = match point {
-            // The entry is tried again by itself.
+            // After the first panic, the entry is retried on its own.
             FaultPoint::Apply => 2,
             _ => self.world.plan.restarts + 1,
         };
@@ -321,7 +319,7 @@ impl Rage {
         true
     }
 
-    /// Only while another node can take the replicas, and once.
+    /// Drains at most one Store per run, and only if another node can take its replicas.
     fn drain(&self, store: StoreId) -> bool {
         let is_enough = self.world.ids().len() > self.world.plan.replicas as usize;
         if !is_enough || self.leaving.get().is_some() {
@@ -331,12 +329,12 @@ impl Rage {
         self.ask_pd(PdRequest::DrainStore { store })
     }
 
-    /// Once all faults are over: the Store that shall leave loses its replicas and its node goes.
+    /// Finishes draining the leaving Store and removes its node. Call after all faults are healed.
     pub async fn finish_leaving(&self, within: Duration) {
         let Some(store) = self.leaving.get() else { return };
         let world = &self.world;
         let is_done = |request| async { matches!(self.ask(request).await, Ok(PdReply::Done)) };
-        // The first order may have been lost.
+        // The original request may have been lost.
         let drain = || is_done(PdRequest::DrainStore { store });
         world.until("PD to drain a store", within, drain).await;
         let remove = || async {
@@ -354,7 +352,7 @@ impl Rage {
         gate.gated(service.pd(request, deadline)).await
     }
 
-    /// Notes what PD knows and plans, and who is out of service, for the report of a violation.
+    /// Logs PD's state and any out-of-service replicas, for a violation report.
     pub async fn note_plans(&self) {
         for (node, line) in self.world.out_of_service() {
             self.world.log.note(node, format_args!("out of service: {line}"));
@@ -377,7 +375,7 @@ impl Rage {
     }
 }
 
-/// A second panic while applying the same entry would halt the Region for good.
+/// Schedules one panic, unless it could be the second on the same entry and halt the replica.
 fn plant(planted: &Planted, point: FaultPoint, region: RegionId) -> bool {
     if point == FaultPoint::Apply && planted.left() > 0 {
         return false;

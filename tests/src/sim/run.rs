@@ -1,4 +1,4 @@
-//! One seed from start to verdict: found, let things go wrong under load, heal, check.
+//! Runs one seed: creates a cluster, injects faults under load, heals them and checks the results.
 use super::checkers::linear;
 use super::checkers::logs::LogWatch;
 use super::checkers::order::{Claim, LeaderWatch, timestamps};
@@ -25,43 +25,40 @@ use troupe_actors::supervision::life::panic_message;
 use troupe_types::request::Consistency;
 use troupe_types::{NodeId, RegionId};
 
-/// What to run.
+/// Parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
-    /// Decides everything.
     pub seed: u64,
-    /// Virtual time under faults.
+    /// Duration of the fault phase, in virtual time.
     pub rage: Duration,
-    /// Clients.
+    /// Number of single-key clients.
     pub clients: u32,
-    /// Kinds of faults that it shall have much of.
+    /// Fault kinds to favour.
     pub likes: &'static [Kind],
-    /// Print each event.
+    /// Whether to print each event.
     pub is_printing: bool,
 }
 
 impl RunOptions {
-    /// The usual run of `seed`.
+    /// Returns the default options for `seed`.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
         Self { seed, rage: Duration::from_secs(30), clients: 5, likes: &[], is_printing: false }
     }
 }
 
-/// What a run came to. Two runs of one seed give the same.
+/// Results of a run. The same seed always produces the same report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Which seed.
     pub seed: u64,
     /// Hash over all events.
     pub hash: u64,
     /// Number of events.
     pub events: u64,
-    /// Operations: answered, without effect, unknown.
+    /// Operation counts: succeeded, not applied, unknown.
     pub operations: (usize, usize, usize),
-    /// Transactions.
     pub transactions: Transactions,
-    /// Timestamps drawn.
+    /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
     pub terms: usize,
@@ -71,12 +68,11 @@ pub struct Report {
     pub virtual_ms: u64,
 }
 
-/// What became of the transactions of a run, and how much was compared.
+/// Transaction statistics for a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transactions {
-    /// How they ended.
     pub counts: Counts,
-    /// Groups of transactions on lists with write skew, which their isolation allows.
+    /// Groups of list transactions with write skew that their isolation level permits.
     pub write_skews: usize,
 }
 
@@ -92,8 +88,8 @@ impl fmt::Display for Report {
         let faults: u64 = self.faults.values().sum();
         write!(
             f,
-            "seed {} hash {:016x}: {} events, {faults} faults, {} terms, {} draws of timestamps; \
-             operations: {answered} answered, {failed} without effect, {unknown} unknown; \
+            "seed {} hash {:016x}: {} events, {faults} faults, {} terms, {} timestamp requests; \
+             operations: {answered} succeeded, {failed} not applied, {unknown} unknown; \
              transactions: {}, {} write skews",
             self.seed,
             self.hash,
@@ -106,48 +102,46 @@ impl fmt::Display for Report {
     }
 }
 
-/// A run that broke a promise.
+/// A run that violated an invariant.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// Which seed.
     pub seed: u64,
-    /// Which promise.
+    /// The failure message.
     pub verdict: String,
-    /// Faults in order, one a line.
+    /// Faults in order, one per line.
     pub faults: String,
-    /// What the seed made of the world.
     pub plan: Plan,
-    /// The newest events, one a line.
+    /// The most recent events, one per line.
     pub tail: String,
 }
 
-/// Events that the report of a violation shows.
+/// Number of events shown in a violation report.
 const TAIL: usize = 60;
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, verdict, faults, plan, tail } = self;
-        writeln!(f, "the newest events of seed {seed}:\n{tail}\n")?;
-        writeln!(f, "the world of seed {seed}: {plan:?}\n")?;
-        writeln!(f, "faults of seed {seed}, in order:\n{faults}\n")?;
+        writeln!(f, "last events for seed {seed}:\n{tail}\n")?;
+        writeln!(f, "plan for seed {seed}: {plan:?}\n")?;
+        writeln!(f, "faults for seed {seed}, in order:\n{faults}\n")?;
         writeln!(f, "VIOLATION in seed {seed}: {verdict}\n")?;
-        write!(f, "see all its events: make sim-one SEED={seed}")
+        write!(f, "to see all events, run: make sim-one SEED={seed}")
     }
 }
 
-/// Longest virtual time until everything serves after the last fault.
+/// Virtual time allowed for the cluster to recover after the last fault.
 const LIVENESS: Duration = Duration::from_secs(30);
-/// Longest virtual time until every replica follows its leader's log under load: several may need a
-/// snapshot, one after the other, and PD replaces one that is lost only after a while.
+/// Virtual time allowed for all replicas to catch up under load. Several may need snapshots in
+/// turn, and PD waits before replacing a lost replica.
 const CATCHING_UP: Duration = Duration::from_secs(180);
-/// Longest virtual time until all replicas are where they shall be: each step of a change takes up to
-/// two reports to PD, and steps that were lost are taken back by PD only after a minute.
+/// Virtual time allowed for placement to converge. Each operator step takes up to two reports to
+/// PD, and PD waits a minute before rolling back abandoned steps.
 const PLACEMENT: Duration = Duration::from_secs(300);
 
 /// Runs one seed.
 ///
 /// # Panics
-/// When a promise was broken; what is known of it is printed before.
+/// Panics on a violation, after printing its report.
 #[must_use]
 pub fn run(options: RunOptions) -> Report {
     run_or_say(options).unwrap_or_else(|violation| {
@@ -157,12 +151,12 @@ pub fn run(options: RunOptions) -> Report {
 }
 
 thread_local! {
-    /// Where the last panic of this thread was.
+    /// Location of this thread's last panic.
     static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// From here on this process prints no panics: they are among the faults. The report of a violation
-/// says where it was found.
+/// Silences panic output for this process, since panics are injected as faults. Violation reports
+/// still include the panic location.
 pub fn quiet_panics() {
     std::panic::set_hook(Box::new(|info| {
         LAST_PANIC.set(info.location().map(ToString::to_string));
@@ -174,10 +168,7 @@ fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {
     LAST_PANIC.take().map_or_else(|| text.clone(), |place| format!("{text} ({place})"))
 }
 
-/// Runs one seed.
-///
-/// # Errors
-/// A promise was broken.
+/// Runs one seed, returning any violation as an error.
 pub fn run_or_say(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
         let world = Rc::new(World::new(Plan::wild(options.seed), options.is_printing));
@@ -205,12 +196,12 @@ pub fn run_or_say(options: RunOptions) -> Result<Report, Box<Violation>> {
 
 async fn inside(world: &Rc<World>, rage: &Rc<Rage>, options: RunOptions) -> Report {
     world.found().await;
-    world.log.note(Place::World, format_args!("the cluster is complete"));
+    world.log.note(Place::World, format_args!("the cluster is ready"));
     let watch = RefCell::new(Watch::default());
     tokio::select! {
         biased;
         report = under_load(world, rage, options, &watch) => report,
-        () = look_on(world, &watch) => unreachable!("it looks until the run is over"),
+        () = look_on(world, &watch) => unreachable!("the watcher never returns"),
     }
 }
 
@@ -228,7 +219,7 @@ async fn under_load(
     clients.stop();
     txns.stop().await;
     rage.finish_leaving(PLACEMENT).await;
-    // Nobody waits longer than that for an answer.
+    // No client waits longer than this for a reply.
     tokio::time::sleep(Duration::from_secs(7)).await;
     check_claims(world, &clients);
     let verdict = txns.finish().await;
@@ -236,7 +227,7 @@ async fn under_load(
     watch.borrow_mut().look_at_logs(world);
     watch.borrow().check(world);
     let (terms, places) = (watch.borrow().leaders.terms(), watch.borrow().logs.places());
-    assert!(places > 20, "few entries were compared: {places}");
+    assert!(places > 20, "too few entries were compared: {places}");
     let (hash, events) = world.log.digest();
     Report {
         seed: options.seed,
@@ -251,7 +242,7 @@ async fn under_load(
     }
 }
 
-/// What is looked at while a run goes on.
+/// Checkers that run throughout the simulation.
 #[derive(Default)]
 struct Watch {
     leaders: LeaderWatch,
@@ -267,16 +258,16 @@ impl Watch {
 
     fn check(&self, world: &World) {
         let unbootable = world.unbootable();
-        assert_eq!(unbootable, Vec::<NodeId>::new(), "a Store starts again, whatever ended it");
-        assert_eq!(world.net.double_votes(), Vec::<String>::new(), "one vote a term, by messages");
-        assert_eq!(world.net.rivals(), Vec::<String>::new(), "one leader a term, by messages");
+        assert_eq!(unbootable, Vec::<NodeId>::new(), "a Store restarts after any crash");
+        assert_eq!(world.net.double_votes(), Vec::<String>::new(), "one vote per term (messages)");
+        assert_eq!(world.net.rivals(), Vec::<String>::new(), "one leader per term (messages)");
         let leaders = self.leaders.wrong();
-        assert_eq!(leaders, &[] as &[String], "one leader a term, one lease at a time");
-        assert_eq!(self.logs.wrong(), &[] as &[String], "logs match, what is committed stays");
+        assert_eq!(leaders, &[] as &[String], "one leader per term, one lease at a time");
+        assert_eq!(self.logs.wrong(), &[] as &[String], "logs match and committed entries persist");
     }
 }
 
-/// Looks at all replicas again and again, at their logs less often.
+/// Checks leadership continuously, and the logs less often.
 async fn look_on(world: &World, watch: &RefCell<Watch>) {
     loop {
         watch.borrow_mut().look_at_logs(world);
@@ -288,8 +279,8 @@ async fn look_on(world: &World, watch: &RefCell<Watch>) {
     }
 }
 
-/// Every key can be written and read through every node soon after the last fault. What a leader takes
-/// that has not heard yet of its successor may be lost; with the last such leader the faults are over.
+/// Checks that every key can be written and read through every node soon after the last fault.
+/// Waits for stale leaders to step down first, because writes that they accept may be lost.
 async fn check_liveness(world: &Rc<World>, clients: &Rc<Clients>) {
     let is_led = || std::future::ready(is_led(&world.claims()));
     world.until("one leader with a lease for each Region", LIVENESS, is_led).await;
@@ -306,7 +297,7 @@ async fn check_liveness(world: &Rc<World>, clients: &Rc<Clients>) {
     }
 }
 
-/// Every replica catches up with its leader while clients write on.
+/// Checks that every replica catches up with its leader while clients keep writing.
 async fn check_catching_up(world: &World) {
     let end = Instant::now() + CATCHING_UP;
     loop {
@@ -316,8 +307,8 @@ async fn check_catching_up(world: &World) {
         }
         assert!(
             Instant::now() < end,
-            "replicas catch up while their Regions are written to: after {CATCHING_UP:?} the logs of \
-             their leaders begin too late for {behind:?}"
+            "replicas catch up under write load: after {CATCHING_UP:?}, these still need entries \
+             that their leaders have truncated: {behind:?}"
         );
         tokio::time::sleep(millis(100)).await;
     }
@@ -333,8 +324,8 @@ async fn until_answered(world: &World, clients: &Clients, (node, key): (NodeId, 
     let ask = || async {
         let consistency = Consistency::Linearizable;
         let outcome = clients.ask(1_000, node, (key, op), consistency, LIVENESS / 3).await;
-        // An unknown outcome may not be asked for again: its value must stay unique.
-        assert!(outcome != Outcome::Unknown, "no fault is left that would lose an answer");
+        // An unknown write cannot be retried, because written values must be unique.
+        assert!(outcome != Outcome::Unknown, "reply lost after all faults were healed");
         outcome != Outcome::Failed
     };
     let what = format!("{op:?} of key {key} through node {node}");
@@ -344,7 +335,7 @@ async fn until_answered(world: &World, clients: &Clients, (node, key): (NodeId, 
 fn check_claims(world: &World, clients: &Clients) {
     let wrong = |node| world.with_node(node, |node| node.disk.wrong());
     let wrong: Vec<String> = world.ids().into_iter().flat_map(wrong).collect();
-    assert_eq!(wrong, Vec::<String>::new(), "nobody goes on after a failed sync");
+    assert_eq!(wrong, Vec::<String>::new(), "no node writes after a failed sync");
     assert_eq!(timestamps(&clients.given()), None, "timestamps grow");
     match linear::check(&clients.records()) {
         None => {}
@@ -354,19 +345,17 @@ fn check_claims(world: &World, clients: &Clients) {
         Some((key, verdict)) => panic!("key {key}: {verdict:?}"),
     }
     let (answered, failed, unknown) = clients.counts_without_crowd();
-    assert!(answered * 2 > failed + unknown, "a run in which little works shows little");
+    assert!(answered * 2 > failed + unknown, "too few operations succeeded for a meaningful run");
 }
 
 async fn check_replicas(world: &World) {
-    world
-        .until("replicas where they shall be", PLACEMENT, || std::future::ready(world.is_placed()))
-        .await;
+    world.until("placement to converge", PLACEMENT, || std::future::ready(world.is_placed())).await;
     let is_level = || std::future::ready(are_level(&world.replicas()));
-    world.until("all replicas to be level", LIVENESS, is_level).await;
+    world.until("all replicas to catch up", LIVENESS, is_level).await;
     assert_eq!(differences(&world.replicas()), Vec::<String>::new(), "replicas are equal");
 }
 
-/// What was planned, and what else happened because of it.
+/// Counts the injected faults and their effects, by kind.
 fn faults(world: &World, rage: &Rage) -> BTreeMap<String, u64> {
     let ledger = rage.ledger();
     let mut counts: BTreeMap<String, u64> =

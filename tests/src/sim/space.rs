@@ -1,4 +1,4 @@
-//! Room on the disks of simulated nodes. It matters to snapshots alone: the memory twins take whatever is written.
+//! Simulated free disk space. It affects only snapshots: the in-memory disks accept all writes.
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -10,21 +10,21 @@ use troupe_types::pd::NEEDED_TO_INSTALL;
 /// Size of each disk. A snapshot must leave [`NEEDED_TO_INSTALL`] bytes of it free.
 const CAPACITY: u64 = 4 << 30;
 
-/// A disk with little room.
+/// A disk with limited free space.
 struct Little {
     engine: Arc<MemoryEngine>,
-    /// Most bytes that the engine may hold.
+    /// Maximum bytes that the engine may hold.
     limit: u64,
 }
 
-/// Disks with little room, by the folder of their node.
+/// Disks with limited free space, keyed by node directory.
 static LITTLE: Mutex<BTreeMap<PathBuf, Little>> = Mutex::new(BTreeMap::new());
 
 fn held(engine: &MemoryEngine) -> u64 {
     engine.approximate_bytes(&KeyRange::default())
 }
 
-/// Bytes of the disk on which `folder` of a simulated node lies, and those free.
+/// Returns the total and free bytes of the simulated disk that holds `folder`.
 #[must_use]
 pub fn space_of(folder: &Path) -> Option<(u64, u64)> {
     let all = LITTLE.lock().unwrap();
@@ -33,7 +33,7 @@ pub fn space_of(folder: &Path) -> Option<(u64, u64)> {
     Some((CAPACITY, little.map_or(CAPACITY, free)))
 }
 
-/// The disk of the node with the folder `node` has room for `bytes` more than it holds now, or for anything.
+/// Limits free space to `bytes` for the node in directory `node`, or removes the limit if `None`.
 pub(super) fn set_room(node: &Path, engine: &Arc<MemoryEngine>, bytes: Option<u64>) {
     let little = bytes.map(|bytes| Little { engine: engine.clone(), limit: held(engine) + bytes });
     let mut all = LITTLE.lock().unwrap();

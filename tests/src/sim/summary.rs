@@ -1,29 +1,29 @@
-//! What many seeds came to together.
+//! Aggregates the results of many seeds.
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// See the module.
+/// Totals for a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Seeds that ended well, each counted once.
+    /// Number of distinct seeds that passed.
     pub seeds: u64,
-    /// Runs that ended well.
+    /// Number of runs that passed.
     pub runs: u64,
-    /// Seeds that were seen with the same events in two processes.
+    /// Seeds that produced identical events in two processes.
     pub same_twice: u64,
-    /// Seeds that broke a promise, and what is known of it.
+    /// Failed seeds and their violation reports.
     pub violations: Vec<(u64, String)>,
     /// Sums over all seeds.
     pub sums: BTreeMap<&'static str, u64>,
     /// Faults by kind, over all seeds.
     pub faults: BTreeMap<String, u64>,
-    /// Real time of all.
+    /// Total elapsed real time.
     pub wall: Duration,
 }
 
-/// What is summed up.
+/// Report fields that are summed over all seeds.
 const SUMMED: [&str; 11] = [
     "events",
     "answered",
@@ -39,7 +39,7 @@ const SUMMED: [&str; 11] = [
 ];
 
 impl Summary {
-    /// Adds a run that ended well. Answers a violation if another run of this seed saw other events.
+    /// Adds a passing run. Returns a violation if it differs from an earlier run of the same seed.
     pub(super) fn add(
         &mut self,
         run: &Value,
@@ -50,7 +50,7 @@ impl Summary {
         if let Some(first) = hashes.get(&seed) {
             self.same_twice += u64::from(first == run);
             return (first != run).then(|| {
-                format!("VIOLATION in seed {seed}: two processes see other events: {first}, {run}")
+                format!("VIOLATION in seed {seed}: events differ between processes: {first}, {run}")
             });
         }
         hashes.insert(seed, run.clone());
@@ -68,7 +68,7 @@ impl Summary {
         self.sums.get("virtual_ms").copied().unwrap_or_default() as f64 / 3_600_000.0
     }
 
-    /// The same for machines.
+    /// Returns the summary as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let sums: Map<String, Value> =
@@ -97,7 +97,7 @@ impl fmt::Display for Summary {
         }
         writeln!(
             f,
-            "operations: {} answered, {} without effect, {} unknown; {} draws of timestamps; {} terms; \
+            "operations: {} succeeded, {} not applied, {} unknown; {} timestamp requests; {} terms; \
              {} events",
             sum("answered"),
             sum("failed"),
@@ -108,8 +108,7 @@ impl fmt::Display for Summary {
         )?;
         writeln!(
             f,
-            "transactions: {} committed, {} without effect, {} unknown; {} write skews among those that \
-             allow it",
+            "transactions: {} committed, {} not applied, {} unknown; {} permitted write skews",
             sum("txn_committed"),
             sum("txn_failed"),
             sum("txn_unknown"),
@@ -118,7 +117,7 @@ impl fmt::Display for Summary {
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(
             f,
-            "{} seeds in {} runs, {} the same in two processes; {:.2} simulated hours in {:.0} s; \
+            "{} seeds in {} runs, {} identical in two processes; {:.2} simulated hours in {:.0} s; \
              {} violations{}{}",
             self.seeds,
             self.runs,

@@ -1,4 +1,4 @@
-//! The network as one simulated node sees it.
+//! A simulated node's interface to the network.
 use super::disk::Disk;
 use super::gate::Gate;
 use super::net::{CallVerdict, Link, Net, millis};
@@ -25,22 +25,18 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
 use troupe_types::{Moment, NodeId, PeerId, StoreId, Term, TraceTags, codec};
 
-/// What a node that is up takes from the network.
+/// The parts of a running node that handle incoming traffic.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// Environment of its present life.
+    /// The current incarnation's environment.
     pub env: Env,
-    /// What holds all its tasks.
     pub gate: Arc<Gate>,
-    /// Its Stores.
     pub stores: LocalStores,
-    /// Its PD.
     pub pd: Arc<dyn LocalPd>,
-    /// Its disk.
     pub disk: Arc<Disk>,
 }
 
-/// Address of a node, for the directory.
+/// Returns a node's address in the cluster directory.
 #[must_use]
 pub fn address(node: NodeId) -> String {
     format!("node-{node}:1")
@@ -51,25 +47,22 @@ fn node_at(address: &str) -> Option<NodeId> {
     number.parse().ok().map(NodeId)
 }
 
-/// One life's way into the network.
+/// The transport for one incarnation of a node.
 #[derive(Clone)]
 pub struct SimTransport {
-    /// Which node.
     pub node: NodeId,
-    /// Its environment.
     pub env: Env,
-    /// The network.
     pub net: Net,
-    /// Longest time that the transfer of a snapshot takes.
+    /// Maximum duration of a snapshot transfer.
     pub snapshot_transfer: Duration,
 }
 
-/// Milliseconds until a caller learns that nobody is there.
+/// Range of delays before a caller sees a refused connection.
 const REFUSED_MS: (u64, u64) = (1, 20);
-/// Milliseconds until a caller learns that the connection broke.
+/// Range of delays before a caller sees a broken connection.
 const BROKEN_MS: (u64, u64) = (50, 1_000);
 
-/// How much of an answer an event shows; its checksum covers all.
+/// Number of reply characters to log. The logged checksum covers the whole reply.
 const ANSWER_CHARS: usize = 120;
 
 fn broken(why: &str) -> TransportError {
@@ -82,7 +75,7 @@ impl SimTransport {
         tokio::time::sleep(millis(ms)).await;
     }
 
-    /// One call: there, `serve`, and back. Runs on when the caller goes away, as the other node would.
+    /// Performs one RPC round trip. As on a real remote node, it continues if the caller gives up.
     fn call<T, F>(
         &self,
         to: Option<NodeId>,
@@ -107,7 +100,7 @@ impl SimTransport {
             tokio::select! {
                 biased;
                 answer = answer => answer.unwrap_or_else(|_| Err(broken("the caller crashed"))),
-                () = tokio::time::sleep(patience) => Err(broken("no answer in time")),
+                () = tokio::time::sleep(patience) => Err(broken("request timed out")),
             }
         }
         .boxed()
@@ -125,7 +118,7 @@ impl SimTransport {
     {
         if !self.net.is_up(link) || !self.env.power.is_on() {
             self.wait(REFUSED_MS).await;
-            return Err(TransportError::Unreachable { why: "nobody is there".to_owned() });
+            return Err(TransportError::Unreachable { why: "connection refused".to_owned() });
         }
         let end = if self.net.carry(link, what.clone(), false).await {
             self.net.end(link.1)
@@ -134,7 +127,7 @@ impl SimTransport {
         };
         let Some(end) = end else {
             self.wait(BROKEN_MS).await;
-            return Err(broken("lost on the way"));
+            return Err(broken("the request was lost"));
         };
         let (cut, gate) = (end.env.power.until_cut(), end.gate.clone());
         let result = tokio::select! {
@@ -145,15 +138,15 @@ impl SimTransport {
         let text = format!("{result:?}");
         let crc = crc32c::crc32c(text.as_bytes());
         let start: String = text.chars().take(ANSWER_CHARS).collect();
-        let back = format!("answer ({crc:08x}) to {what}: {start}");
+        let back = format!("reply ({crc:08x}) to {what}: {start}");
         if self.net.carry((link.1, link.0), back, true).await {
             return Ok(result);
         }
         self.wait(BROKEN_MS).await;
-        Err(broken("the answer was lost"))
+        Err(broken("the reply was lost"))
     }
 
-    /// A copy of a call: whoever sent it does not know of it.
+    /// Delivers a duplicate of `request` without the sender's knowledge.
     fn repeat(&self, request: &RegionRequest, (wait, patience): (Duration, Duration)) {
         let Some(to) = self.net.home(request.store) else { return };
         let (transport, request) = (self.clone(), request.clone());
@@ -193,7 +186,7 @@ impl Transport for SimTransport {
         let manifest = &snapshot.manifest;
         let what = format!("snapshot of region {} at {}", manifest.region.id, manifest.index);
         let longest = u64::try_from(self.snapshot_transfer.as_millis()).unwrap();
-        // At least half of the maximum, so that a log that is cut too early always shows.
+        // Take at least half the maximum, so that premature log truncation is always exposed.
         let time = millis(self.net.between(longest / 2, longest + 1));
         self.call(self.net.home(to), what, Duration::from_secs(60), move |end| async move {
             receive(&end, to, &snapshot, time).await
@@ -224,7 +217,7 @@ impl Transport for SimTransport {
                 let transport = self.clone();
                 return async move {
                     transport.wait(BROKEN_MS).await;
-                    Err(broken("the answer was lost"))
+                    Err(broken("the reply was lost"))
                 }
                 .boxed();
             }
@@ -262,7 +255,7 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
         let patience = self.patience(deadline);
         let crc = crc32c::crc32c(&codec::encode(&request));
-        let what = format!("ask PD: {} ({crc:08x})", pd_name(&request));
+        let what = format!("PD request {} ({crc:08x})", pd_name(&request));
         self.call(node_at(address), what, patience, move |end| async move {
             let deadline = end.env.now().after(patience);
             Ok(end.pd.call(request, deadline).await)
@@ -283,7 +276,7 @@ impl Transport for SimTransport {
     }
 }
 
-/// Copies the files into the receiver's folder in the course of `time`, then tells its replica.
+/// Copies the files to the receiver's directory over `time`, then notifies its replica.
 async fn receive(
     end: &Endpoint,
     to: StoreId,
@@ -294,7 +287,7 @@ async fn receive(
     let parent = end.stores.snapshot_folder(to).ok_or_else(|| refused("no such store"))?;
     let bytes = snapshot.manifest.bytes();
     if !space_of(&parent).is_none_or(|space| snapshot_fits(bytes, space)) {
-        return Err(refused("no room"));
+        return Err(refused("not enough disk space"));
     }
     let copied = copy(&parent, snapshot, time).await;
     let folder = copied.map_err(|error| refused(&error.to_string()))?;
@@ -324,11 +317,11 @@ async fn copy(
 pub(super) fn parse(envelope: &RaftEnvelope) -> eraftpb::Message {
     let mut message = eraftpb::Message::default();
     let parsed = message.merge_from_bytes(&envelope.message);
-    assert!(parsed.is_ok(), "a Raft message on the way is whole");
+    assert!(parsed.is_ok(), "Raft messages are never corrupted in transit");
     message
 }
 
-/// The term that the sender leads in, if this message says that it does.
+/// Returns the message's term if only a leader could have sent it.
 pub(super) fn leads_in(envelope: &RaftEnvelope) -> Option<Term> {
     let message = parse(envelope);
     let is_leaders = matches!(
@@ -338,7 +331,7 @@ pub(super) fn leads_in(envelope: &RaftEnvelope) -> Option<Term> {
     (is_leaders && !envelope.is_tombstone).then_some(Term(message.term))
 }
 
-/// The term and the candidate that the sender has given its vote to, if this message says so.
+/// Returns the term and candidate if the message shows that its sender cast a vote.
 pub(super) fn vote_in(envelope: &RaftEnvelope) -> Option<(Term, PeerId)> {
     let message = parse(envelope);
     let candidate = match message.get_msg_type() {
@@ -349,7 +342,7 @@ pub(super) fn vote_in(envelope: &RaftEnvelope) -> Option<(Term, PeerId)> {
     (!envelope.is_tombstone).then_some((Term(message.term), candidate))
 }
 
-/// A Raft message in words.
+/// Formats a Raft message for the event log.
 pub(super) struct RaftLine<'a>(pub &'a RaftEnvelope);
 
 impl fmt::Display for RaftLine<'_> {
@@ -364,22 +357,22 @@ impl fmt::Display for RaftLine<'_> {
         match message.get_msg_type() {
             MessageType::MsgAppend => {
                 let (count, index, term) = (message.entries.len(), message.index, message.log_term);
-                write!(f, "append {count} behind {index} of term {term}")?;
+                write!(f, "append {count} after {index} of term {term}")?;
                 write!(f, ", committed {}", message.commit)?;
             }
             MessageType::MsgAppendResponse if message.reject => {
                 let (index, hint) = (message.index, message.reject_hint);
-                write!(f, "appended? no, not behind {index}, I have {hint}")?;
+                write!(f, "append after {index} rejected, hint {hint}")?;
             }
             MessageType::MsgAppendResponse => write!(f, "appended up to {}", message.index)?,
             MessageType::MsgHeartbeat => write!(f, "heartbeat, committed {}", message.commit)?,
-            MessageType::MsgHeartbeatResponse => f.write_str("heartbeat heard")?,
-            MessageType::MsgRequestVote => write!(f, "vote for me, I have {}", message.index)?,
+            MessageType::MsgHeartbeatResponse => f.write_str("heartbeat response")?,
+            MessageType::MsgRequestVote => write!(f, "request vote, last index {}", message.index)?,
             MessageType::MsgRequestPreVote => {
-                write!(f, "would you vote for me? I have {}", message.index)?;
+                write!(f, "request pre-vote, last index {}", message.index)?;
             }
             MessageType::MsgRequestVoteResponse => write!(f, "vote:{verdict}")?,
-            MessageType::MsgRequestPreVoteResponse => write!(f, "would vote:{verdict}")?,
+            MessageType::MsgRequestPreVoteResponse => write!(f, "pre-vote:{verdict}")?,
             MessageType::MsgTimeoutNow => f.write_str("stand for election now")?,
             other => write!(f, "{other:?}")?,
         }

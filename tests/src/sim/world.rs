@@ -1,4 +1,4 @@
-//! A simulated cluster: founded, looked at, compared.
+//! Creates, controls and inspects a simulated cluster.
 use super::checkers::logs::{self, LogView};
 use super::checkers::order::Claim;
 use super::checkers::state::{self, Replica};
@@ -27,23 +27,20 @@ use troupe_types::{
     Key, KeyRange, NodeId, PeerRole, Region, RegionId, SYSTEM_REGION, StoreId, TraceTags,
 };
 
-/// Raw keys whose numbers differ by a multiple of this lie in one Region.
+/// Raw keys whose numbers are congruent modulo this value are in the same Region.
 pub const REGIONS: u32 = 4;
 
-/// Longest virtual time until a new cluster serves.
+/// Virtual time allowed for a new cluster to become ready.
 const FOUNDING: Duration = Duration::from_secs(120);
 
-/// The cluster. Lives inside one run of [`simulate`].
+/// A simulated cluster. Valid only within one call to [`simulate`].
 pub struct World {
-    /// What happened.
     pub log: Arc<EventLog>,
-    /// The network.
     pub net: Net,
-    /// What the world was made from.
     pub plan: Plan,
-    /// Sources of random numbers beside those of the nodes.
+    /// RNGs for everything outside the nodes.
     pub rngs: SeededRngs,
-    /// The node that the crowd asks without a pause, if there is one.
+    /// The node, if any, that the crowd is flooding with requests.
     pub rushed: Cell<Option<NodeId>>,
     nodes: RefCell<BTreeMap<NodeId, SimNode>>,
     deaths: (UnboundedSender<Death>, Mutex<Option<UnboundedReceiver<Death>>>),
@@ -61,14 +58,14 @@ pub fn simulate<T>(work: impl Future<Output = T>) -> T {
 }
 
 impl World {
-    /// A world of nodes that are down and have empty disks.
+    /// Creates a world of stopped nodes with empty disks.
     #[must_use]
     pub fn new(plan: Plan, is_printing: bool) -> Self {
         let start = Instant::now();
         let log = Arc::new(EventLog::new(start, is_printing));
         let rngs = SeededRngs::new(plan.seed);
         let net = Net::new(rngs.rng("network"), BTreeMap::new(), log.clone());
-        let folder = tempfile::tempdir().expect("a folder for snapshots");
+        let folder = tempfile::tempdir().expect("create temporary directory");
         let (tell, told) = unbounded_channel();
         let deaths = (tell, Mutex::new(Some(told)));
         let nodes = RefCell::default();
@@ -81,27 +78,27 @@ impl World {
         world
     }
 
-    /// One node more, that is down and has empty disks.
+    /// Adds a stopped node with empty disks.
     pub fn add_node(&self) -> NodeId {
         let mut nodes = self.nodes.borrow_mut();
         let id = nodes.last_key_value().map_or(NodeId(1), |(last, _)| last.next());
         let path = self.folder.path().join(format!("node-{id}"));
-        std::fs::create_dir_all(path.join("snap")).expect("a folder for snapshots");
+        std::fs::create_dir_all(path.join("snap")).expect("create snapshot directory");
         let node = SimNode::new(id, &self.plan, (&self.net, &self.deaths.0), path);
         self.net.settle(node.store, id);
         nodes.insert(id, node);
         id
     }
 
-    /// Where lives that ended from within are told. Can be taken once.
+    /// Takes the receiver on which node aborts are reported.
     ///
     /// # Panics
-    /// It was taken before.
+    /// Panics if called twice.
     pub fn take_deaths(&self) -> UnboundedReceiver<Death> {
-        self.deaths.1.lock().unwrap().take().expect("deaths are taken once")
+        self.deaths.1.lock().unwrap().take().expect("the receiver is taken only once")
     }
 
-    /// Node 1 founds, the others join; returns when all Regions serve with all their replicas.
+    /// Creates the cluster on node 1, joins the other nodes, and waits until all Regions are ready.
     pub async fn found(&self) {
         for id in self.ids() {
             if id == NodeId(1) {
@@ -112,16 +109,16 @@ impl World {
             }
             self.start(id);
         }
-        self.until("the cluster to be complete", FOUNDING, || self.is_complete()).await;
+        self.until("the cluster to be ready", FOUNDING, || self.is_complete()).await;
     }
 
-    /// All nodes.
+    /// Returns the ids of all nodes.
     #[must_use]
     pub fn ids(&self) -> Vec<NodeId> {
         self.nodes.borrow().keys().copied().collect()
     }
 
-    /// Nodes that are up.
+    /// Returns the ids of the nodes that are up.
     #[must_use]
     pub fn up(&self) -> Vec<NodeId> {
         let nodes = self.nodes.borrow();
@@ -133,25 +130,25 @@ impl World {
         act(self.nodes.borrow_mut().get_mut(&id).expect("a node of this world"))
     }
 
-    /// Calls `act` with a node's present life; `None` if it is down.
+    /// Calls `act` with a node's current incarnation. Returns `None` if the node is down.
     pub fn with_life<T>(&self, id: NodeId, act: impl FnOnce(&Life) -> T) -> Option<T> {
         let nodes = self.nodes.borrow();
         nodes.get(&id).filter(|node| node.is_up()).and_then(|node| node.life.as_ref()).map(act)
     }
 
-    /// Forgets a node that has left the cluster for good.
+    /// Removes a node that has permanently left the cluster.
     pub fn forget_node(&self, id: NodeId) {
         self.crash(id, 0);
         self.nodes.borrow_mut().remove(&id);
     }
 
-    /// Commands of a node that is up.
+    /// Returns a node's service, or `None` if the node is down.
     #[must_use]
     pub fn service(&self, id: NodeId) -> Option<KvService> {
         self.with_life(id, |life| life.service.clone())
     }
 
-    /// Commands of a node that is up, and what holds the calls of its clients.
+    /// Returns a running node's service and the gate through which client calls must run.
     #[must_use]
     pub fn door(&self, id: NodeId) -> Option<(KvService, Arc<Gate>)> {
         self.with_life(id, |life| (life.service.clone(), life.gate.clone()))
@@ -163,7 +160,7 @@ impl World {
         self.with_node(id, SimNode::start);
     }
 
-    /// Starts a node that is down after `wait`, if nobody else plans that.
+    /// Schedules a stopped node to start after `wait`, unless a start is already scheduled.
     pub fn plan_start(self: &Rc<Self>, id: NodeId, wait: Duration) {
         if self.with_node(id, |node| std::mem::replace(&mut node.is_start_planned, true)) {
             return;
@@ -176,7 +173,7 @@ impl World {
         });
     }
 
-    /// Holds a node as if its process were stopped, or lets it go on.
+    /// Pauses or resumes a node, like `SIGSTOP` and `SIGCONT`.
     pub fn hold(&self, id: NodeId, is_held: bool) {
         let Some((_, gate)) = self.door(id) else { return };
         if is_held {
@@ -189,12 +186,12 @@ impl World {
 
     /// Crashes a node; its engine keeps the first `batches` of its buffered writes.
     pub fn crash(&self, id: NodeId, batches: usize) {
-        self.log.note(id, format_args!("crashes; {batches} buffered writes are on its disk"));
+        self.log.note(id, format_args!("crashes; {batches} buffered writes survive"));
         self.with_node(id, |node| node.crash(batches));
         self.net.release(id);
     }
 
-    /// Waits until `is_so`, which is looked at every few milliseconds.
+    /// Polls `is_so` until it returns true. Panics after `within`.
     pub async fn until<F: Future<Output = bool>>(
         &self,
         what: &str,
@@ -208,7 +205,7 @@ impl World {
         }
     }
 
-    /// Do all Regions serve, with a voter on each node?
+    /// Returns whether all Regions have a leader and a full set of voters.
     async fn is_complete(&self) -> bool {
         let Some(service) = self.service(NodeId(1)) else { return false };
         let deadline = service.env().now().after(Duration::from_secs(2));
@@ -241,7 +238,7 @@ impl World {
             })
     }
 
-    /// Options of a call through `service` that waits for `patience`.
+    /// Returns options for a call through `service` with the given timeout.
     #[must_use]
     pub fn options(&self, service: &KvService, patience: Duration) -> CallOptions {
         CallOptions {
@@ -252,7 +249,7 @@ impl World {
         }
     }
 
-    /// What all replicas say about themselves now.
+    /// Returns each running replica's view of its own role.
     #[must_use]
     pub fn claims(&self) -> Vec<Claim> {
         let nodes = self.nodes.borrow();
@@ -271,7 +268,7 @@ impl World {
         claims.collect()
     }
 
-    /// How all replicas with data stand, on nodes up or down.
+    /// Summarises all replicas that have data, including those on nodes that are down.
     #[must_use]
     pub fn replicas(&self) -> BTreeMap<RegionId, Vec<Replica>> {
         let nodes = self.nodes.borrow();
@@ -280,7 +277,7 @@ impl World {
         state::replicas(&engines)
     }
 
-    /// Shapes of the Regions, as their leaders with a lease know them.
+    /// Returns each Region's descriptor according to its leaseholder.
     #[must_use]
     pub fn shapes(&self) -> BTreeMap<RegionId, Region> {
         let nodes = self.nodes.borrow();
@@ -297,7 +294,7 @@ impl World {
         shapes
     }
 
-    /// The newest shape of the Region of `key` that any replica knows.
+    /// Returns the newest descriptor that any replica has for the Region containing `key`.
     #[must_use]
     pub fn shape_of(&self, key: &Key) -> Option<Region> {
         let nodes = self.nodes.borrow();
@@ -308,7 +305,7 @@ impl World {
         of_key.max_by_key(|shape| (shape.epoch.version, shape.epoch.conf_ver))
     }
 
-    /// Does each Region have data exactly where its shape says, on enough Stores?
+    /// Returns whether each Region has enough voters, and data on exactly its members' Stores.
     #[must_use]
     pub fn is_placed(&self) -> bool {
         let (shapes, replicas) = (self.shapes(), self.replicas());
@@ -322,17 +319,17 @@ impl World {
             })
     }
 
-    /// Nodes that do not get through their start any more, however often it is tried.
+    /// Returns the nodes that repeatedly fail to start.
     #[must_use]
     pub fn unbootable(&self) -> Vec<NodeId> {
-        /// More than any mishap of a disk explains.
+        /// More failures than injected disk faults can explain.
         const FAILED_STARTS: u32 = 4;
         let nodes = self.nodes.borrow();
         nodes.values().filter(|n| n.failed_starts >= FAILED_STARTS).map(|node| node.id).collect()
     }
 
-    /// Replicas that the log of their leader cannot bring up to date any more, because it begins too
-    /// late. `None` while a node is about to lose what it has just written.
+    /// Returns the replicas that need entries their leader has already truncated, or `None` while
+    /// an aborted node has yet to lose its unsynced writes.
     #[must_use]
     pub fn left_behind(&self) -> Option<Vec<(RegionId, StoreId)>> {
         let logs = self.logs()?;
@@ -353,7 +350,7 @@ impl World {
         Some(behind)
     }
 
-    /// Replicas in quarantine or halted, and why.
+    /// Returns the quarantined and halted replicas, with the reasons.
     #[must_use]
     pub fn out_of_service(&self) -> Vec<(NodeId, String)> {
         let mut found = Vec::new();
@@ -372,8 +369,8 @@ impl World {
         found
     }
 
-    /// The Raft logs of all replicas with data, on nodes up or down; `None` while a node is about to
-    /// lose what it has just written.
+    /// Returns the Raft logs of all replicas that have data, including those on nodes that are
+    /// down. Returns `None` while an aborted node has yet to lose its unsynced writes.
     #[must_use]
     pub fn logs(&self) -> Option<Vec<LogView>> {
         let nodes = self.nodes.borrow();
@@ -388,8 +385,7 @@ impl World {
         Some(nodes.values().flat_map(of_node).collect())
     }
 
-    /// Stored key number `number` of a workload: spread over the first bytes of the key space, so
-    /// that neighbours lie in different Regions.
+    /// Encodes workload key `number`. Consecutive numbers map to different Regions.
     #[must_use]
     pub fn key(number: u32) -> Key {
         const FIRST_BYTES: [u8; REGIONS as usize] = [0x30, 0x41, 0x7a, 0xc3];
@@ -397,7 +393,7 @@ impl World {
         raw_key(0, &[&[first][..], format!("-{number}").as_bytes()].concat())
     }
 
-    /// Ends all nodes, so that nothing of this world runs on.
+    /// Stops all nodes so that none of their tasks keep running.
     pub async fn end(&self) {
         for id in self.ids() {
             self.with_node(id, |node| {

@@ -1,17 +1,17 @@
-//! Which test provokes which code that a transaction may end with. A new code finds its place here, or
-//! this does not compile; and a test that is renamed, moved or emptied is found.
+//! Maps each transaction error code to a test that triggers it. A new code fails to compile until
+//! it is listed here, and a listed test that is renamed, moved or emptied is reported.
 use super::Finding;
 use super::source::Source;
 use troupe_types::Code;
 
-/// How a code comes about.
+/// How an error code is covered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provoked {
-    /// A test has the product raise it: its file and its name.
+    /// Triggered by the test with this file and name.
     By(&'static str, &'static str),
-    /// It is not of transactions.
+    /// Unrelated to transactions.
     Elsewhere,
-    /// Its name is taken, and nothing raises it.
+    /// Reserved, but never raised.
     Nowhere,
 }
 
@@ -24,7 +24,7 @@ const MALFORMED: &str = "http_api/src/tests/malformed.rs";
 const SESSIONS: &str = "tests/tests/sessions/owner_gone.rs";
 const VALUES: &str = "storage/src/txn/tests/values.rs";
 
-/// How `code` comes about.
+/// Returns how `code` is covered.
 #[must_use]
 pub const fn provoked(code: Code) -> Provoked {
     use Provoked::{By, Elsewhere, Nowhere};
@@ -86,13 +86,13 @@ pub const fn provoked(code: Code) -> Provoked {
     }
 }
 
-/// Codes whose test is missing or does not name them, and codes that are raised after all.
+/// Reports codes whose test is missing or does not mention them, and reserved codes in use.
 #[must_use]
 pub fn problems(sources: &[Source]) -> Vec<Finding> {
     Code::ALL.into_iter().flat_map(|code| problems_of(code, provoked(code), sources)).collect()
 }
 
-/// As [`problems`], of one code.
+/// Like [`problems`], for a single code.
 #[must_use]
 pub fn problems_of(code: Code, provoked: Provoked, sources: &[Source]) -> Vec<Finding> {
     match provoked {
@@ -101,9 +101,9 @@ pub fn problems_of(code: Code, provoked: Provoked, sources: &[Source]) -> Vec<Fi
             let source = sources.iter().find(|source| source.path == path);
             let body = source.and_then(|source| body_of(&source.text, test));
             let problem = match body {
-                None => format!("has no test `{test}`, which is to provoke {}", code.as_str()),
+                None => format!("missing test `{test}`, which should trigger {}", code.as_str()),
                 Some(body) if names(body, code) => return Vec::new(),
-                Some(_) => format!("`{test}` does not name {}", code.as_str()),
+                Some(_) => format!("`{test}` does not mention {}", code.as_str()),
             };
             vec![Finding { path: path.to_owned(), line: 0, problem }]
         }
@@ -116,7 +116,7 @@ pub fn problems_of(code: Code, provoked: Provoked, sources: &[Source]) -> Vec<Fi
                 path: source.path.clone(),
                 line: 0,
                 problem: format!(
-                    "raises {}: name the test that provokes it in tests/src/tidy/codes.rs",
+                    "raises {}: list the test that triggers it in tests/src/tidy/codes.rs",
                     code.as_str()
                 ),
             });
@@ -125,7 +125,7 @@ pub fn problems_of(code: Code, provoked: Provoked, sources: &[Source]) -> Vec<Fi
     }
 }
 
-/// Files that speak of every code.
+/// Files that list codes without raising them.
 const LISTS: [&str; 7] = [
     "types/src/error.rs",
     "http_api/src/error.rs",
@@ -144,7 +144,7 @@ fn names(body: &str, code: Code) -> bool {
     body.contains(&format!("\"{}\"", code.as_str())) || body.contains(&variant(code))
 }
 
-/// The text of a test function, up to the brace that closes it.
+/// Returns the source of a test function, up to its closing brace.
 fn body_of<'a>(text: &'a str, test: &str) -> Option<&'a str> {
     let at = text.find(&format!("fn {test}("))?;
     let (before, rest) = text.split_at(at);

@@ -1,12 +1,12 @@
-//! Functions and tests that documents name: each must exist.
+//! Checks that the functions and tests mentioned in the documentation exist.
 use super::Finding;
 use super::source::Source;
 use std::collections::BTreeSet;
 
-/// Documents that name functions and tests, in backquotes.
+/// Documents whose backquoted function names are checked.
 const DOCUMENTS: [&str; 3] = ["docs/reliability.md", "docs/INVARIANTS.md", "docs/known-bugs.md"];
 
-/// Names in the documents that no function has.
+/// Reports references to functions that do not exist.
 #[must_use]
 pub fn missing_functions(sources: &[Source]) -> Vec<Finding> {
     let rust = sources.iter().filter(|source| source.has_extension("rs"));
@@ -32,7 +32,8 @@ fn functions(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Functions that a line of Markdown names: `a_test_without_its_module`, `module::one`, `module::{one, another}`.
+/// Extracts function names from a line of Markdown: `a_test_without_its_module`, `module::one` or
+/// `module::{one, another}`.
 fn names(line: &str) -> impl Iterator<Item = &str> {
     line.split('`').skip(1).step_by(2).flat_map(|span| {
         let (last, min_underscores) = match span.rsplit_once("::") {

@@ -1,8 +1,8 @@
-//! Rules over `Cargo.toml` and what `cargo metadata` says.
+//! Rules for `Cargo.toml` and the output of `cargo metadata`.
 use super::Finding;
 use serde_json::Value;
 
-/// Crates from the bottom to the top; each may depend on those before it.
+/// Crates from lowest to highest. Each may depend only on earlier ones.
 const LAYERS: [&str; 9] = [
     "troupe-types",
     "troupe-config",
@@ -15,17 +15,17 @@ const LAYERS: [&str; 9] = [
     "troupe-tests",
 ];
 
-/// Crates below the actors: they know neither the runtime nor the actor library.
+/// Crates that must not depend on an async runtime or the actor library.
 const RUNTIME_FREE: [&str; 3] = ["troupe-types", "troupe-config", "troupe-storage"];
 
-/// The runtimes meant by [`RUNTIME_FREE`].
+/// Dependencies forbidden in [`RUNTIME_FREE`] crates.
 const RUNTIMES: [&str; 4] = ["actix", "actix-rt", "actix-web", "tokio"];
 
 fn finding(package: &str, problem: String) -> Finding {
     Finding { path: format!("{package}/Cargo.toml"), line: 0, problem }
 }
 
-/// Dependencies that do not point down.
+/// Reports dependencies that violate the layering.
 #[must_use]
 pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -43,7 +43,7 @@ pub fn wrong_direction(metadata: &Value) -> Vec<Finding> {
     findings
 }
 
-/// Lower crates that pull in a runtime.
+/// Reports low-level crates that depend on a runtime.
 #[must_use]
 pub fn runtime_below_actors(metadata: &Value) -> Vec<Finding> {
     let pairs = dependencies(metadata).into_iter();
@@ -54,7 +54,7 @@ pub fn runtime_below_actors(metadata: &Value) -> Vec<Finding> {
         .collect()
 }
 
-/// Package and dependency, for each dependency of each workspace member.
+/// Returns all (package, dependency) pairs in the workspace.
 fn dependencies(metadata: &Value) -> Vec<(String, String)> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let name = |value: &Value| value["name"].as_str().unwrap_or_default().to_owned();
@@ -68,7 +68,7 @@ fn dependencies(metadata: &Value) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Supervision catches panics: every profile must unwind.
+/// Reports profiles that do not unwind. Supervision relies on catching panics.
 #[must_use]
 pub fn profiles_that_abort(manifest: &toml::Table) -> Vec<Finding> {
     let profile = |name: &str| manifest.get("profile").and_then(|all| all.get(name));

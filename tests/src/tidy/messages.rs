@@ -1,7 +1,7 @@
-//! `docs/MESSAGES.md`: every message between actors, read from the sources.
+//! Generates `docs/MESSAGES.md`, the list of all actor messages, from the sources.
 //!
-//! A message is what implements the cell's `Message`; its receivers are those that implement `On`
-//! for it; who sends it and what it means stands in its `///`, which begins `From → To`.
+//! A message is a type that implements the cell's `Message` trait, and its receivers implement `On`
+//! for it. Its doc comment, which starts with `From → To`, gives the sender and the meaning.
 use super::Finding;
 use super::source::Source;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,26 +14,24 @@ pub struct MessageDoc {
     pub name: String,
     /// `Must`, `Droppable` or `Ask`.
     pub delivery: String,
-    /// Who sends it; empty if its description does not say so.
+    /// The sender, or empty if undocumented.
     pub from: String,
-    /// What it means; empty if nobody wrote that down.
+    /// The description, or empty if undocumented.
     pub what: String,
-    /// File of its type.
+    /// The file that defines the type.
     pub path: String,
-    /// Line of the `impl Message`, counted from 1.
+    /// One-based line number of the `impl Message`.
     pub line: usize,
-    /// Rust name of its type.
     type_name: String,
 }
 
-/// An actor and the messages that it takes, in the order of the sources.
+/// An actor and the messages it handles, in source order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorDoc {
-    /// Kind, in the registry and the metrics.
+    /// The actor's kind in the registry and metrics.
     pub kind: String,
-    /// File that says what it is.
+    /// The file that defines the actor.
     pub path: String,
-    /// What it takes.
     pub messages: Vec<MessageDoc>,
 }
 
@@ -41,7 +39,7 @@ const BEGIN_MESSAGE: &str = "impl Message for ";
 const BEGIN_ACTOR: &str = "impl Acts for ";
 const BEGIN_ON: &str = "impl On<";
 
-/// All actors by name, and the messages that no actor takes.
+/// Returns all actors by name, and any messages that no actor handles.
 #[must_use]
 pub fn actors(sources: &[Source]) -> (BTreeMap<String, ActorDoc>, Vec<MessageDoc>) {
     let rust: Vec<&Source> = sources.iter().filter(|source| is_product(source)).collect();
@@ -63,45 +61,45 @@ pub fn actors(sources: &[Source]) -> (BTreeMap<String, ActorDoc>, Vec<MessageDoc
     (actors, untaken)
 }
 
-/// Messages that are not described, or that nobody takes.
+/// Reports undocumented and unhandled messages.
 #[must_use]
 pub fn problems(sources: &[Source]) -> Vec<Finding> {
     let (actors, untaken) = actors(sources);
     let finding = |message: &MessageDoc, problem: &str| Finding {
         path: message.path.clone(),
         line: message.line,
-        problem: format!("the message {}: {problem}", message.name),
+        problem: format!("message {}: {problem}", message.name),
     };
     let mut findings: Vec<Finding> =
-        untaken.iter().map(|message| finding(message, "no actor takes it")).collect();
+        untaken.iter().map(|message| finding(message, "no actor handles it")).collect();
     for message in actors.values().flat_map(|actor| &actor.messages) {
         if message.from.is_empty() {
-            findings.push(finding(message, "its `///` begins with `From → To`"));
+            findings.push(finding(message, "its doc comment must start with `From → To`"));
         }
         if message.what.is_empty() {
-            findings.push(finding(message, "its `///` says what it means"));
+            findings.push(finding(message, "its doc comment must say what it means"));
         }
     }
     findings
 }
 
-/// The document.
+/// Renders `docs/MESSAGES.md`.
 #[must_use]
 pub fn markdown(sources: &[Source]) -> String {
     let mut text = String::from(
         "# Messages\n\n\
-         <!-- Made from the sources by the tests: make golden-update -->\n\n\
-         Every message between actors, by the actor that takes it. *Must*: always queued.\n\
-         *Droppable*: dropped and counted when the mailbox is full; the sender sends again.\n\
-         *Ask*: a request, refused when the mailbox is full, and not handled once its deadline\n\
-         passed. The whole contract is [SEMANTICS.md](SEMANTICS.md).\n",
+         <!-- Generated from the sources. To regenerate: make golden-update -->\n\n\
+         All actor messages, grouped by receiver. *Must*: always queued.\n\
+         *Droppable*: dropped and counted when the mailbox is full; the sender retries.\n\
+         *Ask*: a request, rejected when the mailbox is full and skipped once its deadline has\n\
+         passed. See [SEMANTICS.md](SEMANTICS.md) for the full contract.\n",
     );
     for (name, actor) in actors(sources).0 {
         let ActorDoc { kind, path, messages } = actor;
         let _ = write!(
             text,
             "\n## {name}\n\nKind `{kind}`, in `{path}`.\n\n\
-             | message | from | delivery | what |\n|---|---|---|---|\n"
+             | message | from | delivery | meaning |\n|---|---|---|---|\n"
         );
         for message in messages {
             let MessageDoc { name, from, delivery, what, .. } = message;
@@ -118,7 +116,7 @@ fn is_product(source: &Source) -> bool {
     source.has_extension("rs") && !is_test
 }
 
-/// Lines of code that begin with `begin`, as (line from 1, rest of the line).
+/// Returns the one-based number and remainder of each code line that starts with `begin`.
 fn lines_with(source: &Source, begin: &str) -> Vec<(usize, String)> {
     let lines = source.code_lines().into_iter();
     lines.filter_map(|(i, code)| Some((i, code.strip_prefix(begin)?.to_owned()))).collect()
@@ -136,7 +134,7 @@ fn actors_of(source: &Source) -> Vec<(String, ActorDoc)> {
     lines_with(source, BEGIN_ACTOR).into_iter().map(actor).collect()
 }
 
-/// Message and actor, for each `impl On<Message> for Actor`.
+/// Returns a (message, actor) pair for each `impl On<Message> for Actor`.
 fn takers_of(source: &Source) -> Vec<(String, String)> {
     let pair = |(_, rest): (usize, String)| {
         let (message, actor) = rest.split_once("> for ")?;
@@ -164,19 +162,19 @@ fn messages_of(source: &Source) -> Vec<MessageDoc> {
     lines_with(source, BEGIN_MESSAGE).into_iter().map(message).collect()
 }
 
-/// Lines of the block that begins at `line`, up to the brace that closes it.
+/// Returns the block that starts at `line`, up to its closing brace.
 fn block(source: &Source, line: usize) -> Vec<String> {
     let lines = source.text.lines().skip(line - 1);
     lines.take_while(|line| !line.starts_with('}')).map(str::to_owned).collect()
 }
 
-/// The string literal in the line that has `constant`.
+/// Returns the string literal on the line that contains `constant`.
 fn quoted(lines: &[String], constant: &str) -> String {
     let line = lines.iter().find(|line| line.contains(constant));
     line.and_then(|line| line.split('"').nth(1)).unwrap_or_default().to_owned()
 }
 
-/// The `///` of a type of this file, as one line.
+/// Returns a type's doc comment as a single line.
 fn doc_of(source: &Source, type_name: &str) -> String {
     let is_it = |line: &str| {
         let visible = line.strip_prefix("pub(super) ").or_else(|| line.strip_prefix("pub "));
@@ -193,7 +191,7 @@ fn doc_of(source: &Source, type_name: &str) -> String {
     doc.join(" ")
 }
 
-/// Splits `From → To: what` into who sends it, and what it means.
+/// Extracts the sender and meaning from `From → To: meaning`.
 fn described(doc: &str) -> (String, String) {
     let Some((from, rest)) = doc.split_once(" → ") else {
         return (String::new(), for_table(doc));
@@ -203,13 +201,13 @@ fn described(doc: &str) -> (String, String) {
     (for_table(from), for_table(without_class(what)))
 }
 
-/// Text without the class of delivery in front: that has a column of its own.
+/// Strips a leading delivery class, which has its own column.
 fn without_class(text: &str) -> &str {
     let after = ["Must", "Droppable", "Ask"].iter().find_map(|class| text.strip_prefix(class));
     after.and_then(|rest| rest.strip_prefix([':', ';', '.'])).map_or(text, str::trim_start)
 }
 
-/// Text for a cell of a table: links of rustdoc become code, and it begins with a capital letter.
+/// Formats a table cell: turns rustdoc links into code spans and capitalises the first letter.
 fn for_table(text: &str) -> String {
     let text = text.replace("[`crate::", "`").replace("[`", "`").replace("`]", "`");
     let text = text.replace('|', "\\|");

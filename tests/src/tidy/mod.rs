@@ -1,14 +1,14 @@
-//! Checks of the sources themselves: what clippy cannot see and review forgets.
+//! Source checks for problems that clippy cannot detect and reviewers tend to miss.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`source`] | finds files; blanks comments and strings so that rules look at code alone |
-//! | [`rules`] | one function a rule: sources in, findings out |
-//! | [`manifest`] | rules over `Cargo.toml` and `cargo metadata` |
+//! | [`source`] | finds files; blanks comments and strings so that rules see only code |
+//! | [`rules`] | one function per rule: sources in, findings out |
+//! | [`manifest`] | rules for `Cargo.toml` and `cargo metadata` |
 //! | [`messages`] | `docs/MESSAGES.md` from the sources |
-//! | [`codes`] | which test provokes which code of transactions |
-//! | [`documents`] | functions and tests that documents name |
-//! | [`sizes`] | sizes of files and functions: reported, never a gate |
+//! | [`codes`] | test coverage of transaction error codes |
+//! | [`documents`] | functions and tests mentioned in the documentation |
+//! | [`sizes`] | file and function sizes: reported, never enforced |
 //!
 //! The rules run on this repository in `tests/tests/tidy.rs`, and on bad snippets in `tests.rs`.
 pub mod codes;
@@ -21,12 +21,12 @@ pub mod source;
 
 use std::fmt;
 
-/// One place that breaks one rule.
+/// A rule violation and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Path from the root of the repository.
+    /// Relative to the repository root.
     pub path: String,
-    /// Line, counted from 1; 0 for the file as a whole.
+    /// One-based, or 0 for the whole file.
     pub line: usize,
     /// What is wrong, and what to do instead.
     pub problem: String,
@@ -38,10 +38,10 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Fails with all findings, one a line.
+/// Asserts that there are no findings.
 ///
 /// # Panics
-/// If there is any finding.
+/// Panics with the findings, one per line.
 pub fn assert_none(findings: &[Finding]) {
     let lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
     assert!(lines.is_empty(), "{} findings:\n{}", lines.len(), lines.join("\n"));

@@ -1,8 +1,8 @@
-//! One function a rule: sources in, findings out.
+//! One function per rule: sources in, findings out.
 use super::Finding;
 use super::source::Source;
 
-/// What a core must not touch; time, seeds and data come in as arguments.
+/// APIs that a core must not use. Time, seeds and data are passed in as arguments.
 const IMPURE: [&str; 12] = [
     "std::time::Instant",
     "Instant::now",
@@ -18,7 +18,7 @@ const IMPURE: [&str; 12] = [
     "rand_chacha::",
 ];
 
-/// Methods that walk a map in its own order; what only looks up or counts is fine.
+/// Methods that expose a map's iteration order. Lookups and counts are fine.
 const WALKS: [&str; 8] = [
     ".iter()",
     ".iter_mut()",
@@ -30,7 +30,7 @@ const WALKS: [&str; 8] = [
     ".drain()",
 ];
 
-/// Words that mean "not really done". In two halves, so that this list does not find itself.
+/// Markers of unfinished work. Each is split in two so that this list does not match itself.
 const UNFINISHED: [&str; 8] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -42,7 +42,7 @@ const UNFINISHED: [&str; 8] = [
     concat!("dum", "my"),
 ];
 
-/// Folders of the repository's root. Another one needs its reason in `docs/`.
+/// Allowed top-level directories. Adding one requires a rationale in `docs/`.
 const FOLDERS: [&str; 12] = [
     "types",
     "config",
@@ -58,7 +58,7 @@ const FOLDERS: [&str; 12] = [
     "docs",
 ];
 
-/// Lines that open a scenario: what it shows and what it needs.
+/// Header lines in which a scenario states its purpose and requirements.
 const SCENARIO_HEADERS: [&str; 4] = ["# title: ", "# nodes: ", "# regions: ", "# timeout: "];
 
 fn finding(source: &Source, line: usize, problem: impl Into<String>) -> Finding {
@@ -69,7 +69,7 @@ fn is_test_code(source: &Source) -> bool {
     source.name() == "tests.rs" || source.path.contains("/tests/")
 }
 
-/// Must this file be pure?
+/// Returns whether this file must be pure.
 #[must_use]
 pub fn is_core(source: &Source) -> bool {
     let named = source.name() == "core.rs" || source.path.contains("/core/");
@@ -81,7 +81,7 @@ pub fn is_core(source: &Source) -> bool {
     source.has_extension("rs") && (named || by_crate || by_path) && !is_test_code(source)
 }
 
-/// Cores have no clock, thread, file, socket, runtime, random source or unordered map.
+/// Reports cores that use clocks, threads, files, sockets, runtimes, RNGs or hash map order.
 #[must_use]
 pub fn impure_core(source: &Source) -> Vec<Finding> {
     if !is_core(source) {
@@ -90,7 +90,7 @@ pub fn impure_core(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (line, code) in source.code_lines() {
         for word in IMPURE.iter().filter(|word| code.contains(**word)) {
-            let problem = format!("a core is pure: `{word}` comes in as an argument or stays out");
+            let problem = format!("a core must be pure: replace `{word}` with an argument");
             findings.push(finding(source, line, problem));
         }
     }
@@ -98,7 +98,7 @@ pub fn impure_core(source: &Source) -> Vec<Finding> {
     findings
 }
 
-/// Places that walk a hash map or set: its order differs from process to process.
+/// Reports iteration over a hash map or set, whose order varies between processes.
 fn unordered_walks(source: &Source) -> Vec<Finding> {
     let lines = source.code_lines();
     let maps: Vec<String> = lines.iter().filter_map(|(_, code)| hash_map_name(code)).collect();
@@ -107,7 +107,7 @@ fn unordered_walks(source: &Source) -> Vec<Finding> {
     walked.map(|(line, _)| finding(source, *line, problem)).collect()
 }
 
-/// The name of the field or variable that this line declares as a hash map or set.
+/// Returns the name of the hash map or set declared on this line, if any.
 fn hash_map_name(code: &str) -> Option<String> {
     let (before, _) = code.split_once("HashMap").or_else(|| code.split_once("HashSet"))?;
     let before = before.trim_end_matches("std::collections::").trim_end();
@@ -129,17 +129,43 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Every Rust file opens by saying what it is for.
+/// Reports Rust files that do not start with a module doc comment.
 #[must_use]
 pub fn no_opening_doc(source: &Source) -> Vec<Finding> {
     let opens = source.text.starts_with("//!");
     if !source.has_extension("rs") || opens {
         return Vec::new();
     }
-    vec![finding(source, 1, "open the file with `//!`: what is it for?")]
+    vec![finding(source, 1, "start the file with a `//!` comment that states its purpose")]
 }
 
-/// `do_send` ignores the mailbox's limit: only the cell may use it.
+/// Public types and functions need a doc comment. This replaces the `missing_docs` lint, which also
+/// demands one for every field and variant.
+#[must_use]
+pub fn undocumented_item(source: &Source) -> Vec<Finding> {
+    if !source.has_extension("rs") || is_test_code(source) {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    let mut is_documented = false;
+    for ((line, code), text) in source.code_lines().into_iter().zip(source.text.lines()) {
+        let code = code.trim();
+        is_documented |= text.trim_start().starts_with("///") || code.starts_with("$(#[");
+        if is_public_item(code) && !is_documented {
+            findings.push(finding(source, line, "add a `///` comment to this public item"));
+        }
+        // Attributes may come between a comment and its item; these endings mean the item is past.
+        is_documented &= !code.ends_with(['{', '}', ';']);
+    }
+    findings
+}
+
+fn is_public_item(code: &str) -> bool {
+    let kinds = ["fn ", "const fn ", "async fn ", "struct ", "enum ", "trait ", "type "];
+    code.strip_prefix("pub ").is_some_and(|item| kinds.iter().any(|kind| item.starts_with(kind)))
+}
+
+/// Reports `do_send` outside the cell, because it ignores the mailbox limit.
 #[must_use]
 pub fn bare_do_send(source: &Source) -> Vec<Finding> {
     if !source.has_extension("rs") || source.path == "actors/src/cell/mailbox.rs" {
@@ -148,7 +174,7 @@ pub fn bare_do_send(source: &Source) -> Vec<Finding> {
     code_with(source, ".do_send(", "send through the cell's mailbox: `do_send` ignores its limit")
 }
 
-/// The cell is the only actor that actix sees; all others live inside it.
+/// Reports actix actors other than the cell, which must wrap all actors.
 #[must_use]
 pub fn second_actor_shell(source: &Source) -> Vec<Finding> {
     if !source.has_extension("rs") || source.path.starts_with("actors/src/cell/") {
@@ -160,7 +186,7 @@ pub fn second_actor_shell(source: &Source) -> Vec<Finding> {
     findings
 }
 
-/// A test that does not run proves nothing.
+/// Reports ignored tests.
 #[must_use]
 pub fn ignored_test(source: &Source) -> Vec<Finding> {
     if !source.has_extension("rs") {
@@ -174,7 +200,7 @@ fn code_with(source: &Source, word: &str, problem: &str) -> Vec<Finding> {
     lines.map(|(line, _)| finding(source, line, problem)).collect()
 }
 
-/// No source says that it is unfinished.
+/// Reports markers of unfinished work.
 #[must_use]
 pub fn unfinished(source: &Source) -> Vec<Finding> {
     let kinds = ["rs", "sh", "toml", "proto", "js"];
@@ -185,13 +211,13 @@ pub fn unfinished(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (i, line) in source.text.lines().enumerate() {
         for word in UNFINISHED.iter().filter(|word| has_word(line, word)) {
-            findings.push(finding(source, i + 1, format!("`{word}`: finish it")));
+            findings.push(finding(source, i + 1, format!("`{word}` marks unfinished work")));
         }
     }
     findings
 }
 
-/// Does `line` contain `word` with no letter or digit next to it? Lower-case words match any case.
+/// Returns whether `line` contains `word` as a whole word. Lower-case words match any case.
 fn has_word(line: &str, word: &str) -> bool {
     let line = if word.chars().any(char::is_uppercase) { line.into() } else { line.to_lowercase() };
     let part_of_word = |c: char| c.is_alphanumeric();
@@ -202,16 +228,16 @@ fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Tests stand beside the code in `tests.rs`, never inside the file they test.
+/// Reports inline test modules. Tests belong in a separate `tests.rs`.
 #[must_use]
 pub fn inline_tests(source: &Source) -> Vec<Finding> {
     if !source.has_extension("rs") {
         return Vec::new();
     }
-    code_with(source, "mod tests {", "move the tests into `tests.rs` beside the code")
+    code_with(source, "mod tests {", "move the tests into a separate `tests.rs`")
 }
 
-/// Every top-level folder has its line in the README's map.
+/// Reports top-level directories that are missing from the README's map.
 #[must_use]
 pub fn folders_missing_in_readme(readme: &str, folders: &[String]) -> Vec<Finding> {
     let missing = folders.iter().filter(|name| !readme.contains(&format!("`{name}/`")));
@@ -224,7 +250,7 @@ pub fn folders_missing_in_readme(readme: &str, folders: &[String]) -> Vec<Findin
         .collect()
 }
 
-/// Top-level folders that no one agreed on.
+/// Reports top-level directories that are not on the allowed list.
 #[must_use]
 pub fn unexpected_folders(folders: &[String]) -> Vec<Finding> {
     let unknown = folders.iter().filter(|name| !FOLDERS.contains(&name.as_str()));
@@ -232,12 +258,12 @@ pub fn unexpected_folders(folders: &[String]) -> Vec<Finding> {
         .map(|name| Finding {
             path: name.clone(),
             line: 0,
-            problem: "a new top-level folder needs its reason in `docs/`".to_owned(),
+            problem: "a new top-level directory needs a rationale in `docs/`".to_owned(),
         })
         .collect()
 }
 
-/// Every scenario opens by saying what it shows and what it needs.
+/// Reports scenarios with missing header lines.
 #[must_use]
 pub fn scenario_without_header(source: &Source) -> Vec<Finding> {
     let is_scenario = source.path.starts_with("scenarios/") && source.has_extension("sh");
@@ -248,16 +274,16 @@ pub fn scenario_without_header(source: &Source) -> Vec<Finding> {
     let missing = SCENARIO_HEADERS
         .iter()
         .filter(|header| !opening.iter().any(|line| line.starts_with(**header)));
-    missing.map(|header| finding(source, 1, format!("a line `{header}…` is missing"))).collect()
+    missing.map(|header| finding(source, 1, format!("missing header `{header}…`"))).collect()
 }
 
-/// Nothing depends on the folders of one person's machine.
+/// Reports machine-specific paths.
 #[must_use]
 pub fn private_path(source: &Source) -> Vec<Finding> {
     let private = [concat!("/ro", "ot/"), concat!("/ho", "me/")];
     let lines = source.text.lines().enumerate();
     lines
         .filter(|(_, line)| private.iter().any(|path| line.contains(path)))
-        .map(|(i, _)| finding(source, i + 1, "a path of one machine: make it relative"))
+        .map(|(i, _)| finding(source, i + 1, "machine-specific path: make it relative"))
         .collect()
 }

@@ -1,17 +1,16 @@
-//! Sizes of files and functions. Orientation for people, never a gate: a long function that reads
-//! as one thought stays.
+//! Measures files and functions. The results are advisory: a long function is fine if it expresses
+//! a single idea.
 use super::source::Source;
 
-/// A file or function and its lines.
+/// The length of a file or function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// Path, and for a function its line and name.
+    /// The path, plus the line number and name for a function.
     pub what: String,
-    /// Lines.
     pub lines: usize,
 }
 
-/// Rust files longer than `limit` lines, longest first.
+/// Returns the Rust files longer than `limit` lines, longest first.
 #[must_use]
 pub fn long_files(sources: &[Source], limit: usize) -> Vec<Size> {
     let rust = sources.iter().filter(|source| source.has_extension("rs"));
@@ -19,7 +18,7 @@ pub fn long_files(sources: &[Source], limit: usize) -> Vec<Size> {
     longest_first(sizes.filter(|size| size.lines > limit).collect())
 }
 
-/// Functions longer than `limit` lines from signature to closing brace, longest first.
+/// Returns the functions longer than `limit` lines (signature to closing brace), longest first.
 #[must_use]
 pub fn long_functions(sources: &[Source], limit: usize) -> Vec<Size> {
     let rust = sources.iter().filter(|source| source.has_extension("rs"));
@@ -31,7 +30,7 @@ fn longest_first(mut sizes: Vec<Size>) -> Vec<Size> {
     sizes
 }
 
-/// All functions of a file that have a body.
+/// Measures every function in a file that has a body.
 #[must_use]
 pub fn functions(source: &Source) -> Vec<Size> {
     let lines = source.code_lines();
@@ -53,7 +52,7 @@ fn fn_name(code: &str) -> Option<String> {
     (only_modifiers && !name.is_empty()).then_some(name)
 }
 
-/// Lines up to the brace that closes the first one; `None` if a `;` ends it before any brace.
+/// Counts the lines up to a function's closing brace. Returns `None` if it has no body.
 fn body_length(lines: &[(usize, String)]) -> Option<usize> {
     let mut depth = 0_usize;
     let mut brackets = 0_usize;

@@ -1,35 +1,34 @@
-//! Finds the files of the repository, and separates code from comments and strings.
+//! Finds the repository's files and separates code from comments and strings.
 use std::path::{Path, PathBuf};
 
-/// A text file of the repository.
+/// A text file in the repository.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Path from the root, with `/`.
+    /// Relative to the repository root, with `/` separators.
     pub path: String,
-    /// Content.
     pub text: String,
 }
 
 impl Source {
-    /// A file with this content, for tests of the rules.
+    /// Creates an in-memory source for testing rules.
     #[must_use]
     pub fn new(path: &str, text: &str) -> Self {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
 
-    /// The last part of the path.
+    /// Returns the file name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or(&self.path)
     }
 
-    /// Does the name end like this?
+    /// Returns whether the file has this extension.
     #[must_use]
     pub fn has_extension(&self, extension: &str) -> bool {
         self.name().rsplit_once('.').is_some_and(|(_, last)| last == extension)
     }
 
-    /// Lines, counted from 1, with comments and the insides of strings blanked.
+    /// Returns the lines, numbered from 1, with comments and strings blanked.
     #[must_use]
     pub fn code_lines(&self) -> Vec<(usize, String)> {
         let code = blank_comments_and_strings(&self.text);
@@ -37,17 +36,17 @@ impl Source {
     }
 }
 
-/// The root of the repository.
+/// Returns the repository root.
 #[must_use]
 pub fn root() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().expect("invariant: the tests crate lies in the workspace").to_owned()
+    tests.parent().expect("invariant: the tests crate is in the workspace").to_owned()
 }
 
-/// All text files below `root`, sorted by path, without `.git` and build output.
+/// Returns all text files under `root`, sorted by path, excluding `.git` and build output.
 ///
 /// # Panics
-/// If a folder or file cannot be read.
+/// Panics if a directory cannot be read.
 #[must_use]
 pub fn sources(root: &Path) -> Vec<Source> {
     let mut found = Vec::new();
@@ -56,10 +55,10 @@ pub fn sources(root: &Path) -> Vec<Source> {
     found
 }
 
-/// Names of the folders directly below `root`, sorted.
+/// Returns the sorted names of the directories directly under `root`.
 ///
 /// # Panics
-/// If the folder cannot be read.
+/// Panics if `root` cannot be read.
 #[must_use]
 pub fn top_level_folders(root: &Path) -> Vec<String> {
     let mut names: Vec<String> = entries(root)
@@ -87,7 +86,7 @@ fn collect(root: &Path, folder: &Path, found: &mut Vec<Source>) {
 fn entries(folder: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(folder)
         .unwrap_or_else(|e| panic!("cannot read {}: {e}", folder.display()))
-        .map(|entry| entry.expect("a folder of the repository can be read").path())
+        .map(|entry| entry.expect("repository directories are readable").path())
         .collect()
 }
 
@@ -101,8 +100,7 @@ fn relative(root: &Path, path: &Path) -> String {
     inside.to_string_lossy().replace('\\', "/")
 }
 
-/// Replaces comments and the insides of string and character literals by spaces. Line breaks stay,
-/// so that line numbers do.
+/// Replaces comments and string and character literals with spaces, preserving line numbers.
 #[must_use]
 pub fn blank_comments_and_strings(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
@@ -120,7 +118,7 @@ pub fn blank_comments_and_strings(text: &str) -> String {
     out
 }
 
-/// Does code, and neither a comment nor a literal, start here?
+/// Returns whether `at` starts ordinary code rather than a comment or literal.
 fn is_plain(chars: &[char], at: usize) -> bool {
     let starts = |prefix: &str| starts_with(chars, at, prefix);
     !(starts("//")
@@ -130,7 +128,7 @@ fn is_plain(chars: &[char], at: usize) -> bool {
         || char_literal_end(chars, at).is_some())
 }
 
-/// Where the comment, literal or single character of code that starts at `at` ends.
+/// Returns the end of the comment, literal or single code character that starts at `at`.
 fn token_end(chars: &[char], at: usize) -> usize {
     if starts_with(chars, at, "//") {
         return find(chars, at, "\n").unwrap_or(chars.len());
@@ -189,7 +187,7 @@ fn string_end(chars: &[char], at: usize) -> usize {
     chars.len()
 }
 
-/// Number of `#` if a raw string (`r"`, `r#"`, …) starts here.
+/// Returns the number of `#` signs if a raw string (`r"`, `r#"`, …) starts at `at`.
 fn raw_string_hashes(chars: &[char], at: usize) -> Option<usize> {
     let inside_word = at > 0 && (chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
     let after_b = at > 0 && chars[at - 1] == 'b';
@@ -200,7 +198,7 @@ fn raw_string_hashes(chars: &[char], at: usize) -> Option<usize> {
     (chars.get(at + 1 + hashes) == Some(&'"')).then_some(hashes)
 }
 
-/// End of a character literal; `None` for a lifetime.
+/// Returns the end of a character literal, or `None` for anything else, such as a lifetime.
 fn char_literal_end(chars: &[char], at: usize) -> Option<usize> {
     if chars[at] != '\'' {
         return None;

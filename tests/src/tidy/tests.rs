@@ -1,4 +1,4 @@
-//! Each rule finds its bad snippet and leaves the good one alone.
+//! Tests that each rule reports a bad snippet and accepts a good one.
 use super::source::{Source, blank_comments_and_strings};
 use super::{codes, documents, manifest, messages, rules, sizes};
 use serde_json::json;
@@ -163,7 +163,7 @@ fn functions_are_measured_from_signature_to_brace() {
     assert_eq!(sizes::long_functions(&[source], 4).len(), 1);
 }
 
-/// An actor that takes `Go`, described by `doc`, and not `Stay`.
+/// Returns the source of an actor that handles `Go`, a message documented by `doc`.
 fn messenger(doc: &str) -> Vec<Source> {
     let text = format!(
         "//! `impl Message for` in prose.\n{doc}\n#[derive(Debug)]\npub struct Go {{\n    /// A field.\n    a: u8,\n}}\n\n\
@@ -196,7 +196,7 @@ fn a_message_without_sender_meaning_or_receiver_is_found() {
     deaf[0].text = deaf[0].text.replace("impl On<Go>", "impl On<Come>");
     let found = messages::problems(&deaf);
     assert_eq!(lines(&found), [9]);
-    assert!(found[0].problem.contains("no actor takes it"), "{}", found[0]);
+    assert!(found[0].problem.contains("no actor handles it"), "{}", found[0]);
 }
 
 #[test]
@@ -246,4 +246,11 @@ fn a_test_that_a_document_names_and_nobody_has_is_found() {
     );
     assert_eq!(found("`it_has_long_gone`"), 1);
     assert_eq!(found("`a: b::has_gone` and `c::{is_there, was_there}`"), 2);
+}
+
+#[test]
+fn public_items_need_docs_but_fields_do_not() {
+    let text =
+        "/// A.\n#[derive(Debug)]\npub struct A {\n    pub a: u8,\n}\npub fn b() {}\nfn c() {}";
+    assert_eq!(lines(&rules::undocumented_item(&Source::new("types/src/a.rs", text))), [6]);
 }

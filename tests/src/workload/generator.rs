@@ -1,20 +1,20 @@
-//! Random operations of one client.
+//! Generates random operations for one client.
 use super::history::{Op, Outcome, Value};
 use std::collections::BTreeMap;
 use troupe_actors::env::Rng;
 
-/// Makes operations whose values no other client writes.
+/// Generates operations with values unique to one client.
 pub struct Generator {
     client: u32,
     keys: u32,
     rng: Box<dyn Rng>,
     written: u64,
-    /// What the client last saw at each key: what its swaps expect.
+    /// The last value observed for each key, used as the expected value in swaps.
     seen: BTreeMap<u32, Option<Value>>,
 }
 
 impl Generator {
-    /// Of client number `client` on keys `0..keys`.
+    /// Creates a generator for `client` over keys `0..keys`.
     #[must_use]
     pub fn new(client: u32, keys: u32, rng: Box<dyn Rng>) -> Self {
         Self { client, keys, rng, written: 0, seen: BTreeMap::new() }
@@ -25,7 +25,7 @@ impl Generator {
         u64::from(self.client + 1) * 1_000_000 + self.written
     }
 
-    /// The next operation, and its key.
+    /// Returns the next key and operation.
     pub fn draw(&mut self) -> (u32, Op) {
         let key = u32::try_from(self.rng.between(0, u64::from(self.keys))).unwrap();
         let op = match self.rng.between(0, 100) {
@@ -40,7 +40,7 @@ impl Generator {
         (key, op)
     }
 
-    /// Learns what came of an operation.
+    /// Updates the last observed value from an operation's outcome.
     pub fn learn(&mut self, key: u32, op: Op, outcome: Outcome) {
         let seen = match (op, outcome) {
             (_, Outcome::Failed | Outcome::Unknown) => return,
@@ -53,7 +53,7 @@ impl Generator {
         self.seen.insert(key, seen);
     }
 
-    /// A number in `[low, high)`, for pauses and the choice of a node.
+    /// Returns a random number in `[low, high)`, for choosing delays and nodes.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         self.rng.between(low, high)
     }

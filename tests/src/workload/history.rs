@@ -1,61 +1,48 @@
-//! Operations on single keys and what their clients saw.
+//! A history of single-key operations, as observed by clients.
 use std::fmt;
 
-/// A value written by a client. No two writes of a history write the same one.
+/// A value written by a client. Each write in a history uses a different value.
 pub type Value = u64;
 
-/// What a client asks for. Keys are numbers here; the driver maps them to bytes.
+/// An operation on one key. Keys are numbers here; the driver maps them to bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Read.
     Get,
-    /// Write blindly.
     Put(Value),
-    /// Remove blindly.
     Delete,
-    /// Write `new` if `expect` is there (`None` = nothing).
+    /// Writes `new` if the current value is `expect` (`None` = absent).
     Cas {
-        /// What must be there.
         expect: Option<Value>,
-        /// What is written then.
         new: Value,
     },
 }
 
-/// What the client saw.
+/// The outcome observed by the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Of a read.
     Read(Option<Value>),
-    /// Of a put or delete that was acknowledged.
+    /// An acknowledged put or delete.
     Done,
-    /// Of a compare-and-swap.
+    /// The result of a compare-and-swap.
     Swapped {
-        /// Was `expect` there?
         succeeded: bool,
-        /// What was there.
         previous: Option<Value>,
     },
-    /// It had no effect and never will.
+    /// Not applied, and never will be.
     Failed,
-    /// Perhaps it has, had, or will have its effect, once.
+    /// May have been applied, or may still be, at most once.
     Unknown,
 }
 
-/// One operation. Points in time are places in the history's one order of events.
+/// One operation. Times are positions in the history's total order of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Who.
     pub client: u32,
-    /// On which key.
     pub key: u32,
-    /// What.
     pub op: Op,
-    /// When it was asked for.
     pub invoked: u64,
-    /// When the answer came; `None` = never.
+    /// `None` if the operation never returned.
     pub returned: Option<u64>,
-    /// What came.
     pub outcome: Outcome,
 }
 
@@ -70,7 +57,7 @@ impl fmt::Display for Record {
     }
 }
 
-/// Number of an operation in its history.
+/// Index of an operation in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpId(usize);
 
@@ -82,20 +69,20 @@ pub struct History {
 }
 
 impl History {
-    /// The next point in time.
+    /// Advances the logical clock and returns the new time.
     pub fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
 
-    /// A client asks. Until it returns, its outcome is unknown.
+    /// Records an invocation. Its outcome is unknown until it completes.
     pub fn invoke(&mut self, client: u32, key: u32, op: Op) -> OpId {
         let (invoked, outcome) = (self.tick(), Outcome::Unknown);
         self.records.push(Record { client, key, op, invoked, returned: None, outcome });
         OpId(self.records.len() - 1)
     }
 
-    /// The answer came.
+    /// Records an operation's outcome.
     pub fn complete(&mut self, id: OpId, outcome: Outcome) {
         let now = self.tick();
         let record = &mut self.records[id.0];
@@ -104,19 +91,19 @@ impl History {
         record.outcome = outcome;
     }
 
-    /// All operations, in the order in which they were asked for.
+    /// Returns all operations in invocation order.
     #[must_use]
     pub fn records(&self) -> &[Record] {
         &self.records
     }
 
-    /// Operations that were answered, that had no effect, and whose outcome is unknown.
+    /// Returns the number of successful, failed and unknown operations.
     #[must_use]
     pub fn counts(&self) -> (usize, usize, usize) {
         self.counts_of(|_| true)
     }
 
-    /// The same of some operations.
+    /// Like [`History::counts`], for the operations that match `is_counted`.
     #[must_use]
     pub fn counts_of(&self, is_counted: impl Fn(&Record) -> bool) -> (usize, usize, usize) {
         let records: Vec<&Record> = self.records.iter().filter(|one| is_counted(one)).collect();

@@ -1,11 +1,11 @@
-//! What clients do to a cluster, and what they saw: plain data, so that the same workload runs
-//! against a simulated cluster and against real processes.
+//! Client operations and their observed results. These are plain data, so the same workload runs
+//! against both the simulator and real processes.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`history`] | operations with their outcomes, in real-time order |
 //! | [`generator`] | random operations with unique values |
-//! | [`txn`] | transactions on lists, and what their clients saw |
+//! | [`txn`] | list transactions and their outcomes |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod generator;
 pub mod history;

@@ -1,61 +1,56 @@
-//! Transactions on lists and what their clients saw.
+//! List-append transactions, as observed by clients.
 use std::fmt;
 use troupe_types::Timestamp;
 
-/// A step of a transaction on lists of numbers. No two appends of a history append the same number.
+/// A step in a list transaction. Each append in a history uses a different number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListStep {
-    /// A number was put at the end of the list of a key.
+    /// A key and the number appended to its list.
     Append(u32, u64),
-    /// The list of a key was read.
+    /// A key and the list that was read.
     Read(u32, Vec<u64>),
 }
 
-/// What a transaction was promised about its reads.
+/// The isolation guaranteed for a transaction's reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// They are of one snapshot, taken after the transaction was asked for.
+    /// Reads come from one snapshot, taken after the transaction was invoked.
     Snapshot,
-    /// Each is still true at the commit: they were locked, or checked again.
+    /// Reads are still current at commit, because they were locked or validated.
     Serializable,
-    /// They are of one snapshot, of a time that the client chose.
+    /// Reads come from one snapshot at a timestamp chosen by the client.
     Past,
 }
 
-/// What became of a transaction, as far as its client knows.
+/// A transaction's outcome, as known to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Committed.
     Committed,
-    /// It had no effect and never will.
+    /// Not applied, and never will be.
     Failed,
-    /// Committed, or without effect, or still on its way.
+    /// May have committed or failed, or may still be in flight.
     Unknown,
 }
 
-/// One transaction. Points in time are places in the history's one order of events.
+/// One transaction. Times are positions in the history's total order of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListTxn {
-    /// Who.
     pub client: u32,
-    /// When it was asked for.
     pub invoked: u64,
-    /// When the answer came; `None` = never.
+    /// `None` if the transaction never returned.
     pub returned: Option<u64>,
-    /// What was promised.
     pub level: Level,
-    /// What came.
     pub fate: Fate,
-    /// The snapshot of its reads, if it had one that the client knows.
+    /// Set if the client knows the snapshot timestamp.
     pub read_ts: Option<Timestamp>,
-    /// When it committed, if it wrote and the client knows.
+    /// Set if the transaction wrote and the client knows the timestamp.
     pub commit_ts: Option<Timestamp>,
-    /// What it did and saw, in order. Of one that was not answered: what is known of it.
+    /// Reads and appends in order. May be incomplete if the client got no reply.
     pub steps: Vec<ListStep>,
 }
 
 impl ListTxn {
-    /// One that has just begun; a book says when.
+    /// Creates a pending transaction. Its invocation time is set when it is recorded.
     #[must_use]
     pub fn begun(client: u32, level: Level, steps: Vec<ListStep>) -> Self {
         Self {
@@ -70,7 +65,7 @@ impl ListTxn {
         }
     }
 
-    /// What it appended, in order.
+    /// Returns the appends in order.
     pub fn appends(&self) -> impl Iterator<Item = (u32, u64)> + '_ {
         self.steps.iter().filter_map(|step| match step {
             ListStep::Append(key, value) => Some((*key, *value)),
@@ -78,7 +73,7 @@ impl ListTxn {
         })
     }
 
-    /// What it read, in order.
+    /// Returns the reads in order.
     pub fn reads(&self) -> impl Iterator<Item = (u32, &[u64])> + '_ {
         self.steps.iter().filter_map(|step| match step {
             ListStep::Append(..) => None,
@@ -87,7 +82,7 @@ impl ListTxn {
     }
 }
 
-/// Numbers of a list that are shown to people.
+/// Number of trailing list elements to display.
 const SHOWN: usize = 6;
 
 struct List<'a>(&'a [u64]);

@@ -1,12 +1,12 @@
-//! B1: a lease outlives the right to it (tikv#964, etcd#20418).
+//! B1: a leader relies on an expired lease (tikv#964, etcd#20418).
 //!
-//! A leader serves reads by its lease without asking anybody. A process that was stopped, or whose
-//! machine slept, comes back and takes for valid what has long ended: meanwhile the others elected a
-//! leader and took writes. Here a leader would serve the old value from its own memory.
+//! A leader serves lease reads without contacting other replicas. After a process pause or machine
+//! suspend it may trust a lease that expired long ago, although the other replicas have since
+//! elected a new leader and accepted writes. It would then serve stale values.
 //!
-//! The tests stop a leader for two to five leases (none of its tasks runs, nothing reaches it), let the
-//! others write, and read the moment it is back; let clocks differ by as much as is allowed and read all
-//! the time; and let a reader fall asleep between its two looks at the lease.
+//! The first test pauses and isolates a leader for two to five lease periods, writes elsewhere, and
+//! reads as soon as it resumes. The second reads continuously with clock drift near the allowed
+//! limit. The third pauses a reader between its two lease checks.
 use super::cluster::{Cluster, KEY, LEASE, SECOND, in_cluster, millis, plan, sleep};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -39,7 +39,7 @@ async fn sleep_through(cluster: &Rc<Cluster>, round: u32) {
 
     cluster.world.net.heal();
     cluster.world.hold(leader, false);
-    assert_eq!(eye.lease_read(KEY), None, "slept {asleep:?}: its lease is over");
+    assert_eq!(eye.lease_read(KEY), None, "slept {asleep:?}: the lease has expired");
     let read = cluster.get(leader, KEY, (Consistency::Leader, 5 * SECOND)).await;
     assert_eq!(read, Ok(newer), "slept {asleep:?}, round {round}");
 }
@@ -55,7 +55,7 @@ fn a_leader_that_was_stopped_serves_nothing_old_when_it_is_back() {
     }
 }
 
-/// Four in a hundred too slow and four too fast: eight between the two, ten are allowed.
+/// The leader's clock runs 4% slow and the others 4% fast: 8% apart, where 10% is allowed.
 #[test]
 fn a_slow_clock_does_not_stretch_a_lease_into_the_next_leaders_time() {
     for seed in 1_111..=1_116 {
@@ -80,13 +80,13 @@ fn a_slow_clock_does_not_stretch_a_lease_into_the_next_leaders_time() {
                 }
                 cluster.world.net.heal();
             }
-            assert!(watch.reads.get() > 1_000, "somebody had a lease most of the time");
+            assert!(watch.reads.get() > 1_000, "too few lease reads were served");
             watch.stop();
         });
     }
 }
 
-/// A clock that leaps by a minute when it is looked at for the `leap_at`th time.
+/// A clock that jumps forward a minute after `leap_at` readings.
 struct Sleepy {
     looks: AtomicU32,
     leap_at: u32,
@@ -125,7 +125,7 @@ fn a_reader_that_sleeps_between_lease_and_snapshot_gets_none() {
         let clock = Sleepy { looks: AtomicU32::new(0), leap_at };
         view.lease_snapshot(&MemoryEngine::new(), &clock).is_some()
     };
-    assert!(!read(0), "asleep before the first look");
-    assert!(!read(1), "asleep between the looks");
-    assert!(read(2), "awake at both looks");
+    assert!(!read(0), "paused before the first check");
+    assert!(!read(1), "paused between the checks");
+    assert!(read(2), "not paused before either check");
 }

@@ -1,12 +1,12 @@
-//! B2: a leader transfer inside the lease (tikv#1593, openraft#1749).
+//! B2: a leader transfer during the lease (tikv#1593, openraft#1749).
 //!
-//! A lease rests on voters that refuse everybody else for an election time-out. The target of a transfer
-//! is told to campaign at once, and voters obey it: it leads and takes writes while the old leader's lease
-//! still runs. Here the old leader would go on serving its own data until its lease is over.
+//! A lease relies on voters rejecting other candidates for an election timeout. A transfer bypasses
+//! that rule: its target campaigns immediately and can accept writes while the old leader's lease
+//! is still valid. The old leader would serve stale data until the lease expired.
 //!
-//! The test hands leadership round a thousand times while all replicas are read by their leases each
-//! millisecond and a writer counts up. No order to campaign may go out while the sender has a lease, two
-//! leases must not exist at a time, and no read may miss an acknowledged write.
+//! The test transfers leadership 1,000 times while a writer increments a counter and every replica
+//! gets a lease read each millisecond. A lease holder must never send `MsgTimeoutNow`, leases must
+//! not overlap, and no read may miss an acknowledged write.
 use super::cluster::{Cluster, KEY, in_cluster, millis, plan, sleep};
 use raft::eraftpb::MessageType;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use troupe_types::{NodeId, RegionId};
 
 const TRANSFERS: usize = 1_000;
 
-/// Orders to campaign that were sent, and whether their sender had a lease then.
+/// Records, for each `MsgTimeoutNow`, whether its sender held a lease.
 fn note_orders(cluster: &Cluster, region: RegionId) -> Arc<Mutex<Vec<bool>>> {
     let orders: Arc<Mutex<Vec<bool>>> = Arc::default();
     let (noted, eyes) = (orders.clone(), cluster.eyes(region));
@@ -60,7 +60,7 @@ fn no_lease_outlives_the_order_to_campaign() {
                 sleep(millis(3)).await;
                 if cluster.newest_leader(region) == Some(to) {
                     leaders += 1;
-                    // Long enough for some writes, and so for a lease.
+                    // Long enough for a few writes, and hence for a lease.
                     sleep(millis(20)).await;
                     break;
                 }
@@ -69,10 +69,10 @@ fn no_lease_outlives_the_order_to_campaign() {
         writer.abort();
         watch.stop();
         let with_lease = orders.lock().unwrap().iter().filter(|had| **had).count();
-        assert_eq!(with_lease, 0, "orders that went out under a lease");
-        assert!(leaders > TRANSFERS / 2, "only {leaders} transfers came through");
-        assert!(watch.acknowledged.get() > 500, "writes went on: {}", watch.acknowledged.get());
-        assert!(watch.reads.get() > 500, "reads were served: {}", watch.reads.get());
+        assert_eq!(with_lease, 0, "MsgTimeoutNow was sent under a lease");
+        assert!(leaders > TRANSFERS / 2, "only {leaders} transfers succeeded");
+        assert!(watch.acknowledged.get() > 500, "too few writes: {}", watch.acknowledged.get());
+        assert!(watch.reads.get() > 500, "too few reads: {}", watch.reads.get());
         assert_eq!(cluster.world.net.rivals(), Vec::<String>::new());
     });
 }

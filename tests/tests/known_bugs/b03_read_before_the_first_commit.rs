@@ -1,11 +1,11 @@
 //! B3: a new leader reads before it knows what is committed (etcd#7331).
 //!
-//! A new leader has all committed entries, but does not know how far they reach until an entry of its own
-//! term is committed. A read index taken before that may lie in front of a write that its predecessor has
-//! acknowledged. Here a read at the new leader would miss that write.
+//! A new leader has every committed entry, but does not know the commit index until it commits an
+//! entry in its own term. A read index taken earlier may precede a write that the previous leader
+//! acknowledged, and the read would miss that write.
 //!
-//! The test hides from one follower that a write was committed, makes it the leader, and holds back the
-//! first entry of its term: neither a lease nor a read index may be had until that entry comes through.
+//! The test hides a commit from one follower, makes it the leader, and holds back the first entry of
+//! its term. It must grant neither a lease read nor a read index until that entry commits.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use raft::eraftpb::MessageType;
 use troupe_tests::sim::filters::{Held, Verdict};
@@ -35,7 +35,7 @@ fn reads_wait_for_the_first_commit_of_the_new_leaders_term() {
         });
         assert!(cluster.write_at(old, region, (KEY, 2)).await.is_ok());
         let before = cluster.status(new, region).await;
-        assert!(before.committed < before.last_index, "it has the write, not knowing its fate");
+        assert!(before.committed < before.last_index, "the commit is hidden from the follower");
 
         let held = Held::default();
         let park = held.clone();
@@ -57,7 +57,7 @@ fn reads_wait_for_the_first_commit_of_the_new_leaders_term() {
             assert!(!index.is_finished(), "a read index before the first commit");
             sleep(millis(10)).await;
         }
-        assert_eq!(cluster.newest_leader(region), Some(new), "it led all the time");
+        assert_eq!(cluster.newest_leader(region), Some(new), "the leader did not change");
         assert!(!held.is_empty());
 
         net.remove_filter(holding);

@@ -1,13 +1,13 @@
-//! B4: a read context that is used again (etcd#20418; the crate raft 0.7 has the same shape).
+//! B4: a reused read context (etcd#20418; the `raft` 0.7 crate has the same flaw).
 //!
-//! A leader confirms a read by a round of heartbeats that carries the read's context, and counts an
-//! answer by its context alone. If a context comes a second time (a request for it was doubled or tried
-//! again) an answer to the *first* round, late on its way, counts for the *second* read: a leader that was
-//! deposed in between, and does not know it, serves an old state as a linearizable one.
+//! A leader confirms a read with a heartbeat round that carries the read's context, and matches
+//! responses by context alone. If a duplicated or retried request reuses a context, a delayed
+//! response to the *first* round confirms the *second* read. A leader that was deposed in between
+//! without noticing then serves stale state as linearizable.
 //!
-//! The first two tests show that the crate does so, and that a fresh context alone is what helps. The
-//! third plays the same to a whole cluster: contexts here are (term, number), made by the leader, and
-//! never sent by followers at all.
+//! The first two tests show that the crate does this and that a fresh context prevents it. The third
+//! replays the scenario against a whole cluster, where the leader generates each context as
+//! (term, number) and followers never supply one.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -18,7 +18,7 @@ use troupe_types::NodeId;
 use troupe_types::command::ReadCommand;
 use troupe_types::request::{Consistency, RegionBody};
 
-/// Three replicas of the bare crate; what they send waits until the test hands it over.
+/// Three bare `raft` nodes. Their messages are queued until the test delivers them.
 struct Crate {
     nodes: Vec<RawNode<MemStorage>>,
     wire: Vec<Message>,
@@ -26,7 +26,7 @@ struct Crate {
 }
 
 impl Crate {
-    /// Replica 1 leads.
+    /// Creates a group led by replica 1.
     fn led() -> Self {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = |id| {
@@ -61,7 +61,7 @@ impl Crate {
         }
     }
 
-    /// Hands over all messages that `passes` lets through, until none is left; answers the others.
+    /// Delivers the messages that `passes` accepts until none remain. Returns the rest.
     fn settle(&mut self, passes: impl Fn(&Message) -> bool) -> Vec<Message> {
         let mut kept = Vec::new();
         loop {
@@ -81,7 +81,7 @@ impl Crate {
     }
 }
 
-/// A follower's request that a read with `context` be confirmed.
+/// Builds a follower's read-index request with `context`.
 fn read_request(context: &[u8]) -> Message {
     let mut message = Message::default();
     message.set_msg_type(MessageType::MsgReadIndex);
@@ -91,20 +91,20 @@ fn read_request(context: &[u8]) -> Message {
     message
 }
 
-/// Reads once, deposes the leader unnoticed, and reads a second time under `again`. Answers the indexes
-/// that were confirmed for the second read, and what was committed by then.
+/// Reads once, deposes the leader without its knowledge, then reads with context `again`. Returns
+/// the indexes confirmed for the second read and the actual commit index.
 fn read_twice(again: &[u8]) -> (Vec<u64>, u64) {
     let mut all = Crate::led();
     all.nodes[0].step(read_request(b"context")).unwrap();
     let is_late =
         |m: &Message| m.get_msg_type() == MessageType::MsgHeartbeatResponse && m.from == 3;
     let late = all.settle(|message| !is_late(message));
-    assert_eq!(late.len(), 1, "the third replica's answer is on its way");
+    assert_eq!(late.len(), 1, "the third replica's response is in flight");
     let confirmed = |all: &Crate| all.nodes[2].raft.read_states.len() + all.reads.len();
     assert!(confirmed(&all) > 0, "the first read is confirmed by the second replica");
     all.reads.clear();
 
-    // The others elect replica 2, which commits two more entries; replica 1 hears nothing of it.
+    // The others elect replica 2, which commits two more entries. Replica 1 is unaware.
     let apart = |message: &Message| message.from != 1 && message.to != 1;
     let mut order = Message::default();
     order.set_msg_type(MessageType::MsgTimeoutNow);
@@ -116,7 +116,7 @@ fn read_twice(again: &[u8]) -> (Vec<u64>, u64) {
     let committed = all.nodes[1].raft.raft_log.committed;
     assert!(committed > all.nodes[0].raft.raft_log.committed);
 
-    // The request comes again, and behind it the late answer to the first round.
+    // The second request arrives, followed by the delayed response to the first round.
     all.nodes[0].step(read_request(again)).unwrap();
     let mut answers = all.settle(|message| message.from != 1);
     for message in late {
@@ -136,7 +136,7 @@ fn the_crate_confirms_a_repeated_context_by_a_late_answer() {
         1,
         "if the crate no longer does this, say so in docs/known-bugs.md"
     );
-    assert!(confirmed[0] < committed, "{} of {committed}: it is stale", confirmed[0]);
+    assert!(confirmed[0] < committed, "expected a stale index: {} of {committed}", confirmed[0]);
 }
 
 #[test]
@@ -164,11 +164,11 @@ fn a_deposed_leader_confirms_no_later_read() {
         });
         let linearizable = (Consistency::Linearizable, 2 * SECOND);
         assert_eq!(cluster.get(old, KEY, linearizable).await, Ok(1));
-        cluster.until("an answer to its round", SECOND, || !late.is_empty()).await;
+        cluster.until("a heartbeat response", SECOND, || !late.is_empty()).await;
         net.remove_filter(holding);
 
-        // It does not notice that it is deposed: its clock stands still, it hears nothing. The term of
-        // the answer that is still on its way is its own.
+        // With its clock frozen and its messages dropped, the old leader cannot tell that it was
+        // deposed. The delayed response still matches its term.
         cluster.world.with_node(old, |node| node.clock.freeze(10 * SECOND));
         let alone = net.add_filter(isolates(old));
         let new = cluster.wait_for_other_leader(region, old).await;
@@ -196,7 +196,7 @@ fn a_deposed_leader_confirms_no_later_read() {
             }
         }
         let answer = read.await.unwrap();
-        assert!(answer.is_err(), "a deposed leader answers {answer:?}");
+        assert!(answer.is_err(), "a deposed leader returned {answer:?}");
 
         net.remove_filter(alone);
         let nodes: [NodeId; 2] = [old, new];

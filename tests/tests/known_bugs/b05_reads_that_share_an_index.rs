@@ -1,11 +1,10 @@
-//! B5: reads of one batch that share an old index (tikv#7971).
+//! B5: batched reads share a stale index (tikv#7971).
 //!
-//! Reads that arrive while a round of heartbeats is under way were added to that round, and got the index
-//! that was taken when it began. A write that was acknowledged in between is missed by a read that was
-//! asked for only afterwards.
+//! Reads that arrived during a heartbeat round joined that round and got the index from when it
+//! began. Such a read could miss a write that was acknowledged before the read was issued.
 //!
-//! The test holds a first read's round open, has a write acknowledged, asks for a second read, and lets
-//! the answers to the first round come in: they may let the first read go and must not let the second.
+//! The test holds the first read's round open, completes a write, issues a second read, and then
+//! lets the first round finish. That may release the first read but must not release the second.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use raft::eraftpb::MessageType;
 use std::collections::BTreeSet;
@@ -30,7 +29,7 @@ fn a_read_asked_for_after_a_write_sees_it_though_an_older_round_is_open() {
             let region = cluster.region_of(KEY).await;
             let leader = cluster.wait_for_leader(region).await;
             cluster.put(leader, KEY, 1).await;
-            // No round to keep the lease is due soon.
+            // No lease renewal round is due soon.
             sleep(millis(50)).await;
             let (first, second) = (Held::default(), Held::default());
             let is_second = Arc::new(AtomicBool::new(false));
@@ -66,7 +65,7 @@ fn a_read_asked_for_after_a_write_sees_it_though_an_older_round_is_open() {
             net.let_go(&first);
             assert!(index(early.await.unwrap()) <= written);
             sleep(millis(100)).await;
-            assert!(!later.is_finished(), "the first round says nothing about the second read");
+            assert!(!later.is_finished(), "the first round must not confirm the second read");
             net.let_go(&second);
             assert!(index(later.await.unwrap()) >= written, "the second read misses the write");
         });

@@ -1,13 +1,13 @@
 //! B10: Raft state and applied state in two databases (tikv#12618, tikv#12470, etcd#20426).
 //!
-//! The log and the engine are not written together. A crash between the two writes, the loss of what the
-//! engine had not flushed, or a crash in the middle of taking a snapshot leaves the one ahead of the
-//! other: a replica that then trusts the wrong one skips entries, applies some twice, or does not start.
+//! The log and the engine are not written atomically. One gets ahead of the other after a crash
+//! between the two writes, the loss of unflushed data, or a crash during snapshot installation. A
+//! replica that trusts the wrong one skips entries, applies some twice, or fails to start.
 //!
-//! The tests write a log and apply it, one entry at a time, and crash at every point; the start must find
-//! a state from which the log gives exactly the data that it describes. Compare-and-swap chains
-//! notice an entry that is skipped or applied twice. Once with the memory twins, once with RocksDB and
-//! raft-engine, whose folders are copied while they are open: such a copy is what a crash leaves.
+//! The tests append and apply one entry at a time, crashing at every point. Recovery must find a
+//! state from which replaying the log yields exactly the expected data. A compare-and-swap chain
+//! detects skipped or repeated entries. The tests run on the in-memory implementations and on
+//! RocksDB and raft-engine, where copying the open directories simulates a crash.
 use super::one_replica::{REGION, entry, region, voter};
 use super::recording::{Recording, Rows, content, executor, task};
 use raft::eraftpb::{Entry, HardState};
@@ -30,9 +30,9 @@ use troupe_types::key::raw_key;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{LogIndex, StoreId, Term, UnixMillis, WriteCommand};
 
-/// Entries 6 to this one are written.
+/// Index of the last entry written. The first is 6.
 const LAST: u64 = 26;
-/// The engine is flushed behind this entry, and the log then cut up to it.
+/// After this entry, the engine is flushed and the log truncated up to it.
 const FLUSHED: u64 = 15;
 const STORE: StoreId = StoreId(1);
 
@@ -40,7 +40,7 @@ fn put(value: u64) -> RawChange {
     RawChange::Put { value: value.to_string().into(), expires_at: None }
 }
 
-/// Every second entry swaps a counter from the one value to the next, the others write keys of their own.
+/// Even entries advance a counter by compare-and-swap; odd entries write other keys.
 fn entry_at(index: u64) -> Entry {
     let key = |text: String| raw_key(0, text.as_bytes());
     let command = if index.is_multiple_of(2) {
@@ -57,7 +57,7 @@ fn entry_at(index: u64) -> Entry {
     entry(index, 6, command)
 }
 
-/// What the entries up to `last` make of nothing.
+/// Returns the result of applying the entries up to `last` to an empty engine.
 fn model(last: u64) -> (Rows, u64) {
     let engine = Arc::new(MemoryEngine::new());
     let start = (region(3), LogIndex(5), Term(5));
@@ -66,12 +66,12 @@ fn model(last: u64) -> (Rows, u64) {
     content(&*engine)
 }
 
-/// Where a story ends: behind which write of which entry.
+/// The point at which a run crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// Its log write is durable, it is not applied.
+    /// The entry is durable in the log but not applied.
     Logged(u64),
-    /// It is applied, nothing more.
+    /// The entry has just been applied.
     Applied(u64),
 }
 
@@ -105,7 +105,7 @@ fn tell(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
     }
 }
 
-/// Starts from what a crash left, applies the rest of the log, and compares with the model.
+/// Recovers from a crash, applies the rest of the log, and compares the result with the model.
 fn check(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, logged: u64) -> Recovered {
     assert_eq!(find_replicas(&**engine).unwrap().replicas, [REGION]);
     let found = recover(REGION, STORE, &**engine, &**log).unwrap();
@@ -113,7 +113,7 @@ fn check(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, logged: u64) -> Rec
     assert_eq!(state.last_index, LogIndex(logged), "no durable entry is lost");
     let (_, applied) = content(&**engine);
     assert_eq!(state.applied, LogIndex(applied));
-    assert_eq!(content(&**engine), model(applied), "the engine holds what its index says");
+    assert_eq!(content(&**engine), model(applied), "the data matches the applied index");
     assert!(state.hard_state.commit >= applied && state.hard_state.commit <= logged);
     assert_eq!((state.hard_state.term, state.hard_state.vote), (6, 101), "term and vote");
     let next = state.applied.next();
@@ -134,7 +134,7 @@ fn a_crash_between_any_two_writes_is_reconciled_by_the_memory_twins() {
                 let engine: Arc<dyn KvEngine> = memory.clone();
                 let log: Arc<dyn RaftLog> = twin.clone();
                 tell(&engine, &log, end);
-                // Some of what was not flushed may have reached the disk all the same.
+                // Some unflushed writes may still have reached the disk.
                 memory.crash_keeping(kept);
                 twin.crash();
                 check(&engine, &log, index);
@@ -143,7 +143,7 @@ fn a_crash_between_any_two_writes_is_reconciled_by_the_memory_twins() {
     }
 }
 
-/// The power goes within the write of the last entry, which is gone; nobody had been told.
+/// A power failure while writing the last entry loses that entry, which was never acknowledged.
 #[test]
 fn a_crash_within_a_log_write_loses_that_write_alone() {
     for index in 7..=LAST {
@@ -157,8 +157,8 @@ fn a_crash_within_a_log_write_loses_that_write_alone() {
     }
 }
 
-/// Copies what the engines have on disk. They remove files that they no longer need in the background:
-/// a copy that misses one is no state that the disk was ever in, and is made anew.
+/// Copies the engines' files. The engines delete obsolete files in the background, so this retries
+/// if one vanishes: such a copy matches no state that the disk was ever in.
 fn copy(from: &Path, to: &Path) {
     while let Err(error) = try_copy(from, to) {
         assert_eq!(error.kind(), ErrorKind::NotFound, "{error}");
@@ -209,10 +209,10 @@ fn a_crash_between_any_two_writes_is_reconciled_by_the_real_engines() {
 
 /// Last entry in the snapshot.
 const SNAPSHOT: u64 = 100;
-/// The operation of an installation that makes the intent durable.
+/// Index of the engine operation that makes an installation's intent durable.
 const INTENT: usize = 2;
 
-/// A snapshot of the model as files in `folder`.
+/// Exports a snapshot of the model to `folder`.
 fn snapshot(engine: &dyn KvEngine, source: &Arc<dyn KvEngine>, folder: &Path) -> SnapshotManifest {
     std::fs::create_dir_all(folder).unwrap();
     let start = (region(3), LogIndex(5), Term(5));
@@ -227,8 +227,8 @@ fn snapshot(engine: &dyn KvEngine, source: &Arc<dyn KvEngine>, folder: &Path) ->
     SnapshotManifest { region, index: LogIndex(SNAPSHOT), term: Term(9), files }
 }
 
-/// Installs a snapshot over the told story and dies before the engine's operation `dies_at`. Answers how
-/// many operations there were; the disks are as the crash leaves them.
+/// Applies all entries, then installs a snapshot and crashes before engine operation `dies_at`.
+/// Returns the number of operations attempted.
 fn install_and_die(
     (engine, log): (&Arc<dyn KvEngine>, &Arc<dyn RaftLog>),
     (manifest, folder): (&SnapshotManifest, &Path),
@@ -244,7 +244,7 @@ fn install_and_die(
     recording.count()
 }
 
-/// What the start must find, and find again at the next one.
+/// Checks the recovered state, and that a second recovery finds the same.
 fn check_snapshot(
     (engine, log): (&Arc<dyn KvEngine>, &Arc<dyn RaftLog>),
     snapshots: &Path,
@@ -256,7 +256,7 @@ fn check_snapshot(
     }
     for _ in 0..2 {
         assert_eq!(find_replicas(&**engine).unwrap().replicas, [REGION]);
-        // As before each life of a replica.
+        // The Store does this before each start of a replica.
         if let Some(task) = Installation::unfinished(&**engine, REGION, snapshots).unwrap() {
             install(&**engine, &task).unwrap();
         }
@@ -265,7 +265,7 @@ fn check_snapshot(
         assert_eq!((state.applied, state.applied_term), (index, Term(9)));
         assert_eq!((state.truncated, state.last_index), ((index, Term(9)), index));
         assert_eq!((state.hard_state.term, state.hard_state.commit), (9, SNAPSHOT));
-        assert_eq!(state.hard_state.vote, 0, "a vote of an older term means nothing");
+        assert_eq!(state.hard_state.vote, 0, "a vote from an older term is cleared");
         assert_eq!(content(&**engine).0, model(SNAPSHOT).0);
     }
 }
@@ -308,7 +308,7 @@ fn a_crash_while_a_snapshot_is_taken_is_mended_by_the_real_engines() {
     }
 }
 
-/// Entries between the two would be missing for good: such a replica must not serve.
+/// The entries in the gap are lost permanently, so the replica must not serve.
 #[test]
 fn a_log_that_begins_behind_the_applied_index_is_refused() {
     let (memory, twin) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));

@@ -1,12 +1,12 @@
 //! B11: entries applied while a snapshot is being applied (tikv PR#1287).
 //!
-//! A replica that is far behind gets a snapshot and, at once, entries behind it. While the snapshot's files
-//! are put into the engine the data is half old and half new: an entry that is applied then is overwritten
-//! by the snapshot, or lies behind a gap; one that is persisted then lets the log begin behind the data.
+//! A lagging replica receives a snapshot, immediately followed by later entries. During installation
+//! the data is part old and part new. An entry applied then is overwritten by the snapshot or
+//! follows a gap. An entry persisted then makes the log start beyond the applied data.
 //!
-//! The first tests hand a replica's core entries and a snapshot in one batch, in both orders. The last one
-//! holds a whole node's apply thread just then, lets the leader go on, and crashes the node in half of the
-//! runs.
+//! The first tests give a replica's core entries and a snapshot in one batch, in both orders. The
+//! last one blocks a node's apply thread at that point while the leader continues, and crashes the
+//! node in half of the runs.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use super::one_replica::{One, applies, entry, message, persists, region, sends, voter};
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -26,7 +26,7 @@ fn write(index: u64) -> Entry {
     entry(index, 6, WriteCommand::RawWrite { changes: vec![(key, super::cluster::change(index))] })
 }
 
-/// The leader appends `indexes` and says how far is committed.
+/// Builds an append message from the leader with `indexes` and the given commit index.
 fn append(indexes: std::ops::RangeInclusive<u64>, commit: u64) -> Message {
     let mut append = message(MessageType::MsgAppend, 2, 6);
     append.index = indexes.start() - 1;
@@ -65,21 +65,21 @@ fn installed() -> Input<u64> {
     Input::SnapshotInstalled { index: LogIndex(SNAPSHOT.0), term: Term(SNAPSHOT.1) }
 }
 
-/// Nothing but the installation itself may be under way; the rest comes when that is done, in order.
+/// Checks that all other work waits for the installation and then resumes in order.
 fn check_held_back(mut one: One, out: &[Output<u64>]) {
-    let at = installs_at(out).expect("the snapshot is taken");
-    assert!(applies(&out[at..]).is_empty(), "applied while the snapshot is");
-    assert!(persists(&out[at..]).is_empty(), "persisted before the snapshot is there");
+    let at = installs_at(out).expect("the snapshot is accepted");
+    assert!(applies(&out[at..]).is_empty(), "applied during installation");
+    assert!(persists(&out[at..]).is_empty(), "persisted during installation");
     let more = one.batch(vec![raft(append(53..=60, 58))]);
     let later = one.ticks(3);
     for out in [&more, &later] {
         assert_eq!((applies(out), persists(out)), (vec![], vec![]));
         let answers = sends(out, MessageType::MsgAppendResponse);
-        assert!(answers.is_empty(), "answered before it is durable");
+        assert!(answers.is_empty(), "acknowledged before the entries were durable");
     }
     let out = one.batch(vec![installed()]);
     let written = persists(&out);
-    assert!(written[0].0, "the log begins anew: {written:?}");
+    assert!(written[0].0, "the log must be reset: {written:?}");
     let indexes: Vec<u64> = written.into_iter().flat_map(|(_, indexes)| indexes).collect();
     assert_eq!(indexes, (51..=60).collect::<Vec<_>>());
     assert!(applies(&out).is_empty(), "not durable yet");
@@ -107,7 +107,7 @@ fn entries_committed_in_the_batch_of_the_snapshot_are_not_applied_behind_it() {
     check_held_back(one, &out);
 }
 
-/// What was handed to Apply before the snapshot came is done before it, and says so while it is installed.
+/// Entries sent to Apply before the snapshot finish first, but the result arrives mid-installation.
 #[test]
 fn news_of_entries_in_front_of_the_snapshot_changes_nothing() {
     let mut one = One::of(3);
@@ -140,7 +140,7 @@ fn catch_up(seed: u64, crashes: bool) {
             value
         };
         write(60).await;
-        // Logs are cut every two seconds.
+        // Logs are truncated every two seconds.
         sleep(3 * SECOND).await;
         let (engine, log) = cluster
             .world
@@ -149,13 +149,13 @@ fn catch_up(seed: u64, crashes: bool) {
         let applied = || read_apply_state(&*engine, region).unwrap().unwrap().applied;
         let (before, logged) = (applied(), log.state(region).unwrap().unwrap());
         let first = cluster.status(leader, region).await.first_index;
-        assert!(first > logged.last_index.next(), "entries will not do: {first}");
+        assert!(first > logged.last_index.next(), "the replica must need a snapshot: {first}");
 
         let holds = cluster.world.with_node(slow, |node| node.holds.clone());
         holds.hold("apply");
         cluster.world.net.heal();
         let accepted = || cluster.eye(slow, region).view.delegate().is_some();
-        cluster.until("the replica to be there", SECOND, accepted).await;
+        cluster.until("the replica to be running", SECOND, accepted).await;
         for _ in 0..20 {
             write(5).await;
             sleep(millis(100)).await;

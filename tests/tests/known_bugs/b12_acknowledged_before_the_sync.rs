@@ -1,13 +1,13 @@
 //! B12: acknowledged before the sync (tikv#994, etcd#14370, crdb#30260).
 //!
-//! An entry, a vote or a term that is promised to others, or a write that is answered, before it is
-//! durable: after a crash the promise is forgotten. A follower then meets a commit index behind its own log
-//! (`tocommit out of range`), two leaders are elected in one term, or an acknowledged write is gone. A
-//! group of one voter needs care of its own, since nobody else's answer is waited for.
+//! An entry, vote, term or client write that is acknowledged before it is durable can be forgotten
+//! in a crash. A follower then sees a commit index beyond its log (`tocommit out of range`), two
+//! leaders are elected in one term, or an acknowledged write is lost. A single-voter group needs
+//! special care because it waits for no other replica.
 //!
-//! The tests look at the order of a single voter's outputs; stop the log thread of a whole node and cut
-//! its power; and, while nodes crash under load, compare each promise on the network with what the log of
-//! its sender holds at that moment.
+//! The tests check the order of a single voter's outputs; block a node's log thread and cut its
+//! power; and, while nodes crash under load, compare what each message promises with its sender's
+//! log at that moment.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use super::one_replica::{One, REGION, applies, persists};
 use raft::eraftpb::MessageType;
@@ -52,7 +52,7 @@ fn a_single_voter_applies_and_answers_nothing_before_its_own_sync() {
         out.iter().any(|o| matches!(o, Output::Reply(..) | Output::Permit(..)))
     };
     assert!(applies(&waiting).is_empty(), "applied before the sync");
-    assert!(!answered(&waiting), "answered before the sync");
+    assert!(!answered(&waiting), "replied before the sync");
     assert_eq!(persists(&waiting).len(), 3);
     let then = one.persist(waiting);
     assert_eq!(applies(&then), [7, 8, 9]);
@@ -87,7 +87,7 @@ fn a_node_alone_forgets_only_what_it_never_acknowledged() {
     });
 }
 
-/// What is wrong with a promise, given what its sender's log holds.
+/// Describes the violation if a message promises something that its sender's log does not hold.
 fn broken_promise(seen: &Seen<'_>, log: &LogState) -> Option<String> {
     let (message, state) = (seen.message, &log.hard_state);
     let is_kept = match message.get_msg_type() {
@@ -145,7 +145,7 @@ fn no_message_promises_what_its_sender_could_still_lose() {
     }
 }
 
-/// Followers that have not synced do not count, whatever the leader has.
+/// A follower counts towards the quorum only after its own sync.
 #[test]
 fn a_write_waits_for_the_sync_of_a_majority() {
     in_cluster(plan(1_221), |cluster| async move {

@@ -1,12 +1,11 @@
-//! B13: the applied index saved apart from the data (etcd#13766).
+//! B13: the applied index is saved separately from the data (etcd#13766).
 //!
-//! etcd wrote "applied up to here" in another transaction than the data it spoke of. A crash between the
-//! two left an index ahead of its data: those entries were never applied there again.
+//! etcd wrote the applied index and the data in separate transactions. A crash between the two left
+//! the index ahead of the data, so that member never applied the missing entries.
 //!
-//! The test notes every batch that the executor writes while it applies random entries of three Regions in
-//! random portions. After each prefix of the batches, which is what a crash may leave, the data of each
-//! Region must be exactly what the entries up to its index make, and the rest of the entries must lead to
-//! the same end.
+//! The test records every batch the executor writes while applying random entries of three Regions
+//! in random chunks. A crash may leave any prefix of those batches. For each prefix, every Region's
+//! data must match its applied index, and applying the rest must produce the same final state.
 use super::recording::{Recording, Rows, executor, task};
 use raft::eraftpb::Entry;
 use std::collections::BTreeMap;
@@ -86,7 +85,7 @@ fn applied(engine: &dyn KvEngine, region: u64) -> u64 {
     state.map_or(5, |state| state.applied.get())
 }
 
-/// Applies what is behind the applied index of each Region.
+/// Applies the entries after each Region's applied index.
 fn finish(engine: &Arc<MemoryEngine>, all: &BTreeMap<u64, Vec<Entry>>) {
     let known: Vec<_> =
         all.keys().map(|id| (region(*id), LogIndex(applied(&**engine, *id)), Term(6))).collect();
@@ -98,7 +97,7 @@ fn finish(engine: &Arc<MemoryEngine>, all: &BTreeMap<u64, Vec<Entry>>) {
     }
 }
 
-/// Rows of each Region behind each of its entries.
+/// Returns each Region's rows after each of its entries.
 fn models(all: &BTreeMap<u64, Vec<Entry>>) -> BTreeMap<(u64, u64), Rows> {
     let mut models = BTreeMap::new();
     for (id, entries) in all {
@@ -114,7 +113,7 @@ fn models(all: &BTreeMap<u64, Vec<Entry>>) -> BTreeMap<(u64, u64), Rows> {
     models
 }
 
-/// Applies all entries in random portions, and answers the batches.
+/// Applies all entries in random chunks and returns the batches written.
 fn record(rng: &mut dyn Rng, all: &BTreeMap<u64, Vec<Entry>>) -> Vec<WriteBatch> {
     let recording = Arc::new(Recording::new(Arc::new(MemoryEngine::new()), |_| {}));
     let known: Vec<_> = all.keys().map(|id| (region(*id), LogIndex(5), Term(5))).collect();
@@ -164,7 +163,7 @@ fn every_batch_with_data_of_a_region_has_its_applied_index() {
                 let region = region(id);
                 assert!(
                     !touches(batch, &region) || has_index(batch, &region),
-                    "seed {seed}: batch {number} changes region {id} and not its applied index"
+                    "seed {seed}: batch {number} changes region {id} but not its applied index"
                 );
             }
         }

@@ -1,14 +1,13 @@
-//! B14: writing on after a failed sync (crdb PR#37102; "fsyncgate").
+//! B14: continuing to write after a failed sync (crdb PR#37102; "fsyncgate").
 //!
-//! A sync that fails may have dropped the pages that it was to write. Whoever tries again gets a success
-//! for data that is gone. raft-engine goes one further: the leader of a write group panics, the other
-//! writers of the group are told `Ok`, and the next sync succeeds: all of them would acknowledge lost
-//! entries, of whatever Region.
+//! A failed sync may drop its dirty pages, so a retry reports success for data that is lost.
+//! raft-engine makes this worse: the leader of a write group panics, the group's other writers get
+//! `Ok`, and the next sync succeeds. Each of them would acknowledge lost entries, in any Region.
 //!
-//! The test writes in rounds, the entries of four Regions from four threads at once. One single sync of
-//! them fails: the first, the second, the fifth, the ninth. The process must be dead before any of that
-//! round is confirmed, and a start from its files must find all that was confirmed. (A real process with
-//! a real `EIO`: `fsync_failure.rs`.)
+//! The test writes entries for four Regions from four threads, in rounds. A single sync fails, in
+//! round 1, 2, 5 or 9. The process must abort before confirming anything from that round, and a
+//! restart must find everything that was confirmed. `fsync_failure.rs` tests a real node with a
+//! real `EIO`.
 use raft::eraftpb::{Entry, HardState};
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -33,7 +32,7 @@ fn open(folder: &Path, watch: &Arc<DiskWatch>) -> EngineRaftLog {
     EngineRaftLog::open_watched(&folder.join("raft"), &options, watch.clone()).unwrap()
 }
 
-/// The entry `5 + round` of a Region.
+/// Builds the log write for entry `5 + round`.
 fn write(round: u64) -> RegionLogWrite {
     let index = 5 + round;
     let entry = Entry { index, term: 6, data: vec![b'x'; 100].into(), ..Entry::default() };
@@ -44,7 +43,7 @@ fn write(round: u64) -> RegionLogWrite {
     }
 }
 
-/// In the child: writes until it dies. The first sync of round `fails_in` fails, and only that one.
+/// Writes until the child process aborts. Only the first sync of round `fails_in` fails.
 fn write_until_death(folder: &Path, fails_in: u64) {
     set_mark_folder(folder.to_owned());
     let watch = Arc::new(DiskWatch::default());
@@ -73,7 +72,7 @@ fn run(folder: &Path, fails_in: u64) -> Output {
     child.env(CHILD, format!("{fails_in} {}", folder.display())).output().unwrap()
 }
 
-/// Last confirmed round of each Region.
+/// Returns the last confirmed round of each Region.
 fn confirmed(output: &Output) -> BTreeMap<u64, u64> {
     let text = String::from_utf8_lossy(&output.stdout);
     let mut last = BTreeMap::new();
@@ -95,7 +94,7 @@ fn one_failed_sync_ends_the_process_before_any_region_of_its_group_is_confirmed(
         let folder = tempfile::tempdir().unwrap();
         let output = run(folder.path(), fails_in);
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.signal(), Some(6), "it aborts: {:?} {stderr}", output.status);
+        assert_eq!(output.status.signal(), Some(6), "no abort: {:?} {stderr}", output.status);
         let expected: BTreeMap<u64, u64> = match fails_in {
             1 => BTreeMap::new(),
             _ => REGIONS.map(|region| (region, fails_in - 1)).collect(),

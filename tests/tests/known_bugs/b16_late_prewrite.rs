@@ -1,12 +1,11 @@
 //! B16: a prewrite that arrives after its rollback (tikv#921, tikv#7364).
 //!
-//! A request that was on its way for long finds that its transaction was rolled back meanwhile. If nothing
-//! is left of the rollback, it locks the key for ever, or worse: the coordinator takes the lock for a
-//! success and commits half of the transaction. Rollback records that are thinned out must therefore keep
-//! those that such a request can still meet.
+//! A delayed prewrite can arrive after its transaction was rolled back. If no rollback record
+//! remains, it locks the key forever. Worse, the coordinator may treat the lock as success and commit
+//! half of the transaction. Pruning must therefore keep any rollback record such a request could hit.
 //!
-//! The first test rolls back what a reader finds expired, and lets the missing half of the transaction come
-//! then. The second lets every command of every transaction come again, some twice, up to six seconds later.
+//! In the first test, a reader rolls back an expired transaction before its other half arrives. The
+//! second redelivers every transaction command, some twice, up to six seconds later.
 use super::cluster::{SECOND, in_cluster, plan, sleep};
 use super::transactions::{key, prewrite, under_load};
 use troupe_tests::sim::net::CallVerdict;
@@ -28,7 +27,7 @@ fn b16_what_comes_after_the_rollback_locks_nothing() {
             };
             cluster.prewritten(&keys[0], first.clone()).await;
             sleep(SECOND).await;
-            // The lock has expired: its reader ends the transaction.
+            // The lock has expired, so the reader rolls the transaction back.
             let (rows, _) = cluster.values(NodeId(2), &keys, None).await;
             assert_eq!(rows, [None, None]);
             sleep(SECOND).await;
@@ -38,7 +37,7 @@ fn b16_what_comes_after_the_rollback_locks_nothing() {
                 let may_lock = late.async_commit.is_none() && !is_primary;
                 assert!(answer.is_err() || may_lock, "{answer:?} to {late:?}");
             }
-            // A secondary of a commit in two phases may be locked: its primary says that it is void.
+            // In two-phase commit a secondary may still get locked, but its primary voids the lock.
             let (rows, _) = cluster.values(NodeId(3), &keys, None).await;
             assert_eq!(rows, [None, None]);
             sleep(SECOND).await;
@@ -47,8 +46,8 @@ fn b16_what_comes_after_the_rollback_locks_nothing() {
     });
 }
 
-/// With the later seeds, copies of prewrites that had waited for a lock in vain committed what their clients took for
-/// failed.
+/// Regression (the later seeds): duplicates of prewrites whose lock wait had failed committed
+/// transactions that their clients believed had failed.
 #[test]
 fn b16_every_command_comes_again() {
     for seed in [1_616, 1_700, 1_703, 1_710] {

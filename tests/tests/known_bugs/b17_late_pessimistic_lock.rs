@@ -1,11 +1,11 @@
 //! B17: a pessimistic lock request that arrives after the commit (tidb#43540, tikv#14551).
 //!
-//! The request was sent twice, or was on its way for long. The transaction has committed meanwhile and
-//! holds nothing any more. If the request locks the key again, nobody ends that lock; and a second
-//! prewrite that finds it takes the key for locked all the time.
+//! A duplicated or delayed lock request can arrive after its transaction has committed and released
+//! its locks. If it locks the key again, nothing releases that lock, and a repeated prewrite that
+//! finds it assumes the key was locked all along.
 //!
-//! The test lets each lock request of pessimistic transactions come again 100 milliseconds to some seconds
-//! later, while all transactions are pessimistic and leaders change: no lock may stay, no list may break.
+//! The test runs only pessimistic transactions and redelivers each lock request between 100 ms and
+//! several seconds later, while leaders change. No lock may remain and no list may be corrupted.
 use super::cluster::{SECOND, in_cluster, plan, sleep};
 use super::transactions::{key, lock, prewrite, put, under_load};
 use troupe_tests::sim::net::CallVerdict;
@@ -42,7 +42,7 @@ fn b17_a_lock_request_behind_the_commit_leaves_nothing() {
             assert_eq!(cluster.tell(key, commit).await, Ok(TxnReply::Done));
         }
         for (key, request) in keys.iter().zip(requests) {
-            // Whatever it answers, the key is free.
+            // Whatever the reply, the key must stay unlocked.
             let _ = cluster.tell(key, request).await;
         }
         assert_eq!(cluster.locks().await, 0);
@@ -67,7 +67,7 @@ fn b17_all_lock_requests_come_again() {
             sleep(2 * SECOND).await;
             let (region, leader) = cluster.led(&key(0)).await;
             let to = NodeId(leader.get() % 3 + 1);
-            // One that is refused changes nothing.
+            // A rejected transfer is harmless.
             let _ = cluster.transfer(region, leader, to).await;
         }
     });

@@ -1,11 +1,11 @@
-//! B18: a lock is resolved by a key that is no longer the primary (tidb#42937).
+//! B18: a lock is resolved through a key that is no longer the primary (tidb#42937).
 //!
-//! A client locks a key that is to decide, gives it up, and goes on with another one. A lock request of the
-//! first round comes late, or stays since its client was gone: whoever meets that lock asks the old primary,
-//! finds nothing there, and rolls the transaction back, though it commits by its new primary.
+//! A client locks a primary key, releases it, and continues with a new primary. A lock from the
+//! first attempt arrives late or is left behind. A transaction that hits this lock checks the old
+//! primary, finds nothing, and rolls the owner back even though it commits through its new primary.
 //!
-//! The test leaves such a lock behind, has readers and writers meet it, then lets the transaction commit by its new
-//! primary: it must be there as a whole.
+//! The test leaves such a lock behind, lets a writer hit it, and then commits through the new
+//! primary. The whole transaction must be visible.
 use super::cluster::{SECOND, in_cluster, plan, sleep};
 use super::transactions::{key, lock, prewrite, put};
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
@@ -22,7 +22,7 @@ fn b18_the_old_primary_decides_nothing() {
             let request = lock(key, &old, (start_ts, start_ts));
             assert!(is_locked(cluster.tell(key, request).await));
         }
-        // The client crashes here for its first try. The next one gives up the old primary.
+        // The first attempt crashes here. The second releases the old primary.
         let give_up = TxnCommand::PessimisticRollback {
             keys: vec![old.clone()],
             start_ts,
@@ -42,7 +42,7 @@ fn b18_the_old_primary_decides_nothing() {
         };
         assert!(cluster.tell(&new, TxnCommand::HeartBeat(beat)).await.is_ok());
         sleep(5 * SECOND).await;
-        // A writer wants what was left behind, and finds that its primary is another one.
+        // A writer hits the leftover lock and finds that the primary has changed.
         let op = TxnOp::Put { key: left.clone(), value: "other".into(), ttl_ms: None };
         let settings = TxnSettings {
             mode: TxnMode::Pessimistic,

@@ -1,12 +1,11 @@
-//! B19: after a change of leader an asynchronous commit lands below a snapshot that was read (tikv#8468,
-//! tikv#8508).
+//! B19: after a leader change, an async commit lands below an earlier read (tikv#8468, tikv#8508).
 //!
-//! A leader remembers the largest timestamp that it served a read at, so that no commit that chooses its
-//! own timestamp lands below. A new leader knows nothing of that. If it takes a prewrite before it has
-//! asked the oracle, what was read once is not what is there.
+//! A leader tracks the largest timestamp it has served a read at, so that commits which choose their
+//! own timestamp stay above it. A new leader does not know this value. If it accepts a prewrite
+//! before querying the oracle, a snapshot that was already read can change.
 //!
-//! The test reads at the old leader, hands over, and prewrites at once, with a transaction that had begun before
-//! the read: in one phase and asynchronously, many times.
+//! The test reads at the old leader, transfers leadership, and immediately prewrites a transaction
+//! that began before the read. It repeats this with one-phase and async commits.
 use super::cluster::{SECOND, in_cluster, millis, plan, sleep};
 use super::transactions::{key, prewrite};
 use troupe_types::NodeId;
@@ -35,7 +34,7 @@ fn b19_no_commit_below_what_was_read_before_the_transfer() {
             assert!(commit_ts > read_ts, "round {round}: {commit_ts} is not above {read_ts}");
             sleep(millis(200)).await;
             let (again, _) = cluster.values(to, &keys, Some(read_ts)).await;
-            assert_eq!(again, before, "round {round}: the snapshot stays as it was");
+            assert_eq!(again, before, "round {round}: the snapshot changed");
             let (now, _) = cluster.values(to, &keys, None).await;
             assert_eq!(now[0].as_ref().map(|(_, at)| *at), Some(commit_ts), "round {round}");
         }

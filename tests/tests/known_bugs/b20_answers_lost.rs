@@ -1,11 +1,11 @@
-//! B20: a prewrite that is sent again chooses a second commit timestamp (tikv#10600, tikv#12369).
+//! B20: a retried prewrite chooses a second commit timestamp (tikv#10600, tikv#12369).
 //!
-//! A commit in one phase or asynchronously takes effect with its prewrite; its answer is lost, and somebody
-//! else may have found and committed the transaction meanwhile. What is sent again must hear the same
-//! timestamp, and change nothing.
+//! A one-phase or async commit takes effect with its prewrite. If the reply is lost, another client
+//! may resolve and commit the transaction before the retry. The retry must return the same
+//! timestamp and change nothing.
 //!
-//! The first test loses only answers: of the first prewrites of each transaction, while readers resolve what
-//! they meet. The second sends a prewrite again after others have committed the transaction.
+//! The first test drops the replies to each transaction's first prewrites while readers resolve the
+//! locks they hit. The second resends a prewrite after a reader has committed the transaction.
 use super::cluster::{SECOND, in_cluster, plan, sleep};
 use super::transactions::{key, prewrite, under_load};
 use std::collections::BTreeMap;
@@ -42,13 +42,13 @@ fn b20_the_same_timestamp_after_others_have_committed() {
         let (two, _) = cluster.prewritten(&keys[1], second.clone()).await;
         let commit_ts = one.max(two);
         sleep(SECOND).await;
-        // Its client is gone, as far as readers know.
+        // To readers, the transaction's client appears to be dead.
         let (rows, _) = cluster.values(NodeId(3), &keys, None).await;
         let commits: Vec<Timestamp> = rows.into_iter().flatten().map(|(_, at)| at).collect();
         assert_eq!(commits, [commit_ts, commit_ts]);
         for (key, command) in [(&keys[0], first), (&keys[1], second)] {
             let (again, _) = cluster.prewritten(key, command).await;
-            assert_eq!(again, commit_ts, "it is committed, and nothing else will be");
+            assert_eq!(again, commit_ts, "a retry returns the original commit timestamp");
         }
         assert_eq!(cluster.locks().await, 0);
     });

@@ -1,11 +1,11 @@
-//! B22: pessimistic transactions that see half of another's commit (the anomalies that a list-append test found
-//! in TiDB 2.1 and 3.0: Jepsen, 2019).
+//! B22: a pessimistic transaction sees half of another's commit (anomalies that Jepsen's 2019
+//! list-append test found in TiDB 2.1 and 3.0).
 //!
-//! A transaction that is tried again behind its client's back, or that reads part of its keys at an older
-//! timestamp than others, sees and overwrites what it should not: lost updates and read skew.
+//! Retrying a transaction without its client's knowledge, or reading its keys at different
+//! timestamps, causes lost updates and read skew.
 //!
-//! The test runs list-append with pessimistic transactions of all kinds, by one request and by interactive
-//! ones, while leaders change and commands are lost, late and doubled; no cycle may be found.
+//! The test runs list-append with one-shot and interactive pessimistic transactions while leaders
+//! change and commands are dropped, delayed and duplicated. The history must contain no cycle.
 use super::cluster::{SECOND, sleep};
 use super::transactions::{key, under_load};
 use troupe_tests::sim::net::Weather;
@@ -24,7 +24,7 @@ fn b22_no_cycle_among_pessimistic_transactions() {
                 sleep(2 * SECOND).await;
                 let (region, leader) = cluster.led(&key(round % 4)).await;
                 let to = NodeId(leader.get() % 3 + 1);
-                // One that is refused changes nothing.
+                // A rejected transfer is harmless.
                 let _ = cluster.transfer(region, leader, to).await;
             }
             cluster.world.net.set_weather(Weather::CALM);

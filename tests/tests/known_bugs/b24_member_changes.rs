@@ -1,13 +1,12 @@
-//! B24: member changes (etcd#11284, etcd#10563, etcd-io/raft#372).
+//! B24: membership changes (etcd#11284, etcd#10563, etcd-io/raft#372).
 //!
-//! A change of members that takes effect at the wrong moment, or two that overlap, gives two majorities
-//! that share no replica: two leaders in one term, and two histories. Leaders that are removed while they
-//! lead, and joint configurations that are left too early, are the same in other clothes.
+//! A change that takes effect at the wrong time, or two overlapping changes, can create disjoint
+//! majorities: two leaders in one term, and two histories. Removing the current leader and leaving
+//! a joint configuration too early are variants of the same problem.
 //!
-//! The tests change members at random in a cluster under load, cuts and crashes; follow one change through
-//! a core, where only its application may count; take the leader's replica away; keep PD from hearing of a
-//! new one; and run through all small Regions to see that no plan of PD ever steps between two sets of
-//! voters without a common majority.
+//! The tests change membership at random under load, partitions and crashes; check that a core uses
+//! a change only once it is applied; remove the leader's replica; hide a new replica from PD; and
+//! check, for all small Regions, that no PD plan steps between voter sets with disjoint majorities.
 use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use super::one_replica::{One, applies, message, region, voter};
 use protobuf::Message as _;
@@ -34,7 +33,7 @@ fn of_role(region: &Region, role: PeerRole) -> Vec<Peer> {
     region.peers.iter().copied().filter(|peer| peer.role == role).collect()
 }
 
-/// A change that the Region might take: demotions, promotions, removals, and swaps in one joint step.
+/// Picks a plausible random change: a demotion, promotion, removal or joint swap.
 fn draw_change(rng: &mut dyn Rng, region: &Region) -> Option<Vec<PeerChange>> {
     let voters = of_role(region, PeerRole::Voter);
     let learners = of_role(region, PeerRole::Learner);
@@ -55,7 +54,7 @@ fn draw_change(rng: &mut dyn Rng, region: &Region) -> Option<Vec<PeerChange>> {
     })
 }
 
-/// Asks the leader of a random Region for a random change, again and again.
+/// Repeatedly sends a random change to the leader of a random Region.
 async fn change_members(
     cluster: Rc<Cluster>,
     regions: Vec<RegionId>,
@@ -141,7 +140,7 @@ fn random_changes_under_cuts_and_crashes_keep_one_leader_a_term() {
                 clients.stop();
                 sleep(5 * SECOND).await;
                 look.abort();
-                assert!(done.get() >= 3, "seed {seed}: only {} changes came through", done.get());
+                assert!(done.get() >= 3, "seed {seed}: only {} changes succeeded", done.get());
                 assert_eq!(world.net.rivals(), Vec::<String>::new(), "seed {seed}");
                 assert_eq!(watch.borrow().wrong(), &[] as &[String], "seed {seed}");
                 assert_eq!(linear::check(&clients.records()), None, "seed {seed}");
@@ -183,22 +182,22 @@ fn a_leader_whose_replica_is_taken_away_hands_over_first() {
             }
             sleep(millis(5)).await;
         }
-        assert!(is_gone(), "the operator does not end");
+        assert!(is_gone(), "the operator never finished");
         watch.stop();
         assert_eq!(cluster.world.net.rivals(), Vec::<String>::new());
     });
 }
 
-/// Found by the simulator (seed 1244): PD knew of a Region only what was so before a replica was added. That
-/// one missed its leader and asked whether it was still a member, a report of that time came late, and PD
-/// had the replica destroyed: a voter, with what it had acknowledged.
+/// Found by the simulator (seed 1244). PD's view of a Region predated a new replica, which lost
+/// contact with its leader and asked whether it was still a member. A stale report then arrived,
+/// and PD had the replica destroyed: a voter, along with the entries it had acknowledged.
 #[test]
 fn a_replica_that_pd_has_not_heard_of_stays() {
     in_cluster(Plan { nodes: 5, replicas: 3, ..plan(2_412) }, |cluster| async move {
         let pd = cluster.wait_for_leader(SYSTEM_REGION).await;
         let shapes = cluster.world.shapes().into_values();
         let mut elsewhere = shapes.filter(|shape| shape.peer_on(StoreId(pd.get())).is_none());
-        let before = elsewhere.next().expect("a Region without a replica beside PD");
+        let before = elsewhere.next().expect("a Region with no replica on the PD leader's node");
         let region = before.id;
         let leader = cluster.wait_for_leader(region).await;
         let term = cluster.status(leader, region).await.term;
@@ -215,7 +214,7 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
             let body = RegionBody::Admin(command);
             let mut changed = cluster.serve(leader, (region, body.clone()), 5 * SECOND).await;
             for _ in 0..50 {
-                // A learner gets no vote before it has answered.
+                // A learner cannot be promoted until it has responded.
                 if !matches!(changed, Err(RegionError::ChangeRefused { .. })) {
                     break;
                 }
@@ -252,10 +251,10 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
             sleep(millis(100)).await;
             assert!(votes(), "the replica was destroyed");
         }
-        assert_eq!(cluster.newest_leader(region), Some(leader), "nobody else reports");
+        assert_eq!(cluster.newest_leader(region), Some(leader), "the leader did not change");
         cluster.world.net.remove_filter(alone);
         let hears = || seen_there().is_some_and(|delegate| delegate.leader.is_some());
-        cluster.until("the replica to hear its leader", 10 * SECOND, hears).await;
+        cluster.until("the replica to find its leader", 10 * SECOND, hears).await;
     });
 }
 
@@ -271,7 +270,7 @@ fn add_voter(store: u64, waiter: u64) -> Input<u64> {
     Input::Admin { command: AdminCommand::ChangePeers { changes }, waiter }
 }
 
-/// Says that everything in `out` that shall be applied is.
+/// Returns the input that reports the entries in `out` as applied, and the resulting descriptor.
 fn applied(shape: &Region, out: &[Output<u64>]) -> (Input<u64>, Region) {
     let mut shape = shape.clone();
     let (mut last, mut conf_changes) = ((LogIndex(0), Term(0)), Vec::new());
@@ -305,7 +304,7 @@ fn a_change_counts_from_its_application_on_and_only_one_is_under_way() {
 
     let out = one.batch(vec![add_voter(2, 1), write(2)]);
     let out = one.persist(out);
-    assert_eq!(applies(&out), [7, 8], "committed by the one voter there is");
+    assert_eq!(applies(&out), [7, 8], "committed by the sole voter");
     let before = one.batch(vec![write(3), add_voter(3, 4)]);
     let is_refused =
         |o: &Output<u64>| matches!(o, Output::Reply(4, Err(RegionError::ChangeRefused { .. })));
@@ -319,14 +318,14 @@ fn a_change_counts_from_its_application_on_and_only_one_is_under_way() {
     assert!(after.iter().any(|o| matches!(o, Output::Reply(1, Ok(RegionReply::Admin(_))))));
     after.extend(one.batch(vec![write(5)]));
     let after = one.persist(after);
-    assert!(applies(&after).is_empty(), "from now on it takes both");
+    assert!(applies(&after).is_empty(), "a commit now needs both voters");
     let mut answer = message(MessageType::MsgAppendResponse, 2, 6);
     answer.index = 10;
     one.receive(answer, 2);
     assert_eq!(applies(&one.flush()), [10]);
 }
 
-/// A replica that knows of a change and has not applied it does not know whose votes count.
+/// Until a replica has applied a pending change, it does not know whose votes count.
 #[test]
 fn a_replica_with_a_change_that_it_has_not_applied_does_not_stand_for_election() {
     let mut one = One::of(3);
@@ -346,14 +345,14 @@ fn a_replica_with_a_change_that_it_has_not_applied_does_not_stand_for_election()
         let kind = MessageType::MsgRequestPreVote;
         super::one_replica::sends(out, kind).len()
     };
-    assert_eq!(asks(&one.ticks(60)), 0, "it stood before it had applied the change");
+    assert_eq!(asks(&one.ticks(60)), 0, "campaigned before applying the change");
     let (input, _) = applied(&region(3), &committed);
     one.batch(vec![input]);
-    assert_eq!(asks(&one.ticks(20)) % 3, 0, "it asks all three others");
+    assert_eq!(asks(&one.ticks(20)) % 3, 0, "requests votes from all three peers");
     assert!(asks(&one.ticks(60)) > 0);
 }
 
-/// The sets whose majorities decide: one, or two while the change is joint.
+/// Returns the Region's voter sets: two in a joint configuration, otherwise one.
 fn electorates(region: &Region) -> Vec<BTreeSet<PeerId>> {
     let of = |roles: [PeerRole; 2]| {
         let peers = region.peers.iter().filter(|peer| roles.contains(&peer.role));
@@ -364,23 +363,23 @@ fn electorates(region: &Region) -> Vec<BTreeSet<PeerId>> {
     if region.is_joint() { vec![old, new] } else { vec![new] }
 }
 
-/// Is every majority of `one` in touch with every majority of `other`?
+/// Returns whether every majority of `one` intersects every majority of `other`.
 fn overlap(one: &BTreeSet<PeerId>, other: &BTreeSet<PeerId>) -> bool {
     let quorum = |set: &BTreeSet<PeerId>| set.len() / 2 + 1;
-    // A majority of the one can keep away from the other by so many members that are its own.
+    // To stay disjoint, each majority uses up its unshared members before any shared ones.
     let common = one.intersection(other).count();
     let own = one.len() - common;
     let needed = quorum(one).saturating_sub(own);
     needed + quorum(other).saturating_sub(other.len() - common) > common
 }
 
-/// Two configurations that follow each other are safe if some electorate of the one overlaps with some
-/// electorate of the other: both must agree in a joint one.
+/// Returns whether a transition is safe. One overlapping pair of voter sets is enough, because a
+/// joint configuration needs a majority in both of its sets.
 fn is_safe(before: &Region, after: &Region) -> bool {
     electorates(before).iter().any(|one| electorates(after).iter().any(|other| overlap(one, other)))
 }
 
-/// Follows a plan, a step at a time, as a leader that does what it is told.
+/// Executes a plan as a leader would, and returns every configuration along the way.
 fn follow(steps: &[Step], mut report: RegionReport) -> Vec<Region> {
     let mut shapes = vec![report.region.clone()];
     for step in steps {
@@ -406,7 +405,7 @@ fn follow(steps: &[Step], mut report: RegionReport) -> Vec<Region> {
     shapes
 }
 
-/// All Regions of up to five voters and two learners with any of them down, and all requests.
+/// Returns reports for all Regions of up to five voters and two learners, with any subset down.
 fn all_reports() -> Vec<RegionReport> {
     let mut reports = Vec::new();
     for (voters, learners) in (1..=5).flat_map(|v| (0..=2).map(move |l| (v, l))) {

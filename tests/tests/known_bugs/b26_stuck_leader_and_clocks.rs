@@ -1,13 +1,13 @@
-//! B26: a leader stuck in a sync, and wall clocks that step (etcd#15247, tikv#11937, tikv#13082).
+//! B26: a leader stuck in a sync, and wall-clock jumps (etcd#15247, tikv#11937, tikv#13082).
 //!
-//! *Stuck*: a leader whose disk does not come back goes on sending heartbeats from memory. Nobody else
-//! stands for election, and no write ever ends. Reads by the lease stay right (nobody else leads), but the
-//! Region is lost to writers. Here a leader that alone is behind its own log for an election time-out hands
-//! leadership over, and its lease ends before it does.
+//! *Stuck leader.* A leader whose disk hangs keeps sending heartbeats from memory, so no follower
+//! campaigns and no write completes. Lease reads stay correct, but the Region is unavailable for
+//! writes. In Troupe, a leader that is the only replica to trail its log for an election timeout
+//! gives up its lease and then transfers leadership.
 //!
-//! *Clocks*: PD whose clock steps back an hour must neither give a timestamp twice nor stop for an hour.
-//! Whether a row has expired when it is swapped is decided by the time that travels in the entry: replicas
-//! whose wall clocks are an hour apart, and one that applies its log again much later, must all decide alike.
+//! *Clocks.* If PD's clock jumps back an hour, PD must neither repeat a timestamp nor stall for an
+//! hour. Compare-and-swap judges expiry by the time recorded in the entry, so that replicas agree
+//! even if their clocks are an hour apart or one replays its log much later.
 use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use troupe_types::{NodeId, SYSTEM_REGION, Timestamp, UnixMillis};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Writes at whoever leads, one value behind the other.
+/// Writes increasing values to the current leader.
 async fn count_up(cluster: Rc<Cluster>, watch: Rc<super::cluster::Watch>) {
     let region = cluster.region_of(KEY).await;
     for value in 1.. {
@@ -45,9 +45,9 @@ fn a_leader_stuck_in_a_sync_gives_leadership_away_and_serves_nothing_old() {
             let next = cluster.wait_for_other_leader(region, stuck).await;
             assert_ne!(next, stuck);
             let before = watch.acknowledged.get();
-            // The writer's last write at the stuck leader ends with its deadline of five seconds.
+            // The last write sent to the stuck leader times out after five seconds.
             let goes_on = || watch.acknowledged.get() > before + 20;
-            cluster.until("writes to go on", 10 * SECOND, goes_on).await;
+            cluster.until("writes to resume", 10 * SECOND, goes_on).await;
             assert!(!cluster.eye(stuck, region).has_lease());
             holds.release("log");
             sleep(SECOND).await;
@@ -58,12 +58,12 @@ fn a_leader_stuck_in_a_sync_gives_leadership_away_and_serves_nothing_old() {
             };
             cluster.until("the stuck replica to catch up", 10 * SECOND, is_level).await;
             watch.stop();
-            assert!(watch.reads.get() > 1_000, "{} reads by a lease", watch.reads.get());
+            assert!(watch.reads.get() > 1_000, "only {} lease reads", watch.reads.get());
         });
     }
 }
 
-/// A stall shorter than an election time-out changes nothing but the time that a write takes.
+/// A stall shorter than an election timeout only affects write latency.
 #[test]
 fn a_short_stall_moves_no_leader() {
     in_cluster(plan(2_611), |cluster| async move {
@@ -85,14 +85,14 @@ fn a_short_stall_moves_no_leader() {
     });
 }
 
-/// Draws timestamps until some are given.
+/// Requests timestamps, retrying until it succeeds.
 async fn draw(cluster: &Cluster, node: NodeId) -> Timestamp {
     let service = cluster.service(node);
     for _ in 0..40 {
         let deadline = service.env().now().after(SECOND);
         match service.pd(PdRequest::Timestamps { count: 3 }, deadline).await {
             Ok(PdReply::Timestamps { last, .. }) => return last,
-            Ok(other) => panic!("PD answers {other:?}"),
+            Ok(other) => panic!("unexpected reply from PD: {other:?}"),
             Err(_) => sleep(millis(100)).await,
         }
     }
@@ -123,7 +123,7 @@ fn timestamps_grow_and_keep_coming_when_pds_clock_steps_back_an_hour() {
                 for _ in 0..10 {
                     let node = NodeId(drawn % 3 + 1);
                     let now = draw(&cluster, node).await;
-                    assert!(now > last, "seed {seed}, round {round}: {now:?} behind {last:?}");
+                    assert!(now > last, "seed {seed}, round {round}: {now:?} <= {last:?}");
                     last = now;
                     drawn += 1;
                     sleep(millis(20)).await;
@@ -133,7 +133,7 @@ fn timestamps_grow_and_keep_coming_when_pds_clock_steps_back_an_hour() {
     }
 }
 
-/// Swaps a row that lives for five seconds, by the clock of `node`; answers what was there before.
+/// Inserts a row if absent, with a five-second TTL by the clock of `node`. Returns the old value.
 async fn swap(cluster: &Cluster, node: NodeId, value: u64) -> Option<bytes::Bytes> {
     let (service, gate) = cluster.world.door(node).expect("the node is up");
     for _ in 0..40 {
@@ -147,7 +147,7 @@ async fn swap(cluster: &Cluster, node: NodeId, value: u64) -> Option<bytes::Byte
             Err(_) => sleep(millis(100)).await,
         }
     }
-    panic!("node {node} does not swap");
+    panic!("compare-and-swap through node {node} never succeeded");
 }
 
 #[test]
@@ -159,11 +159,11 @@ fn replicas_whose_clocks_are_an_hour_apart_agree_on_what_has_expired() {
         }
         assert_eq!(swap(&cluster, NodeId(2), 1).await, None);
         let seen = swap(&cluster, NodeId(2), 2).await;
-        assert_eq!(seen.as_deref(), Some(&b"1"[..]), "it lives for five seconds");
+        assert_eq!(seen.as_deref(), Some(&b"1"[..]), "the row has not expired yet");
         let seen = swap(&cluster, NodeId(3), 3).await;
-        assert_eq!(seen, None, "by the time of the third node it has expired, so it is replaced");
+        assert_eq!(seen, None, "the row has expired by node 3's clock, so it is replaced");
         sleep(6 * SECOND).await;
-        // A node that lost what was not flushed applies its log again, an hour later by its clock.
+        // Each node loses its unflushed data and replays its log, an hour later by its clock.
         for node in cluster.world.ids() {
             cluster.world.crash(node, 0);
             cluster.world.with_node(node, |node| node.clock.step_unix(HOUR_MS));
@@ -176,8 +176,8 @@ fn replicas_whose_clocks_are_an_hour_apart_agree_on_what_has_expired() {
             let replicas = &cluster.world.replicas()[&region];
             replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
         };
-        cluster.until("the replicas to be level", 10 * SECOND, is_level).await;
-        // It is there, or has been removed everywhere, if it has ended by PD's time.
+        cluster.until("the replicas to converge", 10 * SECOND, is_level).await;
+        // The row is on every replica, or on none if it has expired by PD's clock.
         let eyes = cluster.eyes(region);
         let rows = || eyes.iter().map(|eye| eye.applied(KEY)).collect::<BTreeSet<_>>();
         cluster.until("the same row everywhere", 10 * SECOND, || rows().len() == 1).await;
@@ -185,7 +185,7 @@ fn replicas_whose_clocks_are_an_hour_apart_agree_on_what_has_expired() {
     });
 }
 
-/// Rows that had expired were hidden from readers, and stayed on disk for ever.
+/// Regression: expired rows were hidden from readers but stayed on disk forever.
 #[test]
 fn rows_that_have_expired_are_deleted_from_every_disk() {
     in_cluster(plan(2_641), |cluster| async move {
@@ -204,7 +204,7 @@ fn rows_that_have_expired_are_deleted_from_every_disk() {
         };
         write(0..600, Some(5_000)).await;
         write(600..610, None).await;
-        // Stored anew before they end, or behind their end.
+        // Overwrite some rows before they expire and some after.
         write(0..10, None).await;
         sleep(30 * SECOND).await;
         write(10..20, Some(3_600_000)).await;
@@ -212,10 +212,10 @@ fn rows_that_have_expired_are_deleted_from_every_disk() {
         let rows = |eye: &super::cluster::Eye| {
             (0..610).filter(|number| eye.applied(KEY + 4 * number) == 1).collect::<Vec<u32>>()
         };
-        assert!(eyes.iter().all(|eye| rows(eye).len() == 610), "they are kept for a while");
+        assert!(eyes.iter().all(|eye| rows(eye).len() == 610), "expired rows are kept for a while");
         let expected: Vec<u32> = (0..20).chain(600..610).collect();
         let are_gone = || eyes.iter().all(|eye| rows(eye) == expected);
-        cluster.until("the rows to go", 300 * SECOND, are_gone).await;
+        cluster.until("the rows to be deleted", 300 * SECOND, are_gone).await;
         sleep(300 * SECOND).await;
         assert!(are_gone());
     });

@@ -1,4 +1,4 @@
-//! A complete simulated cluster and the hands to move it. All times are virtual.
+//! A simulated cluster and helpers to drive it. All times are virtual.
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
@@ -38,7 +38,7 @@ pub struct Cluster {
     pub world: Rc<World>,
 }
 
-/// What a test needs to look at one replica at any moment, also from inside a filter.
+/// Lets a test inspect one replica at any time, even from inside a network filter.
 #[derive(Clone)]
 pub struct Eye {
     pub node: NodeId,
@@ -52,13 +52,14 @@ impl Eye {
         self.view.leads(self.clock.now())
     }
 
-    /// Reads as a gateway of that node would by the lease; `None` if it may not. 0 = no row.
+    /// Performs a lease read as the node's gateway would. Returns `None` without a lease, and 0 for a
+    /// missing row.
     pub fn lease_read(&self, key: u32) -> Option<u64> {
         let snapshot = self.view.lease_snapshot(&*self.engine, &*self.clock)?;
         Some(stored_number(snapshot.get(Cf::Default, &World::key(key)).unwrap()))
     }
 
-    /// What its engine holds, lease or not.
+    /// Reads directly from the engine, ignoring the lease.
     pub fn applied(&self, key: u32) -> u64 {
         stored_number(self.engine.get(Cf::Default, &World::key(key)).unwrap())
     }
@@ -76,12 +77,12 @@ pub fn change(value: u64) -> RawChange {
     RawChange::Put { value: value.to_string().into(), expires_at: None }
 }
 
-/// Nothing is slow by chance.
+/// Returns a plan without randomly slowed jobs.
 pub fn plan(seed: u64) -> Plan {
     Plan { slow_job: 0, ..Plan::of_seed(seed) }
 }
 
-/// Runs `test` in a complete cluster. The newest events are printed if it fails.
+/// Runs `test` on a bootstrapped cluster. Prints the most recent events if it fails.
 pub fn in_cluster<F: Future<Output = ()>>(plan: Plan, test: impl FnOnce(Rc<Cluster>) -> F) {
     use futures::FutureExt;
     simulate(async {
@@ -92,7 +93,7 @@ pub fn in_cluster<F: Future<Output = ()>>(plan: Plan, test: impl FnOnce(Rc<Clust
         };
         let result = std::panic::AssertUnwindSafe(inside).catch_unwind().await;
         if result.is_err() {
-            eprintln!("the newest events:\n{}", world.log.tail(200));
+            eprintln!("most recent events:\n{}", world.log.tail(200));
         }
         world.end().await;
         if let Err(panic) = result {
@@ -101,11 +102,11 @@ pub fn in_cluster<F: Future<Output = ()>>(plan: Plan, test: impl FnOnce(Rc<Clust
     });
 }
 
-/// Reads the key at all replicas by their leases, over and over; see [`Cluster::watch`].
+/// Continuously checks lease reads on all replicas; see [`Cluster::watch`].
 pub struct Watch {
-    /// Newest value that was acknowledged; the test sets it.
+    /// The latest acknowledged value. Set by the test.
     pub acknowledged: Cell<u64>,
-    /// Reads that were served.
+    /// Number of reads served.
     pub reads: Cell<u64>,
     is_over: Cell<bool>,
     wrong: RefCell<Vec<String>>,
@@ -127,10 +128,10 @@ impl Cluster {
                 Ok(_) | Err(_) => sleep(millis(100)).await,
             }
         }
-        panic!("PD does not say where key {key} is");
+        panic!("PD has no route for key {key}");
     }
 
-    /// Who says that it leads, in the newest term in which anybody does.
+    /// Returns the node that claims leadership in the highest term.
     pub fn newest_leader(&self, region: RegionId) -> Option<NodeId> {
         let claims = self.world.claims().into_iter().filter(|c| c.region == region && c.leads);
         claims.max_by_key(|claim| claim.term).map(|claim| NodeId(claim.store.get()))
@@ -147,7 +148,7 @@ impl Cluster {
         self.holder(region).expect("just seen")
     }
 
-    /// Waits until another node than `old` says that it leads.
+    /// Waits until a node other than `old` claims leadership.
     pub async fn wait_for_other_leader(&self, region: RegionId, old: NodeId) -> NodeId {
         let other = || self.newest_leader(region).filter(|leader| *leader != old);
         self.until("another leader", 10 * SECOND, || other().is_some()).await;
@@ -162,7 +163,7 @@ impl Cluster {
         self.world.ids().into_iter().filter(|other| *other != node).collect()
     }
 
-    /// Nothing goes between `node` and the others.
+    /// Partitions `node` from all other nodes, in both directions.
     pub fn cut_off(&self, node: NodeId) {
         for other in self.others(node) {
             self.world.net.cut((node, other));
@@ -193,7 +194,7 @@ impl Cluster {
         self.world.options(&self.service(node), patience)
     }
 
-    /// Writes once.
+    /// Makes a single attempt to write.
     pub async fn try_put(
         &self,
         node: NodeId,
@@ -207,7 +208,7 @@ impl Cluster {
         outcome.failed.pop().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Writes until it is acknowledged.
+    /// Retries a write until it is acknowledged.
     pub async fn put(&self, node: NodeId, key: u32, value: u64) {
         for _ in 0..100 {
             if self.try_put(node, (key, value), 2 * SECOND).await.is_ok() {
@@ -217,7 +218,7 @@ impl Cluster {
         panic!("key {key} cannot be written through node {node}");
     }
 
-    /// Reads through a node's service. 0 = no row.
+    /// Reads through a node's service. Returns 0 for a missing row.
     pub async fn get(
         &self,
         node: NodeId,
@@ -230,7 +231,7 @@ impl Cluster {
         Ok(row.map_or(0, |row| number(&row.value)))
     }
 
-    /// Asks one replica, without the service's search for the leader.
+    /// Sends a request directly to one replica, bypassing the service's routing.
     pub fn serve(
         &self,
         node: NodeId,
@@ -252,7 +253,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes at one replica.
+    /// Proposes a write directly to one replica.
     pub async fn write_at(
         &self,
         node: NodeId,
@@ -266,11 +267,11 @@ impl Cluster {
     pub async fn status(&self, node: NodeId, region: RegionId) -> PeerStatus {
         match self.serve(node, (region, RegionBody::Status), SECOND).await {
             Ok(RegionReply::Status(status)) => *status,
-            other => panic!("node {node} answers {other:?}"),
+            other => panic!("unexpected reply from node {node}: {other:?}"),
         }
     }
 
-    /// Orders a hand-over at `from`.
+    /// Requests a leader transfer from `from` to `to`.
     pub async fn transfer(&self, region: RegionId, from: NodeId, to: NodeId) -> RegionResult {
         let to = self.peer(to, region);
         let command = AdminCommand::TransferLeader { to };
@@ -281,8 +282,8 @@ impl Cluster {
         self.service(node).env().clock.unix()
     }
 
-    /// Reads `key` at every replica by its lease each millisecond: at most one may serve at a time, and
-    /// none may serve less than what was acknowledged before.
+    /// Attempts a lease read of `key` on every replica each millisecond. At most one may serve at a
+    /// time, and none may return less than the latest acknowledged value.
     pub fn watch(&self, region: RegionId, key: u32) -> Rc<Watch> {
         let watch = Rc::new(Watch {
             acknowledged: Cell::new(0),
@@ -307,16 +308,16 @@ impl Watch {
         let served: Vec<_> =
             eyes.iter().filter_map(|eye| Some((eye.node, eye.lease_read(key)?))).collect();
         if served.len() > 1 || served.iter().any(|(_, value)| *value < least) {
-            let line = format!("acknowledged {least}, and by lease: {served:?}");
+            let line = format!("acknowledged {least}, but lease reads returned {served:?}");
             self.wrong.borrow_mut().push(line);
         }
         self.reads.set(self.reads.get() + served.len() as u64);
     }
 
-    /// Ends the reads, and says what was wrong with them.
+    /// Stops reading, and panics if any check failed.
     pub fn stop(&self) {
         self.is_over.set(true);
         let wrong = self.wrong.borrow();
-        assert!(wrong.is_empty(), "{} looks, first {:?}", wrong.len(), wrong[0]);
+        assert!(wrong.is_empty(), "{} checks failed, first: {:?}", wrong.len(), wrong[0]);
     }
 }

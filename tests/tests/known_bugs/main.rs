@@ -1,6 +1,6 @@
-//! Bugs that other systems of this kind have had, as tests of this one. A file a bug, named by the
-//! number that it has in `docs/known-bugs.md`; the head of each tells what happened there, what would go
-//! wrong here, and what the test does.
+//! Regression tests for bugs found in similar systems. Each bug has one file, numbered as in
+//! `docs/known-bugs.md`. Its header describes the original bug, how it would affect Troupe, and what
+//! the tests do.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 mod cluster;
 mod one_replica;

@@ -1,4 +1,4 @@
-//! The core of one replica, whose disk, apply thread and fellow replicas are played by the test.
+//! Drives one replica's core. The test acts as its disk, its apply thread and its peers.
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn options() -> CoreOptions {
     }
 }
 
-/// The replica of Store `store`.
+/// Returns the voter on Store `store`.
 pub fn voter(store: u64) -> Peer {
     Peer::voter(PeerId(100 + store), StoreId(store))
 }
@@ -58,7 +58,7 @@ pub fn entry(index: u64, term: u64, command: WriteCommand) -> Entry {
     Entry { index, term, data: codec::encode(&payload).into(), ..Entry::default() }
 }
 
-/// A message of the replica on Store `from`, which leads, to that on Store 1.
+/// Builds a message from the replica on Store `from` to the replica on Store 1.
 pub fn message(kind: MessageType, from: u64, term: u64) -> Message {
     let mut message = Message::default();
     message.set_msg_type(kind);
@@ -67,7 +67,7 @@ pub fn message(kind: MessageType, from: u64, term: u64) -> Message {
     message
 }
 
-/// The replica of Store 1, and what its disk holds.
+/// The replica on Store 1 and its log.
 pub struct One {
     pub core: RegionCore<u64>,
     pub log: Arc<MemoryRaftLog>,
@@ -75,7 +75,7 @@ pub struct One {
 }
 
 impl One {
-    /// It has applied the first entry of a Region of `voters`.
+    /// Creates a replica, at the initial applied index, of a Region with `voters` voters.
     pub fn of(voters: u64) -> Self {
         let now = Moment(0).after(Duration::from_secs(3600));
         let log = Arc::new(MemoryRaftLog::new());
@@ -100,7 +100,7 @@ impl One {
         Self { core, log, now }
     }
 
-    /// One input without the end of the batch. Nothing may come of it yet but answers.
+    /// Handles one input without flushing. Only replies may be emitted at this point.
     pub fn step(&mut self, input: Input<u64>) -> Vec<Output<u64>> {
         let mut out = Vec::new();
         self.core.step(self.now, input, &mut out);
@@ -122,7 +122,7 @@ impl One {
         self.step(Input::Flush)
     }
 
-    /// Inputs that arrive in one batch.
+    /// Handles `inputs` as one batch, then flushes.
     pub fn batch(&mut self, inputs: Vec<Input<u64>>) -> Vec<Output<u64>> {
         let mut out: Vec<_> = inputs.into_iter().flat_map(|input| self.step(input)).collect();
         out.extend(self.flush());
@@ -138,7 +138,7 @@ impl One {
         out
     }
 
-    /// Does what `out` asks of the log, and answers what comes of that.
+    /// Performs the log writes in `out` and returns the resulting outputs.
     pub fn persist(&mut self, out: Vec<Output<u64>>) -> Vec<Output<u64>> {
         let mut then = Vec::new();
         for output in out {
@@ -151,7 +151,7 @@ impl One {
     }
 }
 
-/// Indexes of the entries that shall be applied.
+/// Returns the indexes of the entries to apply.
 pub fn applies(out: &[Output<u64>]) -> Vec<u64> {
     let entries = out.iter().filter_map(|output| match output {
         Output::Apply(entries) => Some(entries.iter().map(|one| one.entry.index)),
@@ -160,7 +160,7 @@ pub fn applies(out: &[Output<u64>]) -> Vec<u64> {
     entries.flatten().collect()
 }
 
-/// Entries that shall be persisted, and whether the log starts anew with them.
+/// Returns, for each log write, whether it resets the log and which indexes it persists.
 pub fn persists(out: &[Output<u64>]) -> Vec<(bool, Vec<u64>)> {
     let writes = out.iter().filter_map(|output| match output {
         Output::Persist { write, .. } => {
@@ -172,7 +172,7 @@ pub fn persists(out: &[Output<u64>]) -> Vec<(bool, Vec<u64>)> {
     writes.collect()
 }
 
-/// Messages that shall be sent, of one kind.
+/// Returns the outgoing messages of type `kind`.
 pub fn sends(out: &[Output<u64>], kind: MessageType) -> Vec<Message> {
     let messages = out.iter().filter_map(|output| match output {
         Output::Send(messages) => Some(messages.iter().map(|(_, message)| message.clone())),

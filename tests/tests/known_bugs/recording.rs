@@ -1,5 +1,4 @@
-//! An engine that notes what is written to it and may die in the middle of its work, and the apply
-//! executor on top of it.
+//! An engine that records writes and can crash midway, and helpers to run the apply executor on it.
 use super::one_replica::REGION;
 use bytes::Bytes;
 use raft::eraftpb::Entry;
@@ -14,11 +13,10 @@ use troupe_types::{Generation, KeyRange, LogIndex, Region, StoreId, Term};
 
 type BeforeWrite = Box<dyn Fn(usize) + Send + Sync>;
 
-/// See the module.
+/// Wraps an engine, recording its write batches and counting its mutating operations.
 pub struct Recording {
     inner: Arc<dyn KvEngine>,
-    /// Called with the number of each write, flush or replacement of data, before it is done: a test
-    /// panics there to die.
+    /// Called before each mutating operation with its index. A test panics here to simulate a crash.
     before: BeforeWrite,
     batches: Mutex<Vec<WriteBatch>>,
     count: Mutex<usize>,
@@ -33,7 +31,7 @@ impl Recording {
         self.batches.lock().unwrap().clone()
     }
 
-    /// Operations so far.
+    /// Returns the number of operations so far.
     pub fn count(&self) -> usize {
         *self.count.lock().unwrap()
     }
@@ -104,7 +102,7 @@ impl KvEngine for Recording {
     }
 }
 
-/// The executor of Store 1 over `engine`, which knows `regions` at the given applied index and term.
+/// Creates an executor for Store 1 that has adopted `regions` at the given applied index and term.
 pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)]) -> Executor {
     let figures = Arc::new(ApplyFigures::default());
     let mut executor = Executor::new(engine, Arc::new(NoFaults), StoreId(1), figures);
@@ -121,7 +119,7 @@ pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)])
     executor
 }
 
-/// The task to apply `entries` of `region`.
+/// Builds a task that applies `entries` to `region`.
 pub fn task(region: troupe_types::RegionId, entries: Vec<Entry>) -> Task {
     let entries = entries.into_iter();
     let entries = entries.map(|entry| CommittedEntry { entry, waiters: Vec::new() }).collect();
@@ -131,7 +129,7 @@ pub fn task(region: troupe_types::RegionId, entries: Vec<Entry>) -> Task {
 /// Keys and values, in order.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Content of the default family, and the applied index of the Region of `one_replica`.
+/// Returns the rows of the default column family and the applied index of `one_replica`'s Region.
 pub fn content(engine: &dyn KvEngine) -> (Rows, u64) {
     let mut rows = Vec::new();
     let all = KeyRange::raw_space();

@@ -1,5 +1,5 @@
-//! A simulated cluster for transactions: commands straight to the leader of a key, and the clients of the
-//! random runs without random faults.
+//! Transaction helpers for the simulated cluster: send commands directly to a key's leader, or run
+//! the simulator's clients without its random faults.
 use super::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
 use bytes::Bytes;
 use std::future::Future;
@@ -18,13 +18,13 @@ use troupe_types::txn::{
 };
 use troupe_types::{Key, KeyRange, NodeId, RegionId, Timestamp};
 
-/// Keys in different Regions.
+/// Returns a test key. Keys 0 to 3 lie in different Regions.
 pub fn key(number: u8) -> Key {
     const FIRST_BYTES: [u8; 4] = [0x30, 0x41, 0x7a, 0xc3];
     txn_key(0, &[FIRST_BYTES[usize::from(number) % 4], b'-', b'0' + number])
 }
 
-/// A put of `value`.
+/// Builds a mutation that sets `key` to `value`.
 pub fn put(key: &Key, value: &'static str) -> Mutation {
     Mutation {
         key: key.clone(),
@@ -34,7 +34,7 @@ pub fn put(key: &Key, value: &'static str) -> Mutation {
     }
 }
 
-/// Phase one of an optimistic transaction of `keys`, for the one at `place`. The first decides.
+/// Builds an optimistic prewrite for `keys[place]`, with `keys[0]` as the primary.
 pub fn prewrite(keys: &[Key], place: usize, start_ts: Timestamp) -> Prewrite {
     Prewrite {
         mutations: vec![put(&keys[place], "new")],
@@ -51,7 +51,7 @@ pub fn prewrite(keys: &[Key], place: usize, start_ts: Timestamp) -> Prewrite {
     }
 }
 
-/// A lock on `key` before the prewrite.
+/// Builds a pessimistic lock request for `key`.
 pub fn lock(
     key: &Key,
     primary: &Key,
@@ -74,29 +74,29 @@ pub fn lock(
 }
 
 impl Cluster {
-    /// The Region of a key, and the node that leads it.
+    /// Returns the Region that contains `key` and the node that leads it.
     pub async fn led(&self, key: &Key) -> (RegionId, NodeId) {
         let find = || {
             let shapes = self.world.shapes().into_values();
             let region = shapes.into_iter().find(|shape| shape.range.contains(key))?.id;
             Some((region, self.holder(region)?))
         };
-        self.until("a leader of the key", 10 * SECOND, || find().is_some()).await;
+        self.until("a leader for the key", 10 * SECOND, || find().is_some()).await;
         find().expect("just seen")
     }
 
-    /// Has the leader of `key` execute `command`.
+    /// Executes `command` on the leader of `key`'s Region.
     pub async fn tell(&self, key: &Key, command: TxnCommand) -> TxnResult {
         for _ in 0..50 {
             let (region, node) = self.led(key).await;
             let body = RegionBody::Txn(Box::new(command.clone()));
             match self.serve(node, (region, body), 5 * SECOND).await {
                 Ok(RegionReply::Txn(answer)) => return *answer,
-                Ok(other) => panic!("a command is answered {other:?}"),
+                Ok(other) => panic!("unexpected reply to a command: {other:?}"),
                 Err(_) => sleep(millis(100)).await,
             }
         }
-        panic!("nobody executes {command:?}");
+        panic!("no leader executed {command:?}");
     }
 
     pub async fn prewritten(&self, key: &Key, command: Prewrite) -> (Timestamp, Timestamp) {
@@ -104,16 +104,16 @@ impl Cluster {
             Ok(TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts }) => {
                 (min_commit_ts, one_pc_commit_ts)
             }
-            other => panic!("a prewrite is answered {other:?}"),
+            other => panic!("unexpected reply to a prewrite: {other:?}"),
         }
     }
 
     pub async fn timestamp(&self) -> Timestamp {
         let options = self.options(NodeId(1), 10 * SECOND);
-        self.service(NodeId(1)).timestamp(&options).await.expect("the oracle answers")
+        self.service(NodeId(1)).timestamp(&options).await.expect("the oracle is available")
     }
 
-    /// Values and commit timestamps of one snapshot.
+    /// Reads `keys` from one snapshot. Returns values with commit timestamps, and the read timestamp.
     pub async fn values(
         &self,
         node: NodeId,
@@ -136,7 +136,7 @@ impl Cluster {
         self.service(node).txn_once(request, &options).await
     }
 
-    /// Locks that anybody would find.
+    /// Counts the locks in the transactional space.
     pub async fn locks(&self) -> usize {
         let service = self.service(NodeId(1));
         let (mut left, mut count) = (Some(KeyRange::txn_space()), 0);
@@ -150,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// Lets clients work while `act` runs, and judges what they saw.
+/// Runs transaction clients for the duration of `act`, then checks their history.
 pub fn under_load<F: Future<Output = ()>>(
     seed: u64,
     mode: Option<TxnMode>,

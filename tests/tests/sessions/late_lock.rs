@@ -1,4 +1,4 @@
-//! A lock request that comes again after its lock was lost and others have committed there.
+//! A duplicate lock request arrives after the lock was lost and another transaction wrote the key.
 use super::cluster::{SECOND, in_cluster, millis, sleep};
 use super::talk::{k, options, pessimistic, plan, put, text};
 use troupe_tests::sim::net::CallVerdict;
@@ -37,7 +37,7 @@ fn a_late_copy_of_a_lock_request_loses_no_update() {
         let rows = cluster.ops(gateway, id, vec![read]).await.unwrap();
         assert_eq!(text(&rows[0]).as_deref(), Some("old"));
         let asked = tokio::time::Instant::now();
-        // The leader is cut off for a moment: the lock, which it held in memory only, is lost.
+        // Partition the leader briefly. It held the lock only in memory, so the lock is lost.
         cluster.cut_off(old_leader);
         cluster.wait_for_other_leader(region, old_leader).await;
         let service = cluster.service(third);
@@ -56,10 +56,10 @@ fn a_late_copy_of_a_lock_request_loses_no_update() {
         }
         assert!(asked.elapsed() < 12 * SECOND);
         tokio::time::sleep_until(asked + 13 * SECOND).await;
-        // The transaction may be refused at either step.
+        // The transaction may be rejected at either step.
         let _ = cluster.ops(gateway, id, vec![put(key, "old, changed")]).await;
         let _ = cluster.commit(gateway, id).await;
         let now = cluster.value(gateway, key).await;
-        assert_eq!(now.as_deref(), Some("acknowledged"), "an acknowledged update is lost");
+        assert_eq!(now.as_deref(), Some("acknowledged"), "an acknowledged update was lost");
     });
 }

@@ -1,4 +1,4 @@
-//! Leaders hand over while transactions are open.
+//! Leader transfers while transactions are open.
 use super::cluster::{Cluster, SECOND, in_cluster, sleep};
 use super::talk::{k, pessimistic, plan, put};
 use troupe_types::txn::session::{SessionPhase, TxnOp, TxnSettings};
@@ -7,17 +7,17 @@ use troupe_types::{Code, NodeId};
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 
-/// Has another node lead the Region of `key`.
+/// Transfers leadership of `key`'s Region to another node.
 async fn move_lead(cluster: &Cluster, key: &str) {
     let region = cluster.world.shape_of(&k(key)).expect("the key has a Region").id;
     let from = cluster.wait_for_leader(region).await;
     let to = NodeId(from.get() % 3 + 1);
-    cluster.transfer(region, from, to).await.expect("the order is obeyed");
-    cluster.until("the other one leads", 10 * SECOND, || cluster.holder(region) == Some(to)).await;
+    cluster.transfer(region, from, to).await.expect("the transfer is accepted");
+    cluster.until("the new leader", 10 * SECOND, || cluster.holder(region) == Some(to)).await;
 }
 
-/// A leader holds pessimistic locks in memory. Locks of an open transaction must be there under the next
-/// one: else another transaction changes the keys, and the commit is refused.
+/// A leader holds pessimistic locks in memory. They must carry over to the next leader; otherwise
+/// another transaction could change the keys and the commit would be rejected.
 #[test]
 fn locks_outlive_a_change_of_leader() {
     in_cluster(plan(3_020), |cluster| async move {

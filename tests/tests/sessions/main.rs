@@ -1,5 +1,5 @@
-//! Interactive transactions in whole simulated clusters: asked through any node, with owners that die
-//! and commits whose answers are lost.
+//! Interactive transactions in simulated clusters: requests through any node, owner crashes and lost
+//! commit replies.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[path = "../known_bugs/cluster.rs"]
 #[allow(dead_code, reason = "shared with the known bugs")]

@@ -1,4 +1,4 @@
-//! Transactions whose owner dies, or cannot be reached.
+//! Transactions whose owning node crashes or becomes unreachable.
 use super::cluster::{Cluster, SECOND, in_cluster, millis, sleep};
 use super::talk::{get, pessimistic, plan, put};
 use std::rc::Rc;
@@ -26,7 +26,7 @@ fn what_was_open_is_over_when_its_owner_has_died() {
             assert_eq!(cluster.ops(N1, id, vec![get("a")]).await, Err(Code::TxnExpired));
             cluster.world.start(N3);
             sleep(5 * SECOND).await;
-            assert_eq!(cluster.commit(N1, id).await, Err(Code::TxnExpired), "also by its owner");
+            assert_eq!(cluster.commit(N1, id).await, Err(Code::TxnExpired), "after the restart");
             assert_eq!(cluster.value(N1, "a").await, None);
             assert_eq!(cluster.value(N1, "z").await, None);
         });
@@ -65,13 +65,13 @@ fn what_was_committed_is_told_by_everybody_when_its_owner_has_died() {
             assert_eq!(cluster.rollback(N1, id).await, Err(Code::TxnCommitted));
             cluster.world.start(N3);
             sleep(5 * SECOND).await;
-            assert_eq!(cluster.phase(N1, id).await, Ok(told), "also by its owner");
+            assert_eq!(cluster.phase(N1, id).await, Ok(told), "after the restart");
             assert_eq!(cluster.value(N1, "z").await.as_deref(), Some("2"));
         });
     }
 }
 
-/// The answer to the commit is lost with the owner, at any moment of the commit.
+/// The owner crashes at various points during the commit, and the reply is lost.
 #[test]
 fn a_commit_cut_by_the_death_of_its_owner_is_repeated_elsewhere_with_one_outcome() {
     let mut outcomes = [0, 0];
@@ -106,7 +106,7 @@ fn a_commit_cut_by_the_death_of_its_owner_is_repeated_elsewhere_with_one_outcome
         });
         outcomes[usize::from(told.recv().unwrap())] += 1;
     }
-    assert!(outcomes.iter().all(|count| *count > 0), "both outcomes are met: {outcomes:?}");
+    assert!(outcomes.iter().all(|count| *count > 0), "both outcomes must occur: {outcomes:?}");
 }
 
 #[test]
@@ -115,18 +115,18 @@ fn an_owner_that_is_cut_off_loses_its_transaction_to_whoever_asks_for_the_commit
         let id = with_steps(&cluster, TxnSettings::default()).await;
         cluster.cut_off(N3);
         sleep(5 * SECOND).await;
-        assert_eq!(cluster.phase(N1, id).await, Ok(SessionPhase::Unknown), "a look ends nothing");
+        assert_eq!(cluster.phase(N1, id).await, Ok(SessionPhase::Unknown), "status is read-only");
         assert_eq!(cluster.commit(N1, id).await, Err(Code::TxnExpired));
         cluster.world.net.heal();
         sleep(5 * SECOND).await;
         let late = cluster.commit(N3, id).await;
-        assert!(late.is_err(), "it was told that it had not committed: {late:?}");
+        assert!(late.is_err(), "committed after being reported as expired: {late:?}");
         assert_eq!(cluster.value(N1, "a").await, None);
         cluster.wait_until_unlocked(N1).await;
     });
 }
 
-/// Locks that only leaders remember go with them; the session takes its own anew, and lives on.
+/// In-memory locks are lost with their leader. The session reacquires its locks and continues.
 #[test]
 fn a_leader_that_dies_takes_no_open_transaction_with_it() {
     in_cluster(plan(3_106), |cluster| async move {
@@ -157,7 +157,7 @@ fn what_never_was_is_not_found() {
         let other = TxnId { nonce: known.nonce ^ 1, ..known };
         assert_eq!(cluster.phase(N2, other).await, Err(Code::TxnNotFound));
         assert_eq!(cluster.ops(N2, other, vec![get("a")]).await, Err(Code::TxnNotFound));
-        // That may be the Store of a node that has left.
+        // An unknown Store may belong to a node that has left.
         let nowhere = TxnId { store: StoreId(77), ..known };
         assert_eq!(cluster.phase(N2, nowhere).await, Ok(SessionPhase::Unknown));
         assert_eq!(cluster.commit(N2, nowhere).await, Err(Code::TxnExpired));

@@ -1,4 +1,4 @@
-//! Steps, commits and rollbacks while everything works.
+//! Steps, commits and rollbacks on a healthy cluster.
 use super::cluster::{SECOND, in_cluster, sleep};
 use super::talk::{get, k, options, pessimistic, plan, put, text};
 use troupe_types::txn::session::{
@@ -112,7 +112,7 @@ fn steps_that_fail_leave_nothing_of_their_request_and_the_transaction_goes_on() 
     });
 }
 
-/// A wait for a lock that is given up holds no lock: the next try must ask for it again.
+/// A lock wait that times out acquires nothing, so a retry must request the lock again.
 #[test]
 fn a_lock_that_was_waited_for_in_vain_is_not_taken_for_held() {
     in_cluster(plan(3_005), |cluster| async move {
@@ -151,7 +151,7 @@ fn of_two_that_wait_for_each_other_one_is_rolled_back() {
         assert_eq!(cluster.commit(N3, loser).await, Err(Code::Deadlock));
         assert!(matches!(cluster.commit(N3, winner).await, Ok(SessionPhase::Committed { .. })));
         let values = (cluster.value(N1, "a").await, cluster.value(N1, "z").await);
-        assert_eq!(values.0, values.1, "all of one of them");
+        assert_eq!(values.0, values.1, "both values come from the same transaction");
         cluster.wait_until_unlocked(N1).await;
     });
 }
@@ -184,7 +184,7 @@ fn write_skew_passes_under_snapshot_isolation_and_not_under_serializable() {
     });
 }
 
-/// A value made from what was read would hide what another transaction has committed since.
+/// Writing a value based on the earlier read would overwrite another transaction's commit.
 #[test]
 fn a_pessimistic_transaction_that_read_a_key_before_it_locked_it_loses_no_update() {
     in_cluster(plan(3_008), |cluster| async move {

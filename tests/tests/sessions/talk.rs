@@ -1,4 +1,4 @@
-//! A client of interactive transactions.
+//! Client helpers for interactive transactions.
 use super::cluster::{Cluster, SECOND, millis, sleep};
 use std::time::Duration;
 use troupe_actors::kv_service::{CallOptions, KvService, ServiceError};
@@ -12,7 +12,7 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Key, KeyRange, NodeId, TraceTags};
 
-/// A cluster that keeps old versions for as long as a real one.
+/// Returns a plan that retains old versions for as long as a production cluster does.
 pub fn plan(seed: u64) -> Plan {
     Plan { gc_life_time: 600 * SECOND, ..super::cluster::plan(seed) }
 }
@@ -33,13 +33,13 @@ pub fn pessimistic() -> TxnSettings {
     TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() }
 }
 
-/// The text of a row that a step answered.
+/// Returns the value in a step's result as text.
 pub fn text(result: &TxnOpResult) -> Option<String> {
     match result {
         TxnOpResult::Value(row) => {
             row.as_ref().map(|row| String::from_utf8(row.value.to_vec()).unwrap())
         }
-        other => panic!("{other:?} is no row"),
+        other => panic!("{other:?} is not a row"),
     }
 }
 
@@ -50,7 +50,7 @@ pub fn options(service: &KvService, patience: Duration) -> CallOptions {
 }
 
 impl Cluster {
-    /// Asks through `node`.
+    /// Sends a session request through `node`.
     pub async fn session(
         &self,
         node: NodeId,
@@ -109,7 +109,7 @@ impl Cluster {
         self.state_after(node, SessionRequest::Status { id }).await.map(|state| state.phase)
     }
 
-    /// The committed value, as others read it.
+    /// Returns the committed value, as other clients see it.
     pub async fn value(&self, node: NodeId, key: &str) -> Option<String> {
         let service = self.service(node);
         let (row, _) =
@@ -117,7 +117,7 @@ impl Cluster {
         row.map(|row| String::from_utf8(row.value.to_vec()).unwrap())
     }
 
-    /// Who leads the Region of `key`.
+    /// Returns the node that leads `key`'s Region.
     pub async fn leader_of(&self, key: &Key) -> NodeId {
         for _ in 0..50 {
             let service = self.service(NodeId(1));
@@ -130,7 +130,7 @@ impl Cluster {
             }
             sleep(millis(100)).await;
         }
-        panic!("PD names no leader");
+        panic!("PD reported no leader");
     }
 
     /// Waits until no lock is left.
@@ -144,6 +144,6 @@ impl Cluster {
             }
             sleep(millis(100)).await;
         }
-        panic!("locks stay");
+        panic!("the locks were never released");
     }
 }

@@ -1,4 +1,4 @@
-//! What is encoded comes back, and broken bytes are told apart.
+//! Tests round trips and the errors for invalid input.
 use super::*;
 
 #[test]
@@ -13,7 +13,7 @@ fn broken_bytes_are_refused() {
     assert!(matches!(decode::<u64>(&[]), Err(CodecError::Empty)));
     assert!(matches!(decode::<u64>(&[2, 1]), Err(CodecError::UnknownFormat { found: 2 })));
     assert!(matches!(decode::<u64>(&[FORMAT]), Err(CodecError::Malformed { .. })));
-    // A length that the input does not have must not be believed.
+    // A length prefix larger than the input must not be trusted.
     let huge = [FORMAT, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F];
     assert!(matches!(decode::<Vec<u8>>(&huge), Err(CodecError::Malformed { .. })));
 }

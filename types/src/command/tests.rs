@@ -1,8 +1,8 @@
-//! What a command needs room for.
+//! Tests which commands need free disk space.
 use super::{RawChange, RawExpectation, WriteCommand};
 use crate::UnixMillis;
 
-/// Found by review: setting times to live filled a disk that was short of space, until deletes did not fit either.
+/// Regression test: TTL updates filled a nearly full disk until even deletes no longer fit.
 #[test]
 fn a_raw_write_needs_room_unless_it_only_deletes() {
     let put = RawChange::Put { value: "v".into(), expires_at: None };

@@ -1,4 +1,4 @@
-//! What is counted is what the structures take.
+//! Tests that footprints cover the actual struct sizes.
 use super::*;
 use crate::{Timestamp, UnixMillis};
 
@@ -12,7 +12,7 @@ fn an_empty_row_counts_what_its_structures_take() {
         expires_at: Some(UnixMillis(1)),
     };
     let rows = vec![row; 10_000];
-    // An allocation of a few bytes takes 32.
+    // Even a tiny allocation uses 32 bytes.
     assert!(rows.footprint() >= (rows.len() * (size_of::<TxnRow>() + 32)) as u64);
     assert!(ITEM_BYTES >= size_of::<RawRow>() as u64);
     assert!(ITEM_BYTES >= size_of::<MvccVersion>() as u64);

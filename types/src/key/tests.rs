@@ -1,4 +1,4 @@
-//! Table tests of range and key maths.
+//! Table-driven tests for keys and ranges.
 use super::*;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Arithmetic at the ends of the clock.
+//! Tests that moment arithmetic saturates.
 use super::*;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Round trips and refusals of the stored value format.
+//! Tests round trips and invalid input for the raw value format.
 use super::*;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Commands of the transactional space and their replies.
+//! Transaction commands and their replies.
 use super::error::TxnResult;
 use super::{LockInfo, Mutation, MutationOp};
 use crate::ids::{Term, Timestamp, UnixMillis};
@@ -11,108 +11,98 @@ use std::time::Duration;
 /// reordered deliveries never change what an earlier one decided.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnCommand {
-    /// Phase one: lock the keys and leave the values. Answered [`TxnReply::Prewritten`] or
+    /// Phase one: locks the keys and writes their values. Returns [`TxnReply::Prewritten`] or
     /// [`TxnReply::Blocked`].
     Prewrite(Prewrite),
-    /// Phase two. Answered [`TxnReply::Done`].
+    /// Phase two: turns the locks into commit records. Returns [`TxnReply::Done`].
     Commit {
-        /// Keys of this Region.
+        /// Must lie inside the Region.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
-        /// When it commits.
         commit_ts: Timestamp,
     },
-    /// Roll keys back, whatever the state of the transaction. Refused [`super::TxnError::Committed`]
-    /// if it is committed. Answered [`TxnReply::Done`].
+    /// Rolls back keys even if the transaction is alive. Returns [`TxnReply::Done`], or fails with
+    /// [`super::TxnError::Committed`] if it has committed.
     Rollback {
-        /// Keys of this Region.
+        /// Must lie inside the Region.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
     },
-    /// Roll one key back if its lock has expired at `current_ts` (0 = in any case). Answered
+    /// Rolls back one key if its lock has expired at `current_ts`, or always if that is 0. Returns
     /// [`TxnReply::Done`].
     Cleanup {
-        /// Which key.
         key: Key,
-        /// Which transaction.
         start_ts: Timestamp,
-        /// Now, by the oracle.
+        /// The oracle's current timestamp.
         current_ts: Timestamp,
     },
-    /// Lock keys before the prewrite. Answered [`TxnReply::Locked`].
+    /// Locks keys before the prewrite. Returns [`TxnReply::Locked`].
     PessimisticLock(PessimisticLock),
-    /// Drop pessimistic locks. Other locks stay. Answered [`TxnReply::Done`].
+    /// Releases pessimistic locks, leaving other locks in place. Returns [`TxnReply::Done`].
     PessimisticRollback {
-        /// Keys of this Region.
+        /// Must lie inside the Region.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
-        /// Locks with a later one stay: they were taken anew since.
+        /// Locks with a later `for_update_ts` have since been reacquired and are kept.
         for_update_ts: Timestamp,
     },
-    /// Keep the transaction alive. Answered [`TxnReply::Alive`].
+    /// Keeps the transaction alive. Returns [`TxnReply::Alive`].
     HeartBeat(HeartBeat),
-    /// What became of a transaction, by its primary. Answered [`TxnReply::Status`].
+    /// Determines a transaction's status from its primary key. Returns [`TxnReply::Status`].
     CheckTxnStatus(CheckTxnStatus),
-    /// For an asynchronous commit: are all these keys locked? Keys without lock and commit are
-    /// rolled back. Answered [`TxnReply::Secondaries`].
+    /// Checks whether an async commit has locked all these keys. A key with neither a lock nor a
+    /// commit record is rolled back. Returns [`TxnReply::Secondaries`].
     CheckSecondaryLocks {
-        /// Keys of this Region.
+        /// Must lie inside the Region.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
     },
-    /// Commit or roll back these keys, where they still hold the transaction's lock. Answered
+    /// Commits or rolls back those keys that the transaction still has locked. Returns
     /// [`TxnReply::Done`].
     ResolveKeys {
-        /// Keys of this Region.
+        /// Must lie inside the Region.
         keys: Vec<Key>,
-        /// Which transaction.
         start_ts: Timestamp,
-        /// When it committed; 0 = it was rolled back.
+        /// 0 if the transaction was rolled back.
         commit_ts: Timestamp,
     },
-    /// Commit or roll back every lock of these transactions in the range. Answered
-    /// [`TxnReply::Done`]. The scheduler breaks it up into [`TxnCommand::ResolveKeys`].
+    /// Commits or rolls back every lock of these transactions in the range. Returns
+    /// [`TxnReply::Done`]. The scheduler splits this into [`TxnCommand::ResolveKeys`] commands.
     ResolveLocks {
         /// Must lie inside the Region.
         range: KeyRange,
-        /// Transactions and when they committed (0 = rolled back), by start timestamp.
+        /// Pairs of start timestamp and commit timestamp (0 if rolled back).
         txns: Vec<(Timestamp, Timestamp)>,
     },
-    /// A part of a transaction that is larger than memory: its keys are locked and its values left, so
-    /// that [`crate::ReadCommand::TxnBufferGet`] finds them. Answered [`TxnReply::Prewritten`] or
+    /// Locks and writes part of a larger-than-memory transaction, which can then read it back with
+    /// [`crate::ReadCommand::TxnBufferGet`]. Returns [`TxnReply::Prewritten`] or
     /// [`TxnReply::Blocked`].
     Flush {
-        /// Keys of this Region. Inserts are checked here.
+        /// Must lie inside the Region. Inserts are checked at flush time.
         mutations: Vec<Mutation>,
-        /// The primary.
         primary: Key,
-        /// Which transaction.
         start_ts: Timestamp,
         /// As in [`Prewrite::lock_ttl_ms`].
         lock_ttl_ms: u64,
-        /// Grows by one with each part; a later part replaces what an earlier one left on a key, and
-        /// an earlier one that comes late changes nothing.
+        /// Incremented with each flush. A later generation overwrites an earlier one, and a delayed
+        /// earlier one has no effect.
         generation: u64,
     },
-    /// Replicate the pessimistic locks of a Region that its leader holds in memory only, and from now
-    /// on hold none there: the leader is about to give up leadership. Answered [`TxnReply::Done`].
+    /// Replicates the Region's in-memory pessimistic locks and stops keeping new ones in memory,
+    /// because the leader is about to step down. Returns [`TxnReply::Done`].
     PersistLocks {
-        /// The leader's term; in any other one nothing happens.
+        /// The leader's term. The command has no effect in any other term.
         term: Term,
     },
-    /// Lock the first of the keys that have a value, that no other transaction holds, and that nobody has
-    /// changed since the snapshot. Pass over the others; never wait. Answered [`TxnReply::Locked`].
+    /// Locks the first keys that exist, are not locked by another transaction and are unchanged
+    /// since the snapshot. Skips other keys and never waits. Returns [`TxnReply::Locked`].
     LockFirst {
-        /// The keys in the order of preference, and how to lock them. Without a primary, the first key
-        /// that is locked becomes the primary.
+        /// The keys in order of preference, and how to lock them. If `primary` is empty, the first
+        /// key locked becomes the primary.
         lock: PessimisticLock,
         /// Maximum number of keys to lock.
         rows: u32,
-        /// Stop after values of this many bytes.
+        /// Stop once the locked values reach this total size.
         bytes: u64,
     },
 }
@@ -120,204 +110,194 @@ pub enum TxnCommand {
 /// Phase one of a commit, for the keys of one Region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prewrite {
-    /// Keys of this Region and what to do with them.
+    /// Must lie inside the Region.
     pub mutations: Vec<Mutation>,
-    /// The key that decides.
+    /// The key that determines the transaction's outcome.
     pub primary: Key,
-    /// Which transaction.
     pub start_ts: Timestamp,
-    /// Alive for so long after the physical part of `start_ts`.
+    /// Measured from the physical part of `start_ts`.
     pub lock_ttl_ms: u64,
-    /// Keys of the whole transaction.
+    /// Number of keys in the whole transaction.
     pub txn_size: u64,
-    /// A pessimistic transaction's last one; 0 for an optimistic transaction.
+    /// The latest `for_update_ts` of a pessimistic transaction, or 0 for an optimistic one.
     pub for_update_ts: Timestamp,
-    /// Keys (as places in `mutations`) whose pessimistic lock must have exactly this `for_update_ts`: another one is not
-    /// the lock that the transaction has read under.
+    /// Indexes into `mutations`, each with the exact `for_update_ts` that its pessimistic lock must
+    /// have. A mismatch means that this is not the lock under which the key was read.
     pub for_update_ts_checks: Vec<(u32, Timestamp)>,
-    /// Not to commit below this.
+    /// Lower bound on the commit timestamp.
     pub min_commit_ts: Timestamp,
-    /// Not to commit above this, asynchronously or in one phase; 0 = no limit.
+    /// Upper bound on the timestamp of an async or one-phase commit, or 0 for no limit.
     pub max_commit_ts: Timestamp,
-    /// Commit asynchronously. On the request with the primary: all other keys of the transaction.
+    /// Enables async commit. In the request with the primary, lists the transaction's other keys.
     pub async_commit: Option<Vec<Key>>,
-    /// These are all keys of the transaction: commit at once if possible.
+    /// The request has all the transaction's keys, so commit in one phase if possible.
     pub try_one_pc: bool,
 }
 
-/// Locks of a pessimistic transaction.
+/// A request to acquire pessimistic locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PessimisticLock {
-    /// Keys of this Region; `true`: refuse with [`super::TxnError::AlreadyExists`] if it has a value.
+    /// Keys in this Region. If flagged `true`, an existing key fails the request with
+    /// [`super::TxnError::AlreadyExists`].
     pub keys: Vec<(Key, bool)>,
-    /// The key that decides.
+    /// The key that determines the transaction's outcome.
     pub primary: Key,
-    /// Which transaction.
     pub start_ts: Timestamp,
-    /// The newest commit that the transaction may see; a later one is a [`super::TxnError::WriteConflict`].
-    /// Grows with each lock request, so that a late release does not remove a newer lock.
+    /// A commit after this timestamp is a [`super::TxnError::WriteConflict`]. Increases with each
+    /// lock request, so that a delayed release cannot remove a newer lock.
     pub for_update_ts: Timestamp,
     /// As in [`Prewrite::lock_ttl_ms`].
     pub lock_ttl_ms: u64,
-    /// How long to wait for others' locks, in milliseconds; `None` = not at all.
+    /// How long to wait for a conflicting lock. `None` means do not wait.
     pub wait_ms: Option<u64>,
-    /// Answer the values.
     pub return_values: bool,
-    /// Answer whether there are values.
+    /// Report whether each key exists.
     pub check_existence: bool,
-    /// Do not lock keys without value.
+    /// Skip keys that do not exist.
     pub lock_only_if_exists: bool,
-    /// Lock even if somebody committed after `for_update_ts`, and answer that commit.
+    /// Lock a key despite a commit after `for_update_ts`, and report that commit.
     pub allow_conflict: bool,
-    /// Set if the transaction read these keys at this timestamp without locking them: a commit after it is a
-    /// [`super::TxnError::WriteConflict`], as is one after `for_update_ts`.
+    /// The timestamp at which the transaction read these keys without locking them, if it did. A
+    /// later commit is also a [`super::TxnError::WriteConflict`].
     pub unchanged_since: Option<Timestamp>,
-    /// Not to commit below this.
+    /// Lower bound on the commit timestamp.
     pub min_commit_ts: Timestamp,
 }
 
 /// Keeps a transaction alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartBeat {
-    /// The primary.
     pub primary: Key,
-    /// Which transaction.
     pub start_ts: Timestamp,
-    /// Alive for so long after the physical part of `start_ts`; never shortens it.
+    /// Measured from the physical part of `start_ts`. Never shortens the lock's TTL.
     pub ttl_ms: u64,
-    /// Until then readers wait for its end, and do not make it commit later; never shortens it.
+    /// Until this time, readers wait for the transaction instead of pushing its `min_commit_ts`.
+    /// Never moves the lock's current value back.
     pub readers_wait_until: Timestamp,
 }
 
-/// What became of a transaction?
+/// A request to determine a transaction's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckTxnStatus {
-    /// The key that decides.
+    /// The key that determines the transaction's outcome.
     pub primary: Key,
-    /// Which transaction.
     pub start_ts: Timestamp,
-    /// The reader that asks: the transaction is pushed to commit behind it, if possible. 0 = nobody
-    /// reads; [`Timestamp::MAX`] = it reads the newest.
+    /// The reader's timestamp. If possible, the transaction is pushed to commit after it. 0 if the
+    /// caller is not reading, and [`Timestamp::MAX`] if it is reading the latest value.
     pub caller_start_ts: Timestamp,
-    /// Now, by the oracle; expiry is judged by it.
+    /// The oracle's current timestamp, used to check whether the lock has expired.
     pub current_ts: Timestamp,
-    /// Without lock and commit record: roll it back, so that a late prewrite fails.
+    /// Roll back if there is neither a lock nor a record, so that a delayed prewrite fails.
     pub rollback_if_not_exist: bool,
-    /// Take an asynchronous commit for an ordinary one: it may then be rolled back when expired.
+    /// Treat an async commit as a two-phase commit, which can be rolled back once expired.
     pub force_sync_commit: bool,
-    /// The lock that led here is pessimistic.
+    /// Whether the lock that prompted this check is pessimistic.
     pub resolving_pessimistic_lock: bool,
-    /// Refuse with [`super::TxnError::PrimaryMismatch`] if the key is locked, but not as primary. If a
-    /// prewritten lock led here, a pessimistic one under another primary does not count: it is out of
-    /// date.
+    /// Fail with [`super::TxnError::PrimaryMismatch`] if the key's lock has a different primary.
+    /// When resolving a prewritten lock, such a pessimistic lock is treated as stale instead.
     pub verify_is_primary: bool,
 }
 
-/// What a command answers.
+/// The reply to a [`TxnCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnReply {
-    /// Done, or was done before.
+    /// The command took effect, now or in an earlier delivery.
     Done,
-    /// Answer of a prewrite.
+    /// Reply to a prewrite.
     Prewritten {
-        /// For an asynchronous commit: this Region's part of the commit timestamp; 0 = it fell back
-        /// to an ordinary commit.
+        /// For an async commit, this Region's lower bound on the commit timestamp. 0 if it fell
+        /// back to two-phase commit.
         min_commit_ts: Timestamp,
-        /// Committed in one phase at this timestamp; 0 = not committed.
+        /// The timestamp of the one-phase commit, or 0 if there was none.
         one_pc_commit_ts: Timestamp,
     },
-    /// Others' locks are in the way; nothing was changed.
+    /// The command is blocked by other transactions' locks. Nothing was changed.
     Blocked(Vec<LockInfo>),
-    /// Answer of a pessimistic lock, one for each key.
+    /// Reply to a pessimistic lock request, with one entry per key.
     Locked(Vec<LockedKey>),
-    /// Answer of a heartbeat: what the lock has now.
+    /// Reply to a heartbeat, with the lock's current TTL.
     Alive {
         /// See [`LockInfo::ttl_ms`].
         ttl_ms: u64,
     },
-    /// Answer of a status check.
+    /// Reply to a status check.
     Status(TxnStatus),
-    /// Answer of a check of secondaries. If any is missing and was not committed, the transaction
-    /// is rolled back by then: no locks, commit timestamp 0.
+    /// Reply to a check of secondaries. If a key was neither locked nor committed, the transaction
+    /// is now rolled back: `locks` is empty and `commit_ts` is 0.
     Secondaries {
-        /// Those that are locked.
+        /// The locks, if all the keys are locked.
         locks: Vec<LockInfo>,
-        /// If one is committed: when; else 0.
+        /// The commit timestamp if a key has committed, otherwise 0.
         commit_ts: Timestamp,
     },
 }
 
-/// One key that a pessimistic transaction locked.
+/// The result of a pessimistic lock request for one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedKey {
-    /// Its value, if asked for.
+    /// Set only if values were requested.
     pub value: Option<Bytes>,
-    /// Has it a value? Known only if values or existence were asked for.
+    /// Set only if values or existence were requested.
     pub exists: bool,
-    /// It was locked in spite of this commit; 0 = there was no conflict.
+    /// The conflicting commit that was tolerated, or 0 if there was none.
     pub conflict_ts: Timestamp,
-    /// Not locked, as it has no value; or passed over by [`TxnCommand::LockFirst`].
+    /// The key was not locked, because it does not exist or [`TxnCommand::LockFirst`] skipped it.
     pub skipped: bool,
-    /// Passed over, as another transaction holds the key or has changed it, or may have.
+    /// The key was skipped because another transaction has, or may have, locked or changed it.
     pub is_held: bool,
-    /// The lock that holds it has expired: its transaction may be dead.
+    /// The conflicting lock has expired, so its transaction may be dead.
     pub has_expired: bool,
-    /// When its value was committed, if values were asked for.
+    /// The value's commit timestamp. Set only if values were requested.
     pub commit_ts: Timestamp,
-    /// When its value ends, if ever and if values were asked for.
+    /// The value's expiry time. Set only if values were requested.
     pub expires_at: Option<UnixMillis>,
 }
 
 impl LockedKey {
-    /// The `for_update_ts` of its lock, if that was asked for with `asked`.
+    /// Returns the lock's actual `for_update_ts`, given the requested one.
     #[must_use]
     pub fn for_update_ts(&self, asked: Timestamp) -> Timestamp {
         asked.max(self.conflict_ts)
     }
 }
 
-/// What became of a transaction.
+/// The result of a status check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnStatus {
     /// Rolled back, by this command or earlier.
     RolledBack {
-        /// What this command did.
         action: StatusAction,
     },
-    /// Committed.
     Committed {
-        /// When.
         commit_ts: Timestamp,
     },
     /// Still locked.
     Alive {
         /// The primary lock.
         lock: Box<LockInfo>,
-        /// What this command did.
         action: StatusAction,
     },
 }
 
-/// What a status check changed.
+/// The action taken by a status check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StatusAction {
-    /// Nothing.
     None,
-    /// The lock had expired: rolled back.
+    /// The lock had expired and was rolled back.
     ExpiredRolledBack,
-    /// There was neither lock nor commit: a rollback was left.
+    /// There was neither a lock nor a commit record, so a rollback was recorded.
     MissingRolledBack,
-    /// It will commit behind the caller, who may read past its lock.
+    /// The transaction will commit after the caller's timestamp, so the caller may ignore its lock.
     MinCommitTsPushed,
-    /// A pessimistic primary had expired: its lock was dropped, without a record.
+    /// An expired pessimistic primary lock was released without writing a record.
     ExpiredPessimisticRolledBack,
-    /// There was no lock and none was left.
+    /// There was no lock, and no rollback was recorded.
     MissingDoNothing,
 }
 
 impl TxnCommand {
-    /// Keys that it looks at or changes; of [`TxnCommand::ResolveLocks`] and
-    /// [`TxnCommand::PersistLocks`] none is known before.
+    /// Returns the keys that the command reads or changes. Empty for [`TxnCommand::ResolveLocks`]
+    /// and [`TxnCommand::PersistLocks`], whose keys are not known in advance.
     #[must_use]
     pub fn keys(&self) -> Vec<&Key> {
         match self {
@@ -339,7 +319,7 @@ impl TxnCommand {
         }
     }
 
-    /// Which transaction it belongs to; `None` if it is about many.
+    /// Returns the transaction's start timestamp, or `None` if the command affects several.
     #[must_use]
     pub fn start_ts(&self) -> Option<Timestamp> {
         match self {
@@ -359,7 +339,7 @@ impl TxnCommand {
         }
     }
 
-    /// How long it may wait for others' locks; `None` = not at all.
+    /// Returns how long the command may wait for a conflicting lock, or `None` if it never waits.
     #[must_use]
     pub fn lock_wait(&self) -> Option<Duration> {
         match self {
@@ -382,8 +362,8 @@ impl TxnCommand {
         }
     }
 
-    /// If it takes new locks: the snapshot since which it looks for commits of others. All of these
-    /// must still be there.
+    /// For a command that acquires locks, returns the timestamp from which it checks for conflicts.
+    /// No commit record since then may have been garbage-collected.
     #[must_use]
     pub fn snapshot_ts(&self) -> Option<Timestamp> {
         match self {
@@ -404,12 +384,12 @@ impl TxnCommand {
         }
     }
 
-    /// The timestamp at which it reads for its client without a lock that lasts; 0 = it reads nothing.
-    /// What it found must stay true up to then, so no later commit may land below.
+    /// Returns the timestamp at which the command reads without a durable lock, or 0 if it does
+    /// not. No later commit may land below it, as that would invalidate the read.
     ///
-    /// A pessimistic lock does not last: it is dropped when it expires, and may be held in memory only.
-    /// So a status check is a read at the timestamp of the reader that asks: that reader goes past the
-    /// other locks of the transaction, and the pushed primary may be lost.
+    /// Pessimistic locks are not durable: they are dropped on expiry and may exist only in memory.
+    /// A status check therefore counts as a read at the caller's timestamp, because the caller then
+    /// ignores the transaction's other locks even though the pushed primary lock may be lost.
     #[must_use]
     pub fn read_ts(&self) -> Timestamp {
         let checks = |mutations: &[Mutation]| {
@@ -439,10 +419,10 @@ impl TxnCommand {
         if reads { ts } else { Timestamp::ZERO }
     }
 
-    /// The largest timestamp that it may leave in a lock, a record, or the memory of its Store.
+    /// Returns the largest timestamp that the command may leave in a lock, a record or in memory.
     #[must_use]
     pub fn newest_ts(&self) -> Timestamp {
-        // `MAX` stands for the newest, or for a time at which all locks have expired. It pushes nobody.
+        // `MAX` is a sentinel for "read the latest" or "all locks have expired". It causes no push.
         let given = |ts: Timestamp| if ts == Timestamp::MAX { Timestamp::ZERO } else { ts };
         let others = match self {
             Self::Prewrite(prewrite) => prewrite.for_update_ts.max(prewrite.min_commit_ts),
@@ -465,7 +445,7 @@ impl TxnCommand {
         self.start_ts().unwrap_or_default().max(others)
     }
 
-    /// Does every key lie inside `range`?
+    /// Returns whether every key is within `range`.
     #[must_use]
     pub fn is_inside(&self, range: &KeyRange) -> bool {
         if let Self::ResolveLocks { range: part, .. } = self {
@@ -474,7 +454,7 @@ impl TxnCommand {
         self.keys().into_iter().all(|key| range.contains(key))
     }
 
-    /// Its name in traces.
+    /// Returns the name used in traces.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -495,9 +475,10 @@ impl TxnCommand {
         }
     }
 
-    /// Does it store values? Empty ones count: their keys take room too. A Store that is short of space takes
-    /// only what does not, so that transactions can delete, and those that have begun can end. Rows of leases that
-    /// replace others do not count either: leases would end because nobody can keep them alive.
+    /// Returns whether the command stores values, including empty ones, whose keys still use space.
+    ///
+    /// A Store low on space rejects only such commands, so transactions can still delete and finish.
+    /// Updates to lease rows are exempt; otherwise leases could not be kept alive.
     #[must_use]
     pub fn stores_values(&self) -> bool {
         let (Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. }) = self
@@ -511,14 +492,14 @@ impl TxnCommand {
         })
     }
 
-    /// Does it lock a key to delete it, since its lease is over? Then it is the first in the queue for the lock:
-    /// candidates for the place of a dead leader may lock the key all the time.
+    /// Returns whether the command locks a key to delete it because its lease has ended. It then
+    /// jumps the lock queue, since candidates to replace a dead leader may lock the key constantly.
     #[must_use]
     pub fn ends_lease(&self) -> bool {
         matches!(self, Self::PessimisticLock(lock) if is_lease_binding(&lock.primary))
     }
 
-    /// Rough size on the wire and in a Raft entry, for limits.
+    /// Estimates the command's size on the wire and in a Raft entry, for limits.
     #[must_use]
     pub fn approximate_bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
@@ -548,7 +529,7 @@ impl TxnCommand {
 }
 
 impl Mutation {
-    /// Bytes of the value.
+    /// Returns the length of the value, or 0 if there is none.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         match &self.op {
@@ -558,7 +539,7 @@ impl Mutation {
     }
 }
 
-/// Result of a command as it travels.
+/// A command's result, boxed for sending in a reply.
 pub type TxnAnswer = Box<TxnResult>;
 
 #[cfg(test)]

@@ -1,65 +1,55 @@
-//! Who waits for whom, and how the one who knows all waits is asked: the leader of the system Region.
+//! Lock waits and requests to the deadlock detector, which runs at the system Region's leader.
 use crate::ids::{StoreId, Timestamp};
 use crate::key::Key;
 use serde::{Deserialize, Serialize};
 
-/// A transaction that waits for another one's lock.
+/// An edge in the wait-for graph: `waiter` is waiting for `holder`'s lock on `key`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitEdge {
-    /// Who waits.
     pub waiter: Timestamp,
-    /// For whom.
     pub holder: Timestamp,
-    /// On which key.
     pub key: Key,
 }
 
-/// What the Store that leads the key's Region reports of a wait.
+/// A change to a lock wait, reported by the Store that leads the key's Region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitChange {
-    /// A transaction begins to wait, or still waits. All others that wait for this key wait for the
-    /// same holder.
+    /// A transaction has started waiting or is still waiting. All other waiters on this key are
+    /// waiting for the same holder.
     Waiting(WaitEdge),
-    /// It does not wait for this key any more.
-    Ended {
-        /// Transaction that waited.
-        waiter: Timestamp,
-        /// Key that it waited for.
-        key: Key,
-    },
+    /// The transaction is no longer waiting for this key.
+    Ended { waiter: Timestamp, key: Key },
 }
 
-/// Changes at one Store, in order.
+/// A batch of wait changes from one Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitReport {
     /// Oldest first.
     pub changes: Vec<WaitChange>,
-    /// Store that reports them.
     pub store: StoreId,
-    /// Grows with each message of a Store: they may overtake each other.
+    /// A per-Store sequence number, since reports may arrive out of order.
     pub number: u64,
 }
 
-/// Told to the detector.
+/// A request to the deadlock detector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DetectRequest {
-    /// Waits have begun or ended. Answered [`DetectReply::Deadlocks`].
+    /// Reports waits that have started or ended. Returns [`DetectReply::Deadlocks`].
     Report(WaitReport),
-    /// All waits, and recent deadlocks. Answered [`DetectReply::Waits`].
+    /// Lists all waits and recent deadlocks. Returns [`DetectReply::Waits`].
     List,
 }
 
-/// What the detector answers.
+/// The reply to a [`DetectRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DetectReply {
-    /// The cycles that reported waits would close. Each begins with that wait, which is not recorded,
-    /// and leads over all that its transaction waits for back to it. Long ones are cut off.
+    /// The cycles that the reported waits would create. Each starts with the offending wait, which
+    /// is not recorded, and follows the graph back to its waiter. Long cycles are truncated.
     Deadlocks(Vec<Vec<WaitEdge>>),
-    /// Everything known.
     Waits {
-        /// Now.
+        /// All current waits.
         edges: Vec<WaitEdge>,
-        /// The latest, newest last; a bounded number.
+        /// A bounded list of recent deadlocks, newest last.
         recent: Vec<DeadlockRecord>,
     },
 }
@@ -67,21 +57,18 @@ pub enum DetectReply {
 /// A deadlock that was broken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadlockRecord {
-    /// Wall clock of the detector, in milliseconds since 1970.
+    /// The time of detection, by the detector's clock.
     pub at: crate::UnixMillis,
-    /// The transaction that was refused.
+    /// The transaction whose lock request was rejected.
     pub victim: Timestamp,
-    /// The cycle, or the beginning of a long one.
+    /// Truncated if long.
     pub cycle: Vec<WaitEdge>,
 }
 
-/// A command that waits at a Store.
+/// A command that is waiting for a lock on a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockWait {
-    /// Where.
     pub store: StoreId,
-    /// Who waits for whom.
     pub edge: WaitEdge,
-    /// For how long already.
     pub waited_ms: u64,
 }

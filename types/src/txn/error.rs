@@ -1,4 +1,4 @@
-//! Why a transactional command was refused.
+//! Errors from transaction commands.
 use super::LockInfo;
 use super::command::TxnReply;
 use super::deadlock::WaitEdge;
@@ -7,184 +7,124 @@ use crate::ids::Timestamp;
 use crate::key::{Key, user_key};
 use serde::{Deserialize, Serialize};
 
-/// Answer or refusal of a command.
+/// The result of a transaction command.
 pub type TxnResult = Result<TxnReply, TxnError>;
 
-/// Refusal of a command, decided at the leader by what is stored. It changed nothing, save where a
-/// variant says so.
+/// The leader's reason for rejecting a command, based on the stored state. A rejected command
+/// changes nothing unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum TxnError {
-    /// A lock is in the way, and the command does not wait (any longer).
+    /// The key is locked, and the command timed out or does not wait.
     #[error("key {} is locked by the transaction that began at {}", named(&.0.key), .0.start_ts)]
     Locked(Box<LockInfo>),
-    /// Somebody committed a key after the transaction's snapshot.
+    /// Another transaction committed the key after this transaction's snapshot.
     #[error(
         "key {} was committed at {conflict_commit_ts}, after this transaction began at {start_ts}",
         named(key)
     )]
     WriteConflict {
-        /// This transaction.
         start_ts: Timestamp,
-        /// The other one.
         conflict_start_ts: Timestamp,
-        /// When it committed.
         conflict_commit_ts: Timestamp,
-        /// Which key.
         key: Key,
         /// This transaction's primary.
         primary: Key,
-        /// What was found.
         reason: ConflictReason,
     },
     /// A key that must be absent has a value.
     #[error("key {} already exists", named(key))]
     AlreadyExists {
-        /// Which key.
         key: Key,
-        /// The transaction that stored the value; 0 = not known.
+        /// The transaction that wrote the value, or 0 if unknown.
         existing_start_ts: Timestamp,
     },
-    /// The transaction's lock is not there, nor a commit record of it: it was rolled back.
+    /// The key has neither the transaction's lock nor its commit record, so it was rolled back.
     #[error("the transaction that began at {start_ts} holds no lock on key {}", named(key))]
     LockNotFound {
-        /// Which transaction.
         start_ts: Timestamp,
-        /// The commit that was tried; 0 = none.
+        /// The attempted commit timestamp, or 0 if none.
         commit_ts: Timestamp,
-        /// Which key.
         key: Key,
     },
-    /// Neither lock nor record of the transaction is at its primary.
+    /// The primary key has neither a lock nor a record for the transaction.
     #[error(
-        "nothing is known of a transaction that began at {start_ts} with the primary {}",
+        "the transaction that began at {start_ts} was not found at primary key {}",
         named(primary)
     )]
-    TxnNotFound {
-        /// Which transaction.
-        start_ts: Timestamp,
-        /// Where it was looked for.
-        primary: Key,
-    },
-    /// The holder of the lock waits for this transaction, perhaps over others.
+    TxnNotFound { start_ts: Timestamp, primary: Key },
+    /// The lock holder is waiting for this transaction, directly or indirectly.
     #[error(
         "deadlock: key {} is locked by transaction {lock_ts}, which is waiting for this transaction",
         named(key)
     )]
     Deadlock {
-        /// This transaction.
         start_ts: Timestamp,
-        /// Who holds the lock.
+        /// The lock holder's start timestamp.
         lock_ts: Timestamp,
-        /// Which key.
         key: Key,
-        /// Who waits for whom, from this transaction back to it.
+        /// The chain of waits, starting and ending at this transaction.
         cycle: Vec<WaitEdge>,
     },
-    /// A reader was promised that the transaction commits behind it.
+    /// A reader has pushed the transaction's `min_commit_ts` past the attempted timestamp.
     #[error(
         "commit timestamp {attempted} is too low: the transaction must commit at {min_commit_ts} or later"
     )]
     CommitTsExpired {
-        /// Which transaction.
         start_ts: Timestamp,
-        /// The commit that was tried.
         attempted: Timestamp,
-        /// Which key.
         key: Key,
-        /// The least that is allowed.
         min_commit_ts: Timestamp,
     },
-    /// What the sender asserted of a key does not hold.
-    #[error("key {} is not as asserted", named(key))]
+    /// The sender's assertion about the key does not hold.
+    #[error("the assertion on key {} failed", named(key))]
     AssertionFailed {
-        /// Which transaction.
         start_ts: Timestamp,
-        /// Which key.
         key: Key,
-        /// `true`: it has a value, against the assertion; `false`: it has none.
+        /// Whether the key actually exists.
         exists: bool,
-        /// The value's transaction; 0 = none.
+        /// Start timestamp of the existing value, or 0 if there is none.
         existing_start_ts: Timestamp,
-        /// When that committed; 0 = none.
+        /// Commit timestamp of the existing value, or 0 if there is none.
         existing_commit_ts: Timestamp,
     },
-    /// The key is locked by the transaction, but under another primary.
+    /// The transaction's lock on the key has a different primary.
     #[error("key {} is not the primary of its transaction", named(&.0.key))]
     PrimaryMismatch(Box<LockInfo>),
-    /// A pessimistic lock was lost, and somebody may have committed since.
+    /// A pessimistic lock was lost, and another transaction may have committed since.
     #[error("the pessimistic lock on key {} is lost", named(key))]
-    PessimisticLockNotFound {
-        /// Which transaction.
-        start_ts: Timestamp,
-        /// Which key.
-        key: Key,
-    },
-    /// The transaction was rolled back before it could lock.
+    PessimisticLockNotFound { start_ts: Timestamp, key: Key },
+    /// The transaction was rolled back before it could acquire the lock.
     #[error("the transaction that began at {start_ts} was rolled back")]
-    RolledBack {
-        /// Which transaction.
-        start_ts: Timestamp,
-        /// Where that was found.
-        key: Key,
-    },
+    RolledBack { start_ts: Timestamp, key: Key },
     /// The transaction is committed and cannot be rolled back.
     #[error("the transaction that began at {start_ts} committed at {commit_ts}")]
-    Committed {
-        /// Which transaction.
-        start_ts: Timestamp,
-        /// When.
-        commit_ts: Timestamp,
-        /// Where that was found.
-        key: Key,
-    },
-    /// Versions that the command needs may have been collected.
+    Committed { start_ts: Timestamp, commit_ts: Timestamp, key: Key },
+    /// Versions that the command needs may have been garbage-collected.
     #[error("timestamp {ts} is below the safe point {safe_point}")]
-    SnapshotGone {
-        /// Timestamp of the command.
-        ts: Timestamp,
-        /// Nothing below it is served.
-        safe_point: Timestamp,
-    },
-    /// The timestamp lies too far ahead of the oracle.
+    SnapshotGone { ts: Timestamp, safe_point: Timestamp },
+    /// The timestamp is too far ahead of the oracle.
     #[error("timestamp {ts} is in the future")]
-    FutureTimestamp {
-        /// Which.
-        ts: Timestamp,
-    },
-    /// Only keys that exist are locked, and values must be returned for that.
-    #[error("locking only existing keys needs their values to be returned")]
-    LockIfExistsNeedsValues {
-        /// Which transaction.
-        start_ts: Timestamp,
-    },
-    /// The flush generation is older than what is there; nothing was changed.
-    #[error("generation {generation} of the transaction that began at {start_ts} came late")]
-    GenerationPassed {
-        /// Which transaction.
-        start_ts: Timestamp,
-        /// Which generation.
-        generation: u64,
-    },
-    /// A step or condition on numbers met a value that is not a decimal integer of 64 bits, or a sum would
-    /// not be one.
+    FutureTimestamp { ts: Timestamp },
+    /// `lock_only_if_exists` was set without `return_values`.
+    #[error("locking only existing keys requires returning their values")]
+    LockIfExistsNeedsValues { start_ts: Timestamp },
+    /// A newer generation has already been flushed.
+    #[error("generation {generation} of the transaction that began at {start_ts} is stale")]
+    GenerationPassed { start_ts: Timestamp, generation: u64 },
+    /// A numeric step or condition found a value that is not a 64-bit decimal integer, or an
+    /// addition overflowed.
     #[error("the value of key {} is not an integer, or the sum would exceed 64 bits", named(key))]
     NotAnInteger {
-        /// Which key.
         key: Key,
-        /// Is it the sum?
+        /// Whether the cause is an overflow rather than an invalid value.
         overflows: bool,
     },
-    /// Steps were undone, because the node that asked has no room for their answer yet.
-    #[error(
-        "the answer to the steps has {bytes} bytes; the gateway has to take memory for it first"
-    )]
-    AnswerTooLong {
-        /// Size of the answer.
-        bytes: u64,
-    },
+    /// The steps were undone because the requesting node has not reserved memory for the reply.
+    #[error("the reply is {bytes} bytes; the gateway must reserve memory for it first")]
+    AnswerTooLong { bytes: u64 },
 }
 
-/// The user's part of a stored key, as text; quoted if it is not one readable word.
+/// Formats the user key for an error message, quoting or escaping it unless it is a plain word.
 fn named(key: &Key) -> String {
     let key = user_key(key).unwrap_or_default();
     let is_odd = |c: char| c.is_control() || c.is_whitespace();
@@ -195,24 +135,24 @@ fn named(key: &Key) -> String {
     }
 }
 
-/// How a write conflict was found.
+/// How a write conflict was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConflictReason {
-    /// At the prewrite of an optimistic transaction.
+    /// During the prewrite of an optimistic transaction.
     Optimistic,
-    /// At a pessimistic lock: to be tried again with a newer `for_update_ts`.
+    /// While acquiring a pessimistic lock. Retry with a newer `for_update_ts`.
     PessimisticRetry,
     /// The transaction itself was rolled back.
     SelfRolledBack,
     /// A lazily checked constraint of a pessimistic transaction.
     LazyUniquenessCheck,
-    /// What the transaction read is no longer so.
+    /// Data that the transaction read has since changed.
     ReadChanged,
 }
 
 impl TxnError {
-    /// Stable code of the API.
+    /// Returns the stable API error code.
     #[must_use]
     pub const fn code(&self) -> Code {
         match self {

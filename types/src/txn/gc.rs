@@ -1,54 +1,53 @@
-//! Safe points: below them, old versions may be collected.
+//! Safe points, below which old versions may be garbage-collected.
 //!
-//! Two of them, so that nobody reads what is being collected: the *transaction safe point* moves
-//! first and refuses reads and writes below it; when every Store knows it and no lock is left below
-//! it, the *GC safe point* follows, and versions below it that a newer one hides go away.
+//! There are two, so that reads never race with collection. The *transaction safe point* advances
+//! first, and reads and writes below it are rejected. Once every Store knows it and no locks remain
+//! below it, the *GC safe point* follows, and versions shadowed at that point are removed.
 use crate::ids::{Timestamp, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-/// What PD holds back for a service: nothing at or above `ts` is collected until it expires.
+/// Holds back garbage collection for a service: reads at or above `ts` stay valid until it expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcBarrier {
-    /// Name of the service; one barrier each.
+    /// Each service has at most one barrier.
     pub service: String,
-    /// Its versions stay.
     pub ts: Timestamp,
-    /// Until then, by PD's clock; `None` = until it is removed.
+    /// By PD's clock. `None` means that the barrier lasts until it is removed.
     pub expires_at: Option<UnixMillis>,
 }
 
-/// Safe points and barriers as PD holds them.
+/// The safe points and barriers stored in PD.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcState {
-    /// Reads and prewrites below it are refused.
+    /// Reads and prewrites below this timestamp are rejected.
     pub txn_safe_point: Timestamp,
-    /// Versions hidden at it may be collected. Never above `txn_safe_point`.
+    /// Versions shadowed at this timestamp may be removed. Never above `txn_safe_point`.
     pub gc_safe_point: Timestamp,
-    /// By service.
+    /// One per service.
     pub barriers: Vec<GcBarrier>,
 }
 
-/// What the collector is at.
+/// The garbage collector's current phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GcPhase {
-    /// Between two rounds.
+    /// Between rounds.
     #[default]
     Idle,
-    /// It moves the transaction safe point.
+    /// Advancing the transaction safe point.
     Moving,
-    /// Stores that do not know that safe point yet may still trust an older one.
+    /// Waiting until no Store can still be relying on an older safe point.
     Waiting,
-    /// It resolves locks of transactions that began below.
+    /// Resolving the locks of transactions that started below the safe point.
     Resolving,
-    /// It moves the GC safe point.
+    /// Advancing the GC safe point.
     Releasing,
-    /// It removes values that have ended.
+    /// Removing expired values.
     Sweeping,
 }
 
 impl GcPhase {
-    /// Stable name.
+    /// Returns the phase's stable name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -62,24 +61,22 @@ impl GcPhase {
     }
 }
 
-/// The newest round of the collector, as it told the Placement Driver beside it. Not durable: a new
-/// leader of PD knows of none until its own collector begins one.
+/// The collector's latest round, as reported to PD on the same node. Not persisted: a new PD leader
+/// has none until its own collector starts one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GcRound {
-    /// Rounds begun since the collector started; counts from 1.
+    /// Counts from 1 each time the collector starts.
     pub number: u64,
-    /// What it is at.
     pub phase: GcPhase,
-    /// The safe point that this round is about; 0 before it is known.
+    /// This round's safe point, or 0 if it is not known yet.
     pub safe_point: Timestamp,
     /// Locks resolved in this round.
     pub locks_resolved: u64,
-    /// Ended values removed in this round.
+    /// Expired values removed in this round.
     pub values_removed: u64,
-    /// When this round began.
     pub began_at: UnixMillis,
-    /// When a round last came to its end.
+    /// When a round last completed.
     pub finished_at: Option<UnixMillis>,
-    /// Why the last round that failed did; `None` once a round has come to its end again.
+    /// The error from the last failed round. Cleared when a round completes.
     pub last_error: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Operations, conditions and whole transactions, as gateways pass them to the coordinator.
+//! Operations, conditions and whole transactions that gateways submit to the coordinator.
 use super::TxnRow;
 use super::deadlock::LockWait;
 use super::error::TxnError;
@@ -8,25 +8,25 @@ use crate::key::{Key, KeyRange};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// How a transaction meets conflicts.
+/// How a transaction handles conflicts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TxnMode {
-    /// Conflicts are found at the commit.
+    /// Conflicts are detected at commit.
     #[default]
     Optimistic,
-    /// Keys are locked before they are read for a change.
+    /// Keys are locked before they are read for update.
     Pessimistic,
 }
 
-/// What concurrent transactions may see of each other.
+/// The isolation level of a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TxnIsolation {
-    /// Reads are of one snapshot; write skew is possible.
+    /// All reads see one snapshot. Write skew is possible.
     #[default]
     Snapshot,
-    /// As if transactions ran one after the other: what was read is checked again at the commit.
+    /// Equivalent to running transactions one at a time. Reads are validated at commit.
     Serializable,
 }
 
@@ -34,125 +34,100 @@ pub enum TxnIsolation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommitProtocol {
-    /// The cheapest that fits: one phase if one Region holds all keys, else asynchronously if there
-    /// are few, else in two phases.
+    /// One-phase commit if all keys are in one Region, otherwise async commit if there are few
+    /// keys, otherwise two-phase commit.
     #[default]
     Auto,
-    /// Asynchronously if there are few keys, else in two phases.
+    /// Async commit if there are few keys, otherwise two-phase commit.
     Async,
-    /// In two phases.
     TwoPhase,
 }
 
-/// How a transaction runs.
+/// Per-transaction options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnSettings {
-    /// How it meets conflicts.
     pub mode: TxnMode,
-    /// What it guarantees.
     pub isolation: TxnIsolation,
-    /// How it commits.
     pub commit: CommitProtocol,
-    /// How long it waits for others' locks, in milliseconds; `None` = a second.
+    /// How long to wait for a conflicting lock. Defaults to one second.
     pub lock_wait_ms: Option<u64>,
 }
 
-/// One step of a transaction. Later steps see what earlier ones did.
+/// One step of a transaction. Each step sees the effects of earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnOp {
-    /// Read a key. Answered [`TxnOpResult::Value`].
+    /// Reads a key. Returns [`TxnOpResult::Value`].
     Get {
-        /// Which key.
         key: Key,
-        /// Lock it too, as for a change (pessimistic transactions), or check at the commit that
-        /// nobody changed it (optimistic ones).
+        /// A pessimistic transaction also locks the key. An optimistic one checks at commit that it
+        /// has not changed.
         for_update: bool,
-        /// Leave the value out.
         keys_only: bool,
     },
-    /// Read rows of a range in key order. Answered [`TxnOpResult::Rows`].
+    /// Reads the rows of a range in key order. Returns [`TxnOpResult::Rows`].
     Scan {
-        /// Of the transactional space.
+        /// Must be in the transactional key space.
         range: KeyRange,
         /// Maximum number of rows; at least 1.
         limit: u32,
-        /// From the end of the range to its start.
         reverse: bool,
-        /// Leave values out.
         keys_only: bool,
     },
-    /// Store a value. Answered [`TxnOpResult::Done`].
+    /// Stores a value. Returns [`TxnOpResult::Done`].
     Put {
-        /// Which key.
         key: Key,
-        /// What.
         value: Bytes,
         /// Time to live in milliseconds, counted from this step.
         ttl_ms: Option<u64>,
     },
-    /// Store a value, refused `ALREADY_EXISTS` if the key has one. Answered [`TxnOpResult::Done`].
+    /// Stores a value, or fails with `ALREADY_EXISTS`. Returns [`TxnOpResult::Done`].
     Insert {
-        /// Which key.
         key: Key,
-        /// What.
         value: Bytes,
         /// As in [`TxnOp::Put`].
         ttl_ms: Option<u64>,
     },
-    /// Remove a key. Answered [`TxnOpResult::Done`].
-    Delete {
-        /// Which key.
-        key: Key,
-    },
-    /// Add to a decimal number; an absent key counts as 0. Answered [`TxnOpResult::Value`] with the
-    /// sum; refused `NOT_AN_INTEGER`.
-    Add {
-        /// Which key.
-        key: Key,
-        /// How much.
-        by: i64,
-    },
-    /// Lock keys without a change. Answered [`TxnOpResult::Done`].
+    /// Removes a key. Returns [`TxnOpResult::Done`].
+    Delete { key: Key },
+    /// Adds to a decimal integer, treating a missing key as 0. Returns [`TxnOpResult::Value`] with
+    /// the sum, or fails with `NOT_AN_INTEGER`.
+    Add { key: Key, by: i64 },
+    /// Locks keys without changing them. Returns [`TxnOpResult::Done`].
     Lock {
-        /// Which.
         keys: Vec<Key>,
-        /// How long to wait, in milliseconds; `Some(0)` = not at all, `None` = as set for the
-        /// transaction.
+        /// `Some(0)` means do not wait; `None` uses the transaction's setting.
         wait_ms: Option<u64>,
     },
-    /// Delete the first rows of a range that no other transaction holds, and return them. Answered
+    /// Deletes the first rows of a range that no other transaction has locked. Returns them in
     /// [`TxnOpResult::Taken`].
     Take {
-        /// Of the transactional space.
+        /// Must be in the transactional key space.
         range: KeyRange,
         /// Maximum number of rows; at least 1.
         limit: u32,
     },
-    /// Set the time to live of a key and keep its value. Answered [`TxnOpResult::Value`] without the
-    /// value.
+    /// Sets a key's TTL and keeps its value. Returns [`TxnOpResult::Value`] with the value omitted.
     Touch {
-        /// Which key.
         key: Key,
-        /// As in [`TxnOp::Put`]; `None` = the key never ends.
+        /// As in [`TxnOp::Put`]. `None` means that the key never expires.
         ttl_ms: Option<u64>,
     },
-    /// Do `op`, which writes one key, and bind that key to a lease. Answered as `op`.
+    /// Runs `op`, which must write one key, and binds that key to a lease. Returns `op`'s result.
     Leased {
-        /// Id of the lease: the timestamp at which it was granted.
+        /// The lease id, which is the timestamp at which it was granted.
         lease: Timestamp,
-        /// What to do.
         op: Box<TxnOp>,
     },
 }
 
 impl TxnOp {
-    /// The step itself, without the lease that its key is bound to.
+    /// Returns the underlying step, unwrapping [`TxnOp::Leased`].
     #[must_use]
     pub fn written_as(&self) -> &Self {
         if let Self::Leased { op, .. } = self { op } else { self }
     }
 
-    /// The key that it writes, if it is exactly one.
+    /// Returns the key that the step writes, if it is a single-key write.
     #[must_use]
     pub fn written_key(&self) -> Option<&Key> {
         match self.written_as() {
@@ -169,7 +144,7 @@ impl TxnOp {
         }
     }
 
-    /// Bytes of keys and values.
+    /// Estimates the size of the step's keys and values.
     #[must_use]
     pub fn approximate_bytes(&self) -> usize {
         match self {
@@ -184,16 +159,16 @@ impl TxnOp {
                 range.start.len() + range.end.len()
             }
             Self::Lock { keys, .. } => keys.iter().map(Key::len).sum(),
-            // The binding has the key once more.
+            // The lease binding stores the key a second time.
             Self::Leased { op, .. } => op.approximate_bytes() * 2,
         }
     }
 }
 
-/// What a step answers.
+/// The result of a [`TxnOp`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnOpResult {
-    /// Done; it takes effect with the commit.
+    /// The step succeeded and takes effect on commit.
     Done,
     /// The row, if there is one. `commit_ts` is 0 if the transaction itself wrote it.
     Value(Option<TxnRow>),
@@ -201,17 +176,16 @@ pub enum TxnOpResult {
     Rows {
         /// In scan order.
         rows: Vec<TxnRow>,
-        /// What is left to scan.
+        /// The range still to scan, if any.
         rest: Option<KeyRange>,
     },
     /// Rows that were taken.
     Taken {
         /// In key order.
         rows: Vec<TxnRow>,
-        /// Why there are no more.
         stopped_by: TakeStop,
-        /// Where the step ended, if it passed as many deleted rows as one step may. From the same start, the
-        /// next one would end there too.
+        /// Where to resume if the step hit its limit on skipping deleted rows. Retrying from the
+        /// same start would stop at the same key.
         next: Option<Key>,
     },
 }
@@ -220,13 +194,13 @@ pub enum TxnOpResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TakeStop {
-    /// It took as many as were asked for.
+    /// The requested number of rows was taken.
     Limit,
-    /// The range has no other rows.
+    /// The range has no more rows.
     End,
-    /// Other transactions hold the other rows, or have changed them since this one began.
+    /// The remaining rows are locked, or have changed since this transaction started.
     Locked,
-    /// It has read as many rows or bytes as one step may.
+    /// The step reached its limit on rows or bytes read.
     Bytes,
 }
 
@@ -234,61 +208,48 @@ pub enum TakeStop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Comparison {
-    /// Equal.
     Eq,
-    /// Not equal.
     Ne,
-    /// Less.
     Lt,
-    /// Less or equal.
     Le,
-    /// Greater.
     Gt,
-    /// Greater or equal.
     Ge,
 }
 
-/// What a key is compared with. An absent key fulfils only [`Condition::Exists`] with `false`,
-/// [`Condition::Value`] with [`Comparison::Ne`], and versions as version 0.
+/// A test on a key. A missing key has version 0; otherwise it satisfies only [`Condition::Exists`]
+/// with `false` and [`Condition::Value`] with [`Comparison::Ne`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Has it a value?
     Exists(bool),
-    /// Its value, as bytes.
+    /// Compares the value as bytes.
     Value(Comparison, Bytes),
-    /// Its value, as a decimal number; refused `NOT_AN_INTEGER` if it is none.
+    /// Compares the value as a decimal integer, or fails with `NOT_AN_INTEGER`.
     Int(Comparison, i64),
-    /// When it was committed; 0 = absent.
+    /// Compares the commit timestamp, which is 0 for a missing key.
     Version(Comparison, Timestamp),
 }
 
 /// A condition on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnCompare {
-    /// Which key.
     pub key: Key,
-    /// What must hold.
     pub condition: Condition,
 }
 
-/// A transaction in one request: if all conditions hold, `then`, else `otherwise`; tried again by the
-/// server when it meets conflicts.
+/// A single-request transaction. Runs `then` if all conditions hold, and `otherwise` if not. The
+/// server retries it on conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneShot {
-    /// All must hold.
     pub conditions: Vec<TxnCompare>,
-    /// Steps if they do.
     pub then: Vec<TxnOp>,
-    /// Steps if they do not.
     pub otherwise: Vec<TxnOp>,
-    /// How it runs.
     pub settings: TxnSettings,
-    /// Commits once only, however often it is sent.
+    /// If set, the transaction commits at most once, however often it is sent.
     pub idempotency: Option<Idempotency>,
 }
 
 impl OneShot {
-    /// Does it change nothing, whether its conditions hold or not?
+    /// Returns whether both branches are read-only.
     #[must_use]
     pub fn only_reads(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| match op {
@@ -303,36 +264,34 @@ impl OneShot {
         })
     }
 
-    /// May it take rows of a range?
+    /// Returns whether either branch contains a [`TxnOp::Take`].
     #[must_use]
     pub fn takes_rows(&self) -> bool {
         self.then.iter().chain(&self.otherwise).any(|op| matches!(op, TxnOp::Take { .. }))
     }
 }
 
-/// Identity of a request that is to take effect once.
+/// Identifies a request that must take effect at most once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
     /// Chosen by the client, 1 to 255 bytes.
     pub key: String,
-    /// Hash of what was asked for: another request under the same key is refused.
+    /// A hash of the request. A different request with the same key is rejected.
     pub fingerprint: u64,
 }
 
 /// Outcome of a [`OneShot`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OneShotOutcome {
-    /// Did the conditions hold?
+    /// Whether the conditions held.
     pub succeeded: bool,
-    /// When it committed, or for one without changes, the timestamp of its reads.
+    /// For a transaction without writes, this is the read timestamp.
     pub commit_ts: Timestamp,
-    /// How often it was tried.
     pub attempts: u32,
-    /// One for each step.
+    /// One result per step.
     pub results: Vec<TxnOpResult>,
-    /// It had committed before, under the same idempotency key; nothing was done now.
+    /// Whether the request had already committed under this idempotency key and was not rerun.
     pub repeated: bool,
-    /// How it committed.
     pub committed_by: CommittedBy,
 }
 
@@ -340,84 +299,56 @@ pub struct OneShotOutcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommittedBy {
-    /// It had nothing to commit.
+    /// There was nothing to commit.
     #[default]
     Nothing,
-    /// In one phase.
     OnePhase,
-    /// Asynchronously.
     Async,
-    /// In two phases.
     TwoPhase,
 }
 
-/// Identity of an interactive transaction: which Store's node owns it, when it began, and a random
-/// number that nobody can guess. Shown as `tx_<store>-<start_ts>-<random in base 36>`.
+/// Identifies an interactive transaction by its owner, its start timestamp and an unguessable
+/// nonce. Formatted as `tx_<store>-<start_ts>-<nonce in base 36>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
-    /// A Store of the owner.
+    /// A Store on the node that owns the transaction.
     pub store: StoreId,
-    /// When it began.
     pub start_ts: Timestamp,
-    /// Random.
     pub nonce: u64,
 }
 
-/// Asks the owner of interactive transactions.
+/// A request to the node that owns an interactive transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionRequest {
-    /// Begin one here. Answered [`SessionReply::State`].
+    /// Begins a transaction on this node. Returns [`SessionReply::State`].
     Begin {
-        /// How it runs.
         settings: TxnSettings,
-        /// Rolled back after this time without a request.
+        /// The transaction is rolled back after this long without a request.
         idle_ms: u64,
     },
-    /// Steps. Answered [`SessionReply::Results`].
-    Ops {
-        /// Which.
-        id: TxnId,
-        /// In order.
-        ops: Vec<TxnOp>,
-    },
-    /// Commit. May be repeated. Answered [`SessionReply::State`].
+    /// Runs steps in order. Returns [`SessionReply::Results`].
+    Ops { id: TxnId, ops: Vec<TxnOp> },
+    /// Commits the transaction. Idempotent. Returns [`SessionReply::State`].
     Commit {
-        /// Which.
         id: TxnId,
-        /// Commits once only.
+        /// Ensures that the request commits at most once.
         idempotency: Option<Idempotency>,
     },
-    /// Roll back. May be repeated. Answered [`SessionReply::State`].
-    Rollback {
-        /// Which.
-        id: TxnId,
-    },
-    /// Start the idle time anew. Answered [`SessionReply::State`].
-    KeepAlive {
-        /// Which.
-        id: TxnId,
-    },
-    /// How it stands. Answered [`SessionReply::State`].
-    Status {
-        /// Which.
-        id: TxnId,
-    },
-    /// Open transactions here. Answered [`SessionReply::Open`].
+    /// Rolls the transaction back. Idempotent. Returns [`SessionReply::State`].
+    Rollback { id: TxnId },
+    /// Resets the idle timeout. Returns [`SessionReply::State`].
+    KeepAlive { id: TxnId },
+    /// Returns [`SessionReply::State`].
+    Status { id: TxnId },
+    /// Lists this node's open transactions. Returns [`SessionReply::Open`].
     List,
-    /// Steps whose answer may have only so many bytes. If it has more, they are undone and refused with
+    /// Runs steps in order. If the reply would exceed `max_bytes`, undoes them and fails with
     /// [`super::TxnError::AnswerTooLong`].
-    OpsWithin {
-        /// The transaction that the steps belong to.
-        id: TxnId,
-        /// In order.
-        ops: Vec<TxnOp>,
-        /// Maximum size of the answer.
-        max_bytes: u64,
-    },
+    OpsWithin { id: TxnId, ops: Vec<TxnOp>, max_bytes: u64 },
 }
 
 impl SessionRequest {
-    /// The transaction that it is about, if it is about one.
+    /// Returns the transaction that the request refers to, if any.
     #[must_use]
     pub fn id(&self) -> Option<TxnId> {
         match self {
@@ -431,7 +362,7 @@ impl SessionRequest {
         }
     }
 
-    /// May it be sent twice without harm?
+    /// Returns whether the request is safe to resend.
     #[must_use]
     pub fn is_repeatable(&self) -> bool {
         match self {
@@ -445,33 +376,28 @@ impl SessionRequest {
     }
 }
 
-/// Answer of the owner.
+/// The reply to a [`SessionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionReply {
-    /// How it stands.
     State(SessionState),
-    /// Results of steps.
     Results(Vec<TxnOpResult>),
-    /// All that are open.
+    /// The node's open transactions.
     Open(Vec<SessionState>),
-    /// Commands that wait for locks at the Store asked.
+    /// The commands waiting for locks on the queried Store.
     Waits(Vec<LockWait>),
 }
 
-/// How an interactive transaction stands.
+/// The state of an interactive transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionState {
-    /// Which.
     pub id: TxnId,
-    /// How it runs; not known when its owner is gone.
+    /// `None` if the owner is gone.
     pub settings: Option<TxnSettings>,
-    /// Phase.
     pub phase: SessionPhase,
-    /// Keys it has written or locked, as far as that is known.
+    /// Number of keys written or locked, as far as known.
     pub keys: u64,
-    /// When it ends by itself, if nobody asks.
+    /// Time until the transaction expires if it receives no requests.
     pub expires_in_ms: u64,
-    /// Wall clock of its begin.
     pub began_at: UnixMillis,
 }
 
@@ -479,34 +405,30 @@ pub struct SessionState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionPhase {
-    /// Takes steps.
+    /// Accepting steps.
     Open,
-    /// The commit is under way.
     Committing,
-    /// Committed.
     Committed {
-        /// When; for one without changes, the timestamp of its reads.
+        /// For a transaction without writes, this is the read timestamp.
         commit_ts: Timestamp,
-        /// How, if the owner itself tells.
+        /// Known only if the reply comes from the owner.
         by: Option<CommittedBy>,
     },
-    /// Rolled back.
     RolledBack,
-    /// Not known yet: the owner does not answer, or waits for the answer to a commit.
+    /// The owner is not responding, or is still waiting for the result of a commit.
     Unknown,
 }
 
-/// Refusal of the coordinator, as it travels from the owner of an interactive transaction.
+/// A coordinator error, in the form sent by the owner of an interactive transaction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{}: {detail}", code.as_str())]
 pub struct SessionError {
-    /// Stable code.
     pub code: Code,
-    /// For people.
+    /// A human-readable explanation.
     pub detail: String,
-    /// What a Region said, if that was it.
+    /// The underlying error from a Region, if any.
     pub txn: Option<Box<TxnError>>,
 }
 
-/// Answer or refusal.
+/// The result of a [`SessionRequest`].
 pub type SessionResult = Result<SessionReply, SessionError>;

@@ -1,4 +1,4 @@
-//! How often a Region is looked through.
+//! Tests of how often a Region is scanned for expired values.
 use super::*;
 
 const REGION: RegionId = RegionId(7);
@@ -7,14 +7,14 @@ fn seconds(count: u64) -> UnixMillis {
     UnixMillis(count * 1000)
 }
 
-/// A look that took some seconds found that no value expires.
+/// Finishes a scan that ran for `took` seconds and found no expiring values.
 fn finish(schedule: &ExpirySchedule, second: u64, took: u64) {
     let took = Duration::from_secs(took);
     schedule.finish_look(REGION, seconds(second), took, LookResult::NoneExpire);
 }
 
-/// One value that lives for a second, stored each second, made the Store look through all raw rows of its
-/// Region without end.
+/// Regression: writing a value with a one-second TTL every second made the Store scan the Region's
+/// raw rows continuously.
 #[test]
 fn short_lived_values_cause_one_look_a_minute() {
     let schedule = ExpirySchedule::default();
@@ -29,7 +29,7 @@ fn short_lived_values_cause_one_look_a_minute() {
             busy_until = second + 5;
         }
     }
-    assert_eq!(looks[0], 1061, "a minute after the first end");
+    assert_eq!(looks[0], 1061, "a minute after the first expiry");
     let pauses: Vec<_> = looks.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(pauses.iter().all(|pause| *pause == 65), "{pauses:?}");
 }
@@ -45,12 +45,12 @@ fn the_region_that_has_been_due_for_longest_comes_first() {
     let due = |now| schedule.take_due(seconds(now));
     assert_eq!(due(259), None);
     assert_eq!((due(400), due(400), due(400)), (Some(RegionId(2)), Some(RegionId(1)), None));
-    // One that could not be looked at comes again after its rest.
+    // A Region that could not be scanned is due again after the minimum interval.
     schedule.note_unknown(RegionId(1));
     assert_eq!((due(459), due(460)), (None, Some(RegionId(1))));
 }
 
-/// One short-lived value in a large Region kept the disk busy for half of the time.
+/// Regression: one short-lived value in a large Region kept the disk busy half of the time.
 #[test]
 fn a_region_rests_for_much_longer_than_a_look_takes() {
     let schedule = ExpirySchedule::default();
@@ -67,13 +67,13 @@ fn a_region_rests_for_much_longer_than_a_look_takes() {
 #[test]
 fn the_absence_of_expiring_values_is_reported_once() {
     let schedule = ExpirySchedule::default();
-    assert!(!schedule.take_none_expire(REGION), "nobody has looked");
+    assert!(!schedule.take_none_expire(REGION), "not scanned yet");
     finish(&schedule, 0, 0);
     assert!(schedule.take_none_expire(REGION) && !schedule.take_none_expire(REGION));
     finish(&schedule, 0, 0);
     schedule.note(REGION, seconds(1));
     assert!(!schedule.take_none_expire(REGION));
-    // Stored while the look was under way.
+    // The value was stored during the scan.
     finish(&schedule, 0, 0);
     assert!(!schedule.take_none_expire(REGION));
 }

@@ -10,19 +10,19 @@ use troupe_storage::engine::{
 };
 use troupe_types::{KeyRange, Timestamp};
 
-/// What comes after some steps of an installation.
+/// The failure to inject into an installation.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Mishap {
     PowerCut,
     DiskFull,
-    /// The disk is full until this folder is removed. As with RocksDB, a write waits for that: here it panics,
-    /// since its thread would run nothing else.
+    /// The disk is full until this directory is removed. RocksDB would block a write until then;
+    /// this engine panics instead, since the blocked thread could run nothing else.
     Stall {
         until_gone: PathBuf,
     },
 }
 
-/// An engine that meets a mishap after a number of steps of an installation.
+/// An engine that fails after a given number of installation steps.
 pub(crate) struct Failing {
     inner: Arc<MemoryEngine>,
     pub(crate) steps_left: Mutex<u32>,
@@ -37,12 +37,12 @@ impl Failing {
         Self { inner, steps_left, then, refusals: AtomicU32::new(0), freed }
     }
 
-    /// How often somebody heard that the disk is full.
+    /// Returns how many calls have failed with `DiskFull`.
     pub(crate) fn refusals(&self) -> u32 {
         self.refusals.load(Ordering::SeqCst)
     }
 
-    /// Ranges whose files were removed.
+    /// Returns the ranges whose files were removed.
     pub(crate) fn freed(&self) -> Vec<KeyRange> {
         self.freed.lock().unwrap().clone()
     }
@@ -85,7 +85,7 @@ impl KvEngine for Failing {
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
-        assert!(!self.is_stalled(), "a write waits for room, and so does its thread");
+        assert!(!self.is_stalled(), "a write to a full disk would block this thread");
         self.step()?;
         self.inner.write(batch, durability)
     }
@@ -111,9 +111,9 @@ impl KvEngine for Failing {
         self.inner.replace_range(range, files)
     }
 
-    /// As RocksDB does it: the rows go first, the flush may find no room, and the files are removed last.
+    /// Mimics RocksDB: deletes the rows, flushes (which may hit a full disk), then removes files.
     fn remove_range(&self, range: &KeyRange, changes: Vec<Modify>) -> Result<(), StorageError> {
-        assert!(!self.is_stalled(), "a write waits for room, and so does its thread");
+        assert!(!self.is_stalled(), "a write to a full disk would block this thread");
         self.inner.remove_range(range, changes)?;
         self.step()?;
         self.freed.lock().unwrap().push(range.clone());

@@ -1,5 +1,5 @@
-//! Snapshots on their way into the engine: what a crash, damaged files and a full disk leave, and that
-//! others go on meanwhile.
+//! Tests of snapshot installation: crashes, damaged files, a full disk, and the progress of other
+//! Regions in the meantime.
 use super::failing::{Failing, Mishap};
 use super::*;
 use crate::apply::install::{InstallError, Installation, install};
@@ -20,7 +20,7 @@ use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::region_state::replica_key;
 use troupe_types::raft_message::SnapshotManifest;
 
-/// The files of a snapshot that holds the row `b`, in `folder`.
+/// Writes a snapshot containing row `b` to `folder`.
 fn snapshot_of_b(folder: &std::path::Path) -> SnapshotManifest {
     let source = MemoryEngine::new();
     let put = Modify::Put(Cf::Default, "b".into(), "new".into());
@@ -61,7 +61,7 @@ impl Scene {
         Failing::new(self.bench.engine.clone(), steps, then)
     }
 
-    /// Installs until the power goes after `steps` steps.
+    /// Runs the installation with a power cut after `steps` steps.
     fn install_cut_short(&self, steps: u32) {
         let failing = self.failing(steps, Mishap::PowerCut);
         let install = || install(&failing, &self.task);
@@ -70,7 +70,7 @@ impl Scene {
         self.bench.engine.crash();
     }
 
-    /// What a life of the replica finds to be finished.
+    /// Returns the installation that a restarted replica would have to finish.
     fn unfinished(&self) -> Option<Installation> {
         Installation::unfinished(&*self.bench.engine, RegionId(7), self.folder.path()).unwrap()
     }
@@ -85,8 +85,8 @@ impl Scene {
     }
 }
 
-/// B9: whatever the step at which the power goes, the next life has the old state or installs the snapshot
-/// to its end.
+/// B9: after a power cut at any step, the next incarnation either has the old state or completes
+/// the installation.
 #[test]
 fn a_snapshot_whose_installation_was_cut_short_is_installed_before_the_next_life() {
     for steps in 0..=3 {
@@ -106,12 +106,12 @@ fn a_snapshot_whose_installation_was_cut_short_is_installed_before_the_next_life
         assert_eq!(bench.applied(7), LogIndex(50));
         let row = read_replica_state(&*bench.engine, RegionId(7)).unwrap();
         assert_eq!(row, Some(ReplicaState::Normal { peer: PeerId(101), region: seventh() }));
-        assert!(!scene.task.folder.exists(), "its files are not needed any more");
+        assert!(!scene.task.folder.exists(), "the snapshot files are removed");
     }
 }
 
-/// The files were looked at only after the old data was given up: the process ended, and so did every
-/// later start of the Store.
+/// Regression: the files were checked only after the old data had been invalidated, so the process
+/// aborted, then and on every restart.
 #[test]
 fn damaged_or_missing_files_cost_nothing_but_the_snapshot() {
     let damaged = Scene::new();
@@ -139,11 +139,11 @@ fn files_that_are_lost_behind_the_promise_never_let_half_a_replica_start() {
         let log = MemoryRaftLog::new();
         let found = recover(RegionId(7), StoreId(1), &*scene.bench.engine, &log);
         assert!(found.is_err(), "{found:?}");
-        assert!(scene.unfinished().is_some(), "a later start may have better luck");
+        assert!(scene.unfinished().is_some(), "a later restart can retry");
     }
 }
 
-/// A full disk ended the process in the middle of an installation, and at every start after that.
+/// Regression: a full disk aborted the process mid-installation, and again on every restart.
 #[test]
 fn a_full_disk_interrupts_an_installation_and_ends_nothing() {
     for steps in 0..3 {
@@ -213,27 +213,27 @@ fn apply_one(apply: &Mailbox<Apply>, region: u64, entry: Entry) -> Answer {
     answers.remove(0)
 }
 
-/// The disk had filled up behind the promise. PD moved the replica away, which nobody looked at before the
-/// snapshot was installed: so the disk stayed full.
+/// Regression: the disk filled up after the `Applying` row was written. PD moved the replica away,
+/// but the removal waited for the installation, so the disk stayed full.
 #[test]
 fn an_installation_that_waits_for_room_is_given_up_when_its_replica_leaves() {
     run(async |env| {
         let scene = Scene::new();
         let installer = Arc::new(Held::default());
-        // The promise is written, and the data does not fit.
+        // The `Applying` row is written, but the data does not fit.
         let engine = Arc::new(scene.failing(1, Mishap::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
-        until("the installation is under way", || installer.waiting() == 1).await;
+        until("the installation starts", || installer.waiting() == 1).await;
         installer.release();
         let (reply, destroyed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
-        // There is room for a tombstone.
+        // Free enough space for a tombstone.
         *engine.steps_left.lock().unwrap() = 10;
-        until("its files and then its data are to go", || installer.waiting() == 2).await;
+        until("file and data removal are queued", || installer.waiting() == 2).await;
         installer.release();
         let minute = std::time::Duration::from_secs(60);
         assert_eq!(tokio::time::timeout(minute, destroyed).await, Ok(Ok(())));
@@ -244,8 +244,8 @@ fn an_installation_that_waits_for_room_is_given_up_when_its_replica_leaves() {
     });
 }
 
-/// RocksDB takes no writes after a flush that found no room. The second attempt began with one, waited in it
-/// for room, and nobody saw that the replica was to leave and would have made some.
+/// Regression: RocksDB blocks writes after a flush hits a full disk. The retry began with a write
+/// and blocked in it, so the pending replica removal, which would have freed space, never ran.
 #[test]
 fn an_installation_waits_for_room_in_no_write() {
     run(async |env| {
@@ -256,7 +256,7 @@ fn an_installation_waits_for_room_in_no_write() {
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
-        until("it is tried again", || engine.refusals() > 1).await;
+        until("the installation is retried", || engine.refusals() > 1).await;
         let (reply, destroyed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
@@ -267,7 +267,7 @@ fn an_installation_waits_for_room_in_no_write() {
     });
 }
 
-/// All files were read again each second, for as long as the disk was full.
+/// Regression: all files were re-read every second while the disk was full.
 #[test]
 fn files_are_checked_once_while_an_installation_waits_for_room() {
     run(async |env| {
@@ -278,14 +278,14 @@ fn files_are_checked_once_while_an_installation_waits_for_room() {
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
-        until("the installation is under way", || installer.waiting() == 1).await;
+        until("the installation starts", || installer.waiting() == 1).await;
         installer.release();
-        until("it is tried again", || installer.waiting() == 1).await;
-        // The engine takes this file, and a check would not.
+        until("the installation is retried", || installer.waiting() == 1).await;
+        // The engine accepts this file, but verification would reject it.
         std::fs::write(scene.task.folder.join("0"), "").unwrap();
         *engine.steps_left.lock().unwrap() = 10;
         installer.release();
-        until("it is installed", || scene.unfinished().is_none()).await;
+        until("the snapshot is installed", || scene.unfinished().is_none()).await;
         assert_eq!(scene.bench.applied(7), LogIndex(50));
     });
 }
@@ -301,12 +301,12 @@ fn other_regions_write_while_a_snapshot_is_installed() {
         assert!(apply.tell(message).is_ok());
         let (reply, mut fenced) = ReplyTo::channel();
         assert!(apply.tell(FenceApply { region: RegionId(7), reply }).is_ok());
-        until("the installation is under way", || installer.waiting() == 1).await;
+        until("the installation starts", || installer.waiting() == 1).await;
         for index in 6..10 {
             let written = apply_one(&apply, 8, entry(index, vec![put("x", "1")])).await;
             assert_eq!(written, Ok(done()));
         }
-        // An entry behind the snapshot waits for it, and so does the next life of the replica.
+        // A later entry waits for the snapshot, and so does the replica's next incarnation.
         let mut later = apply_one(&apply, 7, entry(51, vec![put("d", "1")]));
         assert_eq!(apply_one(&apply, 8, entry(10, vec![put("x", "1")])).await, Ok(done()));
         assert!(later.try_recv().is_err() && fenced.try_recv().is_err());
@@ -317,8 +317,8 @@ fn other_regions_write_while_a_snapshot_is_installed() {
     });
 }
 
-/// Removing a replica waited for a flush of the engine on the apply thread, and so did the writes of all
-/// Regions, once for each replica of a Store that was drained.
+/// Regression: removing a replica blocked the apply thread on an engine flush, so draining a Store
+/// stalled the writes of all Regions once per replica.
 #[test]
 fn other_regions_write_while_a_replica_is_removed() {
     run(async |env| {
@@ -328,18 +328,18 @@ fn other_regions_write_while_a_replica_is_removed() {
         let (reply, mut removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
-        until("the removal is under way", || installer.waiting() == 1).await;
+        until("the removal starts", || installer.waiting() == 1).await;
         assert_eq!(apply_one(&apply, 8, entry(6, vec![put("x", "1")])).await, Ok(done()));
         let late = apply_one(&apply, 7, entry(7, vec![put("d", "1")]));
         assert!(removed.try_recv().is_err() && scene.bench.has("c"));
         installer.release();
         assert_eq!(removed.await, Ok(()));
-        assert!(late.await.is_err(), "no replica applies it any more");
+        assert!(late.await.is_err(), "a removed replica applies nothing");
         assert!(scene.bench.has("x") && !scene.bench.has("c") && !scene.bench.has("d"));
     });
 }
 
-/// The second attempt found a tombstone, which does not name the range, and left the files where they were.
+/// Regression: the retry found a tombstone, which has no range, and so left the files in place.
 #[test]
 fn a_removal_that_found_the_disk_full_still_frees_the_files() {
     run(async |env| {
@@ -349,7 +349,7 @@ fn a_removal_that_found_the_disk_full_still_frees_the_files() {
         let (reply, removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
-        until("it is tried again", || engine.refusals() > 1).await;
+        until("the removal is retried", || engine.refusals() > 1).await;
         *engine.steps_left.lock().unwrap() = 10;
         assert_eq!(removed.await, Ok(()));
         assert!(!scene.bench.has("c"));

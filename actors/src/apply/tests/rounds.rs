@@ -1,4 +1,4 @@
-//! What runs together, what beside it, and in which order.
+//! Tests of how tasks and jobs are batched and ordered.
 use crate::apply::core::{ApplyCore, Input, Output};
 use troupe_types::RegionId;
 
@@ -36,7 +36,7 @@ fn a_fence_waits_for_its_region_alone() {
     assert_eq!(steps(&mut core, vec![Input::Done]), [Output::Fenced(1)]);
 }
 
-/// Installing one snapshot stopped every write of the Store.
+/// Regression: installing one snapshot blocked every write on the Store.
 #[test]
 fn a_job_holds_up_its_region_alone() {
     let mut core = ApplyCore::default();
@@ -48,21 +48,21 @@ fn a_job_holds_up_its_region_alone() {
         Input::Fence(A, 9),
         Input::Flush,
     ];
-    assert_eq!(steps(&mut core, inputs), [Output::Run(vec![1, 4])], "what came before it first");
+    assert_eq!(steps(&mut core, inputs), [Output::Run(vec![1, 4])], "earlier tasks run first");
     let inputs = vec![Input::Done, Input::Task(B, 5), Input::Flush];
     assert_eq!(steps(&mut core, inputs), [Output::RunJob(2), Output::Run(vec![5])]);
     let inputs = vec![Input::Done, Input::Task(B, 6), Input::Flush, Input::Done];
     assert_eq!(steps(&mut core, inputs), [Output::Run(vec![6])]);
-    // What the job leaves to do comes before what waited for it.
+    // The job's follow-up task runs before the tasks that were waiting for the job.
     let inputs = vec![Input::JobDone(A, Some(7)), Input::Flush];
     assert_eq!(steps(&mut core, inputs), [Output::Run(vec![7, 3])]);
     assert_eq!(steps(&mut core, vec![Input::Done]), [Output::Fenced(9)]);
 }
 
-/// Region and number of a piece of work, or of a fence behind that many pieces.
+/// A Region and the sequence number of a work item. For a fence, the number of items before it.
 type Piece = (usize, u32);
 
-/// Apply's threads as a model: what was given to them, what they do, what they have done.
+/// A model of Apply's threads that tracks submitted, running and completed work.
 #[derive(Default)]
 struct Threads {
     core: ApplyCore<Piece, Piece, Piece>,
@@ -104,16 +104,16 @@ impl Threads {
             match output {
                 Output::Run(pieces) => {
                     let is_busy = |(region, _): &Piece| self.jobs.iter().any(|j| j.0 == *region);
-                    assert!(self.round.is_none() && !pieces.iter().any(is_busy), "beside a job");
+                    assert!(self.round.is_none() && !pieces.iter().any(is_busy), "work overlaps");
                     self.round = Some(pieces);
                 }
                 Output::RunJob(job) => {
-                    assert_eq!(self.done[job.0] + 1, job.1, "before what came first is over");
+                    assert_eq!(self.done[job.0] + 1, job.1, "the job overtook earlier work");
                     self.jobs.push(job);
                 }
                 Output::Fenced((region, number)) => {
-                    assert!(self.done[region] >= number, "a fence that does not hold");
-                    assert!(self.jobs.iter().all(|job| job.0 != region), "beside a job");
+                    assert!(self.done[region] >= number, "the fence completed too early");
+                    assert!(self.jobs.iter().all(|job| job.0 != region), "fenced during a job");
                 }
             }
         }
@@ -149,7 +149,7 @@ fn whatever_comes_each_region_keeps_its_order_and_nothing_is_forgotten() {
             threads.end_job();
             threads.step(Input::Flush);
             let is_busy = threads.round.is_some() || !threads.jobs.is_empty();
-            assert!(is_busy || threads.done != before, "seed {seed}: work was forgotten");
+            assert!(is_busy || threads.done != before, "seed {seed}: work was lost");
         }
     }
 }

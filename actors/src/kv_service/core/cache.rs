@@ -1,5 +1,5 @@
-//! Which Region holds a key, and who leads it, as last heard. May be wrong: the Region itself refuses
-//! what was sent by an old route, and says better.
+//! Caches the Region and leader for each key. Entries may be stale: a Region rejects a request
+//! sent by an outdated route and replies with a correction.
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -8,13 +8,11 @@ use troupe_types::{Key, KeyRange, Peer, Region, RegionEpoch, RegionId};
 /// A Region and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Its shape.
     pub region: Region,
-    /// Who leads, if known.
     pub leader: Option<Peer>,
 }
 
-/// All routes that are known. Invariant: ranges do not overlap, and each Region has one route.
+/// All known routes. Invariant: ranges do not overlap, and each Region has one route.
 #[derive(Debug, Default)]
 pub struct RegionCache {
     by_start: BTreeMap<Key, Arc<Route>>,
@@ -22,14 +20,15 @@ pub struct RegionCache {
 }
 
 impl RegionCache {
-    /// The Region that holds `key`.
+    /// Returns the route of the Region that contains `key`.
     #[must_use]
     pub fn lookup(&self, key: &[u8]) -> Option<Arc<Route>> {
         let (_, route) = self.by_start.range::<[u8], _>((Unbounded, Included(key))).next_back()?;
         route.region.range.contains(key).then(|| route.clone())
     }
 
-    /// The Region that holds the largest keys below `end`. `end` must not be empty.
+    /// Returns the route of the Region that contains the keys just below `end`, which must not be
+    /// empty.
     #[must_use]
     pub fn lookup_below(&self, end: &[u8]) -> Option<Arc<Route>> {
         let (_, route) = self.by_start.range::<[u8], _>((Unbounded, Excluded(end))).next_back()?;
@@ -37,14 +36,14 @@ impl RegionCache {
         (its_end.is_empty() || its_end.as_ref() >= end).then(|| route.clone())
     }
 
-    /// The Region with `id`.
+    /// Returns the route of Region `id`.
     #[must_use]
     pub fn by_id(&self, id: RegionId) -> Option<Arc<Route>> {
         self.by_start.get(self.starts.get(&id)?).cloned()
     }
 
-    /// Learns a route, and forgets the older ones that it overlaps. `false` if what is known is newer.
-    /// A `leader` of `None` keeps the known one.
+    /// Inserts a route and evicts the older routes that it overlaps. Returns `false` if a newer
+    /// route is cached. A `leader` of `None` keeps the cached leader.
     pub fn insert(&mut self, region: Region, leader: Option<Peer>) -> bool {
         let known = self.by_id(region.id);
         if known.as_ref().is_some_and(|known| region.epoch.is_stale(known.region.epoch)) {
@@ -84,14 +83,14 @@ impl RegionCache {
         }
     }
 
-    /// Forgets the route of `id`, unless a newer one than `epoch` is known by now.
+    /// Evicts the route of `id` if it is still at `epoch`.
     pub fn invalidate(&mut self, id: RegionId, epoch: RegionEpoch) {
         if self.by_id(id).is_some_and(|known| known.region.epoch == epoch) {
             self.remove(id);
         }
     }
 
-    /// Learns who leads `id`; `None` = the one that was thought to lead does not.
+    /// Sets the leader of `id`; `None` marks the leader as unknown.
     pub fn set_leader(&mut self, id: RegionId, leader: Option<Peer>) {
         let Some(route) = self.starts.get(&id).and_then(|start| self.by_start.get_mut(start))
         else {
@@ -102,13 +101,13 @@ impl RegionCache {
         }
     }
 
-    /// Number of routes.
+    /// Returns the number of cached routes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_start.len()
     }
 
-    /// Is nothing known?
+    /// Returns whether the cache holds no routes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_start.is_empty()

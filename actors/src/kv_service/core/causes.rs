@@ -1,24 +1,24 @@
-//! What a request met on its way, and which code it ends with when its time is up.
+//! Records the errors that a request encounters, and picks its error code if it times out.
 use crate::transport::TransportError;
 use std::collections::BTreeSet;
 use troupe_types::error::NotReadyReason;
 use troupe_types::pd::PdError;
 use troupe_types::{Code, RegionError, RegionId};
 
-/// Kinds of trouble.
+/// A category of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Trouble {
-    /// Nobody leads, or whoever leads cannot be reached.
+    /// There is no leader, or the leader is unreachable.
     Leaderless,
-    /// Somebody leads, who has not answered yet or was not asked. That alone says little.
+    /// There is a leader, but it has not replied or was not tried. Inconclusive on its own.
     Unanswered,
     /// A replica is out of service.
     Halted,
     /// Queues are full.
     Busy,
-    /// PD does not answer.
+    /// PD is unavailable.
     Pd,
-    /// What passes by itself: new shapes, overtaken proposals.
+    /// A transient error, such as a changed descriptor or a superseded proposal.
     Passing,
 }
 
@@ -29,36 +29,36 @@ pub struct Causes {
     seen: BTreeSet<Trouble>,
     retry_after_ms: Option<u64>,
     region: Option<RegionId>,
-    /// Some attempt was sent and not answered, or answered that nobody knows.
+    /// An attempt got no reply, or a reply that its outcome is unknown.
     may_have_arrived: bool,
-    /// How often a new leader that has no largest read timestamp yet may still say so; `None` = always.
+    /// Number of `MaxTimestampNotSynced` rejections left before giving up; `None` is unlimited.
     sync_patience: Option<u32>,
 }
 
-/// Errors kept for the reply.
+/// Maximum number of errors included in the response.
 const KEPT: usize = 8;
 
 impl Causes {
-    /// Causes of a request that gives up when leaders say so often that they have no largest read
-    /// timestamp yet.
+    /// Creates the history of a request that gives up after `refusals` rejections from leaders
+    /// that have not yet synced their maximum read timestamp.
     #[must_use]
     pub fn with_sync_patience(refusals: u32) -> Self {
         Self { sync_patience: Some(refusals), ..Self::default() }
     }
 
-    /// Has that patience come to its end?
+    /// Returns whether the limit set by [`Self::with_sync_patience`] has been reached.
     #[must_use]
     pub fn is_tired_of_unsynced(&self) -> bool {
         self.sync_patience == Some(0)
     }
 
-    /// May some attempt have taken effect, or do so later? If not, all of them were refused.
+    /// Returns whether any attempt may have taken effect, or still may. If not, all were rejected.
     #[must_use]
     pub fn may_have_arrived(&self) -> bool {
         self.may_have_arrived
     }
 
-    /// A Region refused.
+    /// Records an error returned by a Region.
     pub fn region_error(&mut self, region: RegionId, error: &RegionError) {
         self.region = Some(region);
         match error {
@@ -108,7 +108,7 @@ impl Causes {
         self.note(trouble, error.to_string());
     }
 
-    /// A node did not answer.
+    /// Records a failure to get a reply from a node.
     pub fn transport_error(&mut self, region: RegionId, store: u64, error: &TransportError) {
         self.region = Some(region);
         let has_gone = matches!(error, TransportError::Broken { .. });
@@ -117,14 +117,14 @@ impl Causes {
         self.note(trouble, format!("Store {store}: {error}"));
     }
 
-    /// PD did not tell the route.
+    /// Records a failed request to PD.
     pub fn pd_error(&mut self, error: &PdError) {
         self.note(Trouble::Pd, error.to_string());
     }
 
-    /// PD knows no Region for the key.
+    /// Records that PD has no Region for the key.
     pub fn no_region(&mut self) {
-        self.note(Trouble::Pd, "the Placement Driver knows no Region for the key".to_owned());
+        self.note(Trouble::Pd, "the Placement Driver has no Region for the key".to_owned());
     }
 
     fn note(&mut self, trouble: Trouble, line: String) {
@@ -138,8 +138,8 @@ impl Causes {
         self.lines.push(line);
     }
 
-    /// The code of a request whose deadline came. It had no effect: had it been possible that it had
-    /// one, it would have ended at once.
+    /// Returns the error code for a request that reached its deadline. Such a request had no
+    /// effect: an attempt with an unknown outcome would have ended it immediately.
     #[must_use]
     pub fn code_at_deadline(&self) -> Code {
         use Trouble::{Busy, Halted, Leaderless, Pd, Unanswered};
@@ -160,19 +160,19 @@ impl Causes {
         }
     }
 
-    /// The lines, oldest first.
+    /// Returns the recorded error messages, oldest first.
     #[must_use]
     pub fn lines(&self) -> &[String] {
         &self.lines
     }
 
-    /// When to come back, as the last busy queue said.
+    /// Returns the backoff suggested by the most recent `ServerIsBusy` error.
     #[must_use]
     pub fn retry_after_ms(&self) -> Option<u64> {
         self.retry_after_ms
     }
 
-    /// The Region asked last.
+    /// Returns the last Region contacted.
     #[must_use]
     pub fn region(&self) -> Option<RegionId> {
         self.region

@@ -1,11 +1,11 @@
-//! What the service layer decides. Pure.
+//! The pure decision logic of the service layer.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`cache`] | which Region holds a key, and who leads it |
-//! | [`reaction`] | what an error means for the request |
-//! | [`causes`] | what was seen, and the code that a request ends with |
-//! | [`rounds`] | reads of many keys: who is asked next, and for how much |
+//! | [`cache`] | the Region and leader for each key |
+//! | [`reaction`] | whether and how to retry after an error |
+//! | [`causes`] | a request's error history and final error code |
+//! | [`rounds`] | multi-key reads: which Regions to query next, and for how many bytes |
 pub mod cache;
 pub mod causes;
 pub mod reaction;

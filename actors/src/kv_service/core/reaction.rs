@@ -1,30 +1,30 @@
-//! What an error means for the request that got it.
+//! Decides whether and how to retry a request after an error.
 use crate::transport::TransportError;
 use std::time::Duration;
 use troupe_types::error::NotReadyReason;
 use troupe_types::{Code, Peer, Region, RegionError};
 
-/// What to do next.
+/// What to do after a failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reaction {
-    /// Ask this replica now: it is said to lead.
+    /// Retry on this replica, which is reported to be the leader.
     AskLeader(Peer),
-    /// Ask another replica.
+    /// Retry on another replica.
     NextReplica,
-    /// The Region has this shape now.
+    /// Retry with this new descriptor.
     NewShape(Region),
-    /// The route is wrong: ask PD.
+    /// The route is stale: fetch it from PD.
     RefreshRoute,
-    /// Ask the same replica again, after at least so many milliseconds.
+    /// Retry on the same replica after a delay.
     BackOff {
-        /// 0 = as soon as the pauses allow.
+        /// If 0, only the regular backoff applies.
         at_least_ms: u64,
     },
-    /// Asking again is useless, or not allowed.
+    /// Retrying is pointless or unsafe.
     Fail(Code),
 }
 
-/// Reaction to what a Region answered.
+/// Returns how to handle an error from a Region.
 #[must_use]
 pub fn on_region_error(error: &RegionError, is_write: bool) -> Reaction {
     match error {
@@ -58,7 +58,7 @@ pub fn on_region_error(error: &RegionError, is_write: bool) -> Reaction {
     }
 }
 
-/// Reaction to a request that did not get through.
+/// Returns how to handle a transport error.
 #[must_use]
 pub fn on_transport_error(error: &TransportError, is_write: bool) -> Reaction {
     match error {
@@ -70,7 +70,7 @@ pub fn on_transport_error(error: &TransportError, is_write: bool) -> Reaction {
     }
 }
 
-/// How long a request waits before it is tried again.
+/// Exponential backoff between the attempts of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pauses {
     failures: u32,
@@ -79,11 +79,12 @@ pub struct Pauses {
 
 const SHORTEST: Duration = Duration::from_millis(2);
 const LONGEST: Duration = Duration::from_millis(200);
-/// Hints followed at once. Replicas that name each other would otherwise keep everybody busy.
+/// Maximum number of leader hints followed without backoff. Replicas that point at each other would
+/// otherwise cause a busy loop.
 const HINTS_AT_ONCE: u32 = 2;
 
 impl Pauses {
-    /// The wait before the next attempt; doubles with each failure.
+    /// Returns the delay before the next attempt, which doubles with each failure.
     pub fn next(&mut self, reaction: &Reaction) -> Duration {
         let grown = SHORTEST.saturating_mul(1 << self.failures.min(16)).min(LONGEST);
         self.failures += 1;

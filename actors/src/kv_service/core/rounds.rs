@@ -1,42 +1,42 @@
-//! Reads of many keys: who is asked next, and for how much. Pure.
+//! Plans multi-key reads: which Regions to query next, and for how many bytes. Pure.
 //!
-//! Small rounds need no memory. They go on until only keys are left whose values are too large for them. For these, the
-//! request takes memory, as much as they probably need, and reads them in large rounds. Whatever keeps a large round
-//! waiting, such as a lock, is left to the next small one.
+//! Small rounds reserve no memory. They repeat until every remaining value is too large for a small
+//! round. The request then reserves the estimated size of those values and reads them in large
+//! rounds. Anything that would block a large round, such as a lock, is left to the next small one.
 use std::collections::VecDeque;
 use troupe_types::command::SMALL_READ;
 
-/// Bytes of values that each Region may answer in a small round, however many are asked.
+/// Value bytes that each Region may return in a small round, however many Regions are queried.
 const SMALL_PART: u64 = 32 << 10;
-/// Commands of one request that are under way at the same time.
+/// Maximum number of in-flight commands per request.
 pub const COMMANDS_AT_ONCE: usize = 32;
 
-/// How much one Region may answer.
+/// The size limit for one Region's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Maximum bytes of the values.
+    /// Maximum total size of the values.
     pub bytes: u64,
-    /// The request holds memory for them, so the read must not wait for others.
+    /// The request has reserved memory for the values, so the read must not block.
     pub is_large: bool,
 }
 
 impl Quota {
-    /// For a read of one Region alone.
+    /// Creates the quota for a read of a single Region.
     pub fn of(bytes: u64) -> Self {
         Self { bytes, is_large: bytes > SMALL_READ }
     }
 }
 
-/// What came of the keys of one Region, which are named by their places.
+/// The result of reading one Region's keys. Keys are identified by their index in the request.
 pub struct Group<R> {
     pub rows: Vec<(usize, Option<R>)>,
-    /// Bytes of its values.
+    /// Total size of the values read.
     pub bytes: u64,
-    /// The longest value that was read, or that did not fit.
+    /// Size of the largest value seen, including one that did not fit.
     pub longest: u64,
     /// The next value did not fit.
     pub is_full: bool,
-    /// Not read: there was no room, something was in the way, or the Region has another shape.
+    /// Keys not read because the quota ran out, the read was blocked, or the Region changed.
     pub left: Vec<usize>,
 }
 
@@ -45,12 +45,12 @@ impl<R> Group<R> {
         Self { rows: Vec::new(), bytes: 0, longest: 0, is_full: false, left }
     }
 
-    /// The first value alone has `bytes` bytes, which is too much.
+    /// Creates the result of a read whose first value, of size `bytes`, exceeds the quota.
     pub fn too_long(bytes: u64, left: Vec<usize>) -> Self {
         Self { longest: bytes, is_full: true, ..Self::unread(left) }
     }
 
-    /// Adds what was read for the key at `place`; its value has `bytes` bytes.
+    /// Adds the row for the key at index `place`. `bytes` is the size of its value.
     pub fn add(&mut self, place: usize, row: Option<R>, bytes: u64) {
         self.rows.push((place, row));
         self.bytes += bytes;
@@ -58,39 +58,39 @@ impl<R> Group<R> {
     }
 }
 
-/// A request for many keys, between its rounds.
+/// The state of a multi-key read between rounds.
 pub struct Rounds<R> {
     rows: Vec<Option<R>>,
     /// Keys of the next small round.
     small: Vec<usize>,
     /// Keys whose values did not fit.
     large: Vec<usize>,
-    /// Bytes that the values which are left may have.
+    /// Byte budget for the remaining values.
     room: u64,
-    /// Bytes that were read.
+    /// Bytes read so far.
     bytes: u64,
-    /// The longest value that is known.
+    /// Size of the largest value seen so far.
     longest: u64,
-    /// Most Regions that a large round asks.
+    /// Maximum number of Regions in a large round.
     at_once: usize,
-    /// Regions that the present round asks.
+    /// Number of Regions in the current round.
     asked: usize,
-    /// The present round may read all that there is room for.
+    /// The current round may use the entire remaining budget.
     is_last: bool,
 }
 
-/// Regions that are asked at the same time.
+/// A set of Regions to query concurrently.
 pub struct Round {
-    /// The keys for each of them.
+    /// The keys to read from each Region.
     pub groups: VecDeque<Vec<usize>>,
-    /// What each of them may answer.
+    /// The limit for each Region.
     pub quota: Quota,
-    /// Bytes that all may answer together.
+    /// The limit for the whole round.
     pub bytes: u64,
 }
 
 impl<R> Rounds<R> {
-    /// Asks for `keys` keys, whose values may have `room` bytes.
+    /// Starts a read of `keys` keys whose values may total `room` bytes.
     pub fn new(keys: usize, room: u64) -> Self {
         Self {
             rows: std::iter::repeat_with(|| None).take(keys).collect(),
@@ -105,14 +105,15 @@ impl<R> Rounds<R> {
         }
     }
 
-    /// Keys to ask for next, and whether that takes memory. `None`: all have been read.
+    /// Returns the next keys to read and whether they need a large round, or `None` when done.
     pub fn next_keys(&mut self) -> Option<(Vec<usize>, bool)> {
         let is_large = self.small.is_empty();
         let keys = std::mem::take(if is_large { &mut self.large } else { &mut self.small });
         (!keys.is_empty()).then_some((keys, is_large))
     }
 
-    /// The next round, for keys that [`Rounds::next_keys`] gave, by Region. Groups beyond what it may ask wait.
+    /// Plans a round for the keys from [`Rounds::next_keys`], grouped by Region. Groups beyond the
+    /// concurrency limit are deferred.
     pub fn begin(&mut self, mut groups: VecDeque<Vec<usize>>, is_large: bool) -> Round {
         let most = if is_large { self.at_once } else { COMMANDS_AT_ONCE };
         let later = groups.split_off(groups.len().min(most)).into_iter().flatten();
@@ -123,7 +124,7 @@ impl<R> Rounds<R> {
         }
         let (asked, keys) =
             (groups.len().max(1) as u64, groups.iter().map(Vec::len).sum::<usize>());
-        // Each value may be as long as the longest one so far.
+        // Assume that every value is as large as the largest one so far.
         let probably = u64::saturating_mul(self.longest, keys as u64).max(SMALL_READ);
         let small = SMALL_READ.max(SMALL_PART * asked);
         let bytes = self.room.min(if is_large { probably } else { small });
@@ -131,7 +132,7 @@ impl<R> Rounds<R> {
         Round { groups, quota: Quota { bytes: bytes / asked, is_large }, bytes }
     }
 
-    /// Notes what a Region has answered. `false`: the values have more bytes than they may.
+    /// Records a Region's result. Returns `false` if the values exceed the budget.
     #[must_use]
     pub fn note(&mut self, group: Group<R>) -> bool {
         self.room = self.room.saturating_sub(group.bytes);
@@ -144,18 +145,18 @@ impl<R> Rounds<R> {
         }
         self.large.extend(group.left);
         if self.is_last {
-            // Its part of the room was too small: next time fewer share it.
+            // This Region's share of the budget was too small, so query fewer Regions next time.
             self.at_once = self.asked / 2;
         }
         self.at_once > 0
     }
 
-    /// Bytes of values read so far.
+    /// Returns the total size of the values read so far.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// All rows, in the order of their keys.
+    /// Returns all rows, in the order in which their keys were requested.
     pub fn into_rows(self) -> Vec<Option<R>> {
         self.rows
     }

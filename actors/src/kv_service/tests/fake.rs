@@ -1,19 +1,19 @@
-//! Scripted Regions and a scripted PD around the service.
+//! Scripted Regions and a scripted PD for testing the service.
 use super::*;
 use crate::node::SessionService;
 use crate::txn_session::Sessions;
 
-/// Regions, their stores, and what they shall answer before they do what was asked.
+/// Regions, their data, and the scripted replies that they give before serving requests normally.
 pub(super) struct World {
     pub(super) regions: Vec<(Region, Option<Peer>)>,
     pub(super) rows: BTreeMap<Key, Bytes>,
-    /// Bytes of the values that point reads were answered with.
+    /// Total size of the values returned by point reads.
     pub(super) bytes_read: usize,
     pub(super) script: VecDeque<Result<(), Scripted>>,
-    /// Every request that arrived: store, and what kind.
+    /// The Store and kind of every request received.
     pub(super) log: Vec<(u64, &'static str)>,
     pub(super) pd_calls: usize,
-    /// Grows with each question for it.
+    /// Incremented by each read-index request.
     pub(super) applied_by_leader: u64,
     pub(super) applied_by_replica: u64,
     /// Serves interactive transactions on another node.
@@ -24,11 +24,11 @@ pub(super) struct World {
 pub(super) enum Scripted {
     Region(RegionError),
     Transport(TransportError),
-    /// The write takes effect, and its answer is lost.
+    /// The write takes effect, but its reply is lost.
     DoneButLost,
 }
 
-/// Everything around the service; store 1 is here, 2 and 3 are elsewhere.
+/// Implements all dependencies of the service. Store 1 is local; Stores 2 and 3 are remote.
 #[derive(Clone)]
 pub(super) struct Fake(pub(super) Arc<Mutex<World>>);
 
@@ -128,16 +128,16 @@ impl World {
         }
         match &request.body {
             RegionBody::Read { command, .. } => {
-                assert!(command.is_inside(&region.range), "routed by the shape it has");
+                assert!(command.is_inside(&region.range), "misrouted command");
                 Ok(RegionReply::Read(self.read(command)))
             }
             RegionBody::ReadAt { command, .. } => {
-                assert!(command.is_inside(&region.range), "routed by the shape it has");
+                assert!(command.is_inside(&region.range), "misrouted command");
                 let applied = LogIndex(self.applied_by_replica);
                 Ok(RegionReply::ReadAt { reply: self.read(command), applied })
             }
             RegionBody::Write(command) => {
-                assert!(command.is_inside(&region.range), "routed by the shape it has");
+                assert!(command.is_inside(&region.range), "misrouted command");
                 Ok(RegionReply::Write(self.write(command)))
             }
             RegionBody::ReadIndex => {

@@ -3,7 +3,7 @@ use super::*;
 
 const MIB: usize = 1 << 20;
 
-/// Three large values and a small one.
+/// Creates a Region with three large values and a small one.
 fn world() -> Fake {
     let world = Fake::one_region();
     for (name, bytes) in [("a", 6 * MIB), ("b", 6 * MIB), ("c", 6 * MIB), ("small", 10)] {
@@ -18,12 +18,12 @@ async fn touch(service: &KvService, ms: u64) -> Vec<Result<bool, Code>> {
     done.into_iter().map(|(_, outcome)| outcome.map_err(|error| error.code)).collect()
 }
 
-/// Found by review: one small request had every replica write a thousand values of 6 MiB.
+/// Found in review: one small request made every replica write a thousand 6 MiB values.
 #[actix::test]
 async fn one_request_for_times_to_live_rewrites_a_limited_number_of_bytes() {
     let world = world();
     let outcomes = touch(&world.service(), 5000).await;
-    // `read_bytes` are 16 MiB.
+    // `read_bytes` is 16 MiB.
     assert_eq!(outcomes, [Ok(true), Ok(true), Err(Code::TooLarge), Ok(true)]);
     assert_eq!(world.log().len(), 4 + 2);
 }

@@ -1,4 +1,4 @@
-//! The pure parts: the cache of routes, reactions to errors, pauses, the code at the deadline.
+//! Tests of the pure parts: route cache, retry decisions, backoff and error codes on timeout.
 use super::*;
 
 mod cache {
@@ -21,8 +21,8 @@ mod cache {
         let mut cache = RegionCache::default();
         cache.insert(region(2, "", "", 1), Some(peer(1)));
         assert!(cache.insert(region(3, "m", "", 2), None));
-        assert!(cache.lookup(&key("a")).is_none(), "the parent was wider than it can be now");
-        assert!(!cache.insert(region(2, "", "", 1), Some(peer(1))), "old news");
+        assert!(cache.lookup(&key("a")).is_none(), "the overlapping parent is evicted");
+        assert!(!cache.insert(region(2, "", "", 1), Some(peer(1))), "stale route");
         assert!(cache.insert(region(2, "", "m", 2), Some(peer(2))));
         assert_eq!(cache.len(), 2);
         assert_eq!(cache.lookup(&key("a")).unwrap().region.id, RegionId(2));
@@ -43,12 +43,12 @@ mod cache {
         cache.insert(region(2, "", "", 1), None);
         cache.set_leader(RegionId(2), Some(peer(3)));
         cache.insert(region(2, "", "m", 2), None);
-        assert_eq!(cache.lookup(&key("a")).unwrap().leader, Some(peer(3)), "kept over a split");
+        assert_eq!(cache.lookup(&key("a")).unwrap().leader, Some(peer(3)), "survives a split");
         let mut without = region(2, "", "m", 2);
         without.peers.pop();
         without.epoch.conf_ver = 2;
         cache.insert(without, None);
-        assert_eq!(cache.lookup(&key("a")).unwrap().leader, None, "it is no member any more");
+        assert_eq!(cache.lookup(&key("a")).unwrap().leader, None, "no longer a member");
     }
 
     #[test]
@@ -107,7 +107,7 @@ fn reactions_to_region_errors() {
     for (error, reaction) in all_region_errors() {
         assert_eq!(on_region_error(&error, true), reaction, "{error:?}");
     }
-    assert_eq!(on_region_error(&unknown(), false), Reaction::NextReplica, "reads may be repeated");
+    assert_eq!(on_region_error(&unknown(), false), Reaction::NextReplica, "reads may be retried");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn the_code_at_the_deadline_says_what_was_wrong_all_the_time() {
     assert_eq!(causes.code_at_deadline(), Code::PdUnavailable);
 }
 
-/// The advice was to bring the missing nodes back, and none was missing.
+/// Regression: the error advised restoring missing nodes when none were missing.
 #[test]
 fn a_leader_that_has_not_answered_yet_is_not_missing() {
     let late = TransportError::Broken { why: "no answer by the deadline".to_owned() };

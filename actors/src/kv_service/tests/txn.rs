@@ -1,4 +1,4 @@
-//! Transactions against Regions that really execute their commands (`txn/world.rs`).
+//! Tests of transactions against Regions that execute real commands (`txn/world.rs`).
 mod busy;
 mod codes;
 mod collect;

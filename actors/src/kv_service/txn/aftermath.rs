@@ -1,5 +1,5 @@
-//! What is left to do when the client has its answer, or has gone away. It is tried for a while; if the
-//! node dies, whoever meets the locks does it.
+//! Cleans up a transaction after its client has been given the outcome or has disconnected. Cleanup
+//! is retried for a while; if the node dies, any request that encounters the locks resolves them.
 use super::core::fate::Fate;
 use super::tell::resolve_keys;
 use crate::kv_service::api::Inner;
@@ -11,25 +11,25 @@ use tokio::sync::Semaphore;
 use troupe_types::txn::{CheckTxnStatus, LockInfo, TxnCommand, TxnError, TxnStatus};
 use troupe_types::{Key, Timestamp};
 
-/// Work that is left.
+/// The cleanup that a transaction still needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Aftermath {
-    /// Also if the transaction is so old that nobody knows its outcome any more.
+    /// Also used when the transaction is so old that its outcome is no longer known.
     Nothing,
-    /// It committed: turn these locks into commit records.
+    /// Committed: turn these locks into commit records.
     Commit { keys: Vec<Key>, start_ts: Timestamp, commit_ts: Timestamp },
-    /// It did not: take these locks away, and let none come late.
+    /// Aborted: remove these locks and reject any that arrive late.
     RollBack { keys: Vec<Key>, start_ts: Timestamp },
-    /// The same, where nothing was prewritten.
+    /// Nothing was prewritten: release these pessimistic locks.
     Release { keys: Vec<Key>, start_ts: Timestamp, for_update_ts: Timestamp },
-    /// The commit of the primary was sent, and nobody knows what became of it.
+    /// The primary's commit was sent, but its outcome is unknown.
     Recommit { primary: Key, keys: Vec<Key>, start_ts: Timestamp, commit_ts: Timestamp },
-    /// It commits by its prewrites alone, and nobody knows what became of one.
+    /// The prewrites alone decide the commit, and the outcome of one of them is unknown.
     Settle { primary: Key, keys: Vec<Key>, start_ts: Timestamp },
 }
 
 impl Aftermath {
-    /// Bytes that it takes while it waits.
+    /// Returns the memory that this entry occupies while queued.
     fn bytes(&self) -> usize {
         let keys = match self {
             Self::Nothing => &[][..],
@@ -43,21 +43,21 @@ impl Aftermath {
     }
 }
 
-/// Time for one attempt to end a transaction.
+/// Timeout for one cleanup attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after an attempt that failed.
+/// Delay after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Time after which it is given up.
+/// Cleanup is abandoned after this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
-/// Transactions that are ended at the same time, after their first attempts have failed.
+/// Maximum number of cleanups retried concurrently. First attempts are not limited.
 const MAX_CONCURRENT_RETRIES: usize = 8;
-/// Bytes of all that wait for their turn.
+/// Maximum total size of the cleanups waiting to be retried.
 const MAX_WAITING_BYTES: usize = 16 << 20;
-/// Bytes of one beside its keys.
+/// Size of a queued cleanup, excluding its keys.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-/// Bounds the retries for transactions whose first attempt failed. A Region out of service may leave thousands
-/// a minute; they take turns, so that asking for it costs the same however many there are.
+/// Bounds the retries of failed cleanups. An unavailable Region can leave thousands per minute; they
+/// take turns, so that the request rate does not depend on their number.
 pub(super) struct RetryLimits {
     turns: Semaphore,
     /// One permit per byte.
@@ -74,7 +74,7 @@ impl Default for RetryLimits {
 }
 
 impl Inner {
-    /// Does what is left, beside the caller.
+    /// Runs `work` in the background.
     pub(crate) fn finish(self: &Arc<Self>, work: Aftermath) {
         if work == Aftermath::Nothing {
             return;
@@ -82,7 +82,7 @@ impl Inner {
         let inner = self.clone();
         self.spawn(async move {
             if let Err(error) = inner.finish_in_turn(&work).await {
-                tracing::debug!(%error, "gave up finishing a transaction; whoever meets its locks resolves them");
+                tracing::debug!(%error, "gave up cleaning up a transaction; later requests will resolve its locks");
             }
         });
     }
@@ -106,13 +106,13 @@ impl Inner {
                 Ok(()) => return Ok(()),
                 Err(again) => error = again,
             }
-            // The permit is held during the pause: that bounds the request rate.
+            // Hold the permit during the delay, to bound the request rate.
             self.pause(RETRY_PAUSE, until).await;
         }
         Err(error)
     }
 
-    /// Does what is left, in one go.
+    /// Makes a single attempt at `work`.
     pub(crate) async fn finish_once(
         self: &Arc<Self>,
         work: &Aftermath,
@@ -137,7 +137,7 @@ impl Inner {
                     TxnCommand::Commit { keys: vec![primary.clone()], start_ts, commit_ts };
                 let told = self.tell_one(&primary, command, o, &mut Causes::default()).await?;
                 if let Err(TxnError::SnapshotGone { .. }) = told {
-                    // So long ago that collection has ended the transaction.
+                    // The transaction is so old that garbage collection has resolved it.
                     return Ok(());
                 }
                 let commit_ts = if told.is_ok() { commit_ts } else { Timestamp::ZERO };
@@ -152,7 +152,7 @@ impl Inner {
         }
     }
 
-    /// The work that is left when it is known that a transaction committed, or (0) did not.
+    /// Returns the cleanup for a known outcome. A `commit_ts` of 0 means rolled back.
     pub(super) fn rest_of(
         &self,
         keys: Vec<Key>,
@@ -166,11 +166,11 @@ impl Inner {
         }
     }
 
-    /// Finds out, or decides, how a transaction ends that commits by its prewrites alone, and whose
-    /// coordinator is the caller: when it committed, or 0.
+    /// Discovers or decides the outcome of the caller's own one-phase or async commit. Returns the
+    /// commit timestamp, or 0 if the transaction is rolled back.
     ///
-    /// If all keys are locked, others may have found that already and take it for committed; so it
-    /// must not be rolled back by its primary as if that alone decided.
+    /// If all keys are locked, other requests may already consider the transaction committed, so
+    /// simply rolling back the primary would be unsafe.
     pub(super) async fn settle(
         self: &Arc<Self>,
         primary: &Key,
@@ -181,7 +181,7 @@ impl Inner {
             primary: primary.clone(),
             start_ts,
             caller_start_ts: Timestamp::ZERO,
-            // Nothing is expired at 0: only what is missing is rolled back.
+            // No lock has expired at time 0, so only a missing lock causes a rollback.
             current_ts: Timestamp::ZERO,
             rollback_if_not_exist: true,
             force_sync_commit: false,
@@ -212,7 +212,7 @@ impl Inner {
                 });
             }
         }
-        // An ordinary commit by now, and its commit was never sent.
+        // The transaction fell back to two-phase commit, and its commit was never sent.
         let keys = vec![lock.key.clone()];
         let command = TxnCommand::Rollback { keys, start_ts: lock.start_ts };
         match self.tell_one(&lock.key, command, o, &mut Causes::default()).await? {

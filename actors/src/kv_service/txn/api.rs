@@ -1,29 +1,28 @@
-//! What gateways pass in and get.
+//! The types that gateways exchange with the coordinator.
 use crate::kv_service::StoppedBy;
 use crate::memory::PartOfShare;
 use troupe_types::txn::TxnRow;
 use troupe_types::{KeyRange, Timestamp};
 
-/// Rows of a transactional scan.
+/// One page of a transactional scan.
 #[derive(Debug)]
 pub struct TxnScanPage {
     /// In scan order.
     pub rows: Vec<TxnRow>,
-    /// What is left to scan; `None` at the end.
+    /// The range left to scan; `None` on the last page.
     pub rest: Option<KeyRange>,
-    /// Why it stopped.
     pub stopped_by: StoppedBy,
-    /// Timestamp of the read; read the rest at the same one.
+    /// The snapshot's timestamp. Scan `rest` at the same timestamp.
     pub read_ts: Timestamp,
-    /// As [`crate::kv_service::ScanPage::memory`].
+    /// See [`crate::kv_service::ScanPage::memory`].
     pub memory: PartOfShare,
 }
 
-/// What became of locks that were to be resolved.
+/// The result of resolving the locks in a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedLocks {
-    /// Committed or rolled back.
+    /// Locks committed or rolled back.
     pub resolved: u64,
-    /// Of transactions that are alive.
+    /// Locks left in place because their transactions are alive.
     pub alive: u64,
 }

@@ -1,4 +1,4 @@
-//! What gateways call. Each call is one method; the work is in the files beside this one.
+//! The transactional API for gateways. Each method delegates to a sibling module.
 use super::Walked;
 use super::api::{ResolvedLocks, TxnScanPage};
 use crate::kv_service::{
@@ -10,20 +10,20 @@ use troupe_types::txn::{LockInfo, MvccHistory, TxnRow};
 use troupe_types::{Key, KeyRange, Timestamp};
 
 impl KvService {
-    /// A timestamp of the oracle, larger than all it gave before.
+    /// Returns a timestamp greater than any that the oracle has issued before.
     ///
     /// # Errors
-    /// [`ServiceError`] with `PD_UNAVAILABLE`.
+    /// `PD_UNAVAILABLE` if the oracle cannot be reached.
     pub async fn timestamp(&self, o: &CallOptions) -> Result<Timestamp, ServiceError> {
         self.0.timestamp(o).await
     }
 
-    /// One value of the transactional space as of `at`, and who served it. `None` reads the newest
-    /// commit, linearizable, without asking the oracle.
+    /// Returns the row for `key` as of `at`, and the replica that served it. If `at` is `None`,
+    /// performs a linearizable read of the latest commit without fetching a timestamp.
     ///
     /// # Errors
-    /// [`ServiceError`]; `BAD_PARAMETER` if `at` lies in the future, `SNAPSHOT_GONE` if too far back,
-    /// `LOCK_WAIT_TIMEOUT` if a lock was in the way until the deadline.
+    /// `BAD_PARAMETER` if `at` is in the future, `SNAPSHOT_GONE` if it is too old, and
+    /// `LOCK_WAIT_TIMEOUT` if a lock blocked the read until the deadline.
     pub async fn txn_get(
         &self,
         key: Key,
@@ -34,10 +34,11 @@ impl KvService {
         self.0.txn_get_one(key, at, o).await
     }
 
-    /// Values of one snapshot, in the order asked, and its timestamp. `None` takes the present.
+    /// Reads `keys` from one snapshot, by default the current one. Returns the rows in request order,
+    /// and the snapshot's timestamp.
     ///
     /// # Errors
-    /// As [`KvService::txn_get`].
+    /// See [`KvService::txn_get`].
     pub async fn txn_batch_get(
         &self,
         keys: Vec<Key>,
@@ -48,10 +49,11 @@ impl KvService {
         self.0.txn_get_many(keys, at, o).await
     }
 
-    /// A page of rows of one snapshot, from Region to Region. To go on, pass the page's `read_ts`.
+    /// Returns one page of a snapshot scan, which may span Regions. To continue, pass the page's
+    /// `read_ts` as `at`.
     ///
     /// # Errors
-    /// As [`KvService::txn_get`]; a page is never silently short.
+    /// See [`KvService::txn_get`]. A page is never silently truncated.
     pub async fn txn_scan(
         &self,
         range: KeyRange,
@@ -63,14 +65,14 @@ impl KvService {
         self.0.txn_scan_page(range, scan, at, o).await
     }
 
-    /// A whole transaction. It is tried again, with a new snapshot, when it meets conflicts. What it reads and writes
-    /// counts in `o.memory`, until it has ended: also without its caller.
+    /// Runs a one-shot transaction, retrying with a new snapshot on conflicts. Its reads and writes
+    /// are charged to `o.memory` until it finishes, even if the caller goes away.
     ///
     /// # Errors
-    /// [`ServiceError`]. Only `TXN_OUTCOME_UNKNOWN` leaves open whether it committed; with every other
-    /// code it has not, and never will. With an idempotency key an earlier sending of the request may still
-    /// commit, unless it is refused for good (`ALREADY_EXISTS`, `ASSERTION_FAILED`, `NOT_AN_INTEGER`,
-    /// `TOO_LARGE`): that is recorded, and all sendings get the same.
+    /// After `TXN_OUTCOME_UNKNOWN`, the transaction may have committed; after any other error it has
+    /// not and never will. With an idempotency key, an earlier attempt may still commit unless the
+    /// rejection is permanent (`ALREADY_EXISTS`, `ASSERTION_FAILED`, `NOT_AN_INTEGER`, `TOO_LARGE`,
+    /// `LEASE_NOT_FOUND`). A permanent rejection is recorded and returned to every attempt.
     pub async fn txn_once(
         &self,
         request: OneShot,
@@ -80,18 +82,18 @@ impl KvService {
         self.0.run_once(request, o).await
     }
 
-    /// Removes every row of `range`, in transactions of bounded size. Not atomic as a whole: rows stored
-    /// meanwhile may stay. `written` counts the rows that were removed; if a transaction fails, `failed`
-    /// has the key where it began, and the rows from there on stay.
+    /// Deletes every row in `range`, in transactions of bounded size. Not atomic: rows written
+    /// concurrently may survive. `written` counts the deleted rows. If a transaction fails, deletion
+    /// stops and `failed` has the key at which that transaction started.
     pub async fn txn_delete_range(&self, range: KeyRange, o: &CallOptions) -> WriteOutcome {
         let o = &self.0.traced("txn_delete_range", o);
         self.0.delete_rows(range, o).await
     }
 
-    /// Begins an interactive transaction on this node, or asks the node that owns one.
+    /// Begins an interactive transaction on this node, or sends a request to the node that owns one.
     ///
     /// # Errors
-    /// [`ServiceError`]; `TXN_EXPIRED` if the transaction has ended by itself.
+    /// `TXN_EXPIRED` if the transaction has expired.
     pub async fn session(
         &self,
         request: SessionRequest,
@@ -101,11 +103,8 @@ impl KvService {
         self.0.ask_session(request, o).await
     }
 
-    /// Locks in `range` of transactions that began at or below `max_ts` (`None` = any), at most
-    /// `limit`, and what is left of the range.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns up to `limit` locks in `range`, and the range left to list. If `max_ts` is given,
+    /// includes only transactions that started at or below it.
     pub async fn txn_locks(
         &self,
         range: KeyRange,
@@ -117,11 +116,10 @@ impl KvService {
         self.0.list_locks(range, max_ts, limit, o).await
     }
 
-    /// Commits or rolls back the locks in `range` whose transactions have ended or expired; others
-    /// stay.
+    /// Commits or rolls back the locks in `range` whose transactions have finished or expired.
     ///
     /// # Errors
-    /// [`ServiceError`]; locks before that are resolved.
+    /// Stops at the first error. Locks resolved before it stay resolved.
     pub async fn txn_resolve_locks(
         &self,
         range: KeyRange,
@@ -132,13 +130,14 @@ impl KvService {
         self.0.resolve_range(range, max_ts, o).await
     }
 
-    /// Ends the transactions that began below `safe_point`, a transaction safe point of PD that every
-    /// Store knows, and have locks in the first part of `range`. A transaction that is alive is rolled
-    /// back, unless it has committed. When a walk over a range has come to its end, no such lock is in
-    /// it, and none will ever be.
+    /// Resolves the transactions that started below `safe_point` and hold locks in the first part of
+    /// `range`. Uncommitted transactions are rolled back even if alive. Once a whole range has been
+    /// walked, it holds no such locks and never will again.
+    ///
+    /// `safe_point` must be a transaction safe point from PD that every Store knows.
     ///
     /// # Errors
-    /// [`ServiceError`]; the walk may go on at the same place.
+    /// After an error, the walk can resume from the same position.
     pub async fn txn_resolve_below(
         &self,
         range: KeyRange,
@@ -148,10 +147,10 @@ impl KvService {
         self.0.resolve_below(range, safe_point, o).await
     }
 
-    /// Removes values in the first part of `range` whose time to live has passed.
+    /// Removes expired values from the first part of `range`.
     ///
     /// # Errors
-    /// [`ServiceError`]; the walk may go on at the same place.
+    /// After an error, the walk can resume from the same position.
     pub async fn txn_remove_ended(
         &self,
         range: KeyRange,
@@ -160,10 +159,7 @@ impl KvService {
         self.0.remove_ended(range, o).await
     }
 
-    /// Lock and versions of one key, from `newest` down; `None` if nothing is stored.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns the lock and versions of `key`, from `newest` downwards, or `None` if it has neither.
     pub async fn txn_history(
         &self,
         key: Key,
@@ -174,10 +170,7 @@ impl KvService {
         self.0.history_of_key(key, newest, o).await
     }
 
-    /// Who waits for whom, and the latest deadlocks.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns the wait-for graph and the most recent deadlocks.
     pub async fn deadlocks(
         &self,
         o: &CallOptions,
@@ -185,10 +178,10 @@ impl KvService {
         self.0.list_deadlocks(o).await
     }
 
-    /// Commands that wait for locks, at all Stores that answer.
+    /// Returns the commands that are waiting for locks on all reachable Stores.
     ///
     /// # Errors
-    /// [`ServiceError`] if no Store answered.
+    /// Fails only if no Store replies.
     pub async fn lock_waits(&self, o: &CallOptions) -> Result<Vec<LockWait>, ServiceError> {
         self.0.list_lock_waits(o).await
     }

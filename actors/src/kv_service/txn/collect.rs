@@ -1,5 +1,5 @@
-//! What garbage collection asks of the coordinator: locks from before a safe point end, and values that
-//! have ended are removed.
+//! The coordinator's part in garbage collection: resolving locks below a safe point and removing
+//! expired values.
 use super::locks::by_txn;
 use super::tell::at_leaders;
 use crate::kv_service::api::Inner;
@@ -13,25 +13,25 @@ use troupe_types::txn::LockInfo;
 use troupe_types::txn::session::{Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
-/// Locks looked at in one go.
+/// Maximum number of locks scanned per step.
 const LOCKS_AT_ONCE: u32 = 256;
-/// Values removed in one go.
+/// Maximum number of values removed per step.
 const VALUES_AT_ONCE: u32 = 128;
-/// Records that one look for ended values passes.
+/// Maximum number of records examined by one scan for expired values.
 pub(crate) const ROWS_AT_ONCE: u32 = 10_000;
 
-/// What one step of a walk over the transactional space did.
+/// The result of one step of a walk over the transactional key space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Walked {
     /// Locks resolved, or values removed.
     pub done: u64,
-    /// What is left of the range; `None` at its end.
+    /// The range left to walk; `None` when done.
     pub rest: Option<KeyRange>,
 }
 
 impl Inner {
-    /// Ends the transactions that began below `safe_point` and have locks in the first part of `range`.
-    /// Nobody may prewrite for them any more, so one that has not committed is rolled back, dead or not.
+    /// Resolves the transactions that started below `safe_point` and hold locks in the first part of
+    /// `range`. They can no longer prewrite, so uncommitted ones are rolled back even if alive.
     pub(super) async fn resolve_below(
         self: &Arc<Self>,
         range: KeyRange,
@@ -45,7 +45,7 @@ impl Inner {
             let first = &locks[0];
             let fate = self.fate_at(first, Timestamp::ZERO, Timestamp::MAX, o).await?;
             if !self.resolve_txn(&locks, fate, o).await? {
-                let detail = format!("transaction {} does not end", first.start_ts);
+                let detail = format!("could not resolve transaction {}", first.start_ts);
                 return Err(Self::error(Code::LockWaitTimeout, detail));
             }
             done += locks.len() as u64;
@@ -63,7 +63,7 @@ impl Inner {
         loop {
             let route = self.route_or_wait(&range.start, o, &mut causes).await?;
             let Some(part) = range.intersect(&route.region.range) else {
-                // The route was replaced between two looks at it.
+                // The route changed between two lookups.
                 continue;
             };
             let limit = LOCKS_AT_ONCE;
@@ -78,11 +78,11 @@ impl Inner {
         }
     }
 
-    /// Removes values of the first part of `range` that have ended.
+    /// Removes expired values from the first part of `range`.
     ///
-    /// Each is removed by a transaction that finds no value at its snapshot. Its read keeps others from
-    /// committing below that snapshot, and its prewrite fails if somebody has committed above, so a
-    /// value that was stored meanwhile is not touched.
+    /// Each key is deleted by a transaction that sees no value in its snapshot. Its read prevents
+    /// commits below that snapshot, and its prewrite fails on any commit above it, so a concurrently
+    /// written value is never removed.
     pub(super) async fn remove_ended(
         self: &Arc<Self>,
         range: KeyRange,

@@ -1,23 +1,26 @@
-//! The commit of a transaction.
+//! The commit protocols.
 //!
-//! | how | committed at the moment when | timestamp |
+//! | protocol | commit point | commit timestamp |
 //! |---|---|---|
-//! | in one phase | the one prewrite is applied | chosen by the Region |
-//! | asynchronously | the last of all locks is there | the largest that a Region chose |
-//! | in two phases | the primary's commit is applied | from the oracle, after all prewrites |
+//! | one-phase | the only prewrite is applied | chosen by the Region |
+//! | async | the last lock is written | the largest chosen by any Region |
+//! | two-phase | the primary's commit is applied | from the oracle, after all prewrites |
 //!
-//! Before that moment everything may be rolled back, and a failure means "not applied". Once the
-//! request that brings it about was sent without a definite answer, only two things may follow: the
-//! request is repeated, or somebody who decides for good is asked (`settle`). Until that is clear the
-//! client hears `TXN_OUTCOME_UNKNOWN`, and the rest is done without it.
+//! Before the commit point everything can be rolled back, and a failure means "not applied". Once
+//! the deciding request has been sent without a definite reply, only two actions are safe: resend
+//! it, or force a final decision (`settle`). If the outcome remains unclear, the client gets
+//! `TXN_OUTCOME_UNKNOWN` and the work continues in the background.
 //!
-//! External consistency. A timestamp that a Region chooses is above every read it served, above the
-//! transaction's start, and at or above `min_commit_ts`. A transaction that begins after another one
-//! was acknowledged takes a timestamp of the oracle that is at or above the other's commit: that was
-//! at most one above timestamps given before. So it sees the other's writes. An interactive
-//! transaction may have begun long before its commit is asked for, and others may have been
-//! acknowledged meanwhile: it takes a timestamp first and commits above that, so that whoever saw the
-//! others first never finds its commit before theirs.
+//! # External consistency
+//!
+//! A Region chooses a timestamp above every read it has served, above the transaction's start, and
+//! no lower than `min_commit_ts`. That timestamp is at most one above a timestamp already issued by
+//! the oracle. So if transaction B begins after A was acknowledged, B starts at or above A's commit
+//! timestamp and sees A's writes.
+//!
+//! An interactive transaction may begin long before it commits, and other transactions may be
+//! acknowledged in between. It therefore fetches a fresh timestamp and commits above it, so that it
+//! is never ordered before those transactions.
 use super::aftermath::Aftermath;
 use super::core::plan::{Plan, Protocol};
 use super::pessimistic::BEAT_EVERY;
@@ -35,34 +38,34 @@ use troupe_types::txn::session::CommittedBy;
 use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{Code, Key, Moment, Timestamp};
 
-/// How a commit ended, and what is left to do.
+/// The outcome of a commit, and the cleanup that it needs.
 pub(crate) struct Ended {
     pub(crate) outcome: Result<Committed, ServiceError>,
     pub(crate) then: Aftermath,
 }
 
-/// A transaction that committed.
+/// When and how a transaction committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) commit_ts: Timestamp,
     pub(crate) by: CommittedBy,
 }
 
-/// Time to make sure that a transaction that has failed stays so, before its client hears of it.
+/// Time allowed for making a failure final before it is reported to the client.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
-/// Commit timestamps tried, when readers make the transaction commit later.
+/// Maximum number of commit timestamps to try while readers keep pushing the transaction.
 const COMMIT_TRIES: u32 = 8;
-/// How long readers wait for a transaction that must validate again because a reader delayed its commit.
+/// How long readers wait for a transaction that must revalidate because a reader pushed its commit.
 /// Doubles with each attempt, up to `MAX_READERS_WAIT_MS`.
 const READERS_WAIT_MS: u64 = 32;
 const MAX_READERS_WAIT_MS: u64 = 2_000;
 
-/// What heartbeats keep alive: the lock on the primary of a transaction.
+/// The primary lock that heartbeats keep alive.
 pub(super) struct Pulse {
     primary: Key,
     start_ts: Timestamp,
     began: Moment,
-    /// How long the lock lives at first.
+    /// The lock's initial TTL.
     ttl_ms: u64,
 }
 
@@ -73,7 +76,7 @@ impl Pulse {
 }
 
 impl Inner {
-    /// Commits `txn`, whose steps are done. `min_commit_ts` is 0 if it began within this request.
+    /// Commits `txn` after its last step. `min_commit_ts` is 0 if `txn` began within this request.
     pub(crate) async fn commit(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -100,10 +103,10 @@ impl Inner {
         self.beating(pulse, self.commit_plan(txn, &plan, (min_commit_ts, must_validate), o)).await
     }
 
-    /// Ends a transaction that changes nothing.
+    /// Commits a read-only transaction.
     ///
-    /// A serializable one may have read its snapshot and, later, keys that it had locked by then. There
-    /// must be a moment at which all of that was so.
+    /// A serializable transaction may have read some keys from its snapshot and others later, under
+    /// locks. There must be a single timestamp at which all of those reads are valid.
     async fn commit_reads(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -118,10 +121,10 @@ impl Inner {
         Ok(Committed { commit_ts, by: CommittedBy::Nothing })
     }
 
-    /// Runs `work` beside heartbeats.
+    /// Runs `work` while sending heartbeats.
     ///
-    /// A heartbeat that comes before the primary is locked has no effect. So they follow each other
-    /// quickly until one has succeeded.
+    /// A heartbeat has no effect until the primary is locked, so heartbeats are sent more frequently
+    /// until one succeeds.
     pub(super) async fn beating<T>(
         self: &Arc<Self>,
         pulse: Pulse,
@@ -145,16 +148,16 @@ impl Inner {
                 let o = inner.background();
                 match inner.extend_lock(primary, start_ts, ttl_ms, &o).await {
                     Ok(()) => has_beaten.store(true, Ordering::Relaxed),
-                    Err(error) => tracing::debug!(%error, %start_ts, "a heartbeat was refused"),
+                    Err(error) => tracing::debug!(%error, %start_ts, "lock heartbeat failed"),
                 }
             });
         }
     }
 
-    /// Do locks on what a serializable transaction read stand in for validation?
+    /// Returns whether a serializable transaction should lock its reads instead of validating them.
     ///
-    /// They do in one Region, where all is committed at once. Elsewhere they would only make readers of one
-    /// key exclude each other.
+    /// This pays off within one Region, where everything commits in a single step. Across Regions it
+    /// would only make readers of the same key block each other.
     async fn reads_are_to_be_locked(&self, txn: &Transaction, o: &CallOptions) -> bool {
         if !txn.is_serializable() || !txn.reads.can_be_locked() || txn.binds_keys() {
             return false;
@@ -173,14 +176,14 @@ impl Inner {
         (min_commit_ts, must_validate): (Timestamp, bool),
         o: &CallOptions,
     ) -> Ended {
-        // A value whose time to live was set anew must not have ended, which a commit timestamp before its end
-        // says as well.
+        // A value whose TTL is being updated must not have expired. Committing before its expiry
+        // guarantees that without validation.
         let only_touches =
             !txn.is_serializable() && !txn.has_expiring_condition && !txn.binds_keys();
         let protocol = if must_validate && !only_touches {
             Protocol::TWO_PHASE
         } else {
-            // Whether one command holds everything shows when it is cut.
+            // The real number of batches is not known until the prewrite splits the mutations.
             plan.protocol(txn.settings.commit, 1)
         };
         let least = min_commit_ts.max(txn.start_ts).max(txn.for_update_ts).next();
@@ -206,12 +209,12 @@ impl Inner {
                 }
                 let mut keys = may_be_locked;
                 keys.extend(txn.may_be_locked.iter().cloned());
-                // If a copy of the prewrite comes late, it must not commit what the client takes for failed.
+                // A late duplicate of the prewrite must not commit a transaction reported as failed.
                 if commits_alone && has_waited_in_vain(txn, &error) {
                     match self.settle(&plan.primary, start_ts, &self.within(SETTLE_TIME, o)).await {
                         Ok(Timestamp::ZERO) => {}
                         Ok(commit_ts) => return committed_alone(plan, start_ts, commit_ts),
-                        // There was not enough time: it is done in the background.
+                        // Out of time: leave it to the background cleanup.
                         Err(_) => keys.extend(plan.locked_keys()),
                     }
                 }
@@ -227,7 +230,7 @@ impl Inner {
         }
     }
 
-    /// A prewrite that may commit everything was not answered: finds out.
+    /// Determines the outcome after a prewrite that may have committed the transaction got no reply.
     async fn settle_now(
         self: &Arc<Self>,
         plan: &Plan,
@@ -249,7 +252,7 @@ impl Inner {
         }
     }
 
-    /// Phase two: a timestamp, and the primary.
+    /// Runs phase two: fetches a commit timestamp and commits the primary.
     async fn commit_primary(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -291,7 +294,7 @@ impl Inner {
                         let _ = self.make_readers_wait(primary, start_ts, until, o).await;
                     }
                 }
-                // Sent before, so long ago that nobody knows any more what became of it.
+                // An earlier attempt may have arrived, so long ago that its outcome is now lost.
                 Ok(Err(error @ TxnError::SnapshotGone { .. })) if causes.may_have_arrived() => {
                     let error = unknown(ServiceError::of_txn(error, &causes));
                     return Ended { outcome: Err(error), then: Aftermath::Nothing };
@@ -313,11 +316,11 @@ impl Inner {
         failed(last.unwrap_or_else(never))
     }
 
-    /// What is left to do for a transaction that prewrote nothing.
+    /// Returns the cleanup for a transaction that prewrote nothing.
     ///
-    /// A request for a lock that was not answered may still arrive. Nobody would keep that lock alive or take
-    /// it away, and others would wait for it until it expires. So a record of the rollback is left: it refuses
-    /// such a request, or tells whoever meets the lock that its transaction is over.
+    /// An unanswered lock request may still arrive. Its lock would be orphaned and would block other
+    /// transactions until it expired. In that case a rollback record is written, which either rejects
+    /// the late request or shows that the lock's transaction has finished.
     pub(crate) fn release(&self, txn: &Transaction) -> Aftermath {
         if !txn.may_lock_late {
             return self.release_if(txn, |_| true);
@@ -326,7 +329,7 @@ impl Inner {
         Aftermath::RollBack { keys, start_ts: txn.start_ts }
     }
 
-    /// The same, of some keys.
+    /// Returns the cleanup that releases the pessimistic locks on the keys selected by `wanted`.
     pub(crate) fn release_if(&self, txn: &Transaction, wanted: impl Fn(&Key) -> bool) -> Aftermath {
         let keys: Vec<Key> = txn.may_be_locked.iter().filter(|key| wanted(key)).cloned().collect();
         if keys.is_empty() {
@@ -337,19 +340,19 @@ impl Inner {
     }
 }
 
-/// The error of a transaction that may have committed.
+/// Converts `error` to `TXN_OUTCOME_UNKNOWN`, for a transaction that may have committed.
 pub(crate) fn unknown(error: ServiceError) -> ServiceError {
     let detail = format!("the transaction may have committed; last error: {}", error.detail);
     ServiceError { code: Code::TxnOutcomeUnknown, detail, retry_after_ms: None, ..error }
 }
 
-/// The end of a transaction that its prewrites have committed.
+/// Builds the result of a transaction that was committed by its prewrites alone.
 fn committed_alone(plan: &Plan, start_ts: Timestamp, commit_ts: Timestamp) -> Ended {
     let then = Aftermath::Commit { keys: plan.locked_keys(), start_ts, commit_ts };
     Ended { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), then }
 }
 
-/// Did a prewrite wait for others' locks, so that a copy of it may find them gone?
+/// Returns whether a prewrite gave up waiting for locks, which a late duplicate might find gone.
 fn has_waited_in_vain(txn: &Transaction, error: &ServiceError) -> bool {
     txn.lock_wait_ms() > 0 && matches!(error.txn.as_deref(), Some(TxnError::Locked(_)))
 }

@@ -1,11 +1,11 @@
-//! Removes many rows, in transactions of bounded size.
+//! Deletes a range in transactions of bounded size.
 use crate::kv_service::api::Inner;
 use crate::kv_service::{CallOptions, ScanOptions, ServiceError, WriteOutcome};
 use std::sync::Arc;
 use troupe_types::KeyRange;
 use troupe_types::txn::session::{OneShot, TxnOp};
 
-/// Rows of one transaction.
+/// Maximum number of rows per transaction.
 const ROWS: u32 = 1024;
 const BYTES: u64 = 1 << 20;
 
@@ -32,7 +32,7 @@ impl Inner {
         outcome
     }
 
-    /// Removes the first rows of `range` in one transaction: how many, and what is left of the range.
+    /// Deletes the first page of `range` in one transaction. Returns the row count and remaining range.
     async fn delete_page(
         self: &Arc<Self>,
         range: KeyRange,
@@ -43,7 +43,7 @@ impl Inner {
         let deleted = page.rows.len() as u64;
         if deleted > 0 {
             let then = page.rows.into_iter().map(|row| TxnOp::Delete { key: row.key }).collect();
-            // A page is small, and a deletion should not stop half way.
+            // Bypass the request's memory limit: a page is small, and deletion should not stop halfway.
             let o = &CallOptions { memory: self.memory.own_share(), ..o.clone() };
             self.run_once(OneShot { then, ..OneShot::default() }, o).await?;
         }

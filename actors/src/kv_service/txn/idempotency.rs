@@ -1,19 +1,18 @@
-//! Transactions that commit once only, however often they are sent.
+//! Transactions that commit at most once, however often they are sent.
 //!
-//! A transaction with an idempotency key also stores a record under a key made of it, as its primary,
-//! and only if there is none. Two outcomes for one idempotency key are impossible: both transactions
-//! would write that record. The one that began later either sees the record of the other, or meets its
-//! lock, or is refused at its prewrite since somebody committed there after it began. And since the
-//! record is part of the transaction, it is there exactly if the transaction committed: a client that
-//! asks again hears what was stored then, even if the first answer was lost, and the node that gave it
-//! with it.
+//! A transaction with an idempotency key also inserts a record under that key, as its primary. One
+//! idempotency key cannot have two outcomes, because both transactions would write the record. The
+//! later transaction sees the earlier one's record, runs into its lock, or fails its prewrite with a
+//! write conflict. The record is part of the transaction, so it exists if and only if the
+//! transaction committed. A client that retries gets the stored response, even if the original
+//! response and the node that sent it were both lost.
 //!
-//! The record holds the whole answer, since rows that were taken are nowhere else any more. A long one is cut into
-//! parts, which are further rows of the same transaction.
+//! The record holds the entire response, because taken rows no longer exist anywhere else. A large
+//! response is split across additional rows in the same transaction.
 //!
-//! A refusal that cannot pass by itself ([`is_final`]) is stored like an outcome before anybody hears it.
-//! An earlier sending of the same request may still run: it finds the record and stops. Without the record
-//! it could commit after the client was told that nothing was done.
+//! A permanent rejection ([`is_final`]) is recorded like any other outcome before it is returned. An
+//! earlier attempt may still be running, and stops when it finds the record. Otherwise it could
+//! commit after the client was told that the request had no effect.
 use super::core::buffer::Written;
 use super::core::fate::removal;
 use super::resolve::growing;
@@ -32,29 +31,29 @@ use troupe_types::{Code, Key, ReadCommand, ReadReply, Timestamp, UnixMillis, cod
 
 /// How long a record is kept.
 pub(crate) const RECORD_MS: u64 = 24 * 60 * 60 * 1000;
-/// Maximum size of each part of an answer.
+/// Maximum size of each part of a stored response.
 const PART_BYTES: usize = 1 << 20;
-/// No more rows are taken once a record has so many bytes of them.
+/// A recorded request stops taking rows once they reach this size.
 pub(super) const RECORD_TAKE_BYTES: u64 = 3 << 20;
-/// Maximum size of what steps of a recorded request merely read. All of it is kept as long as the record.
+/// Maximum size of a recorded request's plain reads, which are stored for as long as the record.
 const RECORD_READ_BYTES: u64 = 256 << 10;
 
-/// How a request ended: whether its conditions held and what its steps returned, or why it was refused
-/// for good.
+/// A request's outcome: whether its conditions held and what its steps returned, or why it was
+/// permanently rejected.
 pub(crate) type Settled = Result<(bool, Vec<TxnOpResult>), SessionError>;
 
-/// What is stored of a transaction.
+/// The stored outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     fingerprint: u64,
-    /// Further rows that hold the rest of `settled`.
+    /// Number of additional rows that hold the rest of `settled`.
     more: u32,
-    /// The first part of a [`Settled`], encoded.
+    /// The first part of an encoded [`Settled`].
     settled: Bytes,
 }
 
-/// Is a request refused for good, because of what is stored? All other errors may pass: with those the
-/// client sends the request again under the same key.
+/// Returns whether `code` is a permanent rejection caused by the stored data. Other errors may be
+/// transient, and the client retries them with the same key.
 pub(crate) fn is_final(code: Code) -> bool {
     matches!(
         code,
@@ -66,12 +65,12 @@ pub(crate) fn is_final(code: Code) -> bool {
     )
 }
 
-/// Where the record of an idempotency key lies.
+/// Returns the key of the record for an idempotency key.
 pub(crate) fn record_key(idempotency: &Idempotency) -> Key {
     txn_key(COORDINATOR_KEYSPACE, format!("idempotency/{}", idempotency.key).as_bytes())
 }
 
-/// Where further parts of the record lie, from 0.
+/// Returns the key of an additional part of the record. Parts are numbered from 0.
 fn part_key(idempotency: &Idempotency, number: u32) -> Key {
     txn_key(
         COORDINATOR_KEYSPACE,
@@ -80,7 +79,7 @@ fn part_key(idempotency: &Idempotency, number: u32) -> Key {
 }
 
 impl Inner {
-    /// How the request ended that was sent under the key before, and when that was stored.
+    /// Returns the outcome and commit timestamp of an earlier request with the same key, if any.
     ///
     /// # Errors
     /// `IDEMPOTENCY_MISMATCH`, `IDEMPOTENT_IN_PROGRESS`.
@@ -111,8 +110,8 @@ impl Inner {
         Ok(Some((settled, row.commit_ts)))
     }
 
-    /// The record, or who is just about to store it. Nobody is pushed: a lock that is passed by would
-    /// be taken for no record at all.
+    /// Reads the record, or fails if a live transaction is about to write it. Never pushes that
+    /// transaction: bypassing its lock would make the record appear absent.
     async fn record_row(
         self: &Arc<Self>,
         key: &Key,
@@ -151,18 +150,18 @@ impl Inner {
     }
 }
 
-/// The refusal of a request that was sent before and still runs: it holds the lock that `error` tells of.
+/// Converts a lock error caused by an earlier attempt of the request to `IDEMPOTENT_IN_PROGRESS`.
 pub(super) fn still_running(error: ServiceError) -> ServiceError {
     let detail = "a request with the same Idempotency-Key is still running".to_owned();
     ServiceError { code: Code::IdempotentInProgress, detail, ..error }
 }
 
-/// May the answer of a request that can change something be kept?
+/// Checks that the response to a request that may write is small enough to store.
 ///
 /// # Errors
 /// `TOO_LARGE` if its steps have read too much.
 pub(super) fn check_reads(results: &[TxnOpResult]) -> Result<(), ServiceError> {
-    // What the record takes on disk, not the rows in memory.
+    // Count the size on disk, not in memory.
     let row_bytes = |row: &TxnRow| (row.key.len() + row.value.len()) as u64;
     let read = |result: &TxnOpResult| match result {
         TxnOpResult::Value(Some(row)) => row.value.len() as u64,
@@ -174,13 +173,13 @@ pub(super) fn check_reads(results: &[TxnOpResult]) -> Result<(), ServiceError> {
         return Ok(());
     }
     let detail = format!(
-        "the request reads {bytes} bytes; with an Idempotency-Key a request that may write can read \
-         {RECORD_READ_BYTES}, since its answer is kept for 24 hours: read large rows in a request of their own"
+        "the request reads {bytes} bytes; a write request with an Idempotency-Key may read at most \
+         {RECORD_READ_BYTES} because its response is kept for 24 hours; read large rows in a separate request"
     );
     Err(Inner::error(Code::TooLarge, detail))
 }
 
-/// Has `txn` store how the request ended under the idempotency key.
+/// Adds the record of the request's outcome to the writes of `txn`.
 pub(crate) fn store_record(txn: &mut Transaction, idempotency: &Idempotency, settled: &Settled) {
     let settled = Bytes::from(codec::encode(settled));
     let (first, rest) = settled.split_at(settled.len().min(PART_BYTES));
@@ -200,16 +199,16 @@ fn record_end(txn: &Transaction) -> UnixMillis {
     UnixMillis(txn.start_ts.physical_ms() + RECORD_MS)
 }
 
-/// Has `txn` store a record of the coordinator, if there is none.
+/// Adds a coordinator record to the writes of `txn`. The record must not already exist.
 pub(crate) fn put_record(txn: &mut Transaction, key: Key, value: Bytes) {
     let expires_at = Some(record_end(txn));
     if txn.locked.contains_key(&key) {
         txn.buffer.write(key.clone(), Written::Value { value, expires_at });
     } else {
         let inserted = txn.buffer.insert(key.clone(), value, expires_at);
-        assert!(inserted.is_ok(), "no step of a client writes into the coordinator's keyspace");
+        assert!(inserted.is_ok(), "client steps never write to the coordinator's keyspace");
     }
-    // Whoever comes to a lock of the transaction asks where the record is; and it is the record
-    // that must not be there twice.
+    // Make the record the primary: it is the key that must not be written twice, and every lock of
+    // the transaction then points to it.
     txn.primary.get_or_insert(key);
 }

@@ -1,5 +1,5 @@
-//! The keys of leases: deleted when the lease is over, and swept while it is alive. The rules behind that, and their
-//! reasons: `leases`.
+//! Deletes the keys of ended leases and sweeps stale bindings of live ones. See `leases` for the
+//! rules and their rationale.
 use super::aftermath::Aftermath;
 use super::commit::Ended;
 use super::core::buffer::Written;
@@ -18,32 +18,32 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Key, KeyRange, Moment, RegionId, Timestamp};
 
-/// Time to read a page of bindings, and for a transaction in one Region.
+/// Timeout for reading a page of bindings, and for a transaction in one Region.
 const REGION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Transactions at the same time for keys of one lease in one Region.
+/// Maximum number of concurrent transactions per lease and Region.
 const PARTS_AT_ONCE: usize = 16;
 
-/// How long a transaction waits for the lock on a key, as the first in the queue.
+/// How long a deletion waits for a key's lock, at the front of the queue.
 const LOCK_WAIT_MS: u64 = 2_000;
-/// Time for that and the deletion.
+/// Timeout for the lock wait and the deletion together.
 const DELETE_TIMEOUT: Duration = Duration::from_millis(2 * LOCK_WAIT_MS);
-/// Keys whose locks one node waits for at the same time. Half of them may be waited for again and again.
+/// Maximum number of locked keys that a node waits for concurrently. Half may be repeated waits.
 const MOST_WAITS: usize = 256;
 
 /// A key, and the version that it had when it was bound.
 type Binding = (Key, Timestamp);
 type Bindings = Vec<Binding>;
 
-/// What is to be done with the bindings of a lease.
+/// What to do with the bindings of a lease.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Job {
-    /// The lease is over: delete its keys.
+    /// The lease has ended: delete its keys.
     Delete {
         id: Timestamp,
-        /// Wait until locked keys are deleted too. Otherwise that is done in the background.
+        /// Wait for locked keys to be deleted too, instead of deleting them in the background.
         waits: bool,
     },
-    /// The lease is alive: remove bindings of keys that were deleted, or written without it.
+    /// The lease is alive: remove the bindings of keys that were deleted or rewritten without it.
     Sweep(Timestamp),
 }
 
@@ -55,7 +55,7 @@ impl Job {
     }
 }
 
-/// Regions that failed. They are asked no more in the same round.
+/// Regions that have failed and are skipped for the rest of the round.
 #[derive(Default)]
 pub(super) struct FailedRegions(Mutex<BTreeSet<RegionId>>);
 
@@ -70,14 +70,14 @@ impl FailedRegions {
 }
 
 impl Inner {
-    /// The same options with at most this much time.
+    /// Returns a copy of `o` whose deadline is at most `timeout` away.
     pub(super) fn within(&self, timeout: Duration, o: &CallOptions) -> CallOptions {
         let deadline = self.parts.env.now().after(timeout).min(o.deadline);
         CallOptions { deadline, ..o.clone() }
     }
 
-    /// Does `job` from the binding `from` on, and begins nothing new after `until`. Also returns where it stopped, if
-    /// that was before the end.
+    /// Runs `job` starting at the binding `from`, and starts no new work after `until`. If it stops
+    /// early, also returns the key to resume from.
     pub(super) async fn tend_bindings(
         self: &Arc<Self>,
         job: Job,
@@ -100,8 +100,8 @@ impl Inner {
         (done, left.map(|range| range.start))
     }
 
-    /// The same for the first page of `range`. Returns what is left of it. The keys of each Region are deleted by
-    /// themselves, so that one that is out of service does not keep the others.
+    /// Runs `job` on the first page of `range` and returns the remaining range. Each Region is handled
+    /// separately, so that an unavailable Region does not hold up the others.
     async fn tend_page(
         self: &Arc<Self>,
         job: Job,
@@ -153,8 +153,8 @@ impl Inner {
         done
     }
 
-    /// Deletes bound keys of one Region, all together if none is locked. Counts them in `done`, and returns whether
-    /// none is left.
+    /// Deletes the bound keys in one Region, in a single transaction if none is locked. Counts them
+    /// in `done` and returns whether all are gone.
     async fn delete_bindings(
         self: &Arc<Self>,
         id: Timestamp,
@@ -173,7 +173,7 @@ impl Inner {
                 match deleted {
                     Ok(deleted) => done.deleted += deleted,
                     Err(error) if error.code != Code::LockWaitTimeout => refused = Some(error),
-                    // A key that is locked must not keep the others.
+                    // Bisect, so that a locked key does not hold up the others.
                     Err(_) if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2))),
                     Err(_) => locked.extend_from_slice(part),
                 }
@@ -186,7 +186,7 @@ impl Inner {
         if waits && self.delete_locked(id, &locked, until, done).await {
             return Ok(is_done);
         }
-        // What is still locked is waited for in the background.
+        // Wait in the background for keys that are still locked.
         for bound in &locked {
             if self.claim_wait(&binding(id, &bound.0), MOST_WAITS) {
                 self.delete_when_free(id, bound.clone());
@@ -195,12 +195,13 @@ impl Inner {
         Ok(is_done && locked.is_empty())
     }
 
-    /// Claims the wait for a key's lock. `false` if this node already waits for it, or for `most` others.
+    /// Registers a wait for a key's lock. Returns `false` if this node is already waiting for that
+    /// key, or for `most` other keys.
     fn claim_wait(&self, row: &Key, most: usize) -> bool {
         self.txn.awaited_keys.begin(row, (most, DELETE_TIMEOUT), self.parts.env.now())
     }
 
-    /// Deletes bound keys that others have locked, some at a time.
+    /// Deletes bound keys that are locked by other transactions, a few at a time.
     async fn delete_locked(
         self: &Arc<Self>,
         id: Timestamp,
@@ -224,7 +225,7 @@ impl Inner {
         is_done
     }
 
-    /// Deletes these bindings, and those of their keys that are still bound, in one transaction. Waits for no lock.
+    /// Deletes `bindings` and the keys still bound by them in one transaction. Never waits for locks.
     async fn delete_if_bound(
         self: &Arc<Self>,
         id: Timestamp,
@@ -240,15 +241,15 @@ impl Inner {
             let then = keys.chain(rows).map(|key| TxnOp::Delete { key }).collect();
             let conditions = bound.iter().map(has_version).collect();
             let request = OneShot { conditions, then, settings, ..OneShot::default() };
-            // Otherwise somebody has written one of the keys meanwhile.
+            // If the conditions fail, one of the keys was written concurrently. Retry.
             if self.run_once(request, o).await?.succeeded {
                 return Ok(bound.len() as u64);
             }
         }
     }
 
-    /// Deletes a bound key in the background as soon as others release its lock, however long that takes, unless too many
-    /// keys are waited for.
+    /// Deletes a bound key in the background as soon as its lock is released. Waits indefinitely
+    /// unless too many other keys are being waited for.
     fn delete_when_free(self: &Arc<Self>, id: Timestamp, bound: Binding) {
         let (inner, row) = (self.clone(), binding(id, &bound.0));
         self.spawn(async move {
@@ -263,8 +264,8 @@ impl Inner {
         });
     }
 
-    /// Deletes a bound key that others have locked, if they release it soon, and before `until`. That goes on if nobody
-    /// waits for the answer, which is whether the key was still bound.
+    /// Deletes a locked key if its lock is released soon, and before `until`. The receiver yields
+    /// whether the key was still bound; dropping it does not cancel the deletion.
     fn delete_in_turn(
         self: &Arc<Self>,
         id: Timestamp,
@@ -291,7 +292,7 @@ impl Inner {
         let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
         let mut txn = Transaction::new(settings, self.timestamp(o).await?, began);
         let (key, row) = (&bound.0, binding(id, &bound.0));
-        // With this primary it is the first in the queue: see `TxnCommand::ends_lease`.
+        // This primary puts the transaction at the front of the queue: see `TxnCommand::ends_lease`.
         txn.primary = Some(row.clone());
         let keys = vec![key.clone(), row.clone()];
         let is_bound = async {
@@ -318,7 +319,7 @@ impl Inner {
         outcome.map(|_| is_bound)
     }
 
-    /// Removes those of the bindings whose key is no longer bound. Returns whether that is done.
+    /// Removes the bindings whose keys are no longer bound. Returns whether it succeeded.
     async fn remove_stale(
         self: &Arc<Self>,
         id: Timestamp,
@@ -332,7 +333,7 @@ impl Inner {
         if rows.is_empty() {
             return Ok(true);
         }
-        // If one of the keys was bound again meanwhile, the next sweep removes the others.
+        // If a key is rebound concurrently, the other bindings are left to the next sweep.
         let conditions = rows.iter().map(has_version).collect();
         let then = rows.into_iter().map(|(key, _)| TxnOp::Delete { key }).collect();
         self.change(conditions, then, o).await.map(|outcome| outcome.succeeded)

@@ -1,4 +1,4 @@
-//! The rounds in which the expirer works off the lists of leases. The rules behind them, and their reasons: `leases`.
+//! The expirer's rounds over the lease lists. See `leases` for the rules and their rationale.
 use super::lease_end::{FailedRegions, Job, has_version};
 use super::leases::{DIGITS, LEASES, lease_key, number_at, page_of, rows_of, ttl_of};
 use crate::kv_service::api::Inner;
@@ -13,41 +13,41 @@ use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::TxnOp;
 use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, codec};
 
-/// Rows of one page.
+/// Rows per page.
 const ROWS: u32 = 256;
-/// Leases worked on at the same time. Each may hold a page of keys in memory.
+/// Maximum number of leases processed concurrently. Each may hold a page of keys in memory.
 const LEASES_AT_ONCE: usize = 32;
-/// Time from the one that a row names in which its writer must have written it.
+/// A list row must be written within this long of its due time.
 pub(super) const LISTED_WITHIN: Duration = Duration::from_secs(60);
-/// Rows that name a time before `t` are committed at most this long after the oracle has given `t`; twice
-/// [`LISTED_WITHIN`]. Counted by the clock of the node, since the oracle's jumps.
+/// Rows due before `t` are committed at most this long after the oracle issued `t`. Twice
+/// [`LISTED_WITHIN`], measured on the node's clock because the oracle's clock can jump.
 const LATEST: Duration = Duration::from_secs(120);
 /// Most rows are committed within this time.
 const USUAL_MS: u64 = 5_000;
-/// Time between two passes that look for late rows.
+/// Interval between scans for late rows.
 const PASS_EVERY_MS: u64 = 60_000;
-/// If leases were not looked at for longer, they could perhaps not be kept alive either.
+/// A longer gap between checks counts as an outage, during which keepalives may have failed too.
 const BREAK_MS: u64 = 3_000;
-/// While there are shorter leases, each look writes too. Longer ones outlive a break of half a minute anyway.
+/// While shorter leases exist, every check also writes. Longer leases survive a 30 s outage anyway.
 const SHORT_MS: u64 = 60_000;
-/// Longest time that a lease gets after a break.
+/// Maximum grace period for a lease after an outage.
 const MAX_GRACE_MS: u64 = 600_000;
-/// Time between two sweeps of a lease.
+/// Interval between sweeps of a lease.
 const SWEEP_EVERY_MS: u64 = 600_000;
-/// Time for the keys of one lease in a round; what it has begun may take a little longer.
+/// Time budget for one lease's keys in a round. Work in progress may overrun it slightly.
 const LEASE_TIME: Duration = Duration::from_secs(1);
-/// First pause after a deletion that failed. It doubles each time.
+/// Initial backoff after a failed deletion. Doubles with each failure.
 const FIRST_PAUSE_MS: u64 = 250;
 const MAX_PAUSE_MS: u64 = 300_000;
 
 /// A list of leases, sorted by time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseList {
-    /// Leases that may be over.
+    /// Leases that may have expired.
     Due,
-    /// Leases that are over, and whose keys are to be deleted.
+    /// Ended leases whose keys must be deleted.
     Ended,
-    /// The same for keys that could not be deleted at first; and sweeps of leases that are alive.
+    /// Retries of failed deletions, and sweeps of live leases.
     Later,
 }
 
@@ -63,7 +63,7 @@ impl LeaseList {
         }
     }
 
-    /// Rows whose time is at `from_ms` or later, and at `to_ms` at the latest.
+    /// Returns the range of rows due from `from_ms` to `to_ms`, inclusive.
     fn rows(self, from_ms: u64, to_ms: u64) -> KeyRange {
         let start = |at_ms: u64| rows_of(&format!("{}{at_ms:0DIGITS$}/", self.name())).start;
         KeyRange::new(start(from_ms), start(to_ms + 1))
@@ -77,7 +77,7 @@ impl LeaseList {
         number_at(key, self.name().len() + DIGITS + 1).map(Timestamp)
     }
 
-    /// Has a lease looked at then. `notes` are the expirer's own.
+    /// Returns the write that schedules lease `id` for `at_ms`. `notes` is the expirer's private state.
     pub(super) fn put(self, at_ms: u64, id: Timestamp, notes: Bytes) -> TxnOp {
         let start = self.rows(at_ms, at_ms).start;
         let key = [&start[..], format!("{:0DIGITS$}", id.get()).as_bytes()].concat().into();
@@ -85,38 +85,38 @@ impl LeaseList {
     }
 }
 
-/// How far an expirer has worked off a list. Times in milliseconds are those of the oracle.
+/// An expirer's progress through a list. Times in milliseconds use the oracle's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseRounds {
     list: LeaseList,
-    /// What was due before is done, except rows that were committed late.
+    /// Rows due before this time have been processed, except any that were committed late.
     done_ms: u64,
-    /// What was due before is done.
+    /// All rows due before this time have been processed.
     all_done_ms: u64,
-    /// The pass that looks for late rows, until it is through.
+    /// The scan for late rows, if one is in progress.
     pass: Option<LatePass>,
-    /// When the next one begins.
+    /// When the next scan for late rows starts.
     next_pass_ms: u64,
-    /// A time that the oracle has given, and when.
+    /// A local time and the oracle's time at that moment.
     given: Option<(Moment, u64)>,
-    /// When leases were last looked at; 0 after a failure.
+    /// When leases were last checked; 0 after a failure.
     looked_ms: u64,
-    /// Since when they have been looked at without a break.
+    /// When the last outage ended.
     since_ms: u64,
-    /// When the list last had rows. Short leases are due again and again.
+    /// When the list last had due rows. Short leases come due frequently.
     had_rows_ms: u64,
 }
 
-/// Works off all that is not surely done, in one round or several.
+/// A scan, over one or more rounds, of all rows not known to have been processed.
 #[derive(Clone, Copy, Debug)]
 struct LatePass {
     reached_ms: u64,
-    /// All rows that name an earlier time were committed before the pass began.
+    /// All rows due before this time were committed before the scan began.
     settled_ms: u64,
 }
 
 impl LeaseRounds {
-    /// Nothing is done yet.
+    /// Starts at the beginning of `list`.
     #[must_use]
     pub const fn new(list: LeaseList) -> Self {
         Self {
@@ -132,7 +132,7 @@ impl LeaseRounds {
         }
     }
 
-    /// A round begins at `began_ms`, which is `now` by the clock of the node. Returns the time from which on it looks.
+    /// Starts a round at oracle time `began_ms` and local time `now`. Returns the time to scan from.
     fn begin(&mut self, now: Moment, began_ms: u64) -> u64 {
         if self.pass.is_none() && began_ms >= self.next_pass_ms {
             let (given_at, given_ms) = *self.given.get_or_insert((now, began_ms));
@@ -147,7 +147,7 @@ impl LeaseRounds {
         self.pass.map_or(self.done_ms, |pass| pass.reached_ms)
     }
 
-    /// The round that began at `began_ms` has done all that was due before `reached_ms`.
+    /// Records that the round started at `began_ms` has processed all rows due before `reached_ms`.
     fn reach(&mut self, reached_ms: u64, began_ms: u64) {
         self.done_ms = self.done_ms.max(reached_ms.min(began_ms.saturating_sub(USUAL_MS)));
         let Some(pass) = &mut self.pass else { return };
@@ -158,7 +158,7 @@ impl LeaseRounds {
         }
     }
 
-    /// Leases were looked at.
+    /// Records a check of the leases, and detects an outage since the previous check.
     fn look_at(&mut self, now_ms: u64) {
         if now_ms > self.looked_ms + BREAK_MS {
             self.since_ms = now_ms;
@@ -166,7 +166,7 @@ impl LeaseRounds {
         self.looked_ms = now_ms;
     }
 
-    /// When a lease ends that is not kept alive any more.
+    /// Returns when a lease expires if it gets no more keepalives.
     fn end_of(&self, record: &TxnRow) -> u64 {
         let ttl_ms = ttl_of(record).unwrap_or_default();
         let after_break_ms = self.since_ms + ttl_ms.min(MAX_GRACE_MS);
@@ -177,15 +177,15 @@ impl LeaseRounds {
 struct Listed {
     id: Timestamp,
     notes: Bytes,
-    /// Its record, if it is alive.
+    /// `None` if the lease has ended.
     record: Option<TxnRow>,
 }
 
 impl KvService {
-    /// Does what is due on a list.
+    /// Processes the due rows of a list.
     ///
     /// # Errors
-    /// [`ServiceError`]. What was done until then is noted in `rounds`.
+    /// Progress made before an error is kept in `rounds`.
     pub async fn tend_leases(&self, rounds: &mut LeaseRounds) -> Result<(), ServiceError> {
         let done = self.0.tend_list(rounds).await;
         if done.is_err() {
@@ -202,7 +202,7 @@ impl Inner {
         let failed = FailedRegions::default();
         let mut left = Some(list.rows(start_ms, began_ms));
         while let Some(range) = left {
-            // One deadline from the time on that new rows name: they may not be written later.
+            // New rows are dated from now and must not be written late, so use a single deadline.
             let deadline = self.parts.env.now().after(LISTED_WITHIN);
             let o = &CallOptions { deadline, ..self.background() };
             let (part, now) = self.first_rows(&range, false, o).await?;
@@ -211,7 +211,7 @@ impl Inner {
                 self.tend_rows(rounds, (&part.rows, now), &failed, o).await?;
                 rounds.had_rows_ms = now.physical_ms();
             } else if list == LeaseList::Due && now.physical_ms() < rounds.had_rows_ms + SHORT_MS {
-                // It waits for as long as a keepalive would, so the next look notices a break.
+                // This write blocks as long as a keepalive would, so the next check detects an outage.
                 self.change(Vec::new(), vec![TxnOp::Delete { key: rows_of(LEASES).start }], o)
                     .await?;
             }
@@ -222,8 +222,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The first rows of `range` as of now, and what is left of it. There may be none, since one look passes only some
-    /// thousand deleted rows.
+    /// Returns the first rows of `range` at the current time. The result may be empty before the end
+    /// of the range, because one scan skips only a few thousand deleted rows.
     pub(super) async fn first_rows(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -244,7 +244,7 @@ impl Inner {
         }
     }
 
-    /// Looks at the leases of `rows`, and replaces these by the rows that follow from that.
+    /// Processes the leases listed in `rows` and replaces the rows with their successors.
     async fn tend_rows(
         self: &Arc<Self>,
         rounds: &LeaseRounds,
@@ -274,7 +274,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Ends a lease that nobody has kept alive. Returns the rows that replace the one that made it due.
+    /// Expires a lease unless it was kept alive. Returns the rows that replace its due row.
     async fn end_if_over(
         self: &Arc<Self>,
         Listed { id, notes, record }: Listed,
@@ -283,7 +283,7 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<Vec<TxnOp>, ServiceError> {
         let ended = vec![LeaseList::Ended.put(now_ms, id, Bytes::new())];
-        // It was revoked, or ended by an expirer that came no further.
+        // The lease was revoked, or expired by an expirer that was then interrupted.
         let Some(record) = record else { return Ok(ended) };
         let end_ms = rounds.end_of(&record);
         if end_ms <= now_ms {
@@ -299,7 +299,7 @@ impl Inner {
         Ok(vec![LeaseList::Due.put(end_ms, id, notes), sweep])
     }
 
-    /// Ends a lease, unless it was kept alive after its record was read.
+    /// Expires a lease, unless it was kept alive after its record was read.
     async fn end(self: &Arc<Self>, record: &TxnRow, o: &CallOptions) -> Result<bool, ServiceError> {
         let unchanged = has_version(&(record.key.clone(), record.commit_ts));
         let delete = TxnOp::Delete { key: record.key.clone() };
@@ -309,8 +309,9 @@ impl Inner {
         }
     }
 
-    /// Deletes the keys of a lease that is over, or sweeps the bindings of one that is alive. Returns the row that has
-    /// the rest done. `notes` are the last pause, whether keys were left, and where the last round has stopped.
+    /// Deletes the keys of an ended lease, or sweeps the bindings of a live one. Returns the row that
+    /// schedules any remaining work. `notes` holds the last backoff, whether any keys were skipped,
+    /// and the key to resume from.
     async fn tend_keys(
         self: &Arc<Self>,
         Listed { id, notes, record }: Listed,
@@ -331,7 +332,7 @@ impl Inner {
             let notes = codec::encode(&(pause_ms, has_left, from)).into();
             return vec![list.put(now_ms, id, notes)];
         }
-        // The next sweep comes anyway.
+        // An incomplete sweep needs no retry, because sweeps are periodic.
         if !has_left || matches!(job, Job::Sweep(_)) {
             return Vec::new();
         }

@@ -1,37 +1,44 @@
 //! Leases: keys that are deleted together.
 //!
-//! | key, in the coordinator's keyspace | means |
+//! | key in the coordinator's keyspace | meaning |
 //! |---|---|
-//! | `lease/id/ID` | the lease is alive. The value is its time to live, which begins anew with each version |
+//! | `lease/id/ID` | the record of a live lease. Holds its TTL, which restarts with each version |
 //! | `leased/ID/KEY` | a write has bound the key to the lease |
-//! | `lease/due/TIME/ID` | see then whether the lease is over |
-//! | `lease/ended/TIME/ID` | the lease is over: delete its keys |
-//! | `lease/later/TIME/ID` | the same, after a failure; or the lease is alive: sweep its bindings |
+//! | `lease/due/TIME/ID` | check at `TIME` whether the lease has expired |
+//! | `lease/ended/TIME/ID` | the lease has ended: delete its keys |
+//! | `lease/later/TIME/ID` | retry a failed deletion, or sweep the bindings of a live lease |
 //!
-//! The last three are lists. The expirer beside PD's leader (`crate::lease_expirer`) works them off in rounds:
-//! `lease_lists` decides about leases, `lease_end` deletes keys. The rules, each with its reason:
+//! The last three are lists, which the expirer on the PD leader's node (`crate::lease_expirer`)
+//! processes in rounds: `lease_lists` expires leases and `lease_end` deletes keys. The rules are:
 //!
-//! * **A lease is alive as long as it has a record**, the first row. To end a lease is to delete its record. The
-//!   expirer does so only if the record is still as it was read, since a keepalive may have come meanwhile.
-//! * **A write binds its key only if the lease is alive at the commit timestamp.** The keys are deleted after the end,
-//!   by a later snapshot: it sees the binding, or meets its lock and waits. So no key is left behind.
-//! * **A key is bound as long as it has the version of its binding**, since one commit wrote both. So other writes need
-//!   not know of leases, and no other key is deleted: each deletion has that version as its condition.
-//! * **A lease is on a list from its grant until its keys are gone.** One transaction replaces a row by those that
-//!   follow from it. So an expirer that dies leaves a row to go on from, and doing something twice does no harm.
-//! * **A row names a time that is not before the oracle's, and is written within a minute**, or not at all. So a round
-//!   begins a few seconds before the end of the last one. Once a minute a pass looks for late rows, from a time that the
-//!   oracle had given at least two minutes ago. The node's clock counts these minutes, since the oracle's may jump. Not
-//!   every round goes back so far: it would pass all deleted rows.
-//! * **After a break each lease has its time to live again, but 10 minutes at most.** While PD or the Region of the
-//!   leases is out of service, no lease can be kept alive, and rounds fail. So a failed round counts as a break. So do
-//!   3 s without a look, because the clock jumped or the expirer is new. A leader without a majority takes no keepalive,
-//!   but serves reads for some seconds: so each look also writes, while there are short leases. Without the limit, long
-//!   leases of dead holders would never end if breaks came more often.
-//! * **No lease holds up another.** Each has about a second in a round, and a Region that fails is asked no more in it.
-//! * **A locked key is deleted as soon as its lock is free.** Candidates for the place of a dead leader may lock its key
-//!   all the time. So a transaction waits for the lock beside the rounds, and is the first in the queue. It stays there
-//!   unless very many keys are waited for; then the key is tried again after growing pauses.
+//! * **A lease is alive as long as its record exists.** Deleting the record ends the lease. The
+//!   expirer deletes it only if it is unchanged, since a keepalive may have arrived after the read.
+//! * **A write binds its key only if the lease is alive at the commit timestamp.** Keys are deleted
+//!   using a snapshot taken after the lease ended, which either sees the binding or waits for its
+//!   lock. No key is left behind.
+//! * **A key is bound as long as it has the same version as its binding**, since one commit wrote
+//!   both. Other writes can therefore ignore leases. Each deletion is conditional on that version,
+//!   so unbound keys are never deleted.
+//! * **A lease stays on a list from its grant until its keys are gone.** A row is replaced by its
+//!   successors in one transaction, so a crashed expirer always leaves a row to resume from, and
+//!   repeating a step is harmless.
+//! * **A row is never dated before the oracle's time, and is written within a minute** or not at
+//!   all. Each round overlaps the previous one by a few seconds. Once a minute, a scan for late rows
+//!   goes back to a time that the oracle issued at least two minutes ago, measured on the node's
+//!   clock because the oracle's may jump. Ordinary rounds do not go back that far, to avoid
+//!   rescanning deleted rows.
+//! * **After an outage, every lease gets its full TTL again, up to 10 minutes.** While PD or the
+//!   leases' Region is unavailable, keepalives and rounds both fail, so a failed round counts as an
+//!   outage. So does a 3 s gap between checks, caused by a clock jump or a new expirer. A leader
+//!   without a quorum accepts no keepalives but serves reads for a few seconds, so every check also
+//!   writes while short leases exist. Without the cap, frequent outages would keep the long leases
+//!   of dead holders alive forever.
+//! * **No lease holds up another.** Each gets about a second per round, and a Region that fails is
+//!   skipped for the rest of the round.
+//! * **A locked key is deleted as soon as its lock is released.** Candidates competing to replace a
+//!   dead leader may keep its key locked constantly. A background transaction therefore waits at the
+//!   front of the lock queue. If too many keys are being waited for, the key is instead retried with
+//!   backoff.
 use super::core::buffer::Written;
 use super::lease_end::{FailedRegions, Job};
 use super::lease_lists::{LISTED_WITHIN, LeaseList};
@@ -48,28 +55,27 @@ use troupe_types::txn::session::{Condition, OneShot, OneShotOutcome, TxnCompare,
 use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, codec};
 
 pub(super) const LEASES: &str = "lease/id/";
-/// Digits of a timestamp or time in keys, so that they sort as numbers.
+/// Width of timestamps and times in keys, zero-padded so that they sort numerically.
 pub(super) const DIGITS: usize = 20;
-/// How long a revocation has for the keys before the expirer deletes them too.
+/// How long a revocation has to delete the keys before the expirer steps in.
 const REVOKE_MS: u64 = 10_000;
 
-/// A lease that is alive.
+/// A live lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// When it was granted.
+    /// The timestamp at which the lease was granted.
     pub id: Timestamp,
-    /// What each sign of life gives it, in milliseconds.
+    /// The time to live that each keepalive restores.
     pub ttl_ms: u64,
-    /// What it has left, in milliseconds.
+    /// The remaining time to live.
     pub left_ms: u64,
 }
 
-/// What became of the keys of a lease that is over.
+/// The result of deleting an ended lease's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revoked {
-    /// Keys deleted.
     pub deleted: u64,
-    /// All of them are gone. Otherwise the expirer goes on.
+    /// Whether all keys are gone. If not, the expirer deletes the rest.
     pub is_done: bool,
 }
 
@@ -90,13 +96,13 @@ pub(super) fn binding(id: Timestamp, key: &Key) -> Key {
     [&bindings_of(id).start[..], &key[..]].concat().into()
 }
 
-/// The row that binds the key of `op` to its lease.
+/// Returns the key of the row that binds the key of `op` to its lease.
 pub(super) fn binding_of(op: &TxnOp) -> Option<Key> {
     let TxnOp::Leased { lease, .. } = op else { return None };
     Some(binding(*lease, op.written_key()?))
 }
 
-/// The number that stands in `key` behind so many bytes of its name.
+/// Parses the number that starts `behind` bytes after the keyspace prefix of `key`.
 pub(super) fn number_at(key: &Key, behind: usize) -> Option<u64> {
     let digits = key.get(PREFIX_LEN + behind..)?.get(..DIGITS)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
@@ -107,14 +113,17 @@ fn is_alive(key: Key) -> TxnCompare {
 }
 
 fn ended(id: Timestamp) -> ServiceError {
-    Inner::error(Code::LeaseNotFound, format!("lease {id} has ended, or never existed"))
+    Inner::error(
+        Code::LeaseNotFound,
+        format!("lease {id} has expired, was revoked or never existed"),
+    )
 }
 
 impl Transaction {
-    /// Binds the key that `op` has written to its lease, if it has one; else to none.
+    /// Binds the key written by `op` to its lease, or unbinds the key if `op` has no lease.
     pub(super) fn bind(&mut self, op: &TxnOp) {
         let Some(key) = op.written_key() else { return };
-        // Locks that the step had no use for are released by the commit too.
+        // Guard the locked keys, so that the commit also releases locks that the step did not use.
         let locked = [Some(key.clone()), binding_of(op)].into_iter().flatten();
         locked.filter(|row| self.locked.contains_key(row)).for_each(|row| self.buffer.guard(row));
         let has_value = matches!(self.buffer.written(key), Some(Written::Value { .. }));
@@ -135,35 +144,35 @@ impl Transaction {
         }
     }
 
-    /// Does it bind keys to leases?
+    /// Returns whether the transaction binds any key to a lease.
     pub(super) fn binds_keys(&self) -> bool {
         self.buffer.leases().next().is_some()
     }
 }
 
 impl KvService {
-    /// A new lease, which ends `ttl_ms` after its last sign of life.
+    /// Grants a lease that expires after `ttl_ms` without a keepalive.
     ///
     /// # Errors
-    /// [`ServiceError`]. If it was granted all the same, it ends by itself.
+    /// The lease may have been granted despite an error, in which case it simply expires.
     pub async fn grant_lease(&self, ttl_ms: u64, o: &CallOptions) -> Result<Lease, ServiceError> {
         let o = &self.0.traced("grant_lease", o);
         self.0.grant(ttl_ms, o).await
     }
 
-    /// Gives a lease its whole time to live again.
+    /// Renews a lease for its full time to live.
     ///
     /// # Errors
-    /// [`ServiceError`]; `LEASE_NOT_FOUND` if it is over.
+    /// `LEASE_NOT_FOUND` if the lease has expired or been revoked.
     pub async fn keep_lease(&self, id: Timestamp, o: &CallOptions) -> Result<Lease, ServiceError> {
         let o = &self.0.traced("keep_lease", o);
         self.0.keep(id, o).await
     }
 
-    /// Ends a lease at once and deletes its keys.
+    /// Ends a lease immediately and deletes its keys.
     ///
     /// # Errors
-    /// As [`KvService::keep_lease`].
+    /// See [`KvService::keep_lease`].
     pub async fn revoke_lease(
         &self,
         id: Timestamp,
@@ -173,18 +182,15 @@ impl KvService {
         self.0.revoke(id, o).await
     }
 
-    /// How a lease stands.
+    /// Returns the current state of a lease.
     ///
     /// # Errors
-    /// As [`KvService::keep_lease`].
+    /// See [`KvService::keep_lease`].
     pub async fn lease(&self, id: Timestamp, o: &CallOptions) -> Result<Lease, ServiceError> {
         self.0.find_lease(id, o).await
     }
 
-    /// Leases that are alive, at most `limit`, and what is left to list. `None` begins the list.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Returns up to `limit` live leases and the range left to list. Pass `None` for the first page.
     pub async fn leases(
         &self,
         range: Option<KeyRange>,
@@ -199,11 +205,11 @@ impl KvService {
         Ok((leases?, page.rest))
     }
 
-    /// Keys that are bound to a lease, of at most `limit` bindings, and what is left to list. `None` begins the
-    /// list.
+    /// Scans up to `limit` bindings of a lease. Returns the keys that are still bound and the range
+    /// left to list. Pass `None` for the first page.
     ///
     /// # Errors
-    /// As [`KvService::keep_lease`].
+    /// See [`KvService::keep_lease`].
     pub async fn lease_keys(
         &self,
         id: Timestamp,
@@ -224,19 +230,19 @@ pub(super) fn page_of(limit: u32) -> ScanOptions {
 }
 
 fn lease_of(row: &TxnRow, now: Timestamp) -> Result<Lease, ServiceError> {
-    let corrupt = || Inner::error(Code::Corruption, "the record of a lease does not decode");
+    let corrupt = || Inner::error(Code::Corruption, "cannot decode the lease record");
     let id = number_at(&row.key, LEASES.len()).map(Timestamp).ok_or_else(corrupt)?;
     let ttl_ms = ttl_of(row).ok_or_else(corrupt)?;
     let end_ms = row.commit_ts.physical_ms().saturating_add(ttl_ms);
     Ok(Lease { id, ttl_ms, left_ms: end_ms.saturating_sub(now.physical_ms()) })
 }
 
-/// The time to live in the record of a lease, in milliseconds.
+/// Decodes the time to live, in milliseconds, from a lease record.
 pub(super) fn ttl_of(row: &TxnRow) -> Option<u64> {
     codec::decode(&row.value).ok()
 }
 
-/// Bound keys, and the version that each had when it was bound.
+/// Decodes binding rows into keys and the versions at which they were bound.
 pub(super) fn split_bindings(id: Timestamp, rows: &[TxnRow]) -> Vec<(Key, Timestamp)> {
     let prefix = bindings_of(id).start.len();
     rows.iter().map(|row| (row.key.slice(prefix..), row.commit_ts)).collect()
@@ -265,11 +271,11 @@ impl Inner {
     async fn grant(self: &Arc<Self>, ttl_ms: u64, o: &CallOptions) -> Result<Lease, ServiceError> {
         let (asked, o) = (self.parts.env.now(), &self.within(LISTED_WITHIN, o));
         let id = self.timestamp(o).await?;
-        // An insert, unlike the puts that follow, is refused while the disk is short of space.
+        // Unlike the puts of later keepalives, an insert is rejected when disk space is low.
         let value = codec::encode(&ttl_ms).into();
         let record = TxnOp::Insert { key: lease_key(id), value, ttl_ms: None };
         let after = |ms| id.physical_ms().saturating_add(ms);
-        // The first look comes before the end: only from then on does each look write.
+        // Schedule the first check well before expiry, because only later checks also write.
         let sweep = codec::encode(&after(ttl_ms)).into();
         let due = LeaseList::Due.put(after(ttl_ms / 4), id, sweep);
         self.change(Vec::new(), vec![record, due], o).await?;
@@ -287,7 +293,7 @@ impl Inner {
         Ok(Lease { id, ttl_ms, left_ms: self.left_of(ttl_ms, asked) })
     }
 
-    /// What is left of a time to live that was asked for at `asked`, and began then or a little later.
+    /// Returns a lower bound on the remainder of a TTL that was requested at `asked`.
     fn left_of(&self, ttl_ms: u64, asked: Moment) -> u64 {
         let passed = self.parts.env.now().since(asked).as_millis();
         ttl_ms.saturating_sub(u64::try_from(passed).unwrap_or(u64::MAX))
@@ -312,7 +318,7 @@ impl Inner {
         Ok(Revoked { is_done: done.is_done && rest.is_none(), ..done })
     }
 
-    /// Refuses a transaction that binds keys to a lease that is over at `at`.
+    /// Rejects a transaction that binds keys to a lease that has ended by `at`.
     pub(super) async fn check_leases(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -328,7 +334,7 @@ impl Inner {
         }
     }
 
-    /// The bindings whose key still has the version that was bound.
+    /// Returns the bindings whose keys are still at the version that was bound.
     pub(super) async fn still_bound(
         self: &Arc<Self>,
         bindings: &[(Key, Timestamp)],

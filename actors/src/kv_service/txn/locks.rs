@@ -1,4 +1,4 @@
-//! Locks, versions and waits, as operators and garbage collection see them.
+//! Lists locks, versions and lock waits for operators and garbage collection.
 use super::api::ResolvedLocks;
 use super::core::fate::{Fate, removal};
 use super::tell::{at_leaders, resolve_keys};
@@ -18,10 +18,10 @@ use troupe_types::{
     Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
 };
 
-/// Locks looked at in one go.
+/// Maximum number of locks scanned per batch.
 const LOCKS_AT_ONCE: u32 = 256;
 
-/// `locks` by transaction, pessimistic ones apart.
+/// Groups `locks` by transaction, with pessimistic locks in separate groups.
 pub(super) fn by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
     let mut by_txn: BTreeMap<(Timestamp, bool), Vec<LockInfo>> = BTreeMap::new();
     for lock in locks {
@@ -32,7 +32,7 @@ pub(super) fn by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
 }
 
 impl Inner {
-    /// What the first Region of `range` answers to a command about its part, and that part.
+    /// Runs a read on the part of `range` in its first Region. Returns the reply and that part.
     pub(super) async fn ask_first(
         &self,
         range: &KeyRange,
@@ -43,7 +43,7 @@ impl Inner {
         loop {
             let route = self.route_or_wait(&range.start, o, &mut causes).await?;
             let Some(part) = range.intersect(&route.region.range) else {
-                // The route was replaced between two looks at it.
+                // The route changed between two lookups.
                 continue;
             };
             match self.read(&part.start, &make(part.clone()), o, &mut causes).await? {
@@ -108,7 +108,7 @@ impl Inner {
         Ok(done)
     }
 
-    /// Removes locks of one transaction, all pessimistic or none, if it is over.
+    /// Resolves one group from [`by_txn`]. Returns `false` if its transaction is still alive.
     pub(super) async fn resolve_txn(
         self: &Arc<Self>,
         locks: &[LockInfo],
@@ -185,7 +185,7 @@ impl Inner {
             let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
             let body = RegionBody::LockWaits;
             let request = RegionRequest { store, target, body };
-            // A Store that does not answer has nobody who waits there for long.
+            // Skip an unresponsive Store: no request keeps waiting there for long.
             let Ok(RegionReply::Session(reply)) = self.dispatch(request, false, o).await else {
                 continue;
             };
@@ -197,6 +197,6 @@ impl Inner {
         if answered {
             return Ok(waits);
         }
-        Err(Self::error(Code::RegionUnavailable, "no Store answered"))
+        Err(Self::error(Code::RegionUnavailable, "no Store replied"))
     }
 }

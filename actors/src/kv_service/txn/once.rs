@@ -1,4 +1,4 @@
-//! Whole transactions in one request, tried again with a new snapshot when they meet conflicts.
+//! One-shot transactions, which run in a single request and retry with a new snapshot on conflict.
 use super::aftermath::Aftermath;
 use super::commit::{Committed, Ended, unknown};
 use super::core::eval;
@@ -20,42 +20,42 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Code, Key, Moment, Timestamp};
 
-/// Between attempts, whoever has the turn pauses for at most 4 ms (1 ms, doubled this often): only one transaction of
-/// each other node is in its way.
+/// Caps the backoff of the transaction that holds the turn at 4 ms (1 ms, doubled this many times).
+/// It competes with only one transaction from each other node.
 const MOST_DOUBLINGS: u32 = 2;
-/// After that the next one has its turn too.
+/// After this long, the turn passes to the next waiter.
 const LONGEST_TURN: Duration = Duration::from_millis(500);
 
-/// One try: its answer, and what is left to do.
+/// The result of one attempt, and the cleanup that it needs.
 struct Tried {
     answer: Result<Outcome, ServiceError>,
     then: Aftermath,
 }
 
-/// How a request ended: done, or (only with an idempotency key) refused for good, which is recorded.
+/// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
 
-/// What a try works with.
+/// The inputs of one attempt.
 struct Try<'a> {
     request: &'a OneShot,
-    /// Why the request is refused. This try only records that.
+    /// If set, this attempt only records the rejection.
     refusal: Option<&'a SessionError>,
     number: u32,
     client: &'a Weak<()>,
     turn: &'a HeldTurn,
 }
 
-/// What a try came to before its commit.
+/// The result of an attempt before its commit.
 enum Ran {
-    /// It takes effect with the commit.
+    /// The outcome takes effect when this attempt commits.
     Now(Settled),
-    /// Another sending of the request had ended so, and had committed then.
+    /// Another copy of the request already committed this outcome, at this timestamp.
     Before(Settled, Timestamp),
 }
 
 impl Inner {
-    /// Runs `request` beside the caller: what was begun is ended even if the client goes away. Then it waits for no
-    /// more locks, and is not tried again.
+    /// Runs `request` in its own task, so that it finishes even if the client disconnects. After a
+    /// disconnect, it no longer waits for locks or retries.
     pub(super) async fn run_once(
         self: &Arc<Self>,
         mut request: OneShot,
@@ -63,17 +63,17 @@ impl Inner {
     ) -> Result<OneShotOutcome, ServiceError> {
         check_keys(&request.conditions, request.then.iter().chain(&request.otherwise))?;
         if request.only_reads() {
-            // There is no effect that could happen twice, so no answer needs to be kept.
+            // A read-only request is safe to repeat, so its response need not be stored.
             request.idempotency = None;
         }
         let (tell, answer) = oneshot::channel();
-        // Dropped with this future: that is how the transaction learns that its client has gone.
+        // Dropped with this future, which tells the transaction that its client is gone.
         let asker = Arc::new(());
         let client = Arc::downgrade(&asker);
         let (inner, o) = (self.clone(), o.clone());
         self.spawn(async move { inner.drive_once((request, client), &o, tell).await });
         answer.await.unwrap_or_else(|_| {
-            let error = Self::error(Code::Internal, "the actor that ran it crashed");
+            let error = Self::error(Code::Internal, "the task running the transaction crashed");
             Err(unknown(error))
         })
     }
@@ -97,8 +97,8 @@ impl Inner {
             };
             let Tried { answer, then } = self.in_turn(&turn, self.try_once(this, o)).await;
             match or_conflict(answer, conflict.take()) {
-                // It is recorded before the client hears of it. If there is no time left for that, the
-                // client gets the error of the recording.
+                // Record the rejection before returning it. If time runs out first, the client gets
+                // the error from the attempt to record it.
                 Err(error) if request.idempotency.is_some() && is_final(error.code) => {
                     refusal = Some(SessionError {
                         code: error.code,
@@ -116,18 +116,18 @@ impl Inner {
                 ended => {
                     let refused = |error| ServiceError::of_session(error, &Causes::default());
                     self.finish(then);
-                    // An asker that went away is no error.
+                    // The caller may be gone.
                     let _ = tell.send(ended.and_then(|outcome| outcome.map_err(refused)));
                     return;
                 }
             }
-            // Its own locks would block the next attempt. What is left of them at the deadline is released in
-            // the background: the next attempt has another `start_ts`, and keeps its locks.
+            // This attempt's locks would block the next. Any left at the deadline are released in the
+            // background, which is safe because the next attempt has a different `start_ts`.
             if let Err(error) = self.in_turn(&turn, self.finish_once(&then, o)).await {
-                tracing::debug!(%error, "locks of an attempt stay for a while");
+                tracing::debug!(%error, "failed to release an attempt's locks; retrying in the background");
                 self.finish(then);
             }
-            // Who waits for no lock waits for no turn either.
+            // A request that does not wait for locks does not wait for a turn either.
             let waits = request.settings.lock_wait_ms != Some(0);
             let key = conflict.as_ref().and_then(busy_key).filter(|_| waits);
             self.wait_for_turn(key, (attempt, &turn), o).await;
@@ -137,7 +137,7 @@ impl Inner {
         }
     }
 
-    /// Waits before the next attempt: for a turn at the key of the conflict, and a moment for other nodes.
+    /// Waits before the next attempt: for a turn on the conflicting key, or briefly for other nodes.
     async fn wait_for_turn(
         &self,
         key: Option<&Key>,
@@ -159,15 +159,15 @@ impl Inner {
         }
     }
 
-    /// Is it a conflict that a new snapshot may avoid, or an outcome to wait for?
+    /// Returns whether `error` is a conflict that a new snapshot may avoid, or a pending outcome.
     fn may_try_again(&self, error: &ServiceError, request: &OneShot, began: Moment) -> bool {
         match error.code {
             Code::WriteConflict | Code::TxnRolledBack | Code::CommitTsExpired | Code::Deadlock => {
                 true
             }
-            // The same request, sent before, is about to commit, or has: its outcome is the answer.
+            // An earlier copy of the request has committed or is about to. Wait for its outcome.
             Code::IdempotentInProgress => true,
-            // It gave way to an older transaction: that is no reason to wait for less long.
+            // Yielding to an older transaction must not shorten the total lock wait.
             Code::LockWaitTimeout => {
                 let wait = Duration::from_millis(request.settings.lock_wait_ms.unwrap_or(1_000));
                 self.parts.env.now().since(began) < wait
@@ -176,7 +176,7 @@ impl Inner {
         }
     }
 
-    /// Does `work`. The turn at a busy key is passed on when it has lasted for long.
+    /// Runs `work`, releasing the turn if it is held for too long.
     async fn in_turn<T>(&self, turn: &HeldTurn, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         if let Some(since) = turn.since() {
@@ -226,7 +226,7 @@ impl Inner {
         }
     }
 
-    /// A lock on the record itself is that of the same request, sent before.
+    /// Reclassifies conflicts on the idempotency record, which come from another copy of the request.
     fn in_progress(
         &self,
         answer: Result<Outcome, ServiceError>,
@@ -237,7 +237,7 @@ impl Inner {
             Some(TxnError::Locked(lock)) if lock.key == record || lock.primary == record => {
                 still_running(error)
             }
-            // Stored between our read and our prewrite: the next try finds it.
+            // Written between our read and our prewrite. The next attempt will find it.
             Some(TxnError::AlreadyExists { key, .. }) if *key == record => {
                 ServiceError { code: Code::WriteConflict, ..error }
             }
@@ -245,7 +245,7 @@ impl Inner {
         })
     }
 
-    /// Conditions and steps; everything but the commit.
+    /// Evaluates the conditions and runs the steps, without committing.
     async fn run_request(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -292,7 +292,7 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<(bool, Vec<TxnOpResult>), ServiceError> {
         let is_optimistic = request.settings.mode == TxnMode::Optimistic;
-        // One round of reads for all that may be needed; locks only for what is.
+        // Prefetch both branches in one round of reads, but lock only the branch that runs.
         let both: Vec<TxnOp> = if is_optimistic {
             request.then.iter().chain(&request.otherwise).cloned().collect()
         } else {
@@ -303,7 +303,7 @@ impl Inner {
         for compare in &request.conditions {
             let row = txn.row(&compare.key, &known);
             txn.buffer.guard(compare.key.clone());
-            // A lock keeps others from changing the value, but it may end by itself: the commit looks again.
+            // A lock does not stop the value from expiring, so the commit must check it again.
             if row.as_ref().is_some_and(|row| row.expires_at.is_some()) {
                 txn.reads.note_point(compare.key.clone(), row.as_ref());
                 txn.has_expiring_condition = true;
@@ -319,7 +319,7 @@ impl Inner {
     }
 }
 
-/// The key at which another transaction was faster.
+/// Returns the key of a write conflict.
 fn busy_key(conflict: &ServiceError) -> Option<&Key> {
     match conflict.txn.as_deref() {
         Some(TxnError::WriteConflict { key, .. }) => Some(key),
@@ -327,8 +327,8 @@ fn busy_key(conflict: &ServiceError) -> Option<&Key> {
     }
 }
 
-/// A try that the deadline cut off had no effect: what it was tried again for is what the client has to
-/// know.
+/// If the deadline interrupted a retry, returns the conflict that caused the retry. The interrupted
+/// attempt had no effect, and the conflict is the more useful error.
 fn or_conflict(
     answer: Result<Outcome, ServiceError>,
     conflict: Option<ServiceError>,
@@ -343,10 +343,10 @@ fn or_conflict(
     }
 }
 
-/// Do all keys of a transaction lie in the transactional space?
+/// Checks that all keys of a transaction are in the transactional key space.
 ///
 /// # Errors
-/// `BAD_PARAMETER` if not.
+/// `BAD_PARAMETER` if any key is outside it.
 pub(super) fn check_keys<'a>(
     conditions: &[TxnCompare],
     mut ops: impl Iterator<Item = &'a TxnOp>,

@@ -1,4 +1,4 @@
-//! Timestamps.
+//! Fetches timestamps and tracks the oracle's clock.
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
 use crate::kv_service::{CallOptions, KvService, ServiceError};
@@ -8,15 +8,15 @@ use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Code, Moment, Timestamp, UnixMillis};
 
-/// Time that the oracle gets to say whether a value has ended.
+/// Timeout for querying the oracle to decide whether a value has expired.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The newest timestamp that the oracle gave to this node. Times to live count by the oracle's clock: that of
-/// this node may show any other time.
+/// The latest timestamp that this node received. TTLs use the oracle's clock, from which the local
+/// clock may differ arbitrarily.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Newest {
     ts: Timestamp,
-    /// When it was asked for. The oracle gave it after that, and before the answer came.
+    /// The oracle issued `ts` between `asked` and `answered`.
     asked: Moment,
     answered: Moment,
 }
@@ -26,7 +26,7 @@ fn ms_between(start: Moment, end: Moment) -> u64 {
 }
 
 impl Newest {
-    /// Has the oracle's clock reached `end` at `now`? `None`: it may have. Clocks run at unequal speeds.
+    /// Returns whether the oracle's clock has reached `end`, or `None` if uncertain. Allows for drift.
     fn has_reached(&self, end: UnixMillis, now: Moment) -> Option<bool> {
         let reached = self.ts.physical_ms();
         let most_passed = ms_between(self.asked, now).saturating_mul(5) / 4;
@@ -36,8 +36,8 @@ impl Newest {
 }
 
 impl KvService {
-    /// The time by which values and leases end: that of the oracle, as far as this node knows it. Before it has
-    /// heard of the oracle, the time of its own clock. It may be behind, by as long as a timestamp takes.
+    /// Estimates the oracle's time, by which values and leases expire. May lag by the latency of a
+    /// timestamp request. Uses the local clock until the first timestamp arrives.
     #[must_use]
     pub fn cluster_time(&self) -> UnixMillis {
         self.0.cluster_time()
@@ -59,8 +59,8 @@ impl Inner {
         }
     }
 
-    /// Has a value ended that lives until `end`? Asks the oracle only if `end` is near. If that does not answer, an
-    /// estimate decides.
+    /// Returns whether the expiry time `end` has passed. Queries the oracle only if `end` is near,
+    /// and falls back to an estimate if the oracle does not reply.
     pub(super) async fn has_ended(self: &Arc<Self>, end: UnixMillis, o: &CallOptions) -> bool {
         let now = self.parts.env.now();
         let known = self.newest().and_then(|newest| newest.has_reached(end, now));
@@ -74,7 +74,7 @@ impl Inner {
         }
     }
 
-    /// A timestamp larger than all that the oracle gave before.
+    /// Returns a timestamp greater than any that the oracle has issued before.
     pub(super) async fn timestamp(
         self: &Arc<Self>,
         o: &CallOptions,
@@ -94,14 +94,14 @@ impl Inner {
         }
     }
 
-    /// The timestamp of a read: `at`, unless that lies in the future, or the present.
+    /// Returns `at`, which must not be in the future, or the current timestamp if `at` is `None`.
     pub(super) async fn read_ts(
         self: &Arc<Self>,
         at: Option<Timestamp>,
         o: &CallOptions,
     ) -> Result<Timestamp, ServiceError> {
         let Some(at) = at else { return self.timestamp(o).await };
-        // What a future timestamp sees now would not be what it sees later.
+        // A read at a future timestamp would not be repeatable.
         let is_past = self.newest().is_some_and(|newest| at <= newest.ts);
         if is_past || at <= self.timestamp(o).await? {
             return Ok(at);

@@ -1,4 +1,5 @@
-//! Requests to the owner of an interactive transaction; and what holds when it does not answer.
+//! Sends requests to the owner of an interactive transaction, and determines the outcome when the
+//! owner does not reply.
 use super::commit::unknown;
 use super::session::{Recorded, committed};
 use crate::kv_service::api::Inner;
@@ -17,16 +18,16 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Class, Code, Moment, RegionEpoch, SYSTEM_REGION, StoreId, UnixMillis};
 
-/// How long an owner is looked for before the record of its transaction is asked instead.
+/// How long to retry an unreachable owner before falling back to the transaction's record.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Since when the node of an owner does not answer at all. One that refuses is alive, and so may be
-/// the transaction that it holds: whoever asks the record ends it.
+/// Tracks how long an owner has been unreachable. A rejection resets it: the owner is alive, so the
+/// transaction may be too, and falling back to the record would abort it.
 #[derive(Default)]
 struct Silence(Option<Moment>);
 
 impl Silence {
-    /// Notes how the latest request failed.
+    /// Records a failed request and returns whether the owner is now presumed dead.
     fn is_too_long(&mut self, failure: &Failure, now: Moment) -> bool {
         match failure {
             Failure::Transport(_) => now.since(*self.0.get_or_insert(now)) >= PATIENCE,
@@ -60,8 +61,8 @@ impl Inner {
         })
     }
 
-    /// Asks the owner. Another node may answer steps with more than a little only once there is memory for it here:
-    /// until then it undoes them, and says how much it is.
+    /// Sends `request` to the owner. A remote owner may return large results only once this node has
+    /// reserved memory for them; until then, it undoes the steps and reports the size needed.
     async fn ask_with_room(
         self: &Arc<Self>,
         mut request: SessionRequest,
@@ -98,8 +99,8 @@ impl Inner {
         }
     }
 
-    /// Rolls back a transaction after the answer to some of its steps was lost, also if the client goes away.
-    /// Sent again, the steps would be done twice: a second row would be taken, and nobody had seen the first.
+    /// Rolls back a transaction after the reply to some steps was lost, even if the client disconnects.
+    /// Resending would run the steps twice: a `take` would remove a second row and lose the first.
     async fn give_up(
         self: &Arc<Self>,
         id: TxnId,
@@ -125,7 +126,7 @@ impl Inner {
             Some(Err(_)) | None => (Code::TxnOutcomeUnknown, "is being"),
         };
         let detail = format!(
-            "the answer to these steps was lost, and the transaction {what} rolled back; begin again"
+            "the reply to these steps was lost, so the transaction {what} rolled back; begin again"
         );
         ServiceError { code, detail, ..lost }
     }
@@ -150,7 +151,7 @@ impl Inner {
             let body = RegionBody::Session(Box::new(request.clone()));
             let sent = RegionRequest { store: owner, target, body };
             let is_write = !request.is_repeatable();
-            // An owner on this node counts the request from here on.
+            // A local owner takes over the request's memory accounting.
             let held = o.memory.bytes();
             if self.parts.local.has_store(owner) {
                 o.memory.hold(0);
@@ -184,17 +185,17 @@ impl Inner {
         }
     }
 
-    /// A Store of this node, which is to own a new transaction.
+    /// Picks a local Store to own a new transaction.
     fn own_store(&self) -> Result<StoreId, ServiceError> {
         let directory = self.parts.directory.load();
         let mut stores = directory.stores.keys().copied();
         stores.find(|store| self.parts.local.has_store(*store)).ok_or_else(|| {
-            Self::error(Code::NotReady, "this node has no Store yet that could hold a transaction")
+            Self::error(Code::NotReady, "this node has no Store to host a transaction yet")
         })
     }
 
-    /// Is `store` part of the cluster? PD knows a new one before this node's directory has it: that is
-    /// waited for, since the transactions of its node are alive.
+    /// Returns whether `store` belongs to the cluster. PD learns of a new Store before the local
+    /// directory does. Its transactions are alive, so this waits for the directory to catch up.
     async fn is_member(
         self: &Arc<Self>,
         store: StoreId,
@@ -219,17 +220,17 @@ impl Inner {
 }
 
 impl KvService {
-    /// Answers `request` by the record of its transaction alone. `since`: the owner itself asks, which
-    /// has run since then and does not know the transaction.
+    /// Serves `request` from the transaction's record alone. If the caller is the owner itself and
+    /// does not know the transaction, `since` is the time at which the owner started.
     ///
-    /// Whoever says that a transaction did not commit sees to it first that it never will: requests of its
-    /// coordinator may still be on their way. Only a question about the state leaves it as it is, unless
-    /// its owner asks: nobody goes on with what its living owner does not know.
+    /// Before reporting that a transaction did not commit, this ensures that it never will, because
+    /// its coordinator's requests may still be in flight. A status query leaves the transaction alone
+    /// unless it comes from the owner: a transaction unknown to its live owner cannot continue.
     ///
     /// # Errors
-    /// `TXN_EXPIRED` if it did not commit, `TXN_COMMITTED` if it did, `TXN_NOT_FOUND` if its living owner
-    /// should know it and does not, `TXN_OUTCOME_UNKNOWN` if its record is no longer kept; others if that
-    /// cannot be read.
+    /// `TXN_EXPIRED` if it did not commit, `TXN_COMMITTED` if it did, `TXN_NOT_FOUND` if its live
+    /// owner should know it but does not, `TXN_OUTCOME_UNKNOWN` if its record is no longer kept, or
+    /// any error from reading the record.
     pub(crate) async fn without_owner(
         &self,
         id: &TxnId,
@@ -243,7 +244,7 @@ impl KvService {
             Recorded::Committed(commit_ts) => SessionPhase::Committed { commit_ts, by: None },
             Recorded::RolledBack => {
                 if since.is_some_and(|since| id.start_ts.physical_ms() > since.get()) {
-                    let detail = "the node that the id names does not know the transaction";
+                    let detail = "the transaction is unknown to the node named in its id";
                     return Err(Inner::error(Code::TxnNotFound, detail));
                 }
                 SessionPhase::RolledBack
@@ -292,9 +293,8 @@ impl ServiceError {
     }
 }
 
-/// Maps the error of a commit, which may have been sent before, perhaps through another node. An error about
-/// the transaction itself is final; one that only says that nobody could be reached becomes
-/// `TXN_OUTCOME_UNKNOWN`.
+/// Maps the error of a commit that may have been sent before, possibly through another node. An error
+/// about the transaction itself is final; an availability error becomes `TXN_OUTCOME_UNKNOWN`.
 fn perhaps_committed(error: ServiceError) -> ServiceError {
     match error.code.class() {
         Class::Retry => unknown(error),
@@ -302,7 +302,7 @@ fn perhaps_committed(error: ServiceError) -> ServiceError {
     }
 }
 
-/// Words for a request of a session whose answer was lost.
+/// Maps `OUTCOME_UNKNOWN` to `TXN_OUTCOME_UNKNOWN` for a session request whose reply was lost.
 fn session_failed(error: ServiceError) -> ServiceError {
     match error.code {
         Code::OutcomeUnknown => ServiceError { code: Code::TxnOutcomeUnknown, ..error },

@@ -1,4 +1,4 @@
-//! Locks of a pessimistic transaction, before its prewrite; and the heartbeats that keep them.
+//! Acquires pessimistic locks and keeps them alive with heartbeats.
 use super::core::patience::Patience;
 use super::resolve::{growing, or_locked};
 use super::session::is_session_key;
@@ -20,8 +20,8 @@ fn is_not_found(error: &ServiceError) -> bool {
     matches!(error.txn.as_deref(), Some(TxnError::TxnNotFound { .. }))
 }
 
-/// How long a Region may have a request wait: it is to say who is in the way before the deadline, not to
-/// be cut off by it.
+/// Returns how many milliseconds a lock request may wait in the Region. Leaves time to report the
+/// blocking lock before the deadline.
 fn most_at_once(patience: &Patience, deadline: Moment, now: Moment) -> u64 {
     let millis = |wait: Duration| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
     let (wanted, left) = (millis(patience.until.since(now)), millis(deadline.since(now)));
@@ -29,12 +29,11 @@ fn most_at_once(patience: &Patience, deadline: Moment, now: Moment) -> u64 {
 }
 
 impl Inner {
-    /// Locks `keys`, and with the first of them the primary, one Region after the other in key order,
-    /// so that transactions that lock in one go do not wait for each other.
+    /// Locks `keys`, starting with the primary. Regions are visited one at a time in key order, so
+    /// that transactions that acquire all their locks in one call do not deadlock.
     ///
     /// # Errors
-    /// [`ServiceError`]; `WRITE_CONFLICT` if the transaction has read one of them from its snapshot, and
-    /// somebody has committed there since.
+    /// `WRITE_CONFLICT` if a key that the transaction read from its snapshot has changed since.
     pub(crate) async fn lock(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -54,7 +53,7 @@ impl Inner {
         if !txn.locked.contains_key(&primary) && !keys.contains(&primary) {
             keys.push(primary.clone());
         }
-        // The others' locks point at the primary's: it comes first.
+        // Lock the primary first, because the other locks point to it.
         keys.sort_by_key(|key| *key != primary);
         let for_update_ts = txn.for_update_ts;
         let until = self.parts.env.now().after(Duration::from_millis(wait_ms));
@@ -73,14 +72,14 @@ impl Inner {
             }
         }
         if txn.for_update_ts > for_update_ts {
-            // Others committed these keys before it got the locks: read from a timestamp that includes them.
+            // These keys had newer commits when they were locked. Read at a timestamp that includes them.
             txn.for_update_ts = self.timestamp(o).await?;
         }
         Ok(())
     }
 
-    /// Locks keys of one Region, of which the transaction has read all or none from its snapshot.
-    /// `false`: they are no longer in one Region.
+    /// Locks keys in one Region. The transaction must have read either all or none of them from its
+    /// snapshot. Returns `false` if they are no longer in a single Region.
     async fn lock_part(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -91,7 +90,7 @@ impl Inner {
         if part.is_empty() {
             return Ok(true);
         }
-        // From here on some may be locked, until the Region refuses all of them.
+        // From here on, any of the keys may be locked unless the Region rejects them all.
         let new: Vec<Key> =
             part.iter().filter(|key| !txn.may_be_locked.contains(*key)).cloned().collect();
         txn.may_be_locked.extend(new.iter().cloned());
@@ -109,7 +108,7 @@ impl Inner {
         asked
     }
 
-    /// The same, as far as it is done with the Region.
+    /// Sends the lock request for [`Self::lock_part`], retrying while other locks block it.
     async fn ask_for_locks(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -137,7 +136,7 @@ impl Inner {
                     if txn.primary.as_ref().is_some_and(|primary| part.contains(primary)) {
                         txn.beaten = now;
                     }
-                    // Without the timestamps that the locks have, they could not be released.
+                    // Releasing the locks requires the timestamps at which they were granted.
                     let latest = locked.iter().map(|key| key.conflict_ts).max();
                     txn.for_update_ts = txn.for_update_ts.max(latest.unwrap_or_default());
                     return Ok(true);
@@ -154,7 +153,7 @@ impl Inner {
                     if self.must_give_up(txn, &lock, patience, o).await? {
                         return Err(ServiceError::of_txn(TxnError::Locked(lock), causes));
                     }
-                    // A Region whose queue is full lets nobody wait there: wait here, longer each time.
+                    // A Region with a full wait queue replies immediately, so back off here.
                     self.pause(growing(waits), o.deadline.min(patience.until)).await;
                     waits += 1;
                     in_the_way = Some(*lock);
@@ -169,8 +168,8 @@ impl Inner {
         }
     }
 
-    /// Resolves `lock` if its transaction has ended. Returns whether to stop waiting: its holder is alive, or others
-    /// are faster, and there is no time left.
+    /// Resolves `lock` if its transaction has finished. Returns whether to stop waiting, because time
+    /// has run out while the holder is alive or other waiters keep winning.
     async fn must_give_up(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -192,10 +191,10 @@ impl Inner {
         unchanged_since: Option<Timestamp>,
         wait_ms: u64,
     ) -> TxnCommand {
-        let primary = txn.primary.clone().expect("invariant: settled before the first lock");
+        let primary = txn.primary.clone().expect("invariant: primary is set before the first lock");
         TxnCommand::PessimisticLock(PessimisticLock {
-            // Whoever held the lock before may have committed. Refused for that, the transaction would lose its turn,
-            // and each commit would send all who wait for a busy key back to its queue.
+            // The previous holder may have committed. Treating that as a conflict would cost the
+            // transaction its place, and each commit would send all waiters back into the queue.
             allow_conflict: unchanged_since.is_none() || is_lease_binding(&primary),
             primary,
             wait_ms: (wait_ms > 0).then_some(wait_ms),
@@ -203,7 +202,7 @@ impl Inner {
         })
     }
 
-    /// A request for locks that does not wait, without a primary.
+    /// Builds a lock request that does not wait. The caller sets the primary.
     pub(super) fn lock_request(
         &self,
         txn: &Transaction,
@@ -226,10 +225,10 @@ impl Inner {
         }
     }
 
-    /// Sends a heartbeat if the locks of `txn` need one by now.
+    /// Sends a heartbeat for the locks of `txn` if one is due.
     ///
     /// # Errors
-    /// [`ServiceError`]; if the transaction was rolled back by others, with what its Region said.
+    /// Carries the Region's error if another request has rolled the transaction back.
     pub(crate) async fn keep_alive(
         &self,
         txn: &mut Transaction,
@@ -245,7 +244,7 @@ impl Inner {
             Err(error) if is_not_found(&error) && is_session_key(&primary) => {
                 self.lock_again(txn, primary, o).await?;
             }
-            // The leader alone held the lock, and lost it. Somebody else may have changed the key.
+            // The lock existed only on the leader and was lost, so the key may have changed.
             Err(error) if is_not_found(&error) => {
                 return Err(ServiceError { code: Code::TxnRolledBack, ..error });
             }
@@ -255,9 +254,9 @@ impl Inner {
         Ok(())
     }
 
-    /// Takes the lock of a session's record anew, which the leader alone held and lost. Nobody else
-    /// writes there, so nothing can have happened meanwhile but that others rolled the transaction
-    /// back; of any other key that would be wrong.
+    /// Reacquires the lock on a session's record after the leader lost its only copy. No other
+    /// transaction writes that key, so only a rollback can have happened in between. This would be
+    /// unsafe for any other key.
     async fn lock_again(
         &self,
         txn: &Transaction,
@@ -272,7 +271,7 @@ impl Inner {
         }
     }
 
-    /// Lets the lock on the primary live for `ttl_ms` from the start of its transaction.
+    /// Extends the primary lock's TTL to `ttl_ms`, counted from the start of the transaction.
     pub(crate) async fn extend_lock(
         &self,
         primary: Key,

@@ -1,4 +1,4 @@
-//! Phase one: the mutations of a commit, Region by Region, at the same time.
+//! Phase one of a commit: prewrites the mutations in all Regions concurrently.
 use super::core::plan::{self, Plan, Protocol};
 use super::resolve::{growing, or_locked};
 use super::session::is_session_key;
@@ -15,27 +15,26 @@ use std::time::Duration;
 use troupe_types::txn::{LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Code, Key, Timestamp};
 
-/// How often a leader may say that it has no largest read timestamp yet, before the commit goes on
-/// in two phases.
+/// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
 const UNSYNCED_REFUSALS: u32 = 6;
 
-/// How phase one ended.
+/// The outcome of phase one.
 #[derive(Debug)]
 pub(super) enum Prewritten {
     OnePhase(Timestamp),
-    /// All locks are there, and it commits asynchronously at this timestamp.
+    /// All keys are locked, and the transaction commits asynchronously at this timestamp.
     Async(Timestamp),
     Locked,
     Failed {
         error: ServiceError,
-        /// Some key was refused for good, and no request for it is on its way any more: nobody can
-        /// find all locks there, ever.
+        /// A key was definitely rejected and no request for it is in flight, so the full set of locks
+        /// can never exist.
         is_certain: bool,
         may_be_locked: Vec<Key>,
     },
 }
 
-/// One command's part of the mutations.
+/// The mutations sent in one command.
 struct Batch {
     mutations: Vec<Mutation>,
     /// An earlier attempt may still arrive.
@@ -48,12 +47,12 @@ enum BatchEnd {
         one_pc: Timestamp,
     },
     Moved,
-    /// New leaders do not know what was read before them.
+    /// A new leader has not yet synced its maximum read timestamp.
     Unsynced,
     Failed(ServiceError),
 }
 
-/// What all batches share.
+/// State shared by all batches.
 struct Phase<'a> {
     txn: &'a Transaction,
     plan: &'a Plan,
@@ -101,10 +100,10 @@ impl Inner {
                     batches.push_back(batch);
                 }
                 BatchEnd::Moved if batch.is_unsure && protocol.one_phase => {
-                    // It may be committed already; cut up, it must not be tried again.
+                    // It may already have committed, so it must not be split up and retried.
                     let error = Self::error(
                         Code::TxnRolledBack,
-                        "the transaction was rolled back, because a Region moved; begin again",
+                        "the transaction was rolled back because a Region moved; begin again",
                     );
                     return Self::gave_up(plan, error, false, is_alone);
                 }
@@ -132,7 +131,7 @@ impl Inner {
         Prewritten::Failed { error, is_certain, may_be_locked }
     }
 
-    /// `mutations` by Region, in commands of bounded size.
+    /// Splits `mutations` into per-Region batches of bounded size.
     async fn batches(
         &self,
         mutations: Vec<Mutation>,
@@ -182,7 +181,7 @@ impl Inner {
                 Err(_) if causes.is_tired_of_unsynced() && !batch.is_unsure => {
                     return (batch, BatchEnd::Unsynced);
                 }
-                // Only what was not cut short may be sent differently.
+                // An earlier attempt may still arrive, so the protocol must not change.
                 Err(_) if causes.is_tired_of_unsynced() => {
                     causes = Causes::default();
                     continue;
@@ -203,7 +202,7 @@ impl Inner {
         }
     }
 
-    /// Makes way through `locks`, and waits for a while if some are of transactions that are alive.
+    /// Resolves `locks`, and backs off if any belong to live transactions.
     async fn wait_for(
         self: &Arc<Self>,
         phase: &Phase<'_>,
@@ -241,7 +240,7 @@ impl Inner {
         let Phase { txn, plan, min_commit_ts, .. } = phase;
         let has_primary = mutations.iter().any(|mutation| mutation.key == plan.primary);
         let secondaries = || if has_primary { plan.secondaries() } else { Vec::new() };
-        // The lock on a session's record may have been taken anew: nobody else writes there.
+        // Skip a session's record: its lock may have been reacquired, and it has no other writers.
         let checks = (0..).zip(mutations).filter(|(_, one)| !is_session_key(&one.key));
         let checks = checks.filter_map(|(i, one)| Some((i, *txn.locked.get(&one.key)?)));
         TxnCommand::Prewrite(Prewrite {
@@ -260,7 +259,8 @@ impl Inner {
     }
 }
 
-/// The only assertion made here is that of an insert, whose value may have been deleted again since.
+/// Reports a failed assertion as `AlreadyExists`. Only inserts make assertions, including inserts
+/// that the transaction later deleted.
 fn as_insert(error: TxnError) -> TxnError {
     match error {
         TxnError::AssertionFailed { key, existing_start_ts, .. } => {

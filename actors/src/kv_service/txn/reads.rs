@@ -1,4 +1,4 @@
-//! Reads of one snapshot, over any number of Regions. A lock in the way is resolved, or waited for.
+//! Snapshot reads across any number of Regions. Blocking locks are resolved or waited for.
 use super::api::TxnScanPage;
 use super::resolve::Look;
 use crate::kv_service::api::Inner;
@@ -39,7 +39,7 @@ impl Inner {
                         Some(TxnValue::Row(row)) => {
                             let end = row.as_ref().and_then(|row| row.expires_at);
                             let has_ended = match end {
-                                // A snapshot is of a time, by which the Region has judged.
+                                // With an explicit timestamp, the Region has already checked expiry.
                                 Some(end) if at.is_none() => self.has_ended(end, o).await,
                                 Some(_) | None => false,
                             };
@@ -50,7 +50,7 @@ impl Inner {
                 }
                 Read::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
                 Read::Blocked(lock) => lock,
-                // One key is always inside one Region; only its route was replaced meanwhile.
+                // A single key cannot span Regions, so only its route has changed. Retry.
                 Read::Moved => continue,
             };
             keep_memory(before, 0, o);
@@ -68,23 +68,23 @@ impl Inner {
         Ok((self.snapshot_rows(&keys, &self.look(ts), o).await?, ts))
     }
 
-    /// Rows of `keys`, in their order; Regions are asked at the same time.
+    /// Returns the rows for `keys`, in request order. Queries Regions concurrently.
     ///
     /// # Errors
-    /// [`ServiceError`]; `TOO_LARGE` if the values take more than `look` has room for.
+    /// `TOO_LARGE` if the values exceed the byte limit in `look`.
     pub(super) async fn snapshot_rows(
         self: &Arc<Self>,
         keys: &[Key],
         look: &Look,
         o: &CallOptions,
     ) -> Result<Vec<Option<TxnRow>>, ServiceError> {
-        // What a round has learned of locks counts in the next one.
+        // Carry what is known about locks from one round to the next.
         let known = Mutex::new(look.clone());
         let read = |group, quota| self.snapshot_group(keys, group, (&known, quota), o);
         self.read_keys(keys, look.room, o, read).await
     }
 
-    /// Rows of one Region. A large read ends at a lock: a small one waits for it.
+    /// Reads keys from one Region. A large read stops at a lock; a small read waits for it.
     async fn snapshot_group(
         self: &Arc<Self>,
         keys: &[Key],
@@ -128,7 +128,7 @@ impl Inner {
         Ok(read)
     }
 
-    /// May one request read rows of so many bytes? It holds them all in memory.
+    /// Checks `bytes` against the per-request read limit. A request holds all its rows in memory.
     pub(super) fn check_rows(&self, bytes: u64) -> Result<(), ServiceError> {
         if bytes <= self.parts.read_bytes { Ok(()) } else { Err(self.reads_too_much()) }
     }
@@ -144,7 +144,7 @@ impl Inner {
         self.snapshot_scan(range, scan, &mut self.look(ts), o).await
     }
 
-    /// A page of rows of `range` as `look` sees them.
+    /// Returns one page of `range` as seen by `look`.
     pub(super) async fn snapshot_scan(
         self: &Arc<Self>,
         range: KeyRange,
@@ -168,7 +168,7 @@ impl Inner {
         Ok(TxnScanPage { rows, rest, stopped_by, read_ts, memory })
     }
 
-    /// Rows of the first (in scan order) Region of `range`, up to a lock, and what is left of the whole.
+    /// Scans the first Region of `range` in scan order, stopping at a lock.
     pub(super) async fn snapshot_part(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -181,7 +181,7 @@ impl Inner {
         loop {
             let route = self.first_route(range, reverse, o, causes).await?;
             let Some(part) = range.intersect(&route.region.range) else {
-                // The route was replaced between two looks at it.
+                // The route changed between two lookups.
                 continue;
             };
             let command = ReadCommand::TxnScan {
@@ -220,7 +220,7 @@ impl Inner {
     }
 }
 
-/// Adds the `values` of the first keys that are left. Returns the locks that were met; their keys stay.
+/// Adds `values` for the first unread keys. Returns any locks found; their keys remain unread.
 fn add_values(read: &mut Group<TxnRow>, values: Vec<TxnValue>) -> Vec<LockInfo> {
     let mut left = read.left.split_off(values.len());
     read.is_full = !left.is_empty();

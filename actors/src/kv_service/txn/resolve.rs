@@ -1,13 +1,13 @@
-//! Locks in the way: what became of their transactions, and their removal.
+//! Resolves blocking locks: determines the outcome of their transactions and removes them.
 //!
-//! The primary decides. Whoever meets a lock asks the primary's Region, with a timestamp of the oracle
-//! as the time; an expired transaction is rolled back by that question itself, so that it cannot commit
-//! later. An asynchronous commit whose coordinator is dead is committed if all its keys are locked:
-//! asking a Region for them leaves a rollback where one is missing, so all who ask, and whenever, come
-//! to the same end.
+//! The primary decides the outcome. A request that encounters a lock queries the primary's Region,
+//! passing an oracle timestamp as the current time. The query itself rolls back an expired
+//! transaction, so that it cannot commit later. An async commit whose coordinator is dead is
+//! committed if all its keys are locked. Checking a key whose lock is missing writes a rollback
+//! record, so every resolver reaches the same outcome, whenever it checks.
 //!
-//! A committed lock inside a read's snapshot is removed before the read goes on, rather than read
-//! through, so that the row comes with its commit timestamp.
+//! A lock that committed within a read's snapshot is resolved before the read continues, rather than
+//! read through, so that the row carries its commit timestamp.
 use super::core::fate::{
     Fate, ForReader, Judged, Secondaries, for_reader, is_expired, judge, removal, secondaries_of,
 };
@@ -24,42 +24,42 @@ use troupe_types::txn::{
 };
 use troupe_types::{Code, Timestamp, UnixMillis};
 
-/// Transactions of more keys have all their locks of a Region removed at once.
+/// Transactions with at least this many keys have their locks resolved a whole Region at a time.
 const FEW_KEYS: u64 = 16;
-/// How long work that nobody waits for may take.
+/// Timeout for background work.
 pub(super) const BACKGROUND: Duration = Duration::from_secs(20);
 
-/// How a read looks at locks, and what it learned of them so far.
+/// A read's settings, and what it has learned about locks so far.
 #[derive(Clone, Debug)]
 pub(super) struct Look {
     view: ReadView,
-    /// Point reads leave values out.
+    /// Omit values from point reads.
     pub(super) keys_only: bool,
-    /// Most bytes that the values of point reads may take.
+    /// Maximum total size of the values of point reads.
     pub(super) room: u64,
     waits: u32,
-    /// It has passed a lock that may hide a commit.
+    /// The read has skipped a lock that may hide a commit.
     pub(super) has_passed_lock: bool,
 }
 
 impl Look {
-    /// Timestamp of the read.
+    /// Returns the read timestamp.
     pub(super) fn ts(&self) -> Timestamp {
         self.view.ts
     }
 
-    /// For a command.
+    /// Returns the view to send with a read command.
     pub(super) fn view(&self) -> ReadView {
         self.view.clone()
     }
 
-    /// Passes by the locks of the transaction that began at `start_ts`.
+    /// Ignores the locks of the transaction that started at `start_ts`.
     pub(super) fn bypassing(mut self, start_ts: Timestamp) -> Self {
         self.view.bypass.push(start_ts);
         self
     }
 
-    /// Sees only what is committed, and waits for no lock.
+    /// Reads only committed data and never waits for locks.
     pub(super) fn past_locks(mut self) -> Self {
         self.view.isolation = ReadIsolation::ReadCommitted;
         self
@@ -69,7 +69,7 @@ impl Look {
         self.view.isolation == ReadIsolation::ReadCommitted
     }
 
-    /// Takes over what another look at the same time has learned.
+    /// Merges in what another read at the same timestamp has learned.
     pub(super) fn learn(&mut self, other: &Self) {
         other.view.bypass.iter().for_each(|start_ts| self.bypass(*start_ts));
         self.waits = self.waits.max(other.waits);
@@ -83,7 +83,7 @@ impl Look {
     }
 }
 
-/// Growing waits: 1, 2, 4 … 64 milliseconds.
+/// Returns an exponential backoff: 1, 2, 4 … 64 milliseconds.
 pub(super) fn growing(waits: u32) -> Duration {
     Duration::from_millis(1 << waits.min(6))
 }
@@ -92,13 +92,13 @@ fn locked(lock: &LockInfo) -> ServiceError {
     ServiceError::of_txn(TxnError::Locked(Box::new(lock.clone())), &Causes::default())
 }
 
-/// If the deadline came while `lock` was in the way, that is what the client has to know.
+/// Replaces a deadline error with the more useful error that names the blocking `lock`.
 pub(super) fn or_locked(error: ServiceError, lock: &LockInfo) -> ServiceError {
     if error.code == Code::DeadlineExceeded { locked(lock) } else { error }
 }
 
 impl Inner {
-    /// A look at `ts` that knows of no lock yet.
+    /// Creates the context for a new read at `ts`.
     pub(super) fn look(&self, ts: Timestamp) -> Look {
         let (view, room) = (ReadView::at(ts), self.parts.read_bytes);
         Look { view, keys_only: false, room, waits: 0, has_passed_lock: false }
@@ -108,7 +108,7 @@ impl Inner {
         self.txn.decided.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes way for a read that met `locks`: after that it can be tried again.
+    /// Resolves, bypasses or waits for the `locks` that blocked a read, so that it can be retried.
     pub(super) async fn pass(
         self: &Arc<Self>,
         locks: &[LockInfo],
@@ -140,16 +140,16 @@ impl Inner {
         Ok(())
     }
 
-    /// The request waits for a lock, until the result is dropped.
+    /// Marks the request as waiting for a lock until the returned guard is dropped.
     ///
     /// # Errors
-    /// `SERVER_BUSY` if such requests hold too much memory.
+    /// `SERVER_BUSY` if waiting requests hold too much memory.
     pub(super) fn wait_for_lock(o: &CallOptions) -> Result<Waiting, ServiceError> {
         o.memory.wait_for_lock().map_err(|full| Self::error(Code::ServerBusy, full))
     }
 
-    /// Makes way for a write that met `locks`. A lock of a transaction that is alive is answered: it
-    /// must be waited for.
+    /// Resolves the `locks` that blocked a write. If any belong to live transactions, returns one
+    /// that the caller must wait for.
     pub(super) async fn clear<'a>(
         self: &Arc<Self>,
         locks: &'a [LockInfo],
@@ -161,7 +161,7 @@ impl Inner {
                 alive = Some(lock);
                 continue;
             }
-            // A writer pushes nobody: it does not read past the lock.
+            // A writer does not read past the lock, so it does not push the holder.
             let fate = self.fate_of(lock, Timestamp::ZERO, o).await?;
             if removal(lock, fate).is_some() {
                 self.remove(lock, fate, o).await?;
@@ -172,8 +172,8 @@ impl Inner {
         Ok(alive)
     }
 
-    /// Does the lock's time to live alone show that its transaction is alive? That saves a request to the primary:
-    /// hundreds of waiters would ask the Store that must release the lock.
+    /// Returns whether the lock's TTL alone shows that its transaction is alive. This avoids hundreds
+    /// of waiters sending status checks to the Store that has to release the lock.
     async fn is_held_for_sure(self: &Arc<Self>, lock: &LockInfo, o: &CallOptions) -> bool {
         let end = UnixMillis(lock.start_ts.physical_ms().saturating_add(lock.ttl_ms));
         lock.key == lock.primary
@@ -181,7 +181,7 @@ impl Inner {
             && !self.has_ended(end, &at_leaders(o)).await
     }
 
-    /// What became of the transaction of `lock`; asked by a read at `caller`, or (0) by a write.
+    /// Returns the state of the lock's transaction. `caller` is the read timestamp, or 0 for a write.
     pub(super) async fn fate_of(
         self: &Arc<Self>,
         lock: &LockInfo,
@@ -195,8 +195,8 @@ impl Inner {
         self.fate_at(lock, caller, now, o).await
     }
 
-    /// The same at the time `now`. At [`Timestamp::MAX`] every lock has expired, and the transaction
-    /// is ended.
+    /// Like [`Self::fate_of`], with `now` as the current time. At [`Timestamp::MAX`] every lock has
+    /// expired, which forces an outcome.
     pub(super) async fn fate_at(
         self: &Arc<Self>,
         lock: &LockInfo,
@@ -220,15 +220,15 @@ impl Inner {
                 Ok(status) => judge(&status, now),
                 Err(TxnError::TxnNotFound { .. }) if is_expired(lock, now) => {
                     if check.rollback_if_not_exist {
-                        // Even that left nothing to find: it will not decide for us.
+                        // Even a forced rollback left no record, so the primary will never decide.
                         return Ok(Fate::LocksVoid);
                     }
                     check.rollback_if_not_exist = true;
                     continue;
                 }
-                // Its primary may still be on its way.
+                // The request that locks the primary may still be in flight.
                 Err(TxnError::TxnNotFound { .. }) => return Ok(Fate::Alive),
-                // A pessimistic lock from a time when the transaction had another primary.
+                // A stale pessimistic lock from before the transaction changed its primary.
                 Err(TxnError::PrimaryMismatch(_)) if lock.kind == LockKind::Pessimistic => {
                     return Ok(Fate::LocksVoid);
                 }
@@ -258,7 +258,7 @@ impl Inner {
         match fate {
             Fate::Committed(commit_ts) => self.decided().note(start_ts, commit_ts),
             Fate::RolledBack => self.decided().note(start_ts, Timestamp::ZERO),
-            // Not the end yet.
+            // Not final.
             Fate::LocksVoid | Fate::Pushed | Fate::Alive => {}
         }
     }
@@ -277,7 +277,7 @@ impl Inner {
         }
     }
 
-    /// Are all secondaries of an asynchronous commit locked? `None`: it became an ordinary commit.
+    /// Decides an async commit from its secondaries. Returns `None` if it fell back to two phases.
     pub(super) async fn ask_secondaries(
         &self,
         (start_ts, keys, min_commit_ts): (Timestamp, &[troupe_types::Key], Timestamp),
@@ -301,7 +301,7 @@ impl Inner {
         })
     }
 
-    /// Removes all locks of an asynchronous commit that was found to be over.
+    /// Resolves all locks of a decided async commit in the background.
     fn finish_async(self: &Arc<Self>, lock: &LockInfo, keys: Vec<troupe_types::Key>, fate: Fate) {
         let commit_ts = match fate {
             Fate::Committed(commit_ts) => commit_ts,
@@ -315,12 +315,12 @@ impl Inner {
             let o = inner.background();
             let make = resolve_keys(start_ts, commit_ts);
             if let Err(error) = inner.tell_all(&all, &make, &o, |_, _| Ok(())).await {
-                tracing::debug!(%error, %start_ts, "locks of a finished transaction stay");
+                tracing::debug!(%error, %start_ts, "failed to resolve a finished transaction's locks");
             }
         });
     }
 
-    /// Takes `lock` away, now that the fate of its transaction is known.
+    /// Resolves `lock` according to the outcome of its transaction.
     pub(super) async fn remove(
         &self,
         lock: &LockInfo,
@@ -331,7 +331,7 @@ impl Inner {
         let mut causes = Causes::default();
         let command = match command {
             TxnCommand::ResolveKeys { start_ts, commit_ts, .. } if lock.txn_size >= FEW_KEYS => {
-                // Others of its locks are likely to lie here too.
+                // The transaction probably has more locks in this Region.
                 let route = self.route_or_wait(&lock.key, o, &mut causes).await?;
                 let range = route.region.range.clone();
                 TxnCommand::ResolveLocks { range, txns: vec![(start_ts, commit_ts)] }
@@ -343,7 +343,7 @@ impl Inner {
                 Ok(reply) => expect_done(reply),
                 Err(error) => Err(ServiceError::of_txn(error, &causes)),
             },
-            // The reader looks again, and finds the lock again if it is still there.
+            // The caller retries, and will run into the lock again if it is still there.
             super::tell::Told::Moved => Ok(()),
         }
     }
@@ -355,12 +355,12 @@ impl Inner {
         let (inner, lock) = (self.clone(), lock.clone());
         self.spawn(async move {
             if let Err(error) = inner.remove(&lock, fate, &inner.background()).await {
-                tracing::debug!(%error, "a lock of a finished transaction stays");
+                tracing::debug!(%error, "failed to resolve a finished transaction's lock");
             }
         });
     }
 
-    /// Options of work that nobody waits for.
+    /// Returns the options for background work.
     pub(super) fn background(&self) -> CallOptions {
         CallOptions {
             deadline: self.parts.env.now().after(BACKGROUND),
@@ -370,7 +370,7 @@ impl Inner {
         }
     }
 
-    /// An error of the coordinator itself.
+    /// Creates an error that originates in the coordinator.
     pub(super) fn error(code: Code, detail: impl Into<String>) -> ServiceError {
         ServiceError::new(code, detail, &Causes::default())
     }

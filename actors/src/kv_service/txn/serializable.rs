@@ -1,22 +1,25 @@
-//! Serializable transactions: what was read is checked again at the commit.
+//! Serializable transactions, which validate their reads at commit.
 //!
-//! Such a transaction first locks all it writes, then takes its commit timestamp C from the oracle,
-//! then reads again, at C, whatever it read of others' commits. If all is as it was in its snapshot, it
-//! commits at C, and at no other timestamp; else it is rolled back.
+//! The transaction locks the keys it writes, fetches a commit timestamp C from the oracle, and then
+//! repeats its reads of committed data at C. If nothing has changed, it commits at exactly C;
+//! otherwise it rolls back.
 //!
-//! Why that makes serializable ones serial, in order of C: all its writes take effect at C. All its
-//! reads are what a transaction would see that ran at C alone. A later commit cannot change that: one
-//! that was already prewritten when the key was read again was met as a lock, and either had its end
-//! (then it was seen) or was pushed to commit behind C; one that is prewritten after that takes its
-//! timestamp from the oracle after C, or, if it commits in one phase or asynchronously, above the
-//! largest timestamp read, which is C at least. And if a reader pushed this transaction itself
-//! meanwhile, its commit at C is refused, and it validates again at a newer C while readers wait.
+//! This serializes such transactions in order of C: all writes take effect at C, and all reads match
+//! what a transaction running alone at C would see. No other commit can change those reads later:
 //!
-//! If one Region holds everything and only single keys were read, locks on the keys read do the same
-//! in one phase: the prewrite refuses if one of them changed, and it commits in the same step.
+//! * If it was prewritten before the validation, its lock was encountered. Either it had finished
+//!   and its outcome was seen, or it was pushed to commit after C.
+//! * If it is prewritten after the validation, it gets its timestamp from the oracle after C. A
+//!   one-phase or async commit instead lands above the maximum read timestamp, which is at least C.
 //!
-//! A transaction that changes nothing is serial at its snapshot, unless it is a pessimistic one that read
-//! locked keys at a newer timestamp. That one takes a timestamp C too, and validates all its reads there.
+//! If a reader pushes the validating transaction itself, its commit at C is rejected. It then
+//! validates again at a newer C while readers wait.
+//!
+//! If all keys are in one Region and there were only point reads, locking the keys read achieves the
+//! same in one phase: the prewrite fails if any has changed, and otherwise commits in the same step.
+//!
+//! A read-only transaction is serialized at its snapshot. The exception is a pessimistic transaction
+//! that read locked keys at a newer timestamp, which also fetches C and validates all its reads.
 //!
 //! Under snapshot isolation, only conditions on values with a time to live are validated this way.
 use super::core::reads::{RangeRead, ReadSet, version};
@@ -29,15 +32,15 @@ use troupe_types::txn::TxnError;
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::{Key, Timestamp};
 
-/// Rows read again in one page.
+/// Rows per page when validating a range.
 const PAGE_ROWS: u32 = 1024;
 const PAGE_BYTES: u64 = 4 << 20;
 
 impl Inner {
-    /// Is everything that `txn` read still so at `at`?
+    /// Checks that all reads of `txn` are still valid at `at`.
     ///
     /// # Errors
-    /// `WRITE_CONFLICT` with [`ConflictReason::ReadChanged`] if not; others if it cannot be read.
+    /// `WRITE_CONFLICT` with [`ConflictReason::ReadChanged`] if a read is stale, or any read error.
     pub(super) async fn validate(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -45,9 +48,9 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
         self.check_leases(txn, at, o).await?;
-        // The prewrite has checked its keys back to the start, or back to their locks; and a lock on a
-        // key that was read before was had only if nothing had changed.
-        // But a value may have ended by itself.
+        // Prewritten keys need no validation unless a value can expire. The prewrite checked them for
+        // conflicts since the start or since they were locked, and a previously read key is locked
+        // only if it is unchanged.
         let is_prewritten = txn.buffer.has_writes() && !txn.reads.has_expiring();
         let is_checked = |key: &Key| is_prewritten && txn.buffer.holds(key);
         let unguarded = txn.reads.points().filter(|(key, _)| !is_checked(key));
@@ -65,7 +68,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Compares page by page, and keeps no page for longer than that.
+    /// Validates a range read, holding only one page in memory at a time.
     async fn validate_range(
         self: &Arc<Self>,
         txn: &Transaction,

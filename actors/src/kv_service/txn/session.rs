@@ -1,8 +1,8 @@
-//! What the actor of an interactive transaction has done for it: steps, the end, and heartbeats.
+//! The operations that an interactive transaction's actor delegates: steps, commit and heartbeats.
 //!
-//! A transaction that changes something also stores a record, under a key made of its id, as its
-//! primary. So the id alone tells where its fate is decided, to everybody, even when its owner is gone
-//! or its answer was lost; and a commit that is repeated commits once.
+//! A transaction that writes also stores a record as its primary, under a key derived from its id.
+//! Any node can therefore find the outcome from the id alone, even if the owner is gone or its reply
+//! was lost, and a repeated commit takes effect only once.
 use super::aftermath::Aftermath;
 use super::commit::{Ended, Pulse};
 use super::core::fate::Fate;
@@ -22,40 +22,40 @@ use troupe_types::{Code, Key, Moment, Timestamp, TraceTags};
 
 const SESSION: &str = "session/";
 
-/// Where the record of an interactive transaction lies.
+/// Returns the key of an interactive transaction's record.
 pub(crate) fn session_key(id: &TxnId) -> Key {
     let TxnId { store, start_ts, nonce } = id;
     txn_key(COORDINATOR_KEYSPACE, format!("{SESSION}{store}-{start_ts}-{nonce:016x}").as_bytes())
 }
 
-/// Is it the key of such a record?
+/// Returns whether `key` is the key of a session record.
 pub(super) fn is_session_key(key: &Key) -> bool {
     key.starts_with(&txn_key(COORDINATOR_KEYSPACE, SESSION.as_bytes()))
 }
 
-/// Why a request is refused that comes after the commit of `id`.
+/// Builds the error for a request that arrives after `id` has committed.
 pub(crate) fn committed(id: &TxnId, commit_ts: Timestamp) -> TxnError {
     TxnError::Committed { start_ts: id.start_ts, commit_ts, key: session_key(id) }
 }
 
-/// What the record of a transaction says of it.
+/// A transaction's state according to its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recorded {
     Committed(Timestamp),
-    /// It was rolled back, for good.
+    /// Permanently rolled back.
     RolledBack,
-    /// It holds locks, and has not asked for its commit.
+    /// Holds locks but has not started to commit.
     Open,
     Committing,
-    /// There is no record. One may still come, or there was one for as long as it is kept.
+    /// There is no record: it has not been written yet, or is no longer kept.
     Unknown,
 }
 
 impl KvService {
-    /// A transaction that begins now.
+    /// Begins a transaction at a fresh timestamp.
     ///
     /// # Errors
-    /// [`ServiceError`] with `PD_UNAVAILABLE`.
+    /// `PD_UNAVAILABLE` if the oracle cannot be reached.
     pub(crate) async fn begin(
         &self,
         settings: TxnSettings,
@@ -66,10 +66,7 @@ impl KvService {
         Ok(Transaction::new(settings, start_ts, began))
     }
 
-    /// Runs `ops`. After an error nothing of them is left.
-    ///
-    /// # Errors
-    /// [`ServiceError`].
+    /// Runs `ops`. If any of them fails, all of their writes are undone.
     pub(crate) async fn session_ops(
         &self,
         txn: &mut Transaction,
@@ -105,16 +102,16 @@ impl KvService {
             inner.unlock_new(txn, o).await;
         }
         (txn.bytes_read, txn.bytes_asked) = (0, 0);
-        // It holds less than before.
+        // This only shrinks the reservation.
         let _ = txn.take_memory(o);
         ran.map_err(|error| match error.code {
-            // A lock that may be there is no change: it goes with the transaction.
+            // At worst a lock was acquired, and it is released when the transaction ends.
             Code::OutcomeUnknown => ServiceError { code: Code::DeadlineExceeded, ..error },
             _ => error,
         })
     }
 
-    /// Commits `txn`, whose id is `id`. What is left to do is done with [`KvService::end_session`].
+    /// Commits `txn`. The caller must pass the returned cleanup to [`KvService::end_session`].
     pub(crate) async fn session_commit(
         &self,
         txn: &mut Transaction,
@@ -130,7 +127,7 @@ impl KvService {
         let ended = inner.commit(txn, min_commit_ts, o).await;
         let taken = idempotency.map(record_key);
         let outcome = ended.outcome.map_err(|error| match error.txn.as_deref() {
-            // No other transaction could use the key either.
+            // The idempotency key is used up, so retrying in a new transaction would not help.
             Some(TxnError::AlreadyExists { key, .. } | TxnError::WriteConflict { key, .. })
                 if Some(key) == taken.as_ref() && error.code != Code::TxnRolledBack =>
             {
@@ -141,28 +138,28 @@ impl KvService {
         Ended { outcome, ..ended }
     }
 
-    /// Releases what `txn` may have locked without using it.
+    /// Returns the cleanup for locks that `txn` may have acquired but did not use.
     pub(crate) fn stray_locks(&self, txn: &Transaction) -> Aftermath {
         self.0.release_if(txn, |key| !txn.buffer.holds(key))
     }
 
-    /// All locks of a transaction that is given up.
+    /// Returns the cleanup for all locks of an aborted transaction.
     pub(crate) fn all_locks(&self, txn: &Transaction) -> Aftermath {
         self.0.release(txn)
     }
 
-    /// Does what is left of a transaction, beside the caller.
+    /// Runs a transaction's cleanup in the background.
     pub(crate) fn end_session(&self, then: Aftermath) {
         self.0.finish(then);
     }
 
-    /// Runs `work` beside the caller, who may go away.
+    /// Runs `work` in a task that may outlive the caller.
     pub(crate) fn run_beside(&self, work: impl Future<Output = ()> + 'static) {
         self.0.spawn(work);
     }
 
-    /// Finds out how a transaction ended whose commit was not answered, for as long as its record is kept.
-    /// Answers when it committed, or 0 if it did not.
+    /// Determines the outcome of an unanswered commit, retrying for as long as its record is kept.
+    /// Returns the commit timestamp, or 0 if the transaction was rolled back.
     pub(crate) async fn settle_session(&self, id: &TxnId, then: Aftermath) -> Option<Timestamp> {
         const PAUSE: Duration = Duration::from_millis(500);
         loop {
@@ -177,7 +174,7 @@ impl KvService {
                 Ok(Recorded::RolledBack) => return Some(Timestamp::ZERO),
                 Ok(Recorded::Unknown) => return None,
                 Ok(Recorded::Open | Recorded::Committing) => {}
-                Err(error) => tracing::debug!(%error, "the end of a transaction is still open"),
+                Err(error) => tracing::debug!(%error, "transaction outcome is still unknown"),
             }
             self.0.pause(PAUSE, Moment::NEVER).await;
         }
@@ -186,7 +183,7 @@ impl KvService {
     /// Keeps the locks of `txn` alive.
     ///
     /// # Errors
-    /// [`ServiceError`]; if others rolled it back, with what its Region said.
+    /// Carries the Region's error if another request has rolled the transaction back.
     pub(crate) async fn session_beat(
         &self,
         txn: &mut Transaction,
@@ -195,11 +192,11 @@ impl KvService {
         self.0.keep_alive(txn, o).await
     }
 
-    /// How the transaction `id` stands by its record. With `end_it` it is over after that: whatever
-    /// of it is not committed never will be.
+    /// Returns the state of transaction `id` according to its record. With `end_it`, also forces an
+    /// outcome: if the transaction has not committed, it never will.
     ///
     /// # Errors
-    /// [`ServiceError`]: the Region of the record does not answer, or no transaction has begun then.
+    /// Fails if the record's Region is unavailable or the id's timestamp is in the future.
     pub(crate) async fn recorded(
         &self,
         id: &TxnId,
@@ -209,10 +206,10 @@ impl KvService {
         let inner = &self.0;
         let now = inner.timestamp(o).await?;
         if id.start_ts > now {
-            let detail = "no transaction has begun at that timestamp yet";
+            let detail = "the timestamp in the transaction id is in the future";
             return Err(Inner::error(Code::TxnNotFound, detail));
         }
-        // That there is no record says nothing once it may have been collected.
+        // A missing record proves nothing once it may have been garbage-collected.
         let is_forgotten = now.physical_ms() >= id.start_ts.physical_ms() + RECORD_MS;
         let check = CheckTxnStatus {
             primary: session_key(id),
@@ -234,27 +231,27 @@ impl KvService {
         }
     }
 
-    /// Options of a session's own work, until `deadline`.
+    /// Returns the options for a session's internal work.
     pub(crate) fn session_options(&self, deadline: Moment, tags: TraceTags) -> CallOptions {
         CallOptions { deadline, tags, ..self.0.background() }
     }
 }
 
-/// Why a transaction is refused if another one has committed under its Idempotency-Key. That may have been an
-/// earlier attempt at the same work, whose answer was lost.
+/// Builds the error for an Idempotency-Key under which another transaction has committed. That may
+/// have been an earlier attempt at the same work, whose response was lost.
 fn key_is_taken() -> ServiceError {
     let detail = "another transaction already used this Idempotency-Key; if it did the same work, do not repeat it";
     Inner::error(Code::IdempotencyMismatch, detail)
 }
 
-/// Does this error tell the client what is stored? Then a serializable transaction has read it, although
-/// the steps failed.
+/// Returns whether the error reveals stored data. If so, it counts as a read for a serializable
+/// transaction, even though the steps failed.
 fn tells_what_was_read(code: Code) -> bool {
     matches!(code, Code::AlreadyExists | Code::NotAnInteger)
 }
 
 impl Inner {
-    /// Releases the locks of the present request, except the primary.
+    /// Releases the locks acquired by the current request, except the primary.
     ///
     /// Locks that cannot be released before the deadline are released when the transaction ends. A release
     /// in the background could arrive after the next request has locked the same key again.
@@ -274,7 +271,7 @@ impl Inner {
         }
     }
 
-    /// Adds the records to `txn`, and answers the least timestamp of its commit.
+    /// Adds the session and idempotency records to `txn` and returns its minimum commit timestamp.
     async fn ready_to_commit(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -328,7 +325,7 @@ impl Inner {
         Ok(match self.fate_of(lock, Timestamp::ZERO, o).await? {
             Fate::Committed(commit_ts) => Recorded::Committed(commit_ts),
             Fate::RolledBack => Recorded::RolledBack,
-            // Its owner may take the lock again.
+            // The owner may reacquire the lock.
             Fate::LocksVoid => Recorded::Unknown,
             Fate::Pushed | Fate::Alive if lock.kind == LockKind::Pessimistic => Recorded::Open,
             Fate::Pushed | Fate::Alive => Recorded::Committing,

@@ -1,12 +1,12 @@
 //! The steps of a transaction, and its state between them.
 //!
-//! An optimistic transaction reads its snapshot at `start_ts`. A pessimistic one locks what it will
-//! change, and reads locked keys at a newer timestamp: nobody commits there meanwhile.
+//! An optimistic transaction reads its snapshot at `start_ts`. A pessimistic transaction locks the
+//! keys that it will change and reads them at a newer timestamp; the locks exclude further commits.
 //!
-//! A pessimistic transaction may also read a key from its snapshot and lock it later, to store a value
-//! that it made from what it read. So it remembers which keys it read that way ([`SnapshotReads`]), and gets the
-//! lock on such a key only if nobody has committed there since the snapshot. A key that it never read may
-//! have changed: nothing is lost if it is overwritten.
+//! A pessimistic transaction may also read a key from its snapshot and lock it later, to write a value
+//! derived from that read. It therefore tracks such keys ([`SnapshotReads`]) and can lock one only if
+//! it is unchanged since the snapshot. A key that was never read may have changed: overwriting it
+//! cannot lose an update.
 use super::core::buffer::{Occupied, WriteBuffer, Written};
 use super::core::reads::{RangeRead, ReadSet, SnapshotReads, versions};
 use super::core::{eval, plan};
@@ -26,60 +26,60 @@ use troupe_types::txn::session::{
 use troupe_types::txn::{TxnError, TxnRow};
 use troupe_types::{Code, Footprint, Key, KeyRange, Moment, Timestamp, UnixMillis};
 
-/// Most bytes of the writes of a transaction in one request, for which gateways allow less, and of the keys
-/// that it has read.
+/// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
+/// limit on writes.
 const MOST_BYTES: usize = 64 << 20;
-/// Most bytes of the rows that one scan answers.
+/// Maximum total size of the rows returned by one scan.
 pub(super) const SCAN_BYTES: u64 = 8 << 20;
 
-/// Rows of keys, as others committed them.
+/// Prefetched committed rows, by key.
 pub(crate) type Known = BTreeMap<Key, Option<TxnRow>>;
 
-/// A transaction between its steps.
+/// The state of a transaction between its steps.
 #[derive(Clone, Debug)]
 pub(crate) struct Transaction {
     pub(crate) settings: TxnSettings,
     pub(crate) start_ts: Timestamp,
-    /// Commits up to this one are seen under locks; equal to `start_ts` before the first.
+    /// The timestamp at which locked keys are read. Equals `start_ts` until the first lock.
     pub(crate) for_update_ts: Timestamp,
-    /// When `start_ts` was had, by the clock of this node.
+    /// The local time at which `start_ts` was requested.
     pub(crate) began: Moment,
     pub(crate) buffer: WriteBuffer,
-    /// Most bytes of the buffer, and of what a serializable transaction has read.
+    /// Maximum size of the write buffer, and of the read set.
     pub(crate) most_bytes: usize,
-    /// What it holds in memory between its requests. `None` if it comes with one request, whose memory it takes.
+    /// Memory held between requests. `None` for a one-shot transaction, which uses its request's.
     pub(crate) share: Option<Arc<MemoryShare>>,
-    /// Bytes of the present request.
+    /// Size of the current request.
     pub(crate) bytes_asked: usize,
-    /// Whoever waits for the outcome, if it comes with one request.
+    /// For a one-shot transaction, tracks whether the client is still waiting.
     pub(crate) client: Option<Weak<()>>,
-    /// Its turn at a busy key, if it has one. It passes the turn on when it has to wait for a lock.
+    /// The turn on a contended key, if any. Released before waiting for a lock.
     pub(crate) turn: HeldTurn,
     /// Reads to validate at the commit: all reads of a serializable transaction; otherwise only conditions on
     /// values with a time to live.
     pub(crate) reads: ReadSet,
-    /// A condition looked at a value that ends by itself. It must still be there at the moment of the commit.
+    /// A condition read a value with a TTL, which must still exist at commit.
     pub(crate) has_expiring_condition: bool,
-    /// Bytes of the rows that the present request has read.
+    /// Total size of the rows read by the current request.
     pub(crate) bytes_read: u64,
-    /// Bytes that the answer to the present request may have.
+    /// Maximum size of the response to the current request.
     pub(crate) answer_bytes: u64,
-    /// Bytes that the rows it takes may still have.
+    /// Remaining byte budget for taken rows.
     pub(crate) take_bytes: u64,
-    /// What a pessimistic transaction read without a lock.
+    /// Keys that a pessimistic transaction read without a lock.
     pub(crate) seen: SnapshotReads,
-    /// Each with the `for_update_ts` of its lock. Another one shows at the commit that the lock was lost, and taken again
-    /// by a late copy of the request: others may have committed in between.
+    /// The `for_update_ts` of each lock. A mismatch at commit means that the lock was lost and then
+    /// reacquired by a late duplicate request, so other transactions may have committed in between.
     pub(crate) locked: BTreeMap<Key, Timestamp>,
-    /// `locked`, and keys whose lock was asked for without a clear answer.
+    /// The keys in `locked`, plus those whose lock request has an unknown outcome.
     pub(crate) may_be_locked: BTreeSet<Key>,
-    /// A request for a lock was not answered. It may still arrive, even if a later request got the lock.
+    /// A lock request went unanswered. It may still arrive, even if a later request got the lock.
     pub(crate) may_lock_late: bool,
-    /// Keys that the present request has locked, or asked a lock for.
+    /// Keys that the current request has locked or tried to lock.
     pub(crate) newly_locked: Vec<Key>,
-    /// When the time to live of the primary's lock was last set.
+    /// When the primary lock's TTL was last set.
     pub(crate) beaten: Moment,
-    /// The key that decides, once it is settled.
+    /// The key that decides the outcome, once chosen.
     pub(crate) primary: Option<Key>,
 }
 
@@ -119,17 +119,17 @@ impl Transaction {
         self.settings.isolation == TxnIsolation::Serializable
     }
 
-    /// Has its client gone away?
+    /// Returns whether the client has stopped waiting.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.client.as_ref().is_some_and(|client| client.strong_count() == 0)
     }
 
-    /// Lets the next one have its turn at a busy key.
+    /// Releases the turn on a contended key to the next waiter.
     pub(crate) fn pass_turn_on(&self) {
         self.turn.pass_on();
     }
 
-    /// How long it waits for others' locks.
+    /// Returns the lock wait timeout.
     pub(crate) fn lock_wait_ms(&self) -> u64 {
         const DEFAULT_MS: u64 = 1_000;
         self.settings.lock_wait_ms.unwrap_or(DEFAULT_MS)
@@ -140,23 +140,23 @@ impl Transaction {
         ttl_from(self.began, now, ttl_ms)
     }
 
-    /// Must its reads be checked again at the commit?
+    /// Returns whether reads must be validated at commit.
     pub(crate) fn needs_validation(&self) -> bool {
         self.is_serializable() || self.reads.has_expiring() || self.binds_keys()
     }
 
-    /// Does it hold locks before its prewrite?
+    /// Returns whether the transaction holds locks before its prewrite.
     pub(crate) fn locks_early(&self) -> bool {
         self.is_pessimistic() || !self.locked.is_empty()
     }
 
-    /// When a value ends that lives for `ttl_ms` from `now` on.
+    /// Returns the expiry time of a value that lives for `ttl_ms` from `now`.
     fn expiry(&self, now: Moment, ttl_ms: Option<u64>) -> Option<UnixMillis> {
         let from_begin = ttl_ms.map(|ttl_ms| self.ttl_from(now, ttl_ms));
         from_begin.map(|ms| UnixMillis(self.start_ts.physical_ms().saturating_add(ms)))
     }
 
-    /// What is at `key`, as it sees it. Notes what it learns of others' commits.
+    /// Returns the row for `key` as the transaction sees it, and records any read of committed data.
     pub(crate) fn row(&mut self, key: &Key, known: &Known) -> Option<TxnRow> {
         if let Some(written) = self.buffer.written(key) {
             return written.row(key);
@@ -171,7 +171,7 @@ impl Transaction {
         row
     }
 
-    /// Lets the value of `key` end at `expires_at`: its row without the value, if there is one.
+    /// Sets the expiry of `key`. Returns its row without the value, or `None` if the key is absent.
     fn touch(
         &mut self,
         key: &Key,
@@ -180,14 +180,14 @@ impl Transaction {
     ) -> Option<TxnRow> {
         let row = self.row(key, known)?;
         if row.expires_at.is_some() && row.commit_ts != Timestamp::ZERO {
-            // It may end before the commit, and must not come back then.
+            // If the value expires before the commit, it must not be resurrected.
             self.reads.note_point(key.clone(), Some(&row));
         }
         self.buffer.write(key.clone(), Written::Value { value: row.value, expires_at });
         Some(TxnRow { key: row.key, value: Bytes::new(), commit_ts: Timestamp::ZERO, expires_at })
     }
 
-    /// Keeps the present request's locks on keys that the transaction has read: the validation relies on
+    /// Keeps the current request's locks on keys that the transaction has read: validation relies on
     /// them if the keys are written later. The other new locks may be released.
     pub(crate) fn keep_locks_of_reads(&mut self) {
         let read: BTreeSet<&Key> = self.reads.points().map(|(key, _)| key).collect();
@@ -204,35 +204,35 @@ impl Transaction {
         }
         if read > allowed {
             let detail = format!(
-                "a serializable transaction remembers the keys that it has read: they take {read} bytes, and the \
-                 limit is {allowed}; read less, or use the isolation \"snapshot\""
+                "the keys read by this serializable transaction take up {read} bytes, and the \
+                 limit is {allowed}; read less, or use \"snapshot\" isolation"
             );
             return Err(Inner::error(Code::TooLarge, detail));
         }
         self.take_memory(o)
     }
 
-    /// Counts what it holds now. The rows that it has read go with the present request.
+    /// Updates the memory accounting. Rows read are charged to the current request.
     pub(crate) fn take_memory(&self, o: &CallOptions) -> Result<(), ServiceError> {
         let (written, read, asked) = (self.buffer.bytes(), self.reads.bytes(), self.bytes_asked);
         let taken = match &self.share {
             Some(share) => share
                 .resize((written + read) as u64)
                 .and_then(|()| o.memory.resize(asked as u64 + self.bytes_read)),
-            // What it writes shares its memory with the request.
+            // Buffered writes share their memory with the request.
             None => o.memory.resize((written.max(asked) + read) as u64 + self.bytes_read),
         };
         taken.map_err(|full| Inner::error(Code::ServerBusy, full))
     }
 }
 
-/// Keys that steps read one by one.
+/// Returns the keys for which `ops` need point reads.
 fn read_keys(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
     let key = |op: &TxnOp| match op.written_as() {
         TxnOp::Get { key, .. } | TxnOp::Add { key, .. } | TxnOp::Touch { key, .. } => {
             Some(key.clone())
         }
-        // Checked under the lock; without one, at the prewrite.
+        // Checked under the lock if pessimistic, otherwise at prewrite.
         TxnOp::Insert { key, .. } => pessimistic.then(|| key.clone()),
         TxnOp::Scan { .. }
         | TxnOp::Put { .. }
@@ -244,7 +244,7 @@ fn read_keys(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
     ops.iter().filter_map(key).collect()
 }
 
-/// Does the step work with the value of a key that it reads, or return it?
+/// Returns whether `op` uses or returns the value of a point read.
 fn reads_value(op: &TxnOp) -> bool {
     match op.written_as() {
         TxnOp::Get { keys_only, .. } => !keys_only,
@@ -259,7 +259,7 @@ fn reads_value(op: &TxnOp) -> bool {
     }
 }
 
-/// Keys that a pessimistic transaction locks for steps.
+/// Returns the keys that a pessimistic transaction must lock for `ops`.
 fn lock_keys(ops: &[TxnOp]) -> Vec<Key> {
     let keys = |op: &TxnOp| match op.written_as() {
         TxnOp::Get { key, for_update: true, .. }
@@ -275,12 +275,12 @@ fn lock_keys(ops: &[TxnOp]) -> Vec<Key> {
         | TxnOp::Take { .. }
         | TxnOp::Leased { .. } => Vec::new(),
     };
-    // Whoever gets the lock on a key may also bind it.
+    // Lock the bindings too, so that the holder of a key's lock can also bind it.
     ops.iter().flat_map(keys).chain(ops.iter().filter_map(binding_of)).collect()
 }
 
 impl Inner {
-    /// Locks (if pessimistic) and reads, in one go, what `ops` and `conditions` need.
+    /// Prefetches the keys that `ops` and `conditions` need, locking first if pessimistic.
     pub(crate) async fn prepare(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -327,7 +327,7 @@ impl Inner {
         Ok(known)
     }
 
-    /// Runs `ops`, for which `known` was prepared.
+    /// Runs `ops`, using the rows prefetched in `known`.
     pub(crate) async fn run_steps(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -339,7 +339,7 @@ impl Inner {
         for op in ops {
             let result = self.run_step(txn, op.written_as(), known, o).await;
             txn.bind(op);
-            // Checked first: what a refused step has read may be kept as well.
+            // Check the size first, because the reads of a rejected step may be kept too.
             txn.check_size(o)?;
             let result = result?;
             bytes += result.footprint();
@@ -392,7 +392,7 @@ impl Inner {
                     && txn.buffer.written(key).is_none()
                     && txn.row(key, known).is_some();
                 if is_taken {
-                    // A row does not say when the transaction began that stored it.
+                    // A row does not record the start timestamp of its writer.
                     return Err(exists(key, Timestamp::ZERO));
                 }
                 let inserted = txn.buffer.insert(key.clone(), value.clone(), expires_at);
@@ -418,7 +418,7 @@ impl Inner {
                 Ok(TxnOpResult::Done)
             }
             TxnOp::Leased { .. } => {
-                Err(Self::error(Code::BadParameter, "a key is bound to one lease"))
+                Err(Self::error(Code::BadParameter, "a key can be bound to only one lease"))
             }
             TxnOp::Take { range, limit } => self.take(txn, range, *limit, o).await,
             TxnOp::Touch { key, ttl_ms } => {
@@ -428,7 +428,7 @@ impl Inner {
         }
     }
 
-    /// Rows of a range as the transaction sees them: what others committed, under what it wrote.
+    /// Scans `range` with the transaction's own writes overlaid on the committed rows.
     async fn scan_step(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -441,7 +441,7 @@ impl Inner {
         let mut look = self.look(txn.start_ts).bypassing(txn.start_ts);
         while let Some(range) = left.clone() {
             let page = self.snapshot_scan(range.clone(), scan, &mut look, o).await?;
-            // The transaction counts them from now on.
+            // From here on, the transaction accounts for these rows.
             page.memory.keep();
             let covered = covered(&range, page.rest.as_ref(), scan.reverse);
             let committed = self.with_locked(txn, page.rows, (&covered, scan.keys_only), o).await?;
@@ -476,7 +476,7 @@ impl Inner {
         Ok(TxnOpResult::Rows { rows, rest: left })
     }
 
-    /// Rows of the snapshot in `range`, but locked keys as they are now: as single reads see them.
+    /// Updates the locked keys in `range` to their current values, to match what point reads return.
     async fn with_locked(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -486,7 +486,7 @@ impl Inner {
     ) -> Result<BTreeMap<Key, TxnRow>, ServiceError> {
         let mut rows: BTreeMap<Key, TxnRow> =
             rows.into_iter().map(|row| (row.key.clone(), row)).collect();
-        // What it wrote itself hides what is there, from all but the validation.
+        // A buffered write hides the committed row from everything except validation.
         let matters = |key: &&Key| txn.is_serializable() || txn.buffer.written(key).is_none();
         let locked = txn.locked.range(range.start.clone()..).map(|(key, _)| key);
         let locked = locked.take_while(|key| range.contains(key));
@@ -506,7 +506,7 @@ impl Inner {
     }
 }
 
-/// The part of `range` that a page with this `rest` has seen.
+/// Returns the part of `range` covered by a page that left `rest`.
 fn covered(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {
     match rest {
         None => range.clone(),
@@ -515,7 +515,7 @@ fn covered(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange
     }
 }
 
-/// What is left behind the last of `rows`, when more of `covered` was seen than was wanted.
+/// Returns the range remaining after the last of `rows`, for a scan that stops inside `covered`.
 fn beyond(
     rows: &[TxnRow],
     left: Option<KeyRange>,
@@ -538,18 +538,17 @@ fn exists(key: &Key, existing_start_ts: Timestamp) -> ServiceError {
     ServiceError::of_txn(error, &Causes::default())
 }
 
-/// The time to live of a lock that shall live for `ttl_ms` from `now` on: it counts from the begin of its
-/// transaction.
+/// Converts a TTL counted from `now` to a lock TTL, which counts from the transaction's start.
 pub(crate) fn ttl_from(began: Moment, now: Moment, ttl_ms: u64) -> u64 {
     let age = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX);
     age.saturating_add(ttl_ms)
 }
 
-/// The refusal of a transaction that met `error` at `key`.
+/// Builds the `NOT_AN_INTEGER` error for `key`.
 pub(super) fn not_an_integer(error: eval::NotAnInteger, key: &Key) -> ServiceError {
     let error = TxnError::NotAnInteger { key: key.clone(), overflows: error.overflows };
     ServiceError::of_txn(error, &Causes::default())
 }
 
-/// How long a lock lives at first, and after each heartbeat.
+/// A lock's TTL, both initially and after each heartbeat.
 pub(crate) const LOCK_TTL_MS: u64 = plan::LONGEST_TTL_MS;

@@ -1,15 +1,16 @@
-//! Takes the first free rows of a range: locks, reads and deletes them in one step. Workers that take from one
-//! range at the same time get different rows, and none of them waits.
+//! Takes the first unlocked rows of a range: locks, reads and deletes them in one step. Concurrent
+//! workers on the same range get different rows, and none of them waits.
 //!
-//! A look at the committed keys of the snapshot, past all locks, finds candidates. Their Region locks the first
-//! that no other transaction holds and nobody has changed since the snapshot (`LockFirst`). Only if that is not
-//! enough, and some keys were locked, are the locks in the range looked at: those of finished transactions are
-//! removed, since their rows may be free; any others say that the range is not empty.
+//! A scan of the snapshot's committed keys, ignoring locks, finds candidates. Their Region locks the
+//! first candidates that are unlocked and unchanged since the snapshot (`LockFirst`). The locks in the
+//! range are examined only if that yields too few rows and some keys were locked. Locks of finished
+//! transactions are resolved, which may free their rows; any other lock means the range is not empty.
 //!
-//! A lock may also hide a row whose commit has been acknowledged, and turn into a commit record at any time. So once a
-//! look has passed such a lock, only a second look, after the locks were listed, can find the range empty.
+//! A lock may also hide a row whose commit has been acknowledged, and can become a commit record at
+//! any time. Once a scan has skipped such a lock, only a second scan, made after listing the locks,
+//! can conclude that the range is empty.
 //!
-//! If other rows are free, those of dead workers are looked for in the background.
+//! If other rows are available, rows locked by dead workers are reclaimed in the background.
 use super::core::buffer::Written;
 use super::core::fate::is_expired;
 use super::locks::by_txn;
@@ -30,24 +31,24 @@ use troupe_types::txn::session::{TakeStop, TxnOpResult};
 use troupe_types::txn::{LockInfo, LockKind, PessimisticLock, TxnCommand, TxnReply, TxnRow};
 use troupe_types::{Footprint, Key, KeyRange, Moment, Timestamp};
 
-/// Candidates of the first look, beside those that are wanted. Each further look is for twice as many.
+/// Extra candidates fetched by the first scan. Each further scan doubles the number of candidates.
 const SPARE_KEYS: u32 = 32;
 const MOST_KEYS: u32 = 1024;
-/// Looks of one step. Each passes some thousand deleted rows at most.
+/// Maximum number of scans per step. Each skips at most a few thousand deleted rows.
 const MOST_LOOKS: u32 = 256;
-/// Locks that a page of a search has, beside those of the transaction itself.
+/// Locks per page of a search, in addition to the transaction's own.
 const PAGE_LOCKS: usize = 256;
-/// Pages of one search in the background. A `take` waits for one.
+/// Maximum number of pages in a background search. A `take` itself waits for only one page.
 const MOST_PAGES: usize = 16;
-/// Pause between two searches for rows of dead workers that begin at the same key, and between two questions whether
-/// the same worker is alive. Locks of workers that live and work for long expire too.
+/// Minimum interval between searches for dead workers' rows from the same key, and between status
+/// checks of the same worker. The locks of live, long-running workers expire too.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Searches that one node begins within the pause.
+/// Maximum number of searches that a node starts per interval.
 const MOST_SEARCHES: usize = 64;
-/// Workers that one node asks about within the pause.
+/// Maximum number of workers that a node checks per interval.
 const MOST_WORKERS: usize = 4096;
 
-/// What a node has looked at lately, and until when it does not look again.
+/// Rate-limits work per item. Maps each recent item to the time at which it is allowed again.
 #[derive(Default)]
 pub(super) struct Lately<T>(Mutex<BTreeMap<T, Moment>>);
 
@@ -56,7 +57,7 @@ impl<T: Clone + Ord> Lately<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// May the node look at `what` now? At `most` different ones within `pause`.
+    /// Returns whether work on `what` may start now. Admits up to `most` distinct items per `pause`.
     pub(super) fn begin(&self, what: &T, (most, pause): (usize, Duration), now: Moment) -> bool {
         let mut looked_at = self.lock();
         if looked_at.get(what).is_some_and(|until| *until > now) {
@@ -70,14 +71,14 @@ impl<T: Clone + Ord> Lately<T> {
         has_room
     }
 
-    /// The node may look at `what` again at once.
+    /// Allows `what` again immediately.
     pub(super) fn forget(&self, what: &T) {
         self.lock().remove(what);
     }
 }
 
-/// Where searches for rows of dead workers have stopped, by the end of their range. The next one goes on there: the
-/// locks of a worker that is alive may fill many pages.
+/// Resume positions of searches for dead workers' rows, keyed by the end of the range. Searches must
+/// resume because the locks of a live worker can fill many pages.
 #[derive(Default)]
 pub(super) struct Stops(Mutex<BTreeMap<Key, Key>>);
 
@@ -86,13 +87,13 @@ impl Stops {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the next search of `range` begins.
+    /// Returns the key at which the next search of `range` starts.
     fn next(&self, range: &KeyRange) -> Key {
         let stop = self.lock().get(&range.end).filter(|stop| range.contains(stop)).cloned();
         stop.unwrap_or_else(|| range.start.clone())
     }
 
-    /// A search of `range` has left `rest`.
+    /// Records that a search of `range` stopped with `rest` remaining.
     fn note(&self, range: &KeyRange, rest: Option<KeyRange>) {
         let mut stops = self.lock();
         stops.remove(&range.end);
@@ -109,13 +110,13 @@ impl Stops {
 struct Taken {
     rows: Vec<TxnRow>,
     limit: u32,
-    /// Bytes that values may still take.
+    /// Remaining byte budget.
     room: u64,
-    /// Some rows were passed over, as others hold them or have changed them.
+    /// Some rows were skipped because other transactions have locked or changed them.
     has_passed: bool,
-    /// A lock was passed that may hide a commit.
+    /// A skipped lock may hide a commit.
     has_passed_lock: bool,
-    /// The first row that was passed over and whose lock has expired.
+    /// The first skipped row whose lock has expired.
     expired: Option<Key>,
     /// See [`TxnOpResult::Taken`].
     next: Option<Key>,
@@ -170,7 +171,7 @@ impl Inner {
         Ok(TxnOpResult::Taken { rows: taken.rows, stopped_by, next: taken.next })
     }
 
-    /// Takes free rows from the start of `range` on.
+    /// Takes unlocked rows from the start of `range`.
     async fn take_free(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -185,7 +186,7 @@ impl Inner {
             self.keep_alive(txn, o).await?;
             let (candidates, rest) = self.candidates(txn, &left, (keys, &mut look), o).await?;
             taken.has_passed_lock |= look.has_passed_lock;
-            // If the Region has moved, the same part is looked at again.
+            // If the Region has moved, scan the same part again.
             if candidates.is_empty() || self.lock_first(txn, &candidates, taken, o).await? {
                 if let Some(stopped_by) = taken.is_full() {
                     return Ok(stopped_by);
@@ -199,8 +200,8 @@ impl Inner {
         Ok(TakeStop::Bytes)
     }
 
-    /// The first keys of `range` that the transaction has not written itself, all of one Region, and what is left
-    /// of the range.
+    /// Returns the first keys of `range` that the transaction has not written, all from one Region,
+    /// and the remaining range.
     async fn candidates(
         self: &Arc<Self>,
         txn: &Transaction,
@@ -214,7 +215,7 @@ impl Inner {
         Ok((keys.filter(|key| txn.buffer.written(key).is_none()).collect(), part.rest))
     }
 
-    /// Takes the first of `keys` that are free. `false`: they are no longer in one Region.
+    /// Takes the first unlocked `keys`. Returns `false` if they are no longer in a single Region.
     async fn lock_first(
         self: &Arc<Self>,
         txn: &mut Transaction,
@@ -233,7 +234,7 @@ impl Inner {
             ..self.lock_request(txn, keys, Some(txn.start_ts))
         };
         let command = TxnCommand::LockFirst { lock, rows: taken.wanted(), bytes: taken.room };
-        // Until the Region has answered, each of them may be locked.
+        // Until the Region replies, any of the keys may be locked.
         let new: Vec<Key> =
             keys.iter().filter(|key| !txn.may_be_locked.contains(*key)).cloned().collect();
         txn.may_be_locked.extend(new.iter().cloned());
@@ -268,7 +269,7 @@ impl Inner {
         Ok(!is_moved)
     }
 
-    /// [`Inner::free_page`] beside the caller, for some pages, unless that was done a moment ago.
+    /// Runs [`Inner::free_page`] on several pages in the background, unless it ran recently.
     fn free_later(self: &Arc<Self>, txn: &Transaction, range: KeyRange) {
         if !self.txn.searches.begin(&range.start, (MOST_SEARCHES, PAUSE), self.parts.env.now()) {
             return;
@@ -278,7 +279,7 @@ impl Inner {
             let o = inner.background();
             for _ in 0..MOST_PAGES {
                 if let Err(error) = inner.free_page(&range, own, PAGE_LOCKS, &o).await {
-                    tracing::debug!(%error, "rows of dead workers stay locked");
+                    tracing::debug!(%error, "failed to reclaim rows locked by dead workers");
                     return;
                 }
                 if inner.txn.stopped_searches.next(&range) == range.start {
@@ -288,9 +289,9 @@ impl Inner {
         });
     }
 
-    /// Removes locks that finished transactions have left in `range`. Looks at `most` locks, from where the last search
-    /// stopped. Returns whether there were any, and whether other transactions hold locks in the range, as far as is
-    /// known. The caller's own, which began at `start_ts`, do not count.
+    /// Resolves locks left in `range` by finished transactions, examining up to `most` locks from
+    /// where the last search stopped. Returns whether any were resolved, and whether other locks may
+    /// remain. Ignores the locks of the caller, which started at `start_ts`.
     async fn free_page(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -316,8 +317,8 @@ impl Inner {
         Ok((is_freed, is_held))
     }
 
-    /// Removes locks of one transaction, all pessimistic or none, if it is over. A worker that has been asked about
-    /// lately counts as alive.
+    /// Resolves one group from [`by_txn`] if its transaction has finished. A recently checked worker
+    /// is assumed to be alive.
     async fn free_txn(
         self: &Arc<Self>,
         locks: &[LockInfo],
@@ -326,7 +327,7 @@ impl Inner {
     ) -> Result<bool, ServiceError> {
         let (first, asked) = (&locks[0], &self.txn.asked_workers);
         let may_ask = || asked.begin(&first.start_ts, (MOST_WORKERS, PAUSE), self.parts.env.now());
-        // Heartbeats extend only the lock on the primary: those on the rows of a long job expire.
+        // Heartbeats extend only the primary lock, so the row locks of a long job do expire.
         if first.kind == LockKind::Pessimistic && !(is_expired(first, now) && may_ask()) {
             return Ok(false);
         }
@@ -341,7 +342,7 @@ impl Inner {
 }
 
 impl Transaction {
-    /// Deletes a row that was locked for that, unless its value is too large for what is left of the room.
+    /// Deletes a row that `take` has locked, unless it exceeds the remaining byte budget.
     fn take_row(&mut self, key: &Key, locked: LockedKey, taken: &mut Taken) {
         let for_update_ts = locked.for_update_ts(self.for_update_ts);
         let value = locked.value.unwrap_or_default();

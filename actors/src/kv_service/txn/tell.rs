@@ -1,4 +1,4 @@
-//! One command to one Region, or one to each Region of many keys; and work that outlives its caller.
+//! Sends transaction commands to one or many Regions, and spawns work that outlives its caller.
 use crate::kv_service::api::Inner;
 use crate::kv_service::ask::Answered;
 use crate::kv_service::core::Causes;
@@ -12,19 +12,19 @@ use troupe_types::request::{Consistency, RegionBody, RegionReply};
 use troupe_types::txn::{TxnCommand, TxnReply, TxnResult};
 use troupe_types::{Key, Timestamp};
 
-/// How a command ended.
+/// The outcome of a command.
 pub(super) enum Told {
-    /// The Region replied or refused.
+    /// The Region executed or rejected the command.
     Answer(TxnResult),
-    /// Its keys are no longer in one Region. It had no effect.
+    /// The keys are no longer in a single Region. The command had no effect.
     Moved,
 }
 
-/// Makes the command for some of the keys.
+/// Builds the command for a subset of the keys.
 pub(super) type Make<'a> = &'a (dyn Fn(Vec<Key>) -> TxnCommand + Send + Sync);
 
 impl Inner {
-    /// Has the leader of the Region of `anchor` execute `command`.
+    /// Sends `command` to the leader of the Region that contains `anchor`.
     pub(super) async fn tell(
         &self,
         anchor: &Key,
@@ -40,7 +40,7 @@ impl Inner {
         }
     }
 
-    /// Has the Region of one key execute `command`, which is about that key alone.
+    /// Sends a single-key `command` to the Region that contains `key`.
     pub(super) async fn tell_one(
         &self,
         key: &Key,
@@ -51,14 +51,14 @@ impl Inner {
         loop {
             match self.tell(key, command.clone(), o, causes).await? {
                 Told::Answer(answer) => return Ok(answer),
-                // One key is always inside one Region; only its route was replaced meanwhile.
+                // A single key cannot span Regions, so only its route has changed. Retry.
                 Told::Moved => {}
             }
         }
     }
 
-    /// Has each Region of `keys` execute what `make` makes of its part, many at the same time, and
-    /// hands the answers to `take`.
+    /// Groups `keys` by Region, concurrently sends the command that `make` builds for each group,
+    /// and passes the replies to `take`.
     pub(super) async fn tell_all(
         &self,
         keys: &[Key],
@@ -99,7 +99,7 @@ impl Inner {
         (group, told)
     }
 
-    /// Runs `work` beside the caller, who may go away. It ends with the node's power.
+    /// Runs `work` in a task that may outlive the caller. The task stops if the node's power is cut.
     pub(super) fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + 'static) {
         let until_cut = self.parts.env.power.until_cut();
         self.parts.env.spawner.spawn_local(Box::pin(async move {
@@ -112,12 +112,12 @@ impl Inner {
     }
 }
 
-/// The same request, at leaders. What a lock is about only they know.
+/// Returns a copy of `o` that reads from leaders, which alone know the current state of locks.
 pub(super) fn at_leaders(o: &CallOptions) -> CallOptions {
     CallOptions { consistency: Consistency::Leader, ..o.clone() }
 }
 
-/// Was the command done? Other replies were not asked for.
+/// Checks that `reply` is `Done`.
 pub(super) fn expect_done(reply: TxnReply) -> Result<(), ServiceError> {
     match reply {
         TxnReply::Done => Ok(()),
@@ -130,7 +130,7 @@ pub(super) fn expect_done(reply: TxnReply) -> Result<(), ServiceError> {
     }
 }
 
-/// Commits or (0) rolls back what is left of a transaction.
+/// Returns a builder of commands that commit keys, or roll them back if `commit_ts` is 0.
 pub(super) fn resolve_keys(
     start_ts: Timestamp,
     commit_ts: Timestamp,

@@ -1,18 +1,18 @@
-//! Turns at busy keys.
+//! Makes retries take turns on contended keys.
 //!
-//! Of the optimistic transactions that change a key at the same time one commits, and the others are tried again.
-//! Hundreds of them keep the nodes busy with attempts in vain. So after a conflict a transaction waits until no other
-//! one of this node has its turn at the key: each node has one such attempt under way, however many clients there are.
+//! When optimistic transactions write a key concurrently, one commits and the rest retry. Hundreds of
+//! them would flood the nodes with doomed attempts. After a conflict, a transaction therefore waits
+//! for its turn on the key, so each node has one retry in flight however many clients there are.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use troupe_types::{Key, Moment};
 
-/// Keys at which somebody has a turn, or waits for one.
+/// The queues of all keys on which a turn is held or awaited.
 #[derive(Debug, Default)]
 pub(crate) struct Turns(Mutex<BTreeMap<Key, Arc<Semaphore>>>);
 
-/// A place in the queue of a key; the turn itself, once it is the first. It ends when this is dropped.
+/// A place in a key's queue, which becomes the turn on reaching the front. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Turn {
     turns: Arc<Turns>,
@@ -20,7 +20,7 @@ pub(crate) struct Turn {
     permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The turn of a request, if it has one, and since when. Its attempts share it.
+/// A request's turn, if any, and when it was acquired. Shared by all attempts of the request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldTurn(Arc<Mutex<Option<(Turn, Moment)>>>);
 
@@ -37,9 +37,9 @@ impl HeldTurn {
         *self.lock() = Some((turn, since));
     }
 
-    /// Lets the next one have its turn.
+    /// Releases the turn to the next waiter.
     pub(crate) fn pass_on(&self) {
-        // Dropped without the lock.
+        // Drop the turn outside the lock.
         let _turn = self.lock().take();
     }
 
@@ -49,7 +49,7 @@ impl HeldTurn {
 }
 
 impl Turns {
-    /// Waits for a turn at `key`, behind all who came before.
+    /// Waits for a turn on `key`, in FIFO order.
     pub(crate) async fn wait(self: &Arc<Self>, key: Key) -> Turn {
         let mut turn = Turn { turns: self.clone(), key, permit: None };
         let queue = {
@@ -61,7 +61,7 @@ impl Turns {
         turn
     }
 
-    /// Keys that it knows.
+    /// Returns the number of keys that have a queue.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.0.lock().unwrap().len()

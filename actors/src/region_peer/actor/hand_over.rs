@@ -1,35 +1,35 @@
-//! Giving up leadership without losing locks.
+//! Transfers leadership without losing locks.
 //!
-//! A leader holds new pessimistic locks in memory only (see `txn_scheduler/core/memory_locks.rs`). Before
-//! it hands over to another replica it has them replicated, so that the next leader finds them in its
-//! data:
+//! A leader keeps new pessimistic locks in memory only (see `txn_scheduler/core/memory_locks.rs`).
+//! It replicates them before a leader transfer, so that the next leader finds them in its data:
 //!
 //! ```text
 //!  RegionPeer                        TxnScheduler                              Raft log
-//!  ordered to hand over, in term T
+//!  transfer requested in term T
 //!  ├─ PersistLocks { T } ──────────► 1. seals the Region for T
-//!  │                                 2. waits for what runs there
-//!  │                                 3. proposes all locks in memory ─────────► in T only
-//!  │◄──────────────────── Done ───── 4. forgets them
-//!  └─ 5. obeys the order; the next leader has the whole log
+//!  │                                 2. waits for running commands
+//!  │                                 3. proposes all in-memory locks ─────────► in T only
+//!  │◄──────────────────── Done ───── 4. drops them from memory
+//!  └─ 5. transfers leadership; the next leader has the whole log
 //! ```
-//! * **Sealed**: no command that starts after step 1 holds a lock in memory in T. Locks are replicated
-//!   as prewrites are, and refused like them while raft-rs transfers leadership.
-//! * **Waits for what runs**: step 3 is a command with latches on all keys that have a lock in memory,
-//!   and on all keys of commands that were running at step 1 and may still add one. So it never
-//!   overtakes a prewrite that is about to replace such a lock, and misses none.
-//! * **In T only**: locks of T are not stored in a later term, in which others may have taken the keys.
-//! * **Obeys in any case**: after [`PATIENCE`] leadership is handed over without the locks, which then
-//!   are lost as in a crash. A leader whose disk hangs must not keep its Region.
+//! * **Sealed**: no command that starts after step 1 keeps a lock in memory in T. Its locks are
+//!   replicated like prewrites, and likewise rejected while raft-rs transfers leadership.
+//! * **Waits for running commands**: step 3 latches every key with an in-memory lock, and every key
+//!   of a command that was running at step 1 and may still add one. It therefore misses no lock and
+//!   never overtakes a prewrite that is about to replace one.
+//! * **In T only**: locks from T are never stored in a later term, when other transactions may have
+//!   locked the keys.
+//! * **Always proceeds**: after [`PATIENCE`] leadership is transferred without the locks, which are
+//!   lost as in a crash. A leader with a hung disk must not keep its Region.
 //!
-//! | what may happen | what follows |
+//! | event | consequence |
 //! |---|---|
-//! | the order is refused | the replica says that it leads on, and locks are held in memory again |
-//! | the target does not take over | T ends all the same (see `core/lease.rs`); the locks are replicated |
-//! | the leader dies before the entry is committed | as in any crash: a lock costs a conflict at most |
-//! | it dies after that | the next leader has the locks |
-//! | T ends before step 3 | its locks are gone already; nothing is proposed |
-//! | the scheduler crashes | so do the locks in memory; the order is obeyed after the patience |
+//! | the transfer is rejected | the replica reports that it still leads; in-memory locking resumes |
+//! | the target does not take over | T ends anyway (see `core/lease.rs`); the locks are replicated |
+//! | the leader dies before the entry commits | as in any crash: a lost lock causes at most a conflict |
+//! | the leader dies after it commits | the next leader has the locks |
+//! | T ends before step 3 | its locks are already gone; nothing is proposed |
+//! | the scheduler crashes | the in-memory locks are lost; the transfer proceeds by the timeout |
 use super::{RegionPeer, Waiter};
 use crate::cell::{Cx, On, ReplyTo};
 use crate::env::FaultPoint;
@@ -41,11 +41,11 @@ use troupe_types::Term;
 use troupe_types::request::{AdminCommand, RegionTarget};
 use troupe_types::txn::TxnCommand;
 
-/// Time that the locks get to be replicated.
+/// How long a leader transfer waits for the locks to be replicated.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl RegionPeer {
-    /// Obeys `order`, which ends the leadership of this replica, once locks in memory are replicated.
+    /// Replicates the in-memory locks, then executes `order`, which gives up leadership.
     fn hand_over(&mut self, order: Input<Waiter>, cx: &mut Cx<'_, Self>) {
         let Some(term) = self.serves.filter(|_| !self.core.gives_up_lead()) else {
             self.step(order, FaultPoint::PeerStep, cx);
@@ -77,7 +77,7 @@ impl RegionPeer {
         });
     }
 
-    /// The order was refused: the replica leads on in `term`.
+    /// Unseals the Region if the transfer was rejected and the replica still leads in `term`.
     fn unseal(&self, term: Term) {
         let leads_on = self.serves == Some(term) && !self.core.gives_up_lead();
         if leads_on && self.waiting_orders == 0 {
@@ -101,7 +101,8 @@ impl On<AdminRequest> for RegionPeer {
 }
 
 impl On<StepAside> for RegionPeer {
-    /// The Store repeats the order until it is obeyed. The Region is sealed only if another replica can take over.
+    /// The Store repeats this request until it succeeds, so seal the Region only if another replica
+    /// can take over.
     fn on(&mut self, order: StepAside, cx: &mut Cx<'_, Self>) {
         let StepAside { only_to_room } = order;
         if self.waiting_orders == 0 && self.core.may_step_aside(only_to_room) {

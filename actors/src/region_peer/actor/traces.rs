@@ -1,7 +1,7 @@
-//! Which traces the entries of the log belong to, from their proposal until they are applied.
+//! Tracks the traces that log entries belong to, from proposal until they are applied.
 //!
-//! A flush works for everybody whose message came before it. What it sends must belong only to the traces of
-//! the entries inside, or a trace in a busy Region would collect the messages of all others.
+//! A flush does work for every message in the batch. Each message it sends must carry only the
+//! traces of its own entries, or a trace in a busy Region would pick up unrelated messages.
 use crate::cell::Cx;
 use crate::region_peer::RegionPeer;
 use crate::region_peer::core::{CommittedEntry, Output};
@@ -10,42 +10,42 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use std::collections::VecDeque;
 use troupe_types::{Moment, TraceTags};
 
-/// Maximum number of entries whose traces are remembered; older traces end.
+/// Maximum number of entries whose traces are tracked; older ones are dropped.
 const ENTRIES: usize = 256;
 
-/// See the module.
+/// Trace tags of pending requests and unapplied entries.
 #[derive(Default)]
 pub(super) struct EntryTraces {
-    /// Of the writes, or of the entries from the leader, that came since the last flush.
+    /// Traces of the writes, or entries from the leader, received since the last flush.
     writes: TraceTags,
-    /// `writes` were proposed here.
+    /// Whether `writes` were proposed by this replica.
     is_proposer: bool,
-    /// Of the readers, or of the heartbeats for them, that came since the last flush.
+    /// Traces of the reads, or read-index heartbeats, received since the last flush.
     reads: TraceTags,
     logged: VecDeque<Logged>,
 }
 
-/// The last entry of a flush that had writes of a trace.
+/// The last entry of a flush that included traced writes.
 struct Logged {
     index: u64,
-    /// When it was proposed, if that was done here.
+    /// When the entry was proposed, if by this replica.
     proposed: Option<Moment>,
     tags: TraceTags,
 }
 
 impl EntryTraces {
-    /// The message that is handled now is a write.
+    /// Records the current message as a write.
     pub(super) fn add_write(&mut self) {
         self.is_proposer = true;
         self.writes.merge(&trace::current().tags);
     }
 
-    /// The message that is handled now is a reader's question.
+    /// Records the current message as a read.
     pub(super) fn add_read(&mut self) {
         self.reads.merge(&trace::current().tags);
     }
 
-    /// The message that is handled now came from another replica.
+    /// Records the current message, which came from another replica.
     pub(super) fn add_received(&mut self, message: &Message) {
         if !message.entries.is_empty() {
             self.is_proposer = false;
@@ -55,7 +55,7 @@ impl EntryTraces {
         }
     }
 
-    /// Notes the entries that a flush at `now` appends to the log.
+    /// Records the entries that a flush at `now` appends to the log.
     pub(super) fn note<W>(&mut self, outputs: &[Output<W>], now: Moment) {
         if self.writes.is_empty() && self.logged.is_empty() {
             return;
@@ -73,13 +73,13 @@ impl EntryTraces {
         self.logged.drain(..self.logged.len().saturating_sub(ENTRIES));
     }
 
-    /// The flush is over.
+    /// Clears the tags gathered for the flush that has just finished.
     pub(super) fn end_flush(&mut self) {
         self.writes = TraceTags::NONE;
         self.reads = TraceTags::NONE;
     }
 
-    /// Tags for a message that brings `entries` to somebody.
+    /// Returns the tags for a message that carries `entries`.
     pub(super) fn of_entries(&self, entries: &[Entry]) -> TraceTags {
         let mut tags = TraceTags::NONE;
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
@@ -89,7 +89,7 @@ impl EntryTraces {
         if tags.is_empty() { tags } else { trace::current().tags.only(&tags) }
     }
 
-    /// Tags for a message to another replica.
+    /// Returns the tags for a message to another replica.
     pub(super) fn of_message(&self, message: &Message) -> TraceTags {
         match message.get_msg_type() {
             MessageType::MsgAppend => self.of_entries(&message.entries),
@@ -100,13 +100,13 @@ impl EntryTraces {
     }
 }
 
-/// Heartbeats with a context, and their answers, confirm the leader for readers.
+/// Returns whether `message` confirms leadership for reads: a heartbeat or response with a context.
 fn is_for_readers(message: &Message) -> bool {
     !message.context.is_empty()
 }
 
 impl RegionPeer {
-    /// Tags for Apply, which gets `entries`. Where they were proposed, the commit is a span of its own.
+    /// Returns the tags for sending `entries` to Apply. On the proposer, also records a commit span.
     pub(super) fn tags_of_committed<W>(
         &mut self,
         entries: &[CommittedEntry<W>],

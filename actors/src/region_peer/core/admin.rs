@@ -1,11 +1,11 @@
-//! Member changes and leader transfer.
+//! Membership changes and leader transfer.
 use super::members::{after_entry, conf_change, refusal};
 use super::{Output, RegionCore};
 use std::time::Duration;
 use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
 use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionError};
 
-/// A node that stops has handed over its leaders, and ended, after this time.
+/// How long a stopping node takes, at most, to transfer its leaders and exit.
 const STOPS_WITHIN: Duration = Duration::from_secs(10);
 
 impl<W> RegionCore<W> {
@@ -40,25 +40,26 @@ impl<W> RegionCore<W> {
             PeerChange::AddVoter(_) => false,
         });
         if demotes_me {
-            return Some("the leader hands leadership over before it leaves");
+            return Some("the leader cannot be demoted or removed; transfer leadership first");
         }
         if self.node.raft.has_pending_conf() {
-            return Some("another change is under way");
+            return Some("another change is in progress");
         }
         if changes.iter().any(|change| self.is_vote_for_the_dead(change)) {
-            return Some("the learner that would get a vote does not answer");
+            return Some("the learner to be promoted is not responding");
         }
         if !self.leaves_a_majority(changes) {
-            return Some("no majority of the remaining voters responds");
+            return Some("too few of the remaining voters are responding to form a majority");
         }
         let before = self.node.raft.raft_log.last_index();
         let proposed = self.node.propose_conf_change(Vec::new(), conf_change(changes));
         let is_logged = proposed.is_ok() && self.node.raft.has_pending_conf();
         (!is_logged || self.node.raft.raft_log.last_index() == before)
-            .then_some("the leader cannot take it now")
+            .then_some("the leader cannot accept the change right now")
     }
 
-    /// A dead replica with a vote can take the majority from a Region. PD hears late that one is down.
+    /// Returns whether `change` promotes an unresponsive learner. A dead voter can cost the Region
+    /// its quorum, and PD learns of failures late.
     fn is_vote_for_the_dead(&self, change: &PeerChange) -> bool {
         let PeerChange::AddVoter(peer) = change else { return false };
         let role = self.region().peer(peer.id).map(|known| known.role);
@@ -68,8 +69,8 @@ impl<W> RegionCore<W> {
         role == Some(PeerRole::Learner) && is_silent
     }
 
-    /// Would a majority of the voters after `changes` respond? PD may not know yet that one of them is down. True for
-    /// changes that take no vote away.
+    /// Returns whether a majority of the voters left after `changes` is responsive, since PD may
+    /// not know yet that one is down. Always true if the changes remove no vote.
     fn leaves_a_majority(&self, changes: &[PeerChange]) -> bool {
         let after = after_entry(self.region(), changes);
         let votes = |peer: &&Peer| matches!(peer.role, PeerRole::Voter | PeerRole::IncomingVoter);
@@ -83,8 +84,8 @@ impl<W> RegionCore<W> {
         voters.iter().filter(responds).count() * 2 > voters.len()
     }
 
-    /// Starts a hand-over. From here on there is no lease in this term: the target campaigns as soon
-    /// as the order arrives, however late that is.
+    /// Starts a leader transfer. This forfeits the lease for the rest of the term, because the
+    /// target campaigns as soon as `MsgTimeoutNow` arrives, however late that is.
     fn transfer_leader(&mut self, to: Peer, out: &mut Vec<Output<W>>) -> Option<&'static str> {
         let member = self.region().peer(to.id);
         if to.id == self.me.id {
@@ -96,18 +97,19 @@ impl<W> RegionCore<W> {
         if self.is_peer_halted(to.id) {
             return Some("the target is halted");
         }
-        // No write is taken until the target has taken over or an election time-out has passed.
+        // Writes are rejected until the target takes over or an election timeout passes.
         if self.is_far_behind(to.id) {
             return Some("the target is far behind");
         }
         if self.silence_of(to.id) >= self.options.election_timeout() {
-            return Some("the target does not answer");
+            return Some("the target is not responding");
         }
         self.hand_over(to, out);
         None
     }
 
-    /// Has it begun to give up leadership? Its term ends then, whether or not the target takes over.
+    /// Returns whether this leader has started to give up leadership. If so, its term ends whether
+    /// or not the target takes over.
     pub fn gives_up_lead(&self) -> bool {
         self.is_leader() && self.lease.is_forfeited()
     }
@@ -119,7 +121,7 @@ impl<W> RegionCore<W> {
         self.node.transfer_leader(to.id.get());
     }
 
-    /// The order to take over may have been lost, and no write is taken until it is carried out.
+    /// Re-sends `MsgTimeoutNow` in case it was lost, since writes are rejected during a transfer.
     pub(super) fn repeat_transfer_order(&mut self, target: u64) {
         let last = self.node.raft.raft_log.last_index();
         if self.node.raft.prs().get(target).is_some_and(|progress| progress.matched == last) {
@@ -127,8 +129,8 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Would this replica hand over if it was told to step aside? Not before the first commit of the term, when the
-    /// leader does not know yet who has which entries. The Store repeats the order.
+    /// Returns whether `StepAside` would start a leader transfer. False until the term's first
+    /// commit, as the followers' progress is unknown until then. The Store repeats the request.
     pub fn may_step_aside(&self, only_to_room: bool) -> bool {
         self.is_leader()
             && self.node.raft.commit_to_current_term()
@@ -141,7 +143,8 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Has `peer` handed leadership to us in this term, and not been heard since a node that stops would have ended?
+    /// Returns whether `peer` transferred leadership to us for this term and has not been heard
+    /// from after the point by which a stopping node would have exited.
     fn may_be_stopping(&self, peer: PeerId) -> bool {
         let led_until = self.led_since.after(STOPS_WITHIN);
         self.received_lead_from == Some((peer, self.term()))
@@ -156,8 +159,8 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// The most up-to-date active voter, if possible one whose disk has room. The replica that has just handed
-    /// leadership to us comes last: it may be stopping too.
+    /// Picks the most up-to-date active voter, preferring one with free disk space. A replica that
+    /// has just transferred leadership to us ranks last, because it may be stopping too.
     fn next_leader(&self, only_to_room: bool) -> Option<Peer> {
         let may_lead = |peer: &&Peer| {
             peer.id != self.me.id

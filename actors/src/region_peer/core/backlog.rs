@@ -1,15 +1,16 @@
-//! Committed entries on their way to Apply.
+//! Flow control for committed entries waiting for Apply.
 //!
-//! raft-rs releases every committed entry at once. If RocksDB stalls, all of them would pile up in
-//! front of the apply thread. So only some are handed over; the others stay in the log and are read again
-//! when Apply has moved. `memory.rs` has the limit.
+//! raft-rs releases every entry as soon as it commits. If RocksDB stalled, they would all pile up
+//! in the apply queue. So only some are passed on; the rest stay in the log and are read back as
+//! Apply makes progress. `memory.rs` defines the limit.
 //!
-//! Reading the log back takes time from all actors of the node. So one page is read for each answer of Apply,
-//! and raft-rs reads nothing that would only be held back. A follower whose Apply is too far behind takes no
-//! more entries.
+//! Reading the log back delays every actor on the node. So one page is read per reply from Apply,
+//! and raft-rs does not read entries that would only be held back. A follower whose Apply lags too
+//! far stops accepting entries.
 //!
-//! Rules: entries are handed over in order, without a gap. What is held back is always behind something
-//! that Apply still has, so that the next `Applied` moves it. A halted replica hands nothing over.
+//! Invariants: Apply receives entries in order and without gaps. Entries are held back only while
+//! Apply still has earlier ones, so the next `Applied` resumes the flow. A halted replica passes
+//! nothing on.
 use super::memory::{EntryMemory, Held};
 use super::storage::entry_bytes;
 use super::{Output, RegionCore};
@@ -19,17 +20,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use troupe_types::{LogIndex, PeerId};
 
-/// Largest page that is handed over while memory is short; one entry may be larger.
+/// Maximum page size in bytes under memory pressure, unless a single entry is larger.
 const SMALL_PAGE: u64 = 64 * 1024;
 
-/// Messages' worth of entries that Apply gets ahead from a follower. What comes then is read back from the log.
+/// How many messages' worth of entries a follower queues for Apply. Later ones wait in the log.
 const MESSAGES_AHEAD: u64 = 4;
 
-/// A follower takes no more entries when so many times the bytes that a leader keeps for slow replicas wait for
-/// its Apply. (If it refused them much earlier, a short stall of RocksDB would cost it a snapshot.)
+/// A follower stops accepting entries once its backlog reaches this multiple of `log_keep_bytes`.
+/// With a much lower limit, a brief RocksDB stall would cost it a snapshot.
 const LONGEST_BACKLOG: u64 = 16;
 
-/// See the module.
+/// Tracks committed entries from their release by raft-rs until they are applied.
 pub(super) struct Backlog {
     /// Last entry that raft-rs has released.
     released: u64,
@@ -46,7 +47,7 @@ impl Backlog {
         Self { released, handed, pages: VecDeque::new(), held: Held::none_of(memory) }
     }
 
-    /// Does Apply lag so much that committed entries are held back?
+    /// Returns whether committed entries are being held back because Apply lags.
     pub(super) fn is_behind(&self) -> bool {
         self.handed < self.released
     }
@@ -68,7 +69,7 @@ impl Backlog {
         }
     }
 
-    /// A snapshot takes the place of everything up to `index`.
+    /// Skips all entries up to `index`, which a snapshot has replaced.
     pub(super) fn skip_to(&mut self, index: LogIndex) {
         self.released = index.get();
         self.handed = index.get();
@@ -81,13 +82,13 @@ impl Backlog {
 }
 
 impl<W> RegionCore<W> {
-    /// Counts this replica's entries in what all replicas of its Store may hold. Before the first step.
+    /// Charges this replica's entries to the Store-wide budget. Call before the first step.
     pub fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
         self.node.mut_store().share_memory(memory);
         self.backlog.held = Held::none_of(memory);
     }
 
-    /// Takes what raft-rs has released for applying.
+    /// Passes the entries that raft-rs has released to Apply, or holds them back.
     pub(super) fn release(&mut self, entries: Vec<Entry>, out: &mut Vec<Output<W>>) {
         let Some(last) = entries.last() else { return };
         let was_behind = self.backlog.is_behind();
@@ -100,15 +101,15 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Must committed entries wait in the log? For a leader, which refuses writes as long as they do, memory is
-    /// the only reason.
+    /// Returns whether committed entries must wait in the log. A leader rejects writes while they
+    /// do, so it holds entries back only under memory pressure.
     fn has_apply_enough(&self) -> bool {
         let ahead = MESSAGES_AHEAD * self.options.max_message_bytes.max(SMALL_PAGE);
         let held = &self.backlog.held;
         held.memory().is_short() || (!self.is_leader() && held.bytes() >= ahead)
     }
 
-    /// Hands the next page to Apply, if there is one and it may have it now.
+    /// Sends the next page to Apply, if there is one and Apply has capacity.
     fn feed_apply(&mut self, out: &mut Vec<Output<W>>) {
         let must_wait = !self.backlog.pages.is_empty() && self.has_apply_enough();
         if self.halted || !self.backlog.is_behind() || must_wait {
@@ -118,25 +119,26 @@ impl<W> RegionCore<W> {
         let page = if is_short { SMALL_PAGE } else { self.options.max_message_bytes };
         let (low, high) = (self.backlog.handed + 1, self.backlog.released + 1);
         let entries = self.node.store().entries(low, high, page, GetEntriesContext::empty(false));
-        let entries = entries.expect("invariant: what is not applied stays in the log");
+        let entries = entries.expect("invariant: unapplied entries stay in the log");
         self.backlog.add_page(&entries);
         self.apply(entries, out);
     }
 
-    /// Would committed entries that raft-rs reads now only be held back? (A leader's raft-rs needs their sizes.)
+    /// Returns whether raft-rs can skip reading committed entries because they would only be held
+    /// back. Never true on a leader, where raft-rs needs their sizes.
     pub(super) fn leaves_entries_unread(&self) -> bool {
         self.backlog.is_behind() && !self.is_leader()
     }
 
-    /// Does so much wait for Apply that this replica must take no more entries? It answers appends without
-    /// them, and its leader sends them again.
+    /// Returns whether the backlog is too long to accept more entries. The replica then responds to
+    /// appends as if they were empty, and the leader re-sends the entries.
     pub(super) fn is_overrun(&self) -> bool {
         let (handed, released) = (LogIndex(self.backlog.handed), LogIndex(self.backlog.released));
         let limit = self.options.log_keep_bytes.saturating_mul(LONGEST_BACKLOG);
         self.backlog.is_behind() && self.node.store().bytes_between(handed, released) >= limit
     }
 
-    /// Apply has moved.
+    /// Releases the applied pages and sends Apply the next one.
     pub(super) fn on_backlog_applied(&mut self, out: &mut Vec<Output<W>>) {
         self.backlog.on_applied(self.applied);
         if self.halted {
@@ -145,7 +147,7 @@ impl<W> RegionCore<W> {
         self.feed_apply(out);
     }
 
-    /// Drops cached entries that nobody will ask for soon, or all that may go if memory is short.
+    /// Evicts cached entries that are not needed soon, or all durable ones under memory pressure.
     pub(super) fn evict_entries(&mut self) {
         let durable = self.node.raft.raft_log.persisted;
         let keeps_little = self.halted || self.node.store().held().memory().is_short();
@@ -153,7 +155,7 @@ impl<W> RegionCore<W> {
         self.node.mut_store().evict(LogIndex(unneeded));
     }
 
-    /// Up to here entries are handed to Apply, and sent to all followers that answer.
+    /// Returns the last index that has been passed to Apply and sent to all active followers.
     fn unneeded(&self) -> u64 {
         let handed = self.backlog.handed;
         if !self.is_leader() {
@@ -171,14 +173,14 @@ impl<W> RegionCore<W> {
         sent.min().unwrap_or(handed).min(handed)
     }
 
-    /// Must this replica hold no more entries before some of those that it holds are durable or applied?
+    /// Returns whether this replica must persist or apply some entries before it accepts more.
     pub(super) fn is_out_of_memory(&self) -> bool {
         let cached = self.node.store().held();
         let own = cached.bytes() + self.backlog.held.bytes();
         cached.memory().is_short() && own > self.options.max_message_bytes.max(SMALL_PAGE)
     }
 
-    /// Must this append be dropped? The leader sends it again.
+    /// Returns whether this append must be dropped for lack of memory. The leader re-sends it.
     pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()

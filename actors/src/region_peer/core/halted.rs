@@ -1,25 +1,26 @@
-//! A replica that cannot apply an entry is *halted*: it serves nothing, but its group may still need its
-//! vote and its log for a majority.
+//! A replica that cannot apply an entry is *halted*: it serves no requests, but its group may still
+//! need its vote and its log for a quorum.
 //!
-//! * As leader it hands over at once, and only to a replica that is not halted.
-//! * It leads only if the others lack entries that it has: by its priority nobody with an equal log votes
-//!   for it, unless nobody else has won for a while. It then sends them what they lack, and hands over.
-//! * Its messages say that it is halted. The leader reports it as down, so that PD replaces it.
-//! * It cannot cut its log, so it stops taking entries when it has as many bytes of them as a leader may have
-//!   in flight. Then it asks for a snapshot, which replaces what it could not apply, and is no longer halted.
-//!   (Not earlier: where each new entry halts it again, as during an upgrade, that limits how often.)
-//! * Its next life tries the entry again: a newer build may be able to apply it.
+//! * If it leads, it immediately transfers leadership, and only to a replica that is not halted.
+//! * It is elected only if the others lack some of its entries: its low priority keeps replicas
+//!   with an equal log from voting for it, unless there has been no leader for a while. Once
+//!   elected, it replicates the missing entries and transfers leadership.
+//! * Its messages are marked as halted. The leader reports it as down, so that PD replaces it.
+//! * It cannot truncate its log, so it stops accepting entries after `max_uncommitted_bytes`. It
+//!   then requests a snapshot, which replaces the bad entry and clears the halt. Waiting until then
+//!   limits the snapshot rate if every new entry halts it again, as during an upgrade.
+//! * Its next incarnation retries the entry, since a newer build may be able to apply it.
 //!
-//! Where all replicas are halted by the same entry, one of them leads, and reports itself as down: then PD
-//! changes nothing, since it must not spread that entry to further Stores.
+//! If the same entry halts every replica, one of them leads and reports itself as down. PD then
+//! leaves the Region alone, so as not to spread the entry to more Stores.
 use super::storage::entry_bytes;
 use super::{Output, RegionCore};
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::error::UnknownReason;
 use troupe_types::{Moment, PeerId, RegionError};
 
-/// Election time-outs without a leader after which a halted replica stands like any other: raft-rs compares
-/// priorities also where the candidate's log is newer, but shorter.
+/// Number of leaderless election timeouts after which a halted replica regains normal priority.
+/// Needed because raft-rs compares priorities even if the candidate's log is newer but shorter.
 const PATIENCE: u32 = 4;
 
 impl<W> RegionCore<W> {
@@ -39,7 +40,7 @@ impl<W> RegionCore<W> {
         self.step_aside(false, out);
     }
 
-    /// A snapshot has replaced what could not be applied.
+    /// Clears the halt after a snapshot has replaced the entry that could not be applied.
     pub(super) fn recover_from_halt(&mut self) {
         self.halted = false;
         self.halted_backlog = 0;
@@ -50,10 +51,10 @@ impl<W> RegionCore<W> {
         RegionError::RegionHalted { region: self.region().id, store: self.me.store }
     }
 
-    /// Leaves in `message` what a halted replica takes. Returns whether anything is left.
+    /// Strips `message` down to what a halted replica accepts. Returns whether to process it.
     ///
-    /// An append without its entries is answered as ever, so the leader learns how far this log goes. A
-    /// snapshot can only be asked for by a log that ends in the leader's term: until then entries are taken.
+    /// An emptied append gets the usual response, so the leader learns where this log ends. Entries
+    /// are accepted until the log ends in the leader's term, as a snapshot request requires.
     pub(super) fn restrain(&mut self, message: &mut Message) -> bool {
         let is_full = self.halted_backlog >= self.options.max_uncommitted_bytes;
         let has_more = is_full && !message.entries.is_empty();
@@ -67,26 +68,26 @@ impl<W> RegionCore<W> {
 
     fn request_snapshot(&mut self) {
         if self.node.request_snapshot().is_ok() {
-            // raft-rs would answer no heartbeat until the snapshot is there: where a majority is halted, its
-            // leader could not even serve reads.
+            // Otherwise raft-rs would acknowledge no heartbeat until the snapshot arrives, and a
+            // leader with a halted majority could not even serve reads.
             self.node.raft.pending_request_snapshot = raft::INVALID_INDEX;
         }
     }
 
-    /// A replica that applies again, in a new life, needs only entries. raft-rs would send it nothing until it had
-    /// got the snapshot that it asked for before.
+    /// Drops the snapshot request of a replica that restarted and is no longer halted. It needs
+    /// only entries, but raft-rs would send none until it had received that snapshot.
     pub(super) fn forget_snapshot_request(&mut self, from: PeerId, is_halted: bool) {
         if !is_halted && let Some(progress) = self.node.raft.mut_prs().get_mut(from.get()) {
             progress.pending_request_snapshot = raft::INVALID_INDEX;
         }
     }
 
-    /// Hands raft-rs the message of a received snapshot. It passes over one whose last entry is in the log,
-    /// unless it waits for one. A halted replica does, but the snapshot must reach to the end of its log: it
-    /// may be needed for the majority that has those entries.
+    /// Passes a received snapshot's message to raft-rs, which ignores a snapshot whose last entry
+    /// is already in the log unless one was requested. A halted replica marks it as requested only
+    /// if it covers the whole log, because those entries may be counted towards a quorum.
     ///
-    /// The leader may have lost an election and won the next while the files were on their way. They hold only
-    /// what is committed, so they are as good in its later term, but raft-rs looks at the term of the message.
+    /// The leader may have been re-elected while the files were in flight. They hold only committed
+    /// data and remain valid, but raft-rs checks the message's term, so the term is raised here.
     pub(super) fn step_snapshot(&mut self, mut message: Message) {
         if message.from == self.node.raft.leader_id {
             message.term = message.term.max(self.node.raft.term);

@@ -1,18 +1,18 @@
-//! The last signs of life of other replicas.
+//! Tracks the liveness and progress of the other replicas.
 use super::RegionCore;
 use raft::eraftpb::Message;
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::{Moment, PeerId};
 
-/// What another replica has said of itself.
+/// The state that another replica last reported.
 #[derive(Clone, Copy)]
 pub(super) struct Heard {
     pub at: Moment,
     pub is_halted: bool,
-    /// On the disk of its Store.
+    /// Free disk space on its Store.
     pub room: DiskRoom,
-    /// Last entry that it had acknowledged.
+    /// The last entry it acknowledged.
     matched: u64,
     /// When `matched` last changed, or equalled the leader's last entry.
     progress_at: Moment,
@@ -25,7 +25,8 @@ impl Heard {
 }
 
 impl<W> RegionCore<W> {
-    /// A Store answers for a replica in quarantine, without a Raft message: the replica itself is silent.
+    /// Records the state reported by `from`. A Store responds for a quarantined replica with an
+    /// empty Raft message, which does not count as contact with the replica.
     pub(super) fn hear(
         &mut self,
         from: PeerId,
@@ -41,12 +42,12 @@ impl<W> RegionCore<W> {
         self.snapshots.note_room(before.snapshot, room.snapshot);
     }
 
-    /// Time since `peer` was last heard, or since this replica started.
+    /// Returns the time since the last message from `peer`, or since this replica started.
     pub(super) fn silence_of(&self, peer: PeerId) -> Duration {
         self.now.since(self.heard.get(&peer).map_or(self.started, |heard| heard.at))
     }
 
-    /// Notes whether `peer` has acknowledged entries with the last message, or lacks none.
+    /// Records progress if `peer` has just acknowledged new entries or is up to date.
     pub(super) fn note_progress(&mut self, peer: PeerId) {
         let (matched, last) = (self.matched_by(peer), self.node.raft.raft_log.last_index());
         if let Some(heard) = self.heard.get_mut(&peer)
@@ -56,7 +57,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Time since `peer` last acknowledged an entry, or lacked none.
+    /// Returns the time since `peer` last acknowledged an entry or was up to date.
     pub(super) fn standstill_of(&self, peer: PeerId) -> Duration {
         self.now.since(self.heard.get(&peer).map_or(Moment(0), |heard| heard.progress_at))
     }

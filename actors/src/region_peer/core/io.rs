@@ -1,4 +1,4 @@
-//! What a replica's core is told, and what it wants done. Guide: `mod.rs`.
+//! Inputs and outputs of a replica's core. See `mod.rs` for an overview.
 use crate::snapshot::{NoSnapshot, Receivers};
 use raft::eraftpb::Message;
 use std::path::PathBuf;
@@ -10,151 +10,106 @@ use troupe_types::{
     LogIndex, Moment, Peer, PeerId, Region, RegionEpoch, StoreId, Term, WriteCommand,
 };
 
-/// What an Apply actor did for this replica.
+/// The result of applying a batch of this replica's entries.
 #[derive(Clone, Debug)]
 pub struct ApplyOutcome {
-    /// Last applied entry.
     pub applied: LogIndex,
-    /// Its term.
     pub applied_term: Term,
-    /// Member changes among the entries, in order, with the shape behind each.
+    /// Membership changes among the entries, in order.
     pub conf_changes: Vec<AppliedConfChange>,
-    /// The replica cannot apply an entry and serves no more.
+    /// The replica cannot apply an entry and has stopped serving.
     pub halted: bool,
 }
 
-/// A member change that was applied.
+/// An applied membership change.
 #[derive(Clone, Debug)]
 pub struct AppliedConfChange {
-    /// As raft-rs wants it.
     pub change: raft::eraftpb::ConfChangeV2,
-    /// Shape behind it.
+    /// The Region descriptor after the change.
     pub region: Region,
 }
 
-/// What happens to a replica.
+/// An input to the core. `W` is an opaque handle for replying to a request.
 #[derive(Debug)]
 pub enum Input<W> {
-    /// A tick of the clock.
+    /// A tick of the Raft clock.
     Tick,
-    /// A Raft message of another replica whose shape had `epoch`.
+    /// A Raft message from another replica.
     Raft {
-        /// Who sent it.
         from: Peer,
-        /// Shape of the Region at the sender.
+        /// The Region epoch as known to the sender.
         epoch: RegionEpoch,
         /// The sender cannot apply an entry.
         is_halted: bool,
-        /// Room on the disk of its Store.
+        /// Free disk space on the sender's Store.
         room: DiskRoom,
-        /// The message.
         message: Message,
     },
-    /// A snapshot message whose files lie in `folder`.
+    /// A snapshot has arrived; its files are in `folder`.
     SnapshotReceived {
-        /// Who sent it.
         from: Peer,
         /// The `MsgSnapshot`.
         message: Message,
-        /// What the files hold.
         manifest: SnapshotManifest,
-        /// Where they lie.
         folder: PathBuf,
     },
     /// Replicate a write.
     Propose {
-        /// Shape the sender routed by.
+        /// The Region epoch that the sender routed by.
         epoch: RegionEpoch,
-        /// Only in this term, if given.
+        /// If set, the write may be proposed only in this term.
         term: Option<Term>,
-        /// What.
         command: WriteCommand,
-        /// Who waits.
         waiter: W,
     },
-    /// Which index must a linearizable read have applied? Answered once it is applied here.
-    ReadIndex {
-        /// When the reader gives up.
-        deadline: Moment,
-        /// Who waits.
-        waiter: W,
-    },
-    /// Answer once `index` is applied here.
-    AwaitApplied {
-        /// Which.
-        index: LogIndex,
-        /// When the reader gives up.
-        deadline: Moment,
-        /// Who waits.
-        waiter: W,
-    },
-    /// Change the group.
-    Admin {
-        /// How.
-        command: AdminCommand,
-        /// Who waits.
-        waiter: W,
-    },
-    /// Describe yourself.
-    Status {
-        /// Who waits.
-        waiter: W,
-    },
+    /// Determine the index for a linearizable read, and reply once it is applied locally.
+    ReadIndex { deadline: Moment, waiter: W },
+    /// Reply once `index` is applied locally.
+    AwaitApplied { index: LogIndex, deadline: Moment, waiter: W },
+    /// Change the membership or transfer leadership.
+    Admin { command: AdminCommand, waiter: W },
+    /// Report the replica's status.
+    Status { waiter: W },
     /// Everything up to the `Persist` with this number is durable.
-    Persisted {
-        /// Which.
-        number: u64,
-    },
+    Persisted { number: u64 },
     /// Entries were applied.
     Applied(ApplyOutcome),
-    /// The snapshot that was asked for is being made.
+    /// Generation of the requested snapshot has started.
     SnapshotBegun {
         /// Last entry that the snapshot will hold.
         index: LogIndex,
     },
-    /// A snapshot was made, or could not be.
+    /// Snapshot generation succeeded or failed.
     SnapshotGenerated(Result<(SnapshotManifest, PathBuf), NoSnapshot>),
     /// The accepted snapshot is installed.
-    SnapshotInstalled {
-        /// Its index.
-        index: LogIndex,
-        /// Its term.
-        term: Term,
-    },
-    /// A snapshot was sent, or not.
+    SnapshotInstalled { index: LogIndex, term: Term },
+    /// A snapshot transfer succeeded or failed.
     SnapshotSent {
-        /// To whom.
         to: PeerId,
-        /// Its index.
+        /// Index of the snapshot.
         index: LogIndex,
-        /// Did it arrive?
+        /// Whether the snapshot arrived.
         ok: bool,
     },
-    /// Messages to a Store did not get through.
-    Unreachable {
-        /// Which Store.
-        store: StoreId,
-    },
-    /// Applied data up to `durable` would survive without the log.
+    /// Messages to a Store could not be delivered.
+    Unreachable { store: StoreId },
+    /// The log may be truncated up to `durable`.
     CutLog {
         /// Last entry whose effect is durable in the engine.
         durable: LogIndex,
-        /// The disk is nearly full: nothing more is kept for replicas that were sent a snapshot.
+        /// The disk is nearly full: keep no extra entries for replicas that were sent a snapshot.
         is_nearly_full: bool,
     },
-    /// Old entries of this Region hold back space on the Store's disk: the next `CutLog` leaves only a few.
+    /// This Region's old entries are pinning disk space: the next `CutLog` keeps only a few.
     LogIsLarge,
-    /// Hand leadership to another voter: the node stops, or its disk is short of space.
+    /// Transfer leadership to another voter, because the node is stopping or low on disk space.
     StepAside {
-        /// Stay if no other replica that follows has room on its disk.
+        /// Remain leader unless a follower has free disk space.
         only_to_room: bool,
     },
-    /// This replica is no member of the Region in the shape that a fellow replica, or PD, knows. An
-    /// older shape than its own is from before it was added.
-    Expelled {
-        /// Of that shape.
-        epoch: RegionEpoch,
-    },
+    /// Another replica or PD reports that this replica is not a member as of `epoch`. An epoch
+    /// older than the replica's own predates its addition and is ignored.
+    Expelled { epoch: RegionEpoch },
     /// End of a batch.
     Flush,
 }
@@ -162,94 +117,82 @@ pub enum Input<W> {
 /// An entry to apply.
 #[derive(Debug)]
 pub struct CommittedEntry<W> {
-    /// The entry.
     pub entry: raft::eraftpb::Entry,
-    /// Who waits for its commands, in their order. Empty on followers.
+    /// One waiter per command, in order. Empty on followers.
     pub waiters: Vec<W>,
 }
 
-/// What others may read about a replica without asking it.
+/// The state that a replica publishes, readable without sending it a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delegate {
-    /// Shape as applied.
+    /// The applied Region descriptor.
     pub region: Region,
-    /// Term now.
     pub term: Term,
-    /// Who leads, if known.
+    /// The current leader, if known.
     pub leader: Option<Peer>,
-    /// This replica leads and has applied an entry of its own term, so that it may serve reads
-    /// while its lease lasts.
+    /// This replica is the leader and has applied an entry from its own term, so it may serve reads
+    /// while its lease is valid.
     pub may_serve: bool,
-    /// It cannot apply an entry and serves nothing.
+    /// The replica cannot apply an entry and serves no requests.
     pub halted: bool,
 }
 
-/// What the world shall do for a replica.
+/// An action for the actor to perform.
 #[derive(Debug)]
 pub enum Output<W> {
-    /// Make durable, then say `Persisted { number }`. Ordered.
+    /// Persist the write, in order, then report `Persisted { number }`.
     Persist {
-        /// Grows by at least one each time.
+        /// Strictly increasing.
         number: u64,
-        /// What.
         write: RegionLogWrite,
     },
     /// Send messages, in order.
     Send(Vec<(Peer, Message)>),
-    /// Apply, in order, then say `Applied`.
+    /// Apply the entries in order, then report `Applied`.
     Apply(Vec<CommittedEntry<W>>),
-    /// Replace all data by a snapshot, in order with `Apply`, then say `SnapshotInstalled`.
+    /// Replace all data with a snapshot, in order with `Apply`, then report `SnapshotInstalled`.
     InstallSnapshot {
-        /// What.
         manifest: SnapshotManifest,
-        /// Where its files lie.
         folder: PathBuf,
     },
-    /// Make a snapshot: say `SnapshotBegun`, then `SnapshotGenerated`.
+    /// Generate a snapshot, reporting `SnapshotBegun` and then `SnapshotGenerated`.
     GenerateSnapshot(Receivers),
-    /// Send a snapshot, then say `SnapshotSent`.
+    /// Send a snapshot, then report `SnapshotSent`.
     SendSnapshot {
-        /// To whom.
         to: Peer,
         /// The `MsgSnapshot`.
         message: Message,
-        /// What its files hold.
         manifest: SnapshotManifest,
-        /// Where they lie.
         folder: PathBuf,
     },
     /// The files of a snapshot are no longer needed.
     DiscardSnapshot(PathBuf),
-    /// Answer.
     Reply(W, RegionResult),
-    /// The asker may now read what is applied: at least up to this index.
+    /// The waiter may now read; at least this index has been applied.
     Permit(W, LogIndex),
-    /// Answer a status query.
+    /// Reply to a status query.
     Describe(W, Box<PeerStatus>),
     /// Replace the delegate.
     Publish(Delegate),
-    /// The lease lasts until then; 0 = there is none.
+    /// The lease's new expiry time; 0 means no lease.
     Lease(Moment),
-    /// Forget log entries up to this one.
+    /// Discard log entries up to and including this one.
     Compact((LogIndex, Term)),
-    /// Tell PD.
+    /// Report to PD.
     Report(RegionReport),
-    /// Tell a replica that it is no member any more.
+    /// Notify a replica that it is no longer a member.
     Tombstone(Peer),
     /// This replica was removed from the group.
     Destroy,
-    /// A message was dropped that no correct replica sends; for logs.
+    /// An invalid message was dropped; for logging.
     Refuse {
-        /// Who sent it.
         from: PeerId,
-        /// What is wrong with it.
         why: &'static str,
     },
     /// Role changed; for logs and traces.
     Role {
         /// `leader`, `follower`, `candidate` or `pre-candidate`.
         role: &'static str,
-        /// Term now.
         term: Term,
     },
 }

@@ -1,14 +1,14 @@
-//! The leader's lease: until when no other replica can lead.
+//! The leader lease: the period during which no other replica can become leader.
 //!
-//! A majority that acknowledged something the leader sent at time `t` does not vote for anyone else
-//! before `t` plus the election time-out (check-quorum), so the leader may serve reads by itself up to
-//! a part of that (Raft thesis 6.4.1). Three cases need care, each with a named test:
-//! * A leader transfer makes the target campaign at once, and its order may arrive late. So from the
-//!   first transfer on there is no lease for the rest of the term.
-//! * A replica that has just restarted has forgotten whom it acknowledged. So it takes part in no
-//!   vote for one election time-out (see `RegionCore::may_vote`).
-//! * A leader that slept (suspended process, stuck disk) looks at the clock after it has taken its
-//!   snapshot of the data, never before only.
+//! If a majority acknowledges a message that the leader sent at time `t`, it votes for no other
+//! replica before `t` plus the election timeout (check-quorum). The leader may therefore serve
+//! reads locally for part of that period (Raft thesis 6.4.1). Three cases need care; each has a test:
+//! * A leader transfer makes the target campaign immediately, and the request may arrive late. The
+//!   first transfer therefore forfeits the lease for the rest of the term.
+//! * A restarted replica has forgotten which leader it acknowledged, so it does not vote for one
+//!   election timeout (see `RegionCore::may_vote`).
+//! * A leader may be paused (suspended process, stuck disk), so it must check the clock after
+//!   taking its snapshot of the data, not just before.
 use std::time::Duration;
 use troupe_types::{Moment, Term};
 
@@ -22,20 +22,20 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A leader of `term` without lease.
+    /// Creates a lease for `term` that is invalid until first renewed.
     #[must_use]
     pub fn of_term(term: Term) -> Self {
         Self { term, until: Moment(0), forfeited: false }
     }
 
-    /// The term that it belongs to.
+    /// Returns the term that the lease belongs to.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// A majority has acknowledged what was sent at `sent` in `term`. Answers the new end if the
-    /// lease grew.
+    /// Extends the lease after a majority acknowledged a message sent at `sent` in `term`. Returns
+    /// the new expiry time if it moved.
     pub fn renew(&mut self, term: Term, sent: Moment, length: Duration) -> Option<Moment> {
         let until = sent.after(length);
         if term != self.term || self.forfeited || until <= self.until {
@@ -45,25 +45,25 @@ impl Lease {
         Some(until)
     }
 
-    /// No lease for the rest of the term.
+    /// Gives up the lease for the rest of the term.
     pub fn forfeit(&mut self) {
         self.forfeited = true;
         self.until = Moment(0);
     }
 
-    /// Was it given up for the rest of the term?
+    /// Returns whether the lease was given up for the rest of the term.
     #[must_use]
     pub fn is_forfeited(&self) -> bool {
         self.forfeited
     }
 
-    /// Time left at `now`.
+    /// Returns the time remaining at `now`.
     #[must_use]
     pub fn left(&self, now: Moment) -> Duration {
         self.until.since(now)
     }
 
-    /// Is it valid at `now`?
+    /// Returns whether the lease is valid at `now`.
     #[must_use]
     pub fn is_valid(&self, now: Moment) -> bool {
         now < self.until

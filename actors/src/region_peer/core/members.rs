@@ -1,19 +1,20 @@
-//! Member changes as pure functions over a Region's shape.
+//! Membership changes as pure functions over a Region descriptor.
 //!
-//! One change alone goes the simple way; several go through a joint configuration, which the leader
-//! leaves by itself once it is applied (Raft thesis 4.3; etcd `confchange`). A voter is removed in two
-//! steps (made a learner, then removed), so that no joint configuration removes a replica that must
-//! still vote in its old half.
+//! A single change is applied directly. Multiple changes go through a joint configuration, which
+//! the leader leaves automatically once it is applied (Raft thesis 4.3; etcd `confchange`). A voter
+//! is first demoted to learner and then removed, so a joint configuration never removes a replica
+//! that must still vote in its outgoing half.
 //!
-//! Invariant: raft-rs is in a joint configuration exactly while the Region's shape is joint. A replica that starts
-//! between the two entries of a change knows only the shape. So several changes at once must move a vote.
+//! Invariant: raft-rs is in a joint configuration if and only if the descriptor is joint, because a
+//! replica that restarts between a change's two entries has only the descriptor. A batch of changes
+//! must therefore add or remove a vote.
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
 };
 use troupe_types::request::PeerChange;
 use troupe_types::{Peer, PeerRole, Region, codec};
 
-/// raft-rs's view of a Region's members.
+/// Converts a Region's membership to raft-rs's representation.
 #[must_use]
 pub fn conf_state(region: &Region) -> ConfState {
     let mut state = ConfState::default();
@@ -39,20 +40,20 @@ pub fn conf_state(region: &Region) -> ConfState {
     state
 }
 
-/// Why a member change is refused; `None` if it is allowed.
+/// Returns the reason to reject a membership change, or `None` if it is allowed.
 #[must_use]
 pub fn refusal(region: &Region, changes: &[PeerChange]) -> Option<&'static str> {
     if changes.is_empty() {
-        return Some("it changes nothing");
+        return Some("no changes were given");
     }
     if region.is_joint() {
-        return Some("another change is under way");
+        return Some("another change is in progress");
     }
     let mut seen = Vec::new();
     for change in changes {
         let peer = peer_of(change);
         if seen.contains(&peer.id) {
-            return Some("it names a replica twice");
+            return Some("a replica is listed twice");
         }
         seen.push(peer.id);
         let on_store = region.peer_on(peer.store);
@@ -61,7 +62,7 @@ pub fn refusal(region: &Region, changes: &[PeerChange]) -> Option<&'static str> 
         }
         if let (PeerChange::Remove(_), Some(known)) = (change, region.peer(peer.id)) {
             if known.role == PeerRole::Voter {
-                return Some("a voter is made a learner before it is removed");
+                return Some("a voter must be demoted to learner before it is removed");
             }
         } else if matches!(change, PeerChange::Remove(_)) {
             return Some("the replica is not a member");
@@ -69,12 +70,12 @@ pub fn refusal(region: &Region, changes: &[PeerChange]) -> Option<&'static str> 
     }
     let after = apply(region, changes);
     if !after.peers.iter().any(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)) {
-        return Some("it would leave no voter");
+        return Some("no voters would remain");
     }
     if after.peers == region.peers {
-        return Some("it is done already");
+        return Some("the change is already in effect");
     }
-    (changes.len() > 1 && !after.is_joint()).then_some("learners change one at a time")
+    (changes.len() > 1 && !after.is_joint()).then_some("learners must be changed one at a time")
 }
 
 fn peer_of(change: &PeerChange) -> Peer {
@@ -85,7 +86,7 @@ fn peer_of(change: &PeerChange) -> Peer {
     }
 }
 
-/// The Raft entry for `changes`; what apply needs travels in its context.
+/// Builds the Raft configuration change for `changes`, encoding them in its context for Apply.
 #[must_use]
 pub fn conf_change(changes: &[PeerChange]) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
@@ -104,8 +105,8 @@ pub fn conf_change(changes: &[PeerChange]) -> ConfChangeV2 {
     change
 }
 
-/// The shape behind a member change entry: `changes` as decoded from its context, empty for the
-/// entry that leaves a joint configuration.
+/// Returns the descriptor after a membership change entry. `changes` is decoded from the entry's
+/// context, and is empty for the entry that leaves a joint configuration.
 #[must_use]
 pub fn after_entry(region: &Region, changes: &[PeerChange]) -> Region {
     let mut after = if changes.is_empty() { leave_joint(region) } else { apply(region, changes) };

@@ -1,20 +1,20 @@
-//! The memory that log entries may take, one limit for all replicas of a Store.
+//! The memory budget for log entries, shared by all replicas on a Store.
 //!
-//! An entry is held by the cache of its replica (`storage.rs`) until it is durable, handed to Apply and
-//! sent to all followers that answer, and then by Apply (`backlog.rs`) until it is applied. So an idle
-//! Region holds nothing. While the Store is over its limit,
+//! An entry stays in its replica's cache (`storage.rs`) until it is durable, passed to Apply and
+//! sent to all active followers. Apply then holds it (`backlog.rs`) until it is applied, so an idle
+//! Region holds nothing. While the Store is over budget:
 //!
-//! 1. a cache keeps only what is not durable yet; the rest is read from the log when it is needed;
-//! 2. Apply gets a small page of a Region at a time;
-//! 3. a replica that holds more than one message's worth takes no new entries: a leader refuses writes as
-//!    busy, a follower drops appends, which the leader sends again.
+//! 1. caches keep only entries that are not yet durable; the rest are read from the log on demand;
+//! 2. Apply gets one small page per Region at a time;
+//! 3. a replica that holds more than one message's worth accepts no new entries: a leader rejects
+//!    writes as busy, and a follower drops appends, which the leader re-sends.
 //!
-//! None of the three waits for another Region: what a replica holds shrinks when its own disk and its own
-//! Apply move, and a replica that holds little may always go on.
+//! None of these makes one Region wait for another: a replica's usage shrinks as its own entries
+//! are persisted and applied, and a replica that holds little can always proceed.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes of entries that the replicas of a Store hold, and their limit.
+/// The total bytes of entries held by a Store's replicas, and the limit on that total.
 #[derive(Debug)]
 pub struct EntryMemory {
     limit: u64,
@@ -22,26 +22,26 @@ pub struct EntryMemory {
 }
 
 impl EntryMemory {
-    /// A limit of `limit` bytes; nothing is held yet.
+    /// Creates an unused budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> Arc<Self> {
         Arc::new(Self { limit, held: AtomicU64::new(0) })
     }
 
-    /// Bytes held by all replicas.
+    /// Returns the bytes held by all replicas.
     #[must_use]
     pub fn held(&self) -> u64 {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Do the replicas hold more than they should?
+    /// Returns whether usage exceeds the limit.
     #[must_use]
     pub fn is_short(&self) -> bool {
         self.held() > self.limit
     }
 }
 
-/// What one replica holds in one place. Dropping it returns the bytes.
+/// The bytes that one replica's cache or backlog has charged to the budget. Released on drop.
 #[derive(Debug)]
 pub(super) struct Held {
     memory: Arc<EntryMemory>,

@@ -1,4 +1,4 @@
-//! The decisions of one replica of one Region: a pure state machine around raft-rs.
+//! The logic of one Region replica: a pure state machine around raft-rs.
 //!
 //! ```text
 //!  Input                     this core                         Output
@@ -9,26 +9,26 @@
 //!  Flush ────────────┘   │ ready ◄─ RawNode │   └──► Reply, Publish, Report, Compact, Destroy
 //!                        └──────────────────┘
 //! ```
-//! Only `Flush` (end of a mailbox batch) turns what raft-rs has decided into outputs; the legal order
-//! of these stands in `ready.rs`. `W` is who waits for an answer: opaque here.
+//! Only `Flush` (the end of a mailbox batch) turns raft-rs's decisions into outputs; `ready.rs`
+//! documents their required order. `W` is an opaque handle for replying to a request.
 //!
 //! | file | subject |
 //! |---|---|
 //! | `io.rs` | [`Input`] and [`Output`] |
-//! | `propose.rs` | batching of writes into entries, the book of proposals |
-//! | `read.rs` | ReadIndex with contexts of our own, waits for an applied index |
-//! | `ready.rs` | raft-rs's Ready into outputs |
-//! | `admin.rs` | member changes and leader transfer |
-//! | `snapshots.rs` | asking for, sending, receiving, installing snapshots |
+//! | `propose.rs` | batching writes into entries, tracking proposals |
+//! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
+//! | `ready.rs` | turning raft-rs's Ready into outputs |
+//! | `admin.rs` | membership changes and leader transfer |
+//! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
 //! | `halted.rs` | a replica that cannot apply an entry |
-//! | `plausible.rs` | refusing messages that no correct replica sends |
-//! | `backlog.rs`, `memory.rs` | committed entries on their way to Apply; the memory that entries may take |
-//! | `heard.rs` | the last signs of life of other replicas |
-//! | `room.rs` | replicas whose disks are short of room |
-//! | `report.rs` | what PD and people are told |
+//! | `plausible.rs` | rejecting messages that no correct replica would send |
+//! | `backlog.rs`, `memory.rs` | committed entries waiting for Apply; the memory budget for entries |
+//! | `heard.rs` | liveness and progress of other replicas |
+//! | `room.rs` | replicas that are low on disk space |
+//! | `report.rs` | reports to PD and status queries |
 //! | `lease.rs`, `members.rs`, `storage.rs`, `outline.rs` | pure helpers |
 //!
-//! Left out: hibernation, splits and merges.
+//! Not supported: hibernation, splits and merges.
 mod io;
 pub mod lease;
 pub mod members;
@@ -70,30 +70,30 @@ use troupe_types::{
     StoreId, Term,
 };
 
-/// Limits and times of a replica.
+/// A replica's limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct CoreOptions {
-    /// Time between two ticks.
+    /// Interval between ticks.
     pub tick: Duration,
-    /// Ticks between two heartbeats.
+    /// Ticks between heartbeats.
     pub heartbeat_ticks: u64,
-    /// Ticks without a leader before an election, at least; at most twice as many.
+    /// Minimum ticks without a leader before an election; randomised up to twice this value.
     pub election_ticks: u64,
-    /// Length of the lease; cut to nine tenths of the shortest election time-out less one tick.
+    /// Lease duration; capped at 90% of (minimum election timeout - one tick).
     pub lease: Duration,
-    /// Largest Raft entry.
+    /// Maximum size of a Raft entry.
     pub max_entry_bytes: u64,
-    /// Largest append message.
+    /// Maximum size of an append message.
     pub max_message_bytes: u64,
-    /// Append messages in flight to one replica.
+    /// Maximum append messages in flight to one replica.
     pub max_inflight_messages: usize,
-    /// Bytes proposed and not yet committed.
+    /// Maximum bytes proposed but not yet committed.
     pub max_uncommitted_bytes: u64,
-    /// Commands that may share an entry.
+    /// Maximum commands batched into one entry.
     pub batch_commands: usize,
-    /// Bytes of commands that may share an entry.
+    /// Maximum bytes of commands batched into one entry.
     pub batch_bytes: usize,
-    /// Writes in flight.
+    /// Maximum writes in flight.
     pub proposals: usize,
     /// Applied entries kept for slow followers.
     pub log_keep_entries: u64,
@@ -101,17 +101,18 @@ pub struct CoreOptions {
     pub log_keep_bytes: u64,
     /// Bytes of entries kept after a snapshot until its receiver has caught up.
     pub log_after_snapshot: u64,
-    /// Bytes of entries that all replicas of a Store hold in memory.
+    /// Memory budget in bytes for the entries of all replicas on a Store.
     pub log_memory: u64,
-    /// Silence after which a replica is reported as down.
+    /// How long a replica may be silent before it is reported as down.
     pub down_after: Duration,
-    /// Time between two reports to PD without news.
+    /// Interval between reports to PD when nothing changes.
     pub report_every: Duration,
 }
 
 impl CoreOptions {
-    /// Length of the lease as used. Invariant: shorter than the time that any replica which
-    /// acknowledged the leader refuses to vote: its election clock may be almost one tick ahead.
+    /// Returns the effective lease duration. Invariant: it is shorter than the time for which a
+    /// replica withholds its vote after acknowledging the leader, even though that replica's
+    /// election clock may be almost one tick ahead.
     #[must_use]
     pub fn lease_length(&self) -> Duration {
         let ticks = u32::try_from(self.election_ticks.saturating_sub(1)).unwrap_or(u32::MAX);
@@ -123,7 +124,7 @@ impl CoreOptions {
     }
 }
 
-/// See the module.
+/// The deterministic state machine of one replica.
 pub struct RegionCore<W> {
     options: CoreOptions,
     me: Peer,
@@ -131,9 +132,9 @@ pub struct RegionCore<W> {
     rng: SplitMix,
     now: Moment,
     started: Moment,
-    /// Never voted nor appended: free to vote at once.
+    /// The replica has never voted or appended, so it may vote immediately.
     is_newborn: bool,
-    /// Election time-out in ticks, and the term and role that it was drawn for.
+    /// Randomised election timeout in ticks, and the term and role it was drawn for.
     election_ticks: usize,
     last_timeout_key: (u64, StateRole),
     lease: Lease,
@@ -142,31 +143,31 @@ pub struct RegionCore<W> {
     halted: bool,
     /// Bytes of entries accepted since the replica halted.
     halted_backlog: u64,
-    /// When this replica last knew who leads.
+    /// When this replica last had a known leader.
     leader_known: Moment,
     destroyed: bool,
     proposals: Proposals<W>,
     reads: Reads<W>,
     snapshots: Snapshots<W>,
     backlog: Backlog,
-    /// Readies whose writes are not durable: number, needs a sync, messages that wait for it.
+    /// Readies whose writes are not yet durable, oldest first.
     unpersisted: VecDeque<ready::Unpersisted>,
     persisted_number: u64,
-    /// Term of this replica after a crash.
+    /// The term that this replica would recover after a crash.
     durable_term: Term,
     conf_waiters: Vec<W>,
-    /// Peers that are not in the shape but talk to this replica.
+    /// Peers that have sent messages to this replica but are not in its descriptor.
     strangers: BTreeMap<PeerId, Peer>,
     heard: BTreeMap<PeerId, Heard>,
-    /// Replicas whose disks are short of room, or were: see `room.rs`.
+    /// Replicas that are low on disk space or catching up afterwards; see `room.rs`.
     throttled: BTreeMap<PeerId, Throttle>,
     published: Option<Delegate>,
     last_report: Moment,
     report_due: bool,
-    /// As last reported: replicas that are down, those that are behind, and whether they wait for room here.
+    /// The `down`, `pending` and `lacks_room` fields of the last report.
     reported_trouble: (Vec<PeerId>, Vec<PeerId>, bool),
     led_since: Moment,
-    /// Who handed leadership over to this replica, and the term that began with it.
+    /// The peer that transferred leadership to this replica, and the resulting term.
     received_lead_from: Option<(PeerId, Term)>,
     role: StateRole,
 }
@@ -185,10 +186,10 @@ impl SplitMix {
 }
 
 impl<W> RegionCore<W> {
-    /// A replica that starts from `state` at `now`. All its random choices follow from `seed`.
+    /// Creates a replica from `state` at `now`. `seed` determines all its random choices.
     ///
     /// # Errors
-    /// raft-rs finds the state inconsistent.
+    /// Fails if raft-rs finds the state inconsistent.
     pub fn new(
         options: CoreOptions,
         me: Peer,
@@ -208,9 +209,9 @@ impl<W> RegionCore<W> {
             max_inflight_msgs: options.max_inflight_messages,
             check_quorum: true,
             pre_vote: true,
-            // raft-rs 0.7 would also put entries that are sent again behind a waiting append without
-            // entries, however far on that one is: the follower then acknowledges an entry that it
-            // does not have, and the leader commits it.
+            // With batching, raft-rs 0.7 adds re-sent entries to a queued empty append, however far
+            // ahead that append's index is. The follower then acknowledges an entry it does not
+            // have, and the leader commits it.
             batch_append: false,
             skip_bcast_commit: true,
             max_uncommitted_size: options.max_uncommitted_bytes,
@@ -262,7 +263,7 @@ impl<W> RegionCore<W> {
         Ok(core)
     }
 
-    /// Takes `input` at `now`.
+    /// Processes `input` at `now` and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Moment, input: Input<W>, out: &mut Vec<Output<W>>) {
         assert!(now >= self.now, "the monotonic clock went back");
         self.now = now;
@@ -276,7 +277,7 @@ impl<W> RegionCore<W> {
                     return out.push(Output::Refuse { from: from.id, why });
                 }
                 self.hear(from.id, (is_halted, room), &message);
-                // Before raft-rs answers with all that the sender lacks.
+                // Throttle before raft-rs responds with every entry the sender lacks.
                 self.throttle_full_disks();
                 self.forget_snapshot_request(from.id, is_halted);
                 self.note_refused_snapshot(from.id, &message);
@@ -317,22 +318,22 @@ impl<W> RegionCore<W> {
         self.spread_elections();
     }
 
-    /// Kick an election at once: a Region of which this is the only voter need not wait.
+    /// Campaigns immediately if this is the Region's only replica.
     pub fn campaign_if_alone(&mut self) {
         let alone = self.region().peers.len() == 1 && self.region().peer(self.me.id).is_some();
         if alone {
-            // It can only fail while a campaign is already under way.
+            // This fails only if a campaign is already in progress.
             let _ = self.node.campaign();
         }
     }
 
-    /// This replica led in `term` and has just given up its lease: it crashed, or nobody took leadership over
-    /// from it. It stands for election again at once, as after a leader transfer, so that its Region need not
-    /// wait for the others to miss it.
+    /// Campaigns immediately, as after a leader transfer, so that the Region need not wait for an
+    /// election timeout. The replica must have led in `term` and just given up its lease, because
+    /// it crashed or because a leader transfer failed.
     ///
-    /// They vote although they heard a leader just now: that leader was this one. A leader of a later term is
-    /// not disturbed: its voters have left `term` behind, and refuse. That is why this is right for the term
-    /// after `term` only, and only once.
+    /// Followers vote despite having just heard from a leader, which is safe because that leader
+    /// was this replica. A leader of a later term is not disrupted: its voters have moved past
+    /// `term` and reject the request. This holds only for the term after `term`, and only once.
     pub fn resume_lead(&mut self, term: Term) {
         let vote = self.node.raft.vote;
         if self.term() != term || vote != self.me.id.get() {
@@ -343,13 +344,13 @@ impl<W> RegionCore<W> {
         order.from = self.me.id.get();
         order.to = order.from;
         order.term = term.get();
-        // Refused if it may not lead any more: then the others elect someone.
+        // Ignored if this replica may no longer lead; the others then hold an election.
         let _ = self.node.step(order);
         self.spread_elections();
     }
 
-    /// The election time-out is drawn from this core's own seed: raft-rs's own would come from the
-    /// process's random source. Set again each time, as raft-rs may have drawn one since.
+    /// Draws the election timeout from this core's seed, as raft-rs would use the process's random
+    /// source. Sets it on every call, because raft-rs may have drawn its own in the meantime.
     fn spread_elections(&mut self) {
         let key = (self.node.raft.term, self.node.raft.state);
         if key != self.last_timeout_key {
@@ -365,7 +366,7 @@ impl<W> RegionCore<W> {
         if self.is_leader() || self.may_campaign() {
             self.node.tick();
         } else {
-            // Counts the leader's silence, so that this replica can still vote for another.
+            // Keep the election clock running so that this replica can still vote for another.
             self.node.raft.election_elapsed += 1;
         }
         self.expire_reads(out);
@@ -391,13 +392,13 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Nobody took leadership over. A term whose lease was forfeited gives none any more (see `lease.rs`), so
-    /// this leader stands again for the next one, unless others should lead.
+    /// Steps down when no replica has taken over. A forfeited lease cannot be renewed in the same
+    /// term (see `lease.rs`), so the leader campaigns for the next term unless it should not lead.
     fn end_term(&mut self) {
         let term = self.term();
         let may_return = !self.must_leave();
         if self.is_only_voter() && self.has_unpersisted_entries() {
-            return; // It would win at once, which raft-rs allows only with a durable log.
+            return; // It would win immediately, which raft-rs allows only with a durable log.
         }
         self.node.raft.become_follower(term.get(), raft::INVALID_ID);
         if may_return {
@@ -405,8 +406,8 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// A leader whose disk is stuck applies nothing, and so answers no write, while its heartbeats would keep
-    /// others from leading for as long as that lasts (etcd#15247).
+    /// Returns whether this leader must step down. With a stuck disk it would complete no writes,
+    /// while its heartbeats kept other replicas from taking over (etcd#15247).
     fn must_leave(&self) -> bool {
         self.halted || self.is_no_voter() || self.is_stalled_alone()
     }
@@ -415,23 +416,24 @@ impl<W> RegionCore<W> {
         self.is_majority(|_| false)
     }
 
-    /// A leader may win its election while the entry that makes it a learner is on its way. raft-rs lets
-    /// it lead on; nobody could remove it then, as a leader is not removed.
+    /// A replica may win an election while the entry that demotes it to learner is in flight.
+    /// raft-rs lets it keep leading, which would block its removal: a leader cannot be removed.
     fn is_no_voter(&self) -> bool {
         self.region().peer(self.me.id).is_some_and(|peer| peer.role == PeerRole::Learner)
     }
 
-    /// A campaign reads all committed entries that raft-rs does not know to be applied. They must be few, so a
-    /// replica that lags in applying first catches up; a halted one cannot, and may campaign anyway. They must
-    /// also be in the log, which is not so until an installed snapshot's new log is durable.
+    /// A campaign reads every committed entry that raft-rs considers unapplied. There must be few
+    /// of them, so a lagging replica catches up first; a halted one cannot, and may campaign anyway.
+    /// They must also be in the log, which after a snapshot holds only once the reset is durable.
     fn may_campaign(&self) -> bool {
         let has_caught_up = self.halted || !self.backlog.is_behind();
         let has_entries = self.node.raft.raft_log.applied >= self.node.store().truncated().0.get();
         self.node.raft.promotable() && has_caught_up && has_entries
     }
 
-    /// raft-rs forgets a silent leader only when it campaigns. A learner never does, nor does a replica that
-    /// cannot apply a member change. One that was removed must miss its leader, else nobody destroys it.
+    /// Forgets a silent leader. raft-rs does so only when it campaigns, which a learner never does,
+    /// nor a replica that cannot apply a membership change. A removed replica must notice that it
+    /// has no leader, or it is never destroyed.
     fn doubt_leader(&mut self) {
         let leader = self.node.raft.leader_id;
         if leader == raft::INVALID_ID || (self.may_campaign() && !self.halted) {
@@ -470,8 +472,8 @@ impl<W> RegionCore<W> {
         if !self.halted && self.is_overrun() {
             message.mut_entries().clear();
         }
-        // Reads are confirmed by contexts of the leader alone: see `read.rs`. A snapshot comes with
-        // its files, by another input.
+        // Only the leader's own contexts confirm reads (see `read.rs`). Snapshots arrive with their
+        // files as a separate input.
         if matches!(
             message.get_msg_type(),
             MessageType::MsgReadIndex | MessageType::MsgPropose | MessageType::MsgSnapshot
@@ -481,21 +483,19 @@ impl<W> RegionCore<W> {
         if message.get_msg_type() == MessageType::MsgTimeoutNow {
             self.received_lead_from = Some((from.id, Term(message.term).next()));
         }
-        // A message that raft-rs refuses (unknown sender, older term, or the empty one for a replica in quarantine)
-        // needs no answer.
+        // No response is needed if raft-rs rejects the message (unknown sender, stale term, or the
+        // empty message sent for a quarantined replica).
         let _ = self.node.step(message);
     }
 
-    /// A replica that has just started does not know whom it acknowledged in its last life; see
-    /// `lease.rs`.
+    /// A restarted replica does not know which leader it last acknowledged; see `lease.rs`.
     fn may_vote(&self) -> bool {
         self.is_newborn || self.now.since(self.started) >= self.options.election_timeout()
     }
 
-    /// An answer of a later term makes raft-rs leave its leader, and then it may vote at once. Such an answer
-    /// can be a late one, to this replica's own campaign of long ago. But its leader may still count on it: a
-    /// follower that acknowledged a leader votes for nobody else for an election time-out. (A leader, or a
-    /// candidate, does give way.)
+    /// A response with a higher term makes raft-rs forget its leader, freeing it to vote at once.
+    /// That response may be a late one to an old campaign, while the leader's lease still relies on
+    /// this follower not voting for an election timeout. Leaders and candidates do step down.
     fn would_desert_leader(&self, message: &Message) -> bool {
         let raft = &self.node.raft;
         let follows = raft.state == StateRole::Follower
@@ -512,7 +512,7 @@ impl<W> RegionCore<W> {
 
     fn on_expelled(&mut self, epoch: RegionEpoch, out: &mut Vec<Output<W>>) {
         let is_news = epoch.conf_ver > self.region().epoch.conf_ver;
-        // Apply ends the installation of a snapshot before it removes the data.
+        // Apply finishes any snapshot installation before it removes the data.
         if is_news && !self.is_leader() {
             self.destroy(out);
         }
@@ -528,7 +528,7 @@ impl<W> RegionCore<W> {
             let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min();
             LogIndex(matched.unwrap_or(durable.get()))
         } else {
-            // Only the leader knows what others lack, and this replica may lead next.
+            // Only the leader knows which entries the others lack, and this replica may lead next.
             LogIndex(0)
         };
         let needed = self.needed_after_snapshots(kept, oldest, out);

@@ -1,28 +1,28 @@
-//! What a replica knows of its log without reading it: the terms of its entries, and roughly their sizes.
-//! Covers what was appended in this life of the replica.
+//! An in-memory summary of a replica's log: the exact terms and approximate sizes of its entries.
+//! Covers only the entries appended by the current incarnation.
 use super::storage::entry_bytes;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
 use troupe_types::{LogIndex, Term};
 
-/// See the module.
+/// Provides terms and sizes of entries without reading the log.
 #[derive(Debug)]
 pub(super) struct Outline {
     /// First index and term of each run of entries of one term.
     terms: VecDeque<(u64, u64)>,
-    /// An index, and the bytes written up to and with it; one for every `step` bytes.
+    /// Pairs of an index and the total bytes written through it, sampled every `step` bytes.
     sizes: VecDeque<(u64, u64)>,
     written: u64,
     step: u64,
 }
 
 impl Outline {
-    /// Knows sizes to within about `step` bytes.
+    /// Creates an outline that tracks sizes to within about `step` bytes.
     pub(super) fn new(step: u64) -> Self {
         Self { terms: VecDeque::new(), sizes: VecDeque::new(), written: 0, step }
     }
 
-    /// Notes `entries`, which replace what they overlap.
+    /// Records `entries`, replacing any that they overlap.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         while self.terms.back().is_some_and(|(index, _)| *index >= first.index) {
@@ -53,19 +53,19 @@ impl Outline {
         }
     }
 
-    /// The log starts anew.
+    /// Forgets all entries.
     pub(super) fn clear(&mut self) {
         self.terms.clear();
         self.sizes.clear();
     }
 
-    /// Term of the entry at `index`, which must not be behind the last entry.
+    /// Returns the term of the entry at `index`, which must not be past the last entry.
     pub(super) fn term(&self, index: LogIndex) -> Option<Term> {
         let behind = self.terms.partition_point(|(first, _)| *first <= index.get());
         Some(Term(self.terms.get(behind.checked_sub(1)?)?.1))
     }
 
-    /// Bytes of the entries after `low` up to `high`, to within two steps.
+    /// Returns the bytes of the entries in `(low, high]`, to within two steps.
     pub(super) fn bytes_between(&self, low: LogIndex, high: LogIndex) -> u64 {
         let written = |index: LogIndex| {
             let behind = self.sizes.partition_point(|(at, _)| *at <= index.get());
@@ -74,7 +74,7 @@ impl Outline {
         written(high).saturating_sub(written(low))
     }
 
-    /// The last entry that can go if the log keeps `bytes` in front of and with `end`.
+    /// Returns the last entry that can be discarded while keeping `bytes` of entries through `end`.
     pub(super) fn keeping(&self, bytes: u64, end: LogIndex) -> LogIndex {
         let before_end = self.sizes.partition_point(|(index, _)| *index <= end.get());
         let Some(at_end) = before_end.checked_sub(1).and_then(|at| self.sizes.get(at)) else {

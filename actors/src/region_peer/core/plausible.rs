@@ -1,34 +1,34 @@
-//! Messages that no correct replica sends. raft-rs trusts its peers: it panics at a commit index beyond its log,
-//! and follows them into the last of all terms, where nobody can be elected any more.
+//! Detects messages that no correct replica would send. raft-rs trusts its peers: it panics on a
+//! commit index beyond its log, and adopts even the maximum term, after which no election can succeed.
 use super::RegionCore;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::PeerId;
 use troupe_types::raft_message::SnapshotManifest;
 
-/// Terms that a replica may have missed. One every few seconds for years.
+/// Maximum number of terms that a replica can have missed: one every few seconds for years.
 const MISSED_TERMS: u64 = 1 << 26;
 
 impl<W> RegionCore<W> {
-    /// Why no correct replica can have sent `message`, if that is so.
+    /// Returns why `message` is invalid, or `None` if a correct replica could have sent it.
     pub(super) fn flaw_of(&self, from: PeerId, message: &Message) -> Option<&'static str> {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();
-        // A replica that waits for its first snapshot knows no term of its Region.
+        // A replica waiting for its first snapshot does not know its Region's term.
         let is_new = self.region().peers.is_empty();
         let latest = if is_new { u64::MAX / 2 } else { raft.term.saturating_add(MISSED_TERMS) };
         let kind = message.get_msg_type();
         if matches!(kind, MessageType::MsgHup | MessageType::MsgPropose | MessageType::MsgReadIndex)
         {
-            // The first is what a Store says for a replica in quarantine. A deposed leader forwards the others,
-            // without a term; they are dropped later.
+            // A Store sends `MsgHup` on behalf of a quarantined replica. A deposed leader forwards
+            // the other two without a term; they are dropped later.
             None
         } else if message.from != from.get() {
-            Some("it names another sender")
+            Some("its sender does not match the envelope")
         } else if message.term == 0 || message.term > latest {
-            Some("its term is impossible")
+            Some("its term is out of range")
         } else if kind == MessageType::MsgAppend && !is_continuous(message) {
-            Some("its entries do not follow each other")
+            Some("its entries are not contiguous")
         } else if kind == MessageType::MsgHeartbeat
             && message.term >= raft.term
             && message.commit > last
@@ -44,7 +44,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// The same for the message of a snapshot with this manifest.
+    /// Like `flaw_of`, but also checks that a snapshot message matches `manifest`.
     pub(super) fn flaw_of_snapshot(
         &self,
         from: PeerId,
@@ -54,11 +54,11 @@ impl<W> RegionCore<W> {
         let metadata = message.get_snapshot().get_metadata();
         let is_its_own = message.get_msg_type() == MessageType::MsgSnapshot
             && (metadata.index, metadata.term) == (manifest.index.get(), manifest.term.get());
-        if is_its_own { self.flaw_of(from, message) } else { Some("it is of another snapshot") }
+        if is_its_own { self.flaw_of(from, message) } else { Some("its manifest does not match") }
     }
 }
 
-/// Do the entries follow each other, in index and term?
+/// Returns whether the entries have consecutive indexes and non-decreasing terms.
 fn is_continuous(message: &Message) -> bool {
     let (mut index, mut term) = (message.index, message.log_term);
     message.entries.iter().all(|entry| {

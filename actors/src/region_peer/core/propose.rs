@@ -1,12 +1,12 @@
-//! Writes: checked, batched into few Raft entries, and remembered until their fate is known.
+//! Validates writes, batches them into Raft entries and tracks them until their outcome is known.
 //!
-//! A proposal's fate is decided by what is committed, not by losing leadership, so the book outlives the
-//! term. Terms never decrease along a log. Hence a committed entry of term T
+//! A proposal's outcome depends on what commits, not on a loss of leadership, so proposals are
+//! tracked across terms. Terms never decrease along a log. Hence a committed entry of term T
 //! * is the proposal with the same index and term, which is about to be applied;
-//! * rules out every proposal of an earlier term that is still in the book, whatever its index: such an
-//!   entry could only follow T's, which it must not ([`RegionError::StaleCommand`]).
+//! * rules out every outstanding proposal from an earlier term, whatever its index, since that
+//!   entry would have to follow one of term T ([`RegionError::StaleCommand`]).
 //!
-//! An index alone decides nothing: a leader that lost entries 102 to 110, and leads again, proposes at 103.
+//! The index alone is not enough: a re-elected leader that lost entries 102 to 110 proposes at 103.
 use super::storage::entry_context;
 use super::{Output, RegionCore};
 use raft::eraftpb::Entry;
@@ -15,7 +15,7 @@ use troupe_types::command::EntryPayload;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::{LogIndex, Moment, RegionEpoch, RegionError, Term, WriteCommand, codec};
 
-/// An entry of this replica that is not committed yet.
+/// An uncommitted entry proposed by this replica.
 struct Proposal<W> {
     term: Term,
     index: LogIndex,
@@ -23,20 +23,20 @@ struct Proposal<W> {
     waiters: Vec<W>,
 }
 
-/// A write that waits for the flush.
+/// A write waiting for the next flush.
 struct Pending<W> {
     command: WriteCommand,
-    /// Only in this term, if given.
+    /// If set, the write may be proposed only in this term.
     term: Option<Term>,
     waiter: W,
 }
 
-/// Writes that wait for the flush, and entries that wait for their fate.
+/// Writes waiting for the next flush, and proposed entries whose outcome is not yet known.
 pub(super) struct Proposals<W> {
     pending: Vec<Pending<W>>,
     /// In the order proposed: terms never decrease, and indexes grow within a term.
     book: VecDeque<Proposal<W>>,
-    /// Waiters in `pending` and `book`.
+    /// Number of waiters in `pending` and `book`.
     in_flight: usize,
 }
 
@@ -46,12 +46,12 @@ impl<W> Default for Proposals<W> {
     }
 }
 
-/// A committed entry's place in the book.
+/// The proposals that a committed entry resolves.
 pub(super) struct Fate<W> {
-    /// When it was handed to raft-rs; `None` if it is not this replica's.
+    /// When the entry was proposed; `None` if another replica proposed it.
     pub sent: Option<Moment>,
     pub waiters: Vec<W>,
-    /// Who waited for entries that lost their place.
+    /// Waiters of proposals that can no longer commit.
     pub overtaken: Vec<W>,
 }
 
@@ -145,7 +145,7 @@ impl<W> RegionCore<W> {
         (is_full || self.backlog.is_behind() || self.is_out_of_memory()).then_some(busy())
     }
 
-    /// Turns what arrived since the last flush into entries.
+    /// Batches the writes received since the last flush into entries and proposes them.
     pub(super) fn submit_proposals(&mut self, out: &mut Vec<Output<W>>) {
         let term = self.term();
         let (pending, stale): (Vec<_>, Vec<_>) = std::mem::take(&mut self.proposals.pending)
@@ -200,7 +200,7 @@ impl<W> RegionCore<W> {
             self.proposals.book.push_back(proposal);
             return;
         }
-        assert!(index == before, "a refused proposal leaves no entry");
+        assert!(index == before, "a rejected proposal leaves no entry");
         self.node.mut_store().note_value(last_value);
         self.proposals.in_flight -= waiters.len();
         let error = if self.is_leader() { busy() } else { self.not_leader() };

@@ -1,16 +1,16 @@
 //! Linearizable reads without a lease: ReadIndex (Raft thesis 6.4).
 //!
-//! All reads of a batch share one round of heartbeats. Its context is (term, number): made by the
-//! leader alone and never used twice, since raft-rs confirms a read by context alone, and a
-//! repeated context together with a delayed heartbeat answer would confirm a *later* read by an
-//! *earlier* round. For the same reason a replica never forwards its readers' contexts: followers
-//! ask the leader for an index by an ordinary request.
+//! All reads in a batch share one round of heartbeats. The round's context is (term, number),
+//! generated only by the leader and never reused. raft-rs identifies a read by its context alone,
+//! so with a reused context a delayed heartbeat response from an *earlier* round could confirm a
+//! *later* read. For the same reason a replica never forwards its readers' contexts: followers get
+//! the index from the leader with an ordinary request.
 use super::{Output, RegionCore};
 use raft::ReadState;
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::{LogIndex, Moment, RegionError, Term};
 
-/// Who waits to read, and until when.
+/// A pending read and its deadline.
 pub(super) struct Reader<W> {
     pub deadline: Moment,
     pub waiter: W,
@@ -23,13 +23,13 @@ struct Round<W> {
     readers: Vec<Reader<W>>,
 }
 
-/// Reads on their way.
+/// Reads in progress.
 pub(super) struct Reads<W> {
-    /// Wait for the flush, or for the first commit of a new term.
+    /// Waiting for the next flush, or for the first commit of a new term.
     unsent: Vec<Reader<W>>,
-    /// Wait for a majority.
+    /// Waiting for confirmation by a majority.
     rounds: VecDeque<Round<W>>,
-    /// Wait until this replica has applied an index.
+    /// Waiting for this replica to apply an index.
     applying: BTreeMap<LogIndex, Vec<Reader<W>>>,
     last_number: u64,
 }
@@ -45,7 +45,7 @@ impl<W> Default for Reads<W> {
     }
 }
 
-/// Bytes of a context: term and number, big endian.
+/// Encodes a read context: term and number, big-endian.
 fn context(term: Term, number: u64) -> Vec<u8> {
     [term.get().to_be_bytes(), number.to_be_bytes()].concat()
 }
@@ -99,7 +99,7 @@ impl<W> RegionCore<W> {
         });
     }
 
-    /// Keeps the lease of a leader without traffic: a round of heartbeats, once half of it is over.
+    /// Renews an idle leader's lease with a heartbeat round once half of the lease has elapsed.
     pub(super) fn renew_idle_lease(&mut self) {
         let is_fresh = self.lease.left(self.now) >= self.options.lease_length() / 2;
         let may_ask = self.node.raft.commit_to_current_term() && !self.lease.is_forfeited();
@@ -108,8 +108,8 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Starts a round for the reads of this batch. A leader whose term has no commit yet does not
-    /// know what is committed: its readers wait.
+    /// Starts a round for this batch's reads. A leader does not know the commit index until it has
+    /// committed an entry in its own term, so readers wait until then.
     pub(super) fn submit_reads(&mut self) {
         let may_ask = self.is_leader() && self.node.raft.commit_to_current_term();
         if may_ask && !self.reads.unsent.is_empty() {
@@ -139,7 +139,7 @@ impl<W> RegionCore<W> {
             // A round that a majority confirmed also confirms the rounds before it.
             let confirmed: Vec<_> = self.reads.rounds.drain(..=at).collect();
             for round in confirmed {
-                assert!(round.term <= self.term(), "a read of a later term");
+                assert!(round.term <= self.term(), "a read from a future term");
                 self.renew_lease(round.term, round.sent, out);
                 self.reads.applying.entry(index).or_default().extend(round.readers);
             }
@@ -147,7 +147,7 @@ impl<W> RegionCore<W> {
         self.permit_reads(out);
     }
 
-    /// Lets those read who waited for what is applied by now.
+    /// Issues permits to the readers whose index has now been applied.
     pub(super) fn permit_reads(&mut self, out: &mut Vec<Output<W>>) {
         while let Some(first) = self.reads.applying.first_entry() {
             if *first.key() > self.applied {
@@ -158,7 +158,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Not the leader any more: whoever waits for a round shall ask the new one.
+    /// Fails unconfirmed reads after a loss of leadership, so that they retry on the new leader.
     pub(super) fn fail_reads(&mut self, out: &mut Vec<Output<W>>) {
         let error = self.not_leader();
         let unsent = std::mem::take(&mut self.reads.unsent);
@@ -166,7 +166,7 @@ impl<W> RegionCore<W> {
         refuse_all(unsent.into_iter().chain(rounds), &error, out);
     }
 
-    /// Every reader is refused with `error`: this replica serves no more.
+    /// Fails every read with `error`, because this replica has stopped serving.
     pub(super) fn refuse_reads(&mut self, error: &RegionError, out: &mut Vec<Output<W>>) {
         let Reads { unsent, rounds, applying, last_number } = std::mem::take(&mut self.reads);
         self.reads.last_number = last_number;

@@ -1,13 +1,13 @@
-//! Turns what raft-rs has decided into outputs, in the only legal order:
+//! Turns raft-rs's Ready into outputs. The order is required for safety:
 //!
-//! 1. A leader's messages go out at once: followers may write while the leader does (Raft thesis
-//!    10.2.1). raft-rs hands a follower's answers out apart, and they wait for step 3. So do the first
-//!    messages of a sole voter, which wins an election before its term is durable: after a crash it would
-//!    lead in the same term again, and write other entries under indexes and terms that a learner has.
+//! 1. A leader's messages are sent immediately, so that followers write in parallel with it (Raft
+//!    thesis 10.2.1). raft-rs returns a follower's responses separately; they wait for step 3. So
+//!    do the first messages of a sole voter, which wins its election before the term is durable.
+//!    After a crash it would lead the same term again, and write different entries with indexes
+//!    and terms that a learner already has.
 //! 2. Entries, votes and terms are persisted.
-//! 3. When that is durable: the answers that depend on it, and further commits.
-//! 4. Committed entries are applied. raft-rs 0.7 commits for application only what this replica has
-//!    persisted itself.
+//! 3. Once they are durable, the responses that depend on them are sent and more entries commit.
+//! 4. Committed entries are applied. raft-rs 0.7 releases only those that are persisted locally.
 use super::{ApplyOutcome, CommittedEntry, Delegate, Input, Output, RegionCore, lease::Lease};
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -19,11 +19,11 @@ use troupe_types::{Moment, PeerId, RegionError, Term};
 /// A Ready whose write is not durable yet.
 pub(super) struct Unpersisted {
     number: u64,
-    /// Term of this replica in the write.
+    /// The term that this write persists.
     term: Term,
     needs_sync: bool,
     messages: Vec<Message>,
-    /// When it was handed out.
+    /// When the write was issued.
     since: Moment,
 }
 
@@ -33,7 +33,7 @@ impl<W> RegionCore<W> {
         self.submit_proposals(out);
         self.submit_reads();
         self.work_off(out);
-        // A first commit of the term in this very batch frees the readers that waited for it.
+        // If the term's first commit happened in this batch, waiting readers can now proceed.
         self.submit_reads();
         self.work_off(out);
         self.ask_for_snapshot(out);
@@ -96,7 +96,7 @@ impl<W> RegionCore<W> {
     ) {
         let number = unpersisted.number;
         if !unpersisted.needs_sync && self.unpersisted.is_empty() {
-            // A new commit index alone is not worth a sync: it is found again after a crash.
+            // A new commit index alone is not worth a sync: it is relearned after a crash.
             self.send(unpersisted.messages, out);
             self.node.on_persist_ready(number);
             return;
@@ -137,10 +137,9 @@ impl<W> RegionCore<W> {
         log.last_index() > log.persisted
     }
 
-    /// Does this leader's own disk hold up what the others have long made durable? That is so when its
-    /// oldest write has been under way for an election time-out and a majority without it has committed
-    /// more than it holds itself. Where all disks are stuck, or it is needed for the majority, nobody
-    /// could do better.
+    /// Returns whether only this leader's disk is stalled: its oldest write has been in flight for
+    /// an election timeout, and the others have committed entries that it has not persisted. If all
+    /// disks are stuck, or the quorum needs this replica, another leader would do no better.
     pub(super) fn is_stalled_alone(&self) -> bool {
         let oldest = self.unpersisted.front();
         let waits = oldest.map_or(Duration::ZERO, |first| self.now.since(first.since));
@@ -148,8 +147,8 @@ impl<W> RegionCore<W> {
         waits >= self.options.election_timeout() && log.committed > log.persisted
     }
 
-    /// Tells raft-rs what is applied. It takes no index that is not persisted: a snapshot is
-    /// applied first and persisted then.
+    /// Advances raft-rs's applied index, which must not pass the persisted index. A snapshot is
+    /// applied before it is persisted.
     pub(super) fn note_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         let applied = self.applied.get();
@@ -158,7 +157,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Sends messages; snapshots go their own way.
+    /// Sends messages, routing snapshots separately.
     pub(super) fn send(&mut self, messages: Vec<Message>, out: &mut Vec<Output<W>>) {
         let mut outgoing = Vec::with_capacity(messages.len());
         for mut message in messages {
@@ -195,12 +194,12 @@ impl<W> RegionCore<W> {
 
     pub(super) fn on_applied(&mut self, outcome: ApplyOutcome, out: &mut Vec<Output<W>>) {
         assert!(outcome.applied >= self.applied, "the applied index went back");
-        // A snapshot that was accepted meanwhile holds these changes already, and later ones. It also
-        // replaces an entry that could not be applied.
+        // A snapshot accepted in the meantime already includes these changes and later ones. It
+        // also replaces any entry that could not be applied.
         let is_overtaken = self.snapshots.installing.is_some();
         for applied in outcome.conf_changes.into_iter().filter(|_| !is_overtaken) {
             let state = self.node.apply_conf_change(&applied.change);
-            assert!(state.is_ok(), "a committed member change that raft-rs refuses: {state:?}");
+            assert!(state.is_ok(), "raft-rs rejected a committed membership change: {state:?}");
             self.node.mut_store().set_region(applied.region);
             self.report_due = true;
         }
@@ -236,7 +235,7 @@ impl<W> RegionCore<W> {
         out.push(Output::Destroy);
     }
 
-    /// What comes behind the end has no effect, and whoever waits for it may ask elsewhere.
+    /// Rejects input after destruction. It has no effect, so the sender may retry elsewhere.
     pub(super) fn refuse(&self, input: Input<W>, out: &mut Vec<Output<W>>) {
         let waiter = match input {
             Input::Propose { waiter, .. }
@@ -264,7 +263,7 @@ impl<W> RegionCore<W> {
         out.push(Output::Reply(waiter, Err(error)));
     }
 
-    /// What a change of role brings with it.
+    /// Handles a change of Raft role, if there was one.
     fn on_role(&mut self, out: &mut Vec<Output<W>>) {
         let role = self.node.raft.state;
         // A leader may have lost a term and won the next one within a batch.

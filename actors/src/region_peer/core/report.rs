@@ -1,4 +1,4 @@
-//! What PD and people are told.
+//! Region reports for PD, and replies to status queries.
 use super::{Output, RegionCore};
 use raft::ProgressState;
 use troupe_types::pd::RegionReport;
@@ -32,7 +32,7 @@ impl<W> RegionCore<W> {
         peers.filter_map(|p| Some((*p, LogIndex(progress(p.id)?.matched)))).collect()
     }
 
-    /// Tells PD if there is news or it is time.
+    /// Reports to PD if something has changed or the report interval has elapsed.
     pub(super) fn report(&mut self, out: &mut Vec<Output<W>>) {
         if !self.is_leader() || self.region().peers.is_empty() {
             return;
@@ -52,7 +52,7 @@ impl<W> RegionCore<W> {
         self.reported_trouble = trouble;
         out.push(Output::Report(RegionReport {
             region: self.region().clone(),
-            // It may have been a learner when it was made.
+            // `self.me` has the role that the replica started with, which may be learner.
             leader: self.region().peer(self.me.id).unwrap_or(self.me),
             term: self.term(),
             down,
@@ -63,7 +63,7 @@ impl<W> RegionCore<W> {
         }));
     }
 
-    /// The last report was not taken: it is due at once.
+    /// Makes the next report due immediately, because the last one was rejected.
     pub fn report_again(&mut self) {
         self.report_due = true;
     }
@@ -82,7 +82,8 @@ impl<W> RegionCore<W> {
         self.region().peers.iter().filter(is_down).map(|peer| peer.id).collect()
     }
 
-    /// Is it a learner whose snapshot does not arrive? Another Store should take its place.
+    /// Returns whether `peer` is a learner whose snapshot cannot be delivered. It should be moved
+    /// to another Store.
     fn is_stranded(&self, peer: &Peer) -> bool {
         peer.role == PeerRole::Learner
             && self.snapshots.undelivered.contains(&peer.id)
@@ -94,7 +95,7 @@ impl<W> RegionCore<W> {
         self.region().peers.iter().map(|p| p.id).filter(is_behind).collect()
     }
 
-    /// Does `peer` lack many entries, or any that this leader no longer has?
+    /// Returns whether `peer` lacks many entries, or any that this leader has truncated.
     pub(super) fn is_far_behind(&self, peer: PeerId) -> bool {
         let committed = self.node.raft.raft_log.committed;
         self.node.raft.prs().get(peer.get()).is_none_or(|progress| {
@@ -104,7 +105,7 @@ impl<W> RegionCore<W> {
         })
     }
 
-    /// Does `peer` lack entries that this leader no longer has?
+    /// Returns whether `peer` lacks entries that this leader has truncated.
     pub(super) fn needs_snapshot(&self, peer: PeerId) -> bool {
         self.matched_by(peer) < self.node.store().truncated().0.get()
     }

@@ -1,22 +1,25 @@
-//! Replicas whose disks are short of room.
+//! Handles replicas that are low on disk space.
 //!
-//! Each message says how much room the disk of its sender has. What a leader does with values of clients depends on
-//! the voters that *take values*: their disks have room, and they acknowledge what they are sent. A halted replica does
-//! not count, since it stops at a limit. (The leader's own disk is checked before a command gets here. If it is short,
-//! the leader refuses values and hands over.)
+//! Every message carries its sender's free disk space. How a leader treats client values depends on
+//! how many voters *take values*, meaning that they have free space and acknowledge entries. A
+//! halted replica does not count, since it accepts only a limited amount. (The leader's own disk is
+//! checked before a command gets here. If it is low, the leader rejects values and transfers
+//! leadership.)
 //!
-//! | values are taken by | new values | values that are in the log |
+//! | voters that take values | new values | values already in the log |
 //! |---|---|---|
 //! | all | accepted | sent to all |
-//! | a majority | accepted | not sent to replicas that are short |
-//! | fewer, and some are short | refused: `DISK_FULL` | sent to all, but if a disk is exhausted only the last few: deletes come after them |
+//! | a majority | accepted | not sent to replicas that are low on space |
+//! | fewer, and some are low | rejected: `DISK_FULL` | sent to all, since deletes follow them; to an exhausted disk only if few are missing |
 //!
-//! Everything else is always accepted: deletes, member changes, rows of PD, the ends of transactions, and leases that are
-//! kept alive. So the last room on a disk is left for what frees space, and a majority has room for that.
+//! Everything else is always accepted: deletes, membership changes, PD's rows, commits and
+//! rollbacks, and lease keep-alives. The last free space on a disk is thus reserved for operations
+//! that free more, and a majority can always store them.
 //!
-//! A log has no gaps: a replica that is not sent a value gets nothing after it either, until its disk has room or it is
-//! needed. If that lasts, PD hears that it has no room, and replaces it. In Regions without new values it gets every
-//! delete. Until it has caught up it gets one message at a time, since each answer may say that there is less room now.
+//! A log has no gaps, so withholding a value from a replica also withholds everything after it,
+//! until the replica has space again or is needed for a quorum. If this persists, the leader
+//! reports it and PD replaces the replica. In Regions without new values it receives every delete.
+//! While catching up it gets one message at a time, since each response may report less free space.
 use super::RegionCore;
 use raft::eraftpb::Message;
 use raft::{Progress, ProgressState};
@@ -24,30 +27,30 @@ use std::collections::BTreeMap;
 use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::{LogIndex, Moment, Peer, PeerId, PeerRole, SYSTEM_REGION, StoreId};
 
-/// What a replica is sent that is short of room, or catches up after that.
+/// The send limit for a replica that is low on disk space or catching up afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Throttle {
-    /// Messages with entries that may be on their way.
+    /// Maximum number of messages with entries in flight: 0 or 1.
     messages: usize,
-    /// Since when it has been sent no entries, or one message at a time.
+    /// When the current limit took effect.
     since: Moment,
 }
 
 impl<W> RegionCore<W> {
-    /// The Store whose full disk keeps this leader from taking values, if there is one.
+    /// Returns the Store whose full disk keeps this leader from accepting values, if any.
     pub(super) fn store_without_room(&self) -> Option<StoreId> {
         let is_short = |peer: &&Peer| {
             peer.role != PeerRole::Learner && !self.has_room(peer.id) && self.answers(peer.id)
         };
         let short = self.region().peers.iter().find(is_short)?;
-        // A new leader does not know yet who acknowledges what.
+        // A new leader does not know its followers' progress yet.
         let may_take = |id| self.has_room(id) && !self.is_peer_halted(id);
         let is_accepted = self.majority_takes_values()
             || self.has_just_begun_to_lead() && self.is_majority(may_take);
         (!is_accepted).then_some(short.store)
     }
 
-    /// Limits what is sent to replicas that are short of room. raft-rs goes on with the next answer to a heartbeat.
+    /// Throttles replicas that are low on space. raft-rs resumes on the next heartbeat response.
     pub(super) fn throttle_full_disks(&mut self) {
         let peers = &self.region().peers;
         let all_have_room = peers.iter().all(|peer| self.has_room(peer.id));
@@ -55,7 +58,7 @@ impl<W> RegionCore<W> {
             return;
         }
         let is_needed = !self.majority_takes_values();
-        // A disk with room again may be too small for all that its replica lacks.
+        // A disk that has free space again may still not fit all the missing entries.
         let catches_up = |id| self.throttled.contains_key(&id) && !self.lacks_little(id);
         let short = peers.iter().filter(|peer| !self.has_room(peer.id) || catches_up(peer.id));
         let limits: BTreeMap<PeerId, Throttle> = short
@@ -83,14 +86,15 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Takes the entries out of a message to a replica that gets none. A new leader's probes have some.
+    /// Strips the entries from a message to a fully throttled replica. A new leader's probes carry
+    /// entries regardless of the limit.
     pub(super) fn withhold_entries(&self, message: &mut Message) {
         if self.gets_no_entries(PeerId(message.to)) {
             message.entries.clear();
         }
     }
 
-    /// Is its disk short of room, and does it lack a value that it is not sent?
+    /// Returns whether entries are withheld from `id` because it has no space for a missing value.
     pub(super) fn gets_no_entries(&self, id: PeerId) -> bool {
         self.throttled.get(&id).is_some_and(|throttle| throttle.messages == 0)
     }
@@ -99,7 +103,7 @@ impl<W> RegionCore<W> {
         self.now.since(self.led_since) < self.options.election_timeout()
     }
 
-    /// Leadership is handed to `id`, which must have all entries first, whatever room its disk has.
+    /// Unblocks the leader transfer target `id`, which needs all entries regardless of free space.
     pub(super) fn send_to_next_leader(&mut self, id: PeerId) {
         if let Some(throttle) = self.throttled.get_mut(&id) {
             *throttle = Throttle { messages: 1, since: self.now };
@@ -107,9 +111,10 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Replicas whose disks have no room for what they lack: for a snapshot, or for long for new values.
+    /// Returns the replicas that have no space for a snapshot they need, or that have had values
+    /// withheld for `down_after`.
     pub(super) fn without_room(&self) -> Vec<PeerId> {
-        // A new leader does not know yet who has which entries.
+        // A new leader does not know its followers' progress yet.
         if self.has_just_begun_to_lead() {
             return Vec::new();
         }
@@ -138,12 +143,12 @@ impl<W> RegionCore<W> {
         self.heard.get(&id).map_or(DiskRoom::PLENTY, |heard| heard.room)
     }
 
-    /// 0 until the replica has acknowledged something in this term.
+    /// Returns the replica's match index; 0 until it acknowledges an entry in this term.
     pub(super) fn matched_by(&self, id: PeerId) -> u64 {
         self.node.raft.prs().get(id.get()).map_or(0, |progress| progress.matched)
     }
 
-    /// The system Region has no values of clients.
+    /// Returns whether `id` is missing a client value. The system Region has none.
     fn lacks_value(&self, id: PeerId) -> bool {
         let last = self.node.store().last_value();
         self.region().id != SYSTEM_REGION && self.matched_by(id) < last.get()
@@ -153,8 +158,8 @@ impl<W> RegionCore<W> {
         self.matched_by(id) > 0 && (self.room_of(id) != Room::Exhausted || self.lacks_little(id))
     }
 
-    /// Does it lack at most `max_message_bytes` of entries? A replica with every committed entry always counts, so a
-    /// majority does.
+    /// Returns whether `id` lacks at most `max_message_bytes` of entries. A replica with every
+    /// committed entry always qualifies, so a majority does.
     pub(super) fn lacks_little(&self, id: PeerId) -> bool {
         let (log, matched) = (&self.node.raft.raft_log, LogIndex(self.matched_by(id)));
         let store = self.node.store();
@@ -164,13 +169,13 @@ impl<W> RegionCore<W> {
         is_little && !self.is_far_behind(id)
     }
 
-    /// Has it answered one of the last heartbeats?
+    /// Returns whether `id` has responded to a recent heartbeat.
     pub(super) fn answers(&self, id: PeerId) -> bool {
         self.silence_of(id) < self.options.election_timeout() / 2
     }
 
-    /// Can values be committed with it? A replica may answer and yet take no entries: a halted one has reached its
-    /// limit, or Apply stands still.
+    /// Returns whether `id` can help commit values. A replica may respond yet accept no entries, if
+    /// it is halted and has reached its limit or if its Apply is stalled.
     pub(super) fn takes_values(&self, id: PeerId) -> bool {
         self.has_room(id)
             && self.answers(id)
@@ -183,7 +188,7 @@ impl<W> RegionCore<W> {
         self.is_majority(|id| self.takes_values(id))
     }
 
-    /// Is this leader, with those that `counts` accepts, a majority of the voters?
+    /// Returns whether this leader and the replicas that satisfy `counts` form a quorum.
     pub(super) fn is_majority(&self, counts: impl Fn(PeerId) -> bool) -> bool {
         let peers = self.region().peers.iter().map(|peer| peer.id);
         let counted = peers.filter(|id| *id == self.me.id || counts(*id));
@@ -191,8 +196,9 @@ impl<W> RegionCore<W> {
     }
 }
 
-/// A probe is sent whatever the limit is. After a lost connection none is needed: what the replica has acknowledged in
-/// this term is known. If it installs a snapshot, sending continues after that.
+/// Leaves the probe state, since probes ignore the in-flight limit. None is needed after a lost
+/// connection, as the match index for this term is known. If the replica is installing a snapshot,
+/// replication continues from the entry after it.
 fn stop_probing(progress: &mut Progress) {
     if progress.state == ProgressState::Probe && progress.matched > 0 {
         let next = progress.next_idx;

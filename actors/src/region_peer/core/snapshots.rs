@@ -1,19 +1,19 @@
-//! Snapshots: asked for when a replica is too far behind, sent as files, installed in order with
-//! the entries around them.
+//! Snapshots: requested when a replica is too far behind, sent as files, and installed in order
+//! with the surrounding entries.
 //!
-//! While a snapshot is being installed, what raft-rs wants to persist is held back: the log may start
-//! behind the snapshot only once the data is there. A crash in between is mended at the next start,
-//! which installs again and then lets the log begin at the applied index. Answers to the leader wait as long,
-//! for minutes perhaps, but for those to heartbeats: a leader gives up a replica that is silent.
+//! Log writes are held back during an installation, because the log may be reset to the snapshot
+//! only once the data is in place. After a crash in between, the next start repeats the
+//! installation and resets the log to the applied index. Responses to the leader are held back too,
+//! possibly for minutes, except for heartbeat responses: a leader gives up on a silent replica.
 //!
-//! A snapshot is of use only with the entries after it. So the leader keeps those from the moment at which the
-//! making begins until its receiver is no further behind than any slow replica may be; otherwise each snapshot
-//! of a busy Region would arrive too old, and the next one be made, for ever. While the snapshot waits for its
-//! turn nothing is kept for it: it will be newer than that. If its receiver has not caught up after
-//! `log_after_snapshot` bytes of entries, the log is cut, and the receiver gets another one.
+//! A snapshot is useless without the entries that follow it. The leader keeps them from the start
+//! of generation until the receiver is within the normal allowance for slow replicas. Otherwise
+//! every snapshot of a busy Region would be stale on arrival and trigger another. Nothing is kept
+//! while the request is still queued, since the snapshot will cover those entries. If the receiver
+//! has not caught up after `log_after_snapshot` bytes, the log is truncated and it gets a new one.
 //!
-//! None is made that no disk of those who need it has room for. Messages say how large a snapshot the disk of their
-//! sender takes; once it is large enough, the snapshot is made at once.
+//! A snapshot is generated only if some receiver has space for it. Each message carries the largest
+//! snapshot size that its sender can store, and generation starts as soon as that is enough.
 use super::{Heard, Output, RegionCore};
 use crate::snapshot::{NoSnapshot, Receivers};
 use raft::SnapshotStatus;
@@ -24,10 +24,10 @@ use troupe_types::error::UnknownReason;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{LogIndex, Moment, Peer, PeerId, RAFT_INIT_TERM, RegionError, StoreId, Term};
 
-/// A manifest and where its files lie.
+/// A manifest and the directory that holds its files.
 type Files = (SnapshotManifest, PathBuf);
 
-/// A snapshot that was made and not yet sent.
+/// A snapshot that has been generated but not yet sent.
 struct Made {
     files: Files,
     at: Moment,
@@ -35,25 +35,25 @@ struct Made {
 
 /// A replica that was sent a snapshot and is still far behind.
 struct Receiver {
-    /// The index of its snapshot, or what it has acknowledged since.
+    /// The index of its snapshot, or the later index it has acknowledged since.
     has: LogIndex,
-    /// Index of its snapshot until that has arrived. It is sent again for some minutes, also to a replica that is
-    /// silent.
+    /// The snapshot's index while it is in flight. The transfer is retried for several minutes,
+    /// even if the replica is silent.
     sending: Option<LogIndex>,
-    /// When it was sent, or had arrived.
+    /// When the transfer started or, once complete, when it finished.
     since: Moment,
 }
 
-/// The snapshot that this leader sends next.
+/// The state of the next snapshot that this leader will send.
 enum NextSnapshot {
-    /// `not_before` is set after one could not be made.
+    /// `not_before` is the backoff after a failed generation.
     Idle {
         not_before: Moment,
     },
     Asked,
-    /// Index of the snapshot.
+    /// Being generated at this index.
     Making(LogIndex),
-    /// Made, and not yet taken by a replica.
+    /// Generated, but not yet sent to a replica.
     Ready(Made),
 }
 
@@ -90,18 +90,18 @@ impl NextSnapshot {
 
 pub(super) struct Snapshots<W> {
     next: NextSnapshot,
-    /// Bytes of the last one, or of one that was too large for all who need it.
+    /// Size of the last snapshot, or of one that was too large for every receiver.
     bytes: u64,
-    /// The disk had too little room for the last one.
+    /// The local disk had too little space to generate the last snapshot.
     pub(super) lacks_room: bool,
     catching_up: BTreeMap<PeerId, Receiver>,
-    /// Replicas whose last snapshot did not arrive, although it was sent again for minutes.
+    /// Replicas whose last snapshot was not delivered despite minutes of retries.
     pub(super) undelivered: BTreeSet<PeerId>,
-    /// Received in this batch; raft-rs accepts one of them at most.
+    /// Snapshots received in this batch; raft-rs accepts at most one.
     incoming: Vec<Files>,
-    /// An accepted snapshot is being installed; outputs that wait for it.
+    /// `Some` during an installation, holding the outputs that wait for it.
     pub(super) installing: Option<Vec<Output<W>>>,
-    /// When the last heartbeat was answered during an installation.
+    /// When the last heartbeat response was sent during an installation.
     answered: Moment,
 }
 
@@ -121,8 +121,8 @@ impl<W> Default for Snapshots<W> {
 }
 
 impl<W> Snapshots<W> {
-    /// The disk of a replica has room for a snapshot of `now` bytes; it was `before`. If the last one was too large for
-    /// it, it need not wait any longer.
+    /// Handles a change in a replica's snapshot capacity from `before` to `now` bytes. Cancels the
+    /// backoff if the last snapshot did not fit but now would.
     pub(super) fn note_room(&mut self, before: u64, now: u64) {
         if before < self.bytes
             && self.bytes <= now
@@ -134,10 +134,10 @@ impl<W> Snapshots<W> {
 }
 
 impl<W> RegionCore<W> {
-    /// Asks for a snapshot if a replica needs one, and none is made or on its way. A replica that needs a later
-    /// one than could be made now repeats its request.
+    /// Requests a snapshot if a replica needs one and none is being generated. A replica that needs
+    /// a later index than is applied here will repeat its request.
     pub(super) fn ask_for_snapshot(&mut self, out: &mut Vec<Output<W>>) {
-        // Until then requests are only collected, so that the next one names all Stores that need a snapshot.
+        // Let requests accumulate during the backoff, so the next attempt lists every receiver.
         if let NextSnapshot::Idle { not_before } = self.snapshots.next
             && self.now < not_before
         {
@@ -152,7 +152,7 @@ impl<W> RegionCore<W> {
         if stores.is_empty() || !may_ask {
             return;
         }
-        // The one that is there is older than what is needed now.
+        // Any existing snapshot is older than what is needed now.
         self.discard_made_snapshot(out);
         self.snapshots.next = NextSnapshot::Asked;
         let is_urgent = !self.is_majority(|id| self.answers(id) && !self.needs_snapshot(id));
@@ -166,7 +166,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// This replica leads no more: nobody gets a snapshot from it.
+    /// Drops all outgoing snapshot state after a loss of leadership.
     pub(super) fn stop_sending_snapshots(&mut self, out: &mut Vec<Output<W>>) {
         self.discard_made_snapshot(out);
         self.snapshots.bytes = 0;
@@ -175,15 +175,15 @@ impl<W> RegionCore<W> {
         self.snapshots.undelivered.clear();
     }
 
-    /// The index after which entries must be kept for those who get a snapshot. Entries after `kept` stay
-    /// anyway, and those up to `oldest` are kept for nobody.
+    /// Returns the index after which entries must be kept for snapshot receivers. Entries after
+    /// `kept` are retained anyway, and entries up to `oldest` are never retained for a receiver.
     pub(super) fn needed_after_snapshots(
         &mut self,
         kept: LogIndex,
         oldest: LogIndex,
         out: &mut Vec<Output<W>>,
     ) -> Option<LogIndex> {
-        // Its receiver has died, or found what it lacked in the log.
+        // An unclaimed snapshot's receiver has died or has caught up from the log.
         let patience = self.options.election_timeout();
         if let NextSnapshot::Ready(made) = &self.snapshots.next
             && self.now.since(made.at) > patience
@@ -195,7 +195,7 @@ impl<W> RegionCore<W> {
             let Some(progress) = self.node.raft.prs().get(peer.get()) else { return false };
             let matched = LogIndex(progress.matched);
             receiver.has = receiver.has.max(matched);
-            // Only what it says itself counts: the snapshot may be new now and old when it is installed.
+            // Only the acknowledged index counts: a fresh snapshot may be stale once installed.
             let is_slow = matched < kept && receiver.has >= oldest;
             is_slow
                 && (receiver.sending.is_some() || self.silence_of(*peer) < self.options.down_after)
@@ -216,7 +216,7 @@ impl<W> RegionCore<W> {
         made: Result<Files, NoSnapshot>,
         out: &mut Vec<Output<W>>,
     ) {
-        // While one is sent, its files may be what takes up the room.
+        // The files of a snapshot in flight may be what is using the space.
         let sends = self.snapshots.catching_up.values().any(|receiver| receiver.sending.is_some());
         self.snapshots.lacks_room = self.is_leader() && !sends && made == Err(NoSnapshot::NoRoom);
         let (manifest, folder) = match made {
@@ -241,8 +241,8 @@ impl<W> RegionCore<W> {
         self.snapshots.next = NextSnapshot::Ready(Made { files: (manifest, folder), at: self.now });
     }
 
-    /// Replicas that need a snapshot of `bytes` and have no room for it. None if there is no other that needs it: then
-    /// its size was underestimated, and the receiver decides.
+    /// Returns the replicas that need a snapshot but have no space for `bytes`. Empty if that is
+    /// all of them: the size was then underestimated, and the receiver decides.
     fn without_room_for(&self, bytes: u64) -> BTreeSet<PeerId> {
         let receivers = self.region().peers.iter().map(|peer| peer.id);
         let receivers = receivers.filter(|id| self.needs_snapshot(*id));
@@ -261,16 +261,16 @@ impl<W> RegionCore<W> {
                 self.snapshots.catching_up.insert(to.id, receiver);
                 out.push(Output::SendSnapshot { to, message, manifest, folder });
             }
-            // Another replica took it, or a newer one has replaced it: this one asks again.
+            // Another replica took the snapshot, or a newer one replaced it. raft-rs will retry.
             None => self.node.report_snapshot(to.id.get(), SnapshotStatus::Failure),
         }
     }
 
-    /// The snapshot at `index` has arrived, or was given up.
+    /// Handles the delivery, or final failure, of the snapshot at `index`.
     pub(super) fn on_snapshot_sent(&mut self, to: PeerId, index: LogIndex, ok: bool) {
         if let Some(receiver) = self.snapshots.catching_up.get_mut(&to) {
             if receiver.sending != Some(index) {
-                return; // It was sent in an earlier term, and another one is on its way.
+                return; // It was sent in an earlier term, and another one is in flight.
             }
             (receiver.sending, receiver.since) = (None, self.now);
         }
@@ -309,7 +309,7 @@ impl<W> RegionCore<W> {
         self.step_snapshot(message);
     }
 
-    /// raft-rs has taken the snapshot. Answers where the log starts anew.
+    /// Starts installing the snapshot that raft-rs accepted. Returns the point to reset the log to.
     pub(super) fn accept_snapshot(
         &mut self,
         metadata: &SnapshotMetadata,
@@ -319,9 +319,9 @@ impl<W> RegionCore<W> {
             (manifest.index.get(), manifest.term.get()) == (metadata.index, metadata.term)
         };
         let at = self.snapshots.incoming.iter().position(is_it);
-        let at = at.expect("invariant: raft-rs accepts what was received");
+        let at = at.expect("invariant: raft-rs accepts only a received snapshot");
         let (manifest, folder) = self.snapshots.incoming.swap_remove(at);
-        assert!(manifest.index >= self.applied, "a snapshot of what is applied already");
+        assert!(manifest.index >= self.applied, "the snapshot is older than the applied index");
         let lost = self.proposals.on_snapshot(manifest.index);
         let error = RegionError::OutcomeUnknown { why: UnknownReason::Snapshot };
         out.extend(lost.into_iter().map(|w| Output::Reply(w, Err(error.clone()))));
@@ -334,11 +334,12 @@ impl<W> RegionCore<W> {
         Some(start)
     }
 
-    /// Sends the answer to a heartbeat that is among `answers` while a snapshot is installed.
+    /// During an installation, sends the latest heartbeat response in `answers` without waiting.
     ///
-    /// It says nothing of the log. What it promises is that this replica votes for nobody else for an election
-    /// time-out, and after a crash `may_vote` keeps that, unless the durable term is that of a newborn. At
-    /// most one a tick: each makes the leader send the first entries after the snapshot again.
+    /// The response says nothing about the log. It only promises not to vote for another replica
+    /// for an election timeout, which `may_vote` upholds after a crash unless the durable term is
+    /// still the initial one. At most one is sent per tick, because each makes the leader re-send
+    /// the first entries after the snapshot.
     pub(super) fn answer_heartbeats(
         &mut self,
         answers: &mut Vec<Message>,
@@ -356,18 +357,19 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Does the disk of `peer` have room for a snapshot as large as the last one?
+    /// Returns whether `peer` has disk space for a snapshot as large as the last one.
     pub(super) fn takes_last_snapshot(&self, peer: PeerId) -> bool {
         self.disk_of(peer).snapshot >= self.snapshots.bytes
     }
 
-    /// Was `peer`, which has acknowledged entries up to `matched`, sent a snapshot that it has not installed yet?
+    /// Returns whether `peer`, with match index `matched`, has yet to install a snapshot sent to it.
     pub(super) fn is_installing(&self, peer: PeerId, matched: u64) -> bool {
         self.snapshots.catching_up.get(&peer).is_some_and(|receiver| matched < receiver.has.get())
     }
 
-    /// Forgets the snapshot of `peer` if an answer to a heartbeat shows that it was not installed: its disk may have become
-    /// full. During an installation answers name the snapshot's index as committed, unless they are late.
+    /// Stops tracking `peer`'s snapshot if a heartbeat response shows that it was not installed,
+    /// for example because the disk filled up. During an installation, responses report the
+    /// snapshot's index as committed unless they were delayed.
     pub(super) fn note_refused_snapshot(&mut self, peer: PeerId, message: &Message) {
         let patience = self.options.election_timeout();
         let is_refused = |receiver: &Receiver| {
@@ -383,7 +385,7 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Received snapshots that raft-rs did not want.
+    /// Discards the received snapshots that raft-rs did not accept.
     pub(super) fn drop_refused_snapshots(&mut self, out: &mut Vec<Output<W>>) {
         let refused = std::mem::take(&mut self.snapshots.incoming);
         out.extend(refused.into_iter().map(|(_, folder)| Output::DiscardSnapshot(folder)));

@@ -1,8 +1,8 @@
-//! What raft-rs reads: entries (from a cache of the tail, else from the Raft log), terms, hard and
-//! configuration state, and a snapshot when one was made.
+//! The storage interface of raft-rs: entries (from a tail cache, or else the Raft log), terms, hard
+//! state, configuration state and the generated snapshot, if any.
 //!
 //! Invariant: the cache is contiguous; it is empty, or ends at `last_index`. It holds at least every
-//! entry that is not yet durable, so that raft-rs may go on before the log's sync returns.
+//! entry that is not yet durable, so that raft-rs can proceed before the log sync returns.
 use super::members::conf_state;
 use super::memory::{EntryMemory, Held};
 use super::outline::Outline;
@@ -18,52 +18,48 @@ use troupe_types::{LogIndex, PeerId, Region, RegionId, Term, codec};
 /// Durable state that a peer starts from.
 #[derive(Clone, Debug)]
 pub struct DurableState {
-    /// Shape as applied; no peers if it was never initialised.
+    /// The applied descriptor; has no peers if the replica was never initialised.
     pub region: Region,
-    /// Term, vote, commit.
     pub hard_state: HardState,
-    /// The entry in front of the first.
+    /// Index and term of the entry just before the first one in the log.
     pub truncated: (LogIndex, Term),
-    /// Last entry.
     pub last_index: LogIndex,
-    /// Last applied entry.
     pub applied: LogIndex,
-    /// Its term.
     pub applied_term: Term,
 }
 
-/// See the module.
+/// One replica's implementation of raft-rs's [`Storage`].
 pub struct PeerStorage {
     log: Arc<dyn RaftLog>,
     region: Region,
     hard_state: HardState,
     truncated: (LogIndex, Term),
     last_index: LogIndex,
-    /// The last entry that may store values of clients. Entries from before the last start count as such.
+    /// The last entry that may store client values. Entries from before a restart are assumed to.
     last_value: LogIndex,
     cache: VecDeque<Entry>,
     held: Held,
     outline: Outline,
     keeps_less: bool,
     snapshot: Option<SnapshotManifest>,
-    /// Replicas that do not get it.
+    /// Replicas that must not be sent `snapshot`.
     snapshot_not_for: BTreeSet<PeerId>,
-    /// Replicas that need a snapshot of this index or a later one, when there was none.
+    /// Replicas that needed a snapshot when none was available, and the minimum index each needs.
     wanted: RefCell<BTreeMap<PeerId, LogIndex>>,
     leaves_unread: Cell<bool>,
 }
 
-/// An empty cache keeps room for so many entries.
+/// Maximum capacity, in entries, that an empty cache retains.
 const SPARE_ENTRIES: usize = 32;
 
-/// Entries kept for slow replicas by a log that holds back space. raft-engine moves up to 32 old entries of
-/// a Region to newer files by itself.
+/// Entries kept for slow replicas when the log is pinning disk space. raft-engine rewrites up to 32
+/// old entries per Region into newer files by itself.
 const FEW_ENTRIES: u64 = 8;
 
-/// Marks entries that store no values of clients, so that nobody need decode them to know.
+/// Marks entries that store no client values, so that this is known without decoding them.
 const NO_VALUES: u8 = 1;
 
-/// Context of an entry with writes.
+/// Returns the context for an entry that contains writes.
 pub(super) fn entry_context(stores_values: bool) -> Vec<u8> {
     if stores_values { Vec::new() } else { vec![NO_VALUES] }
 }
@@ -74,15 +70,15 @@ fn may_store_values(entry: &Entry) -> bool {
     has_writes && entry.context.is_empty()
 }
 
-/// Bytes of an entry, for limits.
+/// Returns the size of an entry in bytes, as counted against limits.
 #[must_use]
 pub fn entry_bytes(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 24) as u64
 }
 
 impl PeerStorage {
-    /// From durable state. Cached entries count in `memory`; sizes of entries are known to within about
-    /// `size_step` bytes.
+    /// Creates the storage from durable state. Cached entries are charged to `memory`, and entry
+    /// sizes are tracked to within about `size_step` bytes.
     pub(super) fn new(
         log: Arc<dyn RaftLog>,
         state: &DurableState,
@@ -107,55 +103,55 @@ impl PeerStorage {
         }
     }
 
-    /// Shape as applied.
+    /// Returns the applied Region descriptor.
     #[must_use]
     pub fn region(&self) -> &Region {
         &self.region
     }
 
-    /// Sets the shape as applied.
+    /// Sets the applied Region descriptor.
     pub fn set_region(&mut self, region: Region) {
         self.region = region;
     }
 
-    /// The hard state last handed out for persisting.
+    /// Returns the latest hard state, which may not be durable yet.
     #[must_use]
     pub fn hard_state(&self) -> &HardState {
         &self.hard_state
     }
 
-    /// Notes the hard state of a Ready.
+    /// Records the hard state of a Ready.
     pub fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }
 
-    /// The entry in front of the first.
+    /// Returns the index and term of the entry just before the first one in the log.
     #[must_use]
     pub fn truncated(&self) -> (LogIndex, Term) {
         self.truncated
     }
 
-    /// Last entry.
+    /// Returns the index of the last entry.
     #[must_use]
     pub fn last(&self) -> LogIndex {
         self.last_index
     }
 
-    /// The last entry that may store values of clients.
+    /// Returns the index of the last entry that may store client values.
     pub(super) fn last_value(&self) -> LogIndex {
         self.last_value
     }
 
-    /// A value is about to be proposed as the entry `index`; or was refused, and `index` is the last value before it.
+    /// Sets `last_value`, before proposing a value or to restore it after a rejected proposal.
     pub(super) fn note_value(&mut self, index: LogIndex) {
         self.last_value = index;
     }
 
-    /// Appends a Ready's entries, replacing what they overlap.
+    /// Appends a Ready's entries, replacing any that they overlap.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        assert!(first.index <= self.last_index.get() + 1, "a gap in front of the new entries");
-        assert!(first.index > self.truncated.0.get(), "new entries behind the truncation point");
+        assert!(first.index <= self.last_index.get() + 1, "gap before the new entries");
+        assert!(first.index > self.truncated.0.get(), "new entries overlap the truncated prefix");
         while self.cache.back().is_some_and(|last| last.index >= first.index) {
             if let Some(gone) = self.cache.pop_back() {
                 self.held.remove(entry_bytes(&gone));
@@ -186,23 +182,24 @@ impl PeerStorage {
         }
     }
 
-    /// Counts cached entries in `memory` from here on.
+    /// Charges cached entries to `memory` from now on.
     pub(super) fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
         assert!(self.cache.is_empty(), "the memory is shared before anything is cached");
         self.held = Held::none_of(memory);
     }
 
-    /// What cached entries take.
+    /// Returns the memory used by cached entries.
     pub(super) fn held(&self) -> &Held {
         &self.held
     }
 
-    /// The next cut leaves only a few entries for slow replicas.
+    /// Makes the next truncation keep only a few entries for slow replicas.
     pub(super) fn keep_less(&mut self) {
         self.keeps_less = true;
     }
 
-    /// The last entry that can go if the log keeps at most `entries` entries and about `bytes` up to `end`.
+    /// Returns the truncation point that keeps at most `entries` entries, and about `bytes` bytes,
+    /// through `end`.
     pub(super) fn keeping(&mut self, entries: u64, bytes: u64, end: LogIndex) -> LogIndex {
         let few = std::mem::take(&mut self.keeps_less);
         let entries = if few { entries.min(FEW_ENTRIES) } else { entries };
@@ -210,29 +207,29 @@ impl PeerStorage {
         by_count.max(self.outline.keeping(bytes, end))
     }
 
-    /// The last entry that is not among about `bytes` of entries up to `end`.
+    /// Returns the truncation point that keeps about `bytes` of entries through `end`.
     pub(super) fn before_last(&self, bytes: u64, end: LogIndex) -> LogIndex {
         self.outline.keeping(bytes, end)
     }
 
-    /// Approximate size of the entries after `low`, up to and including `high`. Entries written before this replica
-    /// last started count as empty.
+    /// Returns the approximate size of the entries in `(low, high]`. Entries written before this
+    /// replica last started count as empty.
     pub(super) fn bytes_between(&self, low: LogIndex, high: LogIndex) -> u64 {
         self.outline.bytes_between(low, high)
     }
 
-    /// Were all entries after `index` written since this replica last started?
+    /// Returns whether all entries after `index` were written since this replica last started.
     pub(super) fn knows_sizes_after(&self, index: LogIndex) -> bool {
         self.outline.term(index.next()).is_some()
     }
 
-    /// While this is so, whoever asks for entries gets the last one alone, without its content. For the entries
-    /// of a Ready, of which only the last index is looked at then.
+    /// While set, a request for entries returns only the last one, without its content. Used when
+    /// only the last index of a Ready's committed entries is needed.
     pub(super) fn leave_unread(&self, leaves: bool) {
         self.leaves_unread.set(leaves);
     }
 
-    /// The log starts anew behind an accepted snapshot.
+    /// Resets the log to start after an accepted snapshot.
     pub fn reset_to(&mut self, manifest: &SnapshotManifest) {
         self.cache.clear();
         self.held.clear();
@@ -246,7 +243,7 @@ impl PeerStorage {
 
     /// Forgets entries up to `through`.
     pub fn compact(&mut self, through: LogIndex) -> Result<(), StorageError> {
-        assert!(through < self.last_index.next(), "the log is cut within itself");
+        assert!(through < self.last_index.next(), "cannot truncate past the last entry");
         let term = self.term_at(through)?;
         self.truncated = (through, term);
         self.outline.compact(through);
@@ -254,28 +251,28 @@ impl PeerStorage {
         Ok(())
     }
 
-    /// A snapshot is ready to be sent to any replica but those in `not_for`.
+    /// Makes a snapshot available to all replicas except those in `not_for`.
     pub fn offer_snapshot(&mut self, manifest: SnapshotManifest, not_for: BTreeSet<PeerId>) {
-        // Those who asked while it was being made ask again, and may get it.
+        // Requests made during generation will be repeated, and this snapshot may satisfy them.
         self.wanted.take();
         self.snapshot = Some(manifest);
         self.snapshot_not_for = not_for;
     }
 
-    /// Takes the snapshot back, once it was sent.
+    /// Withdraws the offered snapshot once it has been sent or discarded.
     pub fn withdraw_snapshot(&mut self) -> Option<SnapshotManifest> {
         self.snapshot.take()
     }
 
-    /// Replicas that needed a snapshot in vain since the last call, and its earliest index.
+    /// Takes the unmet snapshot requests: each replica and the minimum index it needs.
     pub fn take_wanted(&self) -> BTreeMap<PeerId, LogIndex> {
         self.wanted.take()
     }
 
-    /// Term of the entry at `index`.
+    /// Returns the term of the entry at `index`.
     ///
     /// # Errors
-    /// As [`Storage::term`].
+    /// Same as [`Storage::term`].
     pub fn term_at(&self, index: LogIndex) -> Result<Term, StorageError> {
         if index == self.truncated.0 {
             return Ok(self.truncated.1);
@@ -334,7 +331,7 @@ impl Storage for PeerStorage {
         if low <= self.truncated.0.get() {
             return Err(StorageError::Compacted.into());
         }
-        assert!(high <= self.last_index.get() + 1, "entries behind the last were asked for");
+        assert!(high <= self.last_index.get() + 1, "requested entries past the end of the log");
         if self.leaves_unread.get() {
             return Ok(vec![Entry { index: high - 1, ..Entry::default() }]);
         }
@@ -372,7 +369,7 @@ impl Storage for PeerStorage {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         };
         if self.snapshot_not_for.contains(&PeerId(to)) {
-            // Its request would replace the snapshot, which another replica is about to take.
+            // Recording this request would replace a snapshot that another replica is about to take.
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         let mut snapshot = Snapshot::default();

@@ -1,4 +1,4 @@
-//! Replicas of one Region whose disks, apply threads and network are moved by hand.
+//! A test cluster for one Region, with manually stepped disks, apply threads and network.
 use crate::region_peer::core::members::after_entry;
 use crate::region_peer::core::storage::DurableState;
 use crate::region_peer::core::{
@@ -28,7 +28,7 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 /// Nine tenths of nine ticks.
 pub(super) const LEASE: Duration = Duration::from_millis(810);
 
-/// The deadline of those who wait for as long as it takes.
+/// A deadline that never expires.
 pub(super) const FOREVER: Moment = Moment(u64::MAX);
 
 pub(super) fn options() -> CoreOptions {
@@ -53,7 +53,7 @@ pub(super) fn options() -> CoreOptions {
     }
 }
 
-/// The replica of Store `store`.
+/// Returns the voter on Store `store`.
 pub(super) fn voter(store: u64) -> Peer {
     Peer::voter(PeerId(100 + store), StoreId(store))
 }
@@ -73,7 +73,7 @@ pub(super) fn put(key: &str, value: &str) -> WriteCommand {
     WriteCommand::RawWrite { changes: vec![(key.to_owned().into(), change)] }
 }
 
-/// What is on its way between two replicas.
+/// A message in flight between two replicas.
 #[derive(Clone, Debug)]
 pub(super) struct Packet {
     pub from: Peer,
@@ -90,7 +90,7 @@ impl Packet {
         self.message.get_msg_type() == kind
     }
 
-    /// What the sender of a snapshot hears in the end.
+    /// Returns the input that reports this snapshot transfer's result to its sender.
     pub(super) fn sent(&self, ok: bool) -> Input<u64> {
         let (manifest, _) = self.snapshot.as_ref().expect("a snapshot");
         Input::SnapshotSent { to: self.to.id, index: manifest.index, ok }
@@ -105,7 +105,7 @@ impl Packet {
     }
 }
 
-/// What an apply thread has to do.
+/// A work item for the apply thread.
 pub(super) enum Work {
     Entries(Vec<CommittedEntry<u64>>),
     Install(SnapshotManifest),
@@ -118,30 +118,30 @@ pub(super) struct Node {
     pub me: Peer,
     pub core: RegionCore<u64>,
     pub log: Arc<MemoryRaftLog>,
-    /// Shape, index and term that the engine holds.
+    /// The descriptor, index and term stored in the engine.
     pub region: Region,
     pub applied: (LogIndex, Term),
-    /// What the log thread and the apply thread have to do.
+    /// Work queued for the log thread and the apply thread.
     pub persists: VecDeque<(u64, RegionLogWrite)>,
     pub applies: VecDeque<Work>,
-    /// What it says of its disk.
+    /// The free disk space that the replica reports.
     pub room: Room,
-    /// Bytes of the largest snapshot that its disk takes.
+    /// Size in bytes of the largest snapshot that fits on its disk.
     pub snapshot_room: u64,
-    /// Tells the room by what is stored.
+    /// If set, computes the free space from the stored data instead.
     pub measure: Option<Measure>,
     pub hold_disk: bool,
     pub hold_apply: bool,
     pub hold_snapshots: bool,
     /// The engine cannot apply the next entry.
     pub is_halted: bool,
-    /// A snapshot is asked for and not begun yet.
+    /// A snapshot has been requested but not started.
     pub wants_snapshot: bool,
-    /// For whom one was asked for last, and how large it may be.
+    /// The receivers and size limit of the last snapshot request.
     pub snapshot_for: Receivers,
-    /// Size of the snapshots that it makes.
+    /// Size of the snapshots that it generates.
     pub snapshot_bytes: u64,
-    /// The one that is being made.
+    /// The snapshot being generated.
     pub making: Option<SnapshotManifest>,
     /// Applied commands, in order.
     pub commands: Vec<WriteCommand>,
@@ -150,7 +150,7 @@ pub(super) struct Node {
     pub status: Option<PeerStatus>,
     pub delegate: Option<Delegate>,
     pub lease: Moment,
-    /// What was wrong with messages that it dropped.
+    /// The reason for each invalid message that it dropped.
     pub refused: Vec<&'static str>,
     pub reports: Vec<RegionReport>,
     pub tombstones: Vec<Peer>,
@@ -217,7 +217,7 @@ impl Node {
         self.delegate.as_ref().is_some_and(|d| d.leader.map(|peer| peer.id) == Some(self.me.id))
     }
 
-    /// Does the entries of `work` as Apply would.
+    /// Applies `entries` as Apply would.
     pub(super) fn apply(&mut self, entries: Vec<CommittedEntry<u64>>) -> ApplyOutcome {
         let mut conf_changes = Vec::new();
         let entries = if self.is_halted { Vec::new() } else { entries };
@@ -273,11 +273,11 @@ impl Node {
             Output::DiscardSnapshot(folder) => self.discarded.push(folder),
             Output::Reply(waiter, result) => {
                 let earlier = self.replies.insert(waiter, result);
-                assert!(earlier.is_none(), "waiter {waiter} is answered twice");
+                assert!(earlier.is_none(), "waiter {waiter} got two replies");
             }
             Output::Permit(waiter, index) => {
                 let earlier = self.permits.insert(waiter, index);
-                assert!(earlier.is_none(), "reader {waiter} is let in twice");
+                assert!(earlier.is_none(), "reader {waiter} got two permits");
             }
             Output::Describe(_, status) => self.status = Some(*status),
             Output::Publish(delegate) => self.delegate = Some(delegate),
@@ -339,14 +339,14 @@ fn build(
     RegionCore::new(options(), me, &state, log.clone(), (now, me.id.get())).unwrap()
 }
 
-/// See the module.
+/// The replicas of one Region and the network between them.
 pub(super) struct Cluster {
     pub now: Moment,
     pub nodes: BTreeMap<u64, Node>,
     pub wire: VecDeque<Packet>,
-    /// Packets that the network loses.
+    /// Selects the packets that the network drops.
     pub loses: Box<dyn Fn(&Packet) -> bool>,
-    /// Packets that arrived, for tests that send them again.
+    /// Delivered packets, for tests that replay them.
     pub arrived: Vec<Packet>,
     /// Snapshots stay in `held` instead of arriving.
     pub holds_snapshots: bool,
@@ -355,12 +355,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Voters on the Stores 1 to `count`; nobody leads.
+    /// Creates voters on Stores 1 to `count`, with no leader.
     pub(super) fn of(count: u64) -> Self {
         Self::with(region_of((1..=count).map(voter).collect()))
     }
 
-    /// The replicas of `region`; nobody leads.
+    /// Creates the replicas of `region`, with no leader.
     pub(super) fn with(region: Region) -> Self {
         let now = Moment(0).after(Duration::from_secs(3600));
         let node = |me: Peer| (me.store.get(), Node::new(me, region.clone(), now));
@@ -376,7 +376,7 @@ impl Cluster {
         }
     }
 
-    /// Three voters, led by the one on Store 1.
+    /// Creates three voters and elects the one on Store 1.
     pub(super) fn led() -> Self {
         let mut cluster = Self::of(3);
         cluster.elect(1);
@@ -394,7 +394,7 @@ impl Cluster {
         self.nodes.insert(me.store.get(), Node::new(me, nobody, self.now));
     }
 
-    /// One input without the end of the batch.
+    /// Feeds one input without flushing.
     pub(super) fn step(&mut self, store: u64, input: Input<u64>) {
         let mut out = Vec::new();
         let node = self.nodes.get_mut(&store).unwrap();
@@ -404,7 +404,7 @@ impl Cluster {
         }
     }
 
-    /// One input and the end of the batch.
+    /// Feeds one input and flushes.
     pub(super) fn give(&mut self, store: u64, input: Input<u64>) {
         self.step(store, input);
         self.step(store, Input::Flush);
@@ -440,10 +440,10 @@ impl Cluster {
         true
     }
 
-    /// The turn of the snapshot that `store` has asked for has come.
+    /// Starts generating the snapshot that `store` requested.
     pub(super) fn begin_snapshot(&mut self, store: u64) {
         let node = self.node(store);
-        assert!(std::mem::take(&mut node.wants_snapshot), "none is asked for");
+        assert!(std::mem::take(&mut node.wants_snapshot), "no snapshot was requested");
         let (bytes, (index, term)) = (node.snapshot_bytes, node.applied);
         if bytes > node.snapshot_for.room {
             return self.give(store, Input::SnapshotGenerated(Err(NoSnapshot::TooLarge { bytes })));
@@ -487,7 +487,7 @@ impl Cluster {
         true
     }
 
-    /// Until nothing moves any more.
+    /// Runs the cluster until it is quiescent.
     pub(super) fn settle(&mut self) {
         let stores: Vec<u64> = self.nodes.keys().copied().collect();
         for _ in 0..10_000 {
@@ -501,10 +501,10 @@ impl Cluster {
                 return;
             }
         }
-        panic!("the cluster does not come to rest");
+        panic!("the cluster did not settle");
     }
 
-    /// Time passes for `stores` alone.
+    /// Advances time, ticking only `stores`.
     pub(super) fn tick(&mut self, stores: &[u64], ticks: u32) {
         for _ in 0..ticks {
             self.now = self.now.after(TICK);
@@ -515,7 +515,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass for `store` alone until it leads and serves.
+    /// Ticks only `store` until it is the leader and can serve.
     pub(super) fn elect(&mut self, store: u64) {
         for _ in 0..60 {
             self.tick(&[store], 1);
@@ -523,10 +523,10 @@ impl Cluster {
                 return;
             }
         }
-        panic!("store {store} is not elected");
+        panic!("store {store} was not elected");
     }
 
-    /// Loses all packets from and to `store`.
+    /// Drops all packets to and from `store`.
     pub(super) fn isolate(&mut self, store: u64) {
         self.loses = Box::new(move |p| p.from.store.get() == store || p.to.store.get() == store);
     }
@@ -540,7 +540,7 @@ impl Cluster {
         self.next_waiter
     }
 
-    /// Proposes without the end of the batch.
+    /// Proposes without flushing.
     pub(super) fn propose(&mut self, store: u64, command: WriteCommand) -> u64 {
         let waiter = self.waiter();
         let epoch = self.node(store).region.epoch;
@@ -548,7 +548,7 @@ impl Cluster {
         waiter
     }
 
-    /// Proposes, and lets everything happen.
+    /// Proposes, flushes and lets the cluster settle.
     pub(super) fn write(&mut self, store: u64, command: WriteCommand) -> u64 {
         let waiter = self.propose(store, command);
         self.step(store, Input::Flush);
@@ -582,7 +582,7 @@ impl Cluster {
         self.node(store).status.clone().unwrap()
     }
 
-    /// Builds the replica anew from its disks; what was under way is lost.
+    /// Rebuilds the replica from its disks, losing any work in flight.
     pub(super) fn restart(&mut self, store: u64) {
         let now = self.now;
         let node = self.node(store);

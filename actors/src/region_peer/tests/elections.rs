@@ -1,4 +1,4 @@
-//! Who votes, and when.
+//! Tests of elections and voting.
 use super::cluster::{Cluster, TICK, learner, put, region_of, voter};
 use crate::region_peer::core::Input;
 use raft::eraftpb::{Message, MessageType};
@@ -25,8 +25,8 @@ fn a_region_of_one_replica_leads_at_once() {
     assert!(cluster.node(1).delegate.clone().unwrap().may_serve);
 }
 
-/// It won an election and sent entries before its term was on its disk. After a crash it won the same term
-/// again and wrote other entries under the same indexes. The learner compares terms only: it kept the old ones.
+/// Regression: a sole voter sent entries before its term was durable. After a crash it won the same
+/// term again and reused the indexes. The learner compares only terms, so it kept the old entries.
 #[test]
 fn a_sole_voter_sends_nothing_of_a_term_that_it_may_forget() {
     let mut cluster = Cluster::with(region_of(vec![voter(1), learner(2)]));
@@ -42,7 +42,7 @@ fn a_sole_voter_sends_nothing_of_a_term_that_it_may_forget() {
     assert!(matches!(cluster.reply(1, written), Some(Ok(_))));
     cluster.tick(&[1], 2);
     assert_eq!(cluster.node(2).commands, [put("b", "kept")]);
-    // Once its term is durable it need not wait for its disk.
+    // Once the term is durable, the leader sends without waiting for its disk.
     cluster.node(1).hold_disk = true;
     cluster.node(1).kinds.clear();
     cluster.write(1, put("b", "more"));
@@ -57,7 +57,7 @@ fn a_leader_without_majority_steps_down() {
     assert!(!cluster.node(1).leads());
 }
 
-/// A request of store 3 for the vote of store 2, at any term above all others.
+/// Sends store 2 a pre-vote request from store 3, with a term higher than any other.
 fn ask_for_vote(cluster: &mut Cluster) {
     let last = cluster.status(3).last_index.get();
     let mut message = Message::default();
@@ -84,7 +84,7 @@ fn answers_vote(cluster: &Cluster) -> bool {
     cluster.wire.iter().any(|p| p.is(MessageType::MsgRequestPreVoteResponse))
 }
 
-/// It has forgotten whom it acknowledged: that leader may still serve reads by its lease.
+/// The replica has forgotten which leader it acknowledged, and that leader may still hold a lease.
 #[test]
 fn a_restarted_replica_does_not_vote_within_one_election_timeout() {
     let mut cluster = Cluster::led();
@@ -107,7 +107,7 @@ fn a_newborn_replica_votes_at_once() {
     assert!(answers_vote(&cluster));
 }
 
-/// Its random choices follow from its seed alone: the simulator relies on that.
+/// The simulator relies on the seed determining all of a core's random choices.
 #[test]
 fn the_same_seed_gives_the_same_election() {
     let ticks = |_| {

@@ -7,7 +7,7 @@ use troupe_types::raft_message::DiskRoom;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{RegionError, StoreId};
 
-/// Apply finds that `store` cannot apply its next entry.
+/// Simulates Apply reporting that `store` cannot apply its next entry.
 pub(super) fn halt(cluster: &mut Cluster, store: u64) {
     let (applied, applied_term) = cluster.node(store).applied;
     let conf_changes = Vec::new();
@@ -17,7 +17,7 @@ pub(super) fn halt(cluster: &mut Cluster, store: u64) {
     cluster.settle();
 }
 
-/// What the executor says when an entry panics: the waiters behind it learn that nothing is known.
+/// When the executor reports a panicking entry, pending writes fail with an unknown outcome.
 #[test]
 fn a_halted_replica_serves_nothing_and_answers_everyone() {
     let mut cluster = Cluster::led();
@@ -38,7 +38,7 @@ fn a_halted_replica_serves_nothing_and_answers_everyone() {
     assert_eq!(cluster.reply(1, later), Some(Err(halted)));
 }
 
-/// It led on, and its Region served nothing, though two healthy replicas were there.
+/// Regression: a halted leader kept leading, so the Region was down despite two healthy replicas.
 #[test]
 fn a_halted_leader_hands_over() {
     let mut cluster = Cluster::led();
@@ -66,8 +66,8 @@ fn a_halted_replica_is_not_elected_while_another_has_the_same_log() {
     assert_eq!(cluster.reply(3, refused), Some(Err(RegionError::ChangeRefused { why })));
 }
 
-/// Leader 1 dies after only the halted replica has got its last writes. Without that replica's log the
-/// Region could never go on.
+/// Leader 1 dies after replicating its last writes only to the halted replica. The Region cannot
+/// make progress without that replica's log.
 #[test]
 fn a_halted_replica_leads_to_pass_on_what_only_it_has() {
     let mut cluster = Cluster::led();
@@ -76,7 +76,7 @@ fn a_halted_replica_leads_to_pass_on_what_only_it_has() {
     halt(&mut cluster, 2);
     cluster.loses = Box::new(|p| p.to.store == StoreId(3));
     cluster.write(1, put("b", "2"));
-    // With this one the halted replica learns that the former is committed.
+    // This write lets the halted replica learn that the previous one is committed.
     let last = cluster.write(1, put("b", "3"));
     assert!(matches!(cluster.reply(1, last), Some(Ok(_))));
     cluster.isolate(1);
@@ -85,8 +85,8 @@ fn a_halted_replica_leads_to_pass_on_what_only_it_has() {
     assert_eq!(cluster.node(3).commands, [put("b", "1"), put("b", "2"), put("b", "3")]);
 }
 
-/// Found by the simulator: a replica that cannot apply its own removal cannot campaign either. It kept its last
-/// leader, so it was never named to PD as an orphan, and stayed.
+/// Found by the simulator: a replica that cannot apply its own removal cannot campaign either. It
+/// kept its last leader, so it was never reported to PD as an orphan and never destroyed.
 #[test]
 fn a_halted_replica_that_was_removed_misses_its_leader() {
     let mut cluster = Cluster::led();
@@ -98,7 +98,8 @@ fn a_halted_replica_that_was_removed_misses_its_leader() {
     assert_eq!(cluster.status(3).leader, None);
 }
 
-/// PD replaces replicas that are down. Nobody told it of one that answers and serves nothing.
+/// Regression: PD replaces replicas that are down, but a halted one that still responded was never
+/// reported.
 #[test]
 fn a_halted_replica_is_reported_as_down() {
     let mut cluster = Cluster::led();
@@ -109,8 +110,8 @@ fn a_halted_replica_is_reported_as_down() {
     assert_eq!(report.down, [voter(2).id]);
 }
 
-/// The Store answers for it, without a Raft message. The leader had to miss it for a while first, and so had the
-/// next one.
+/// The Store responds on the replica's behalf with an empty Raft message. Previously each new
+/// leader had to wait for a timeout first.
 #[test]
 fn a_replica_in_quarantine_is_reported_as_down_at_once() {
     let mut cluster = Cluster::led();
@@ -122,8 +123,8 @@ fn a_replica_in_quarantine_is_reported_as_down_at_once() {
     assert_eq!(cluster.node(1).reports.last().unwrap().down, [from.id]);
 }
 
-/// Its log can only be cut up to what it has applied, so it must stop growing some time. The snapshot that it
-/// then gets mends it.
+/// A log can be truncated only up to the applied index, so a halted replica's log must eventually
+/// stop growing. The snapshot that it then receives repairs it.
 #[test]
 fn a_halted_replica_stops_taking_entries_and_is_mended_by_a_snapshot() {
     let mut cluster = Cluster::led();
@@ -148,9 +149,9 @@ fn a_halted_replica_stops_taking_entries_and_is_mended_by_a_snapshot() {
     assert_eq!(cluster.node(1).reports.last().unwrap().down, []);
 }
 
-/// During an upgrade the leader wrote an entry that the older builds of the others could not apply. Both took no
-/// more entries at the limit, and got no snapshot, since they lacked nothing that was committed. No write was
-/// committed from then on.
+/// Regression: during an upgrade the leader wrote an entry that its followers' older builds could
+/// not apply. Both stopped accepting entries at the limit, but got no snapshot because they had
+/// every committed entry. No further write could commit.
 #[test]
 fn two_halted_replicas_do_not_stop_their_region() {
     let mut cluster = Cluster::led();
@@ -175,7 +176,8 @@ fn two_halted_replicas_do_not_stop_their_region() {
     assert!(cluster.node(1).leads());
 }
 
-/// The leader went on withholding entries from replicas that had asked for a snapshot before they were upgraded.
+/// Regression: the leader kept withholding entries from replicas that had requested a snapshot
+/// before they were upgraded.
 #[test]
 fn replicas_that_apply_again_need_no_snapshot() {
     let mut cluster = Cluster::led();
@@ -198,14 +200,15 @@ fn replicas_that_apply_again_need_no_snapshot() {
     assert!(matches!(cluster.reply(1, written), Some(Ok(_))));
 }
 
-/// A new leader has entries that a full log lacks, and raft-rs asks for a snapshot only in the leader's term.
+/// A full log lacks the new leader's entries, and raft-rs requests a snapshot only if the log ends
+/// in the leader's term.
 #[test]
 fn a_halted_replica_with_a_full_log_is_mended_by_the_next_leader() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);
     halt(&mut cluster, 2);
-    // The leader makes no snapshot.
+    // The leader generates no snapshot.
     cluster.node(1).hold_snapshots = true;
     let value = "x".repeat(900);
     for _ in 0..=options().max_uncommitted_bytes / 900 {
@@ -221,8 +224,8 @@ fn a_halted_replica_with_a_full_log_is_mended_by_the_next_leader() {
     assert_eq!(cluster.status(2).applied, cluster.status(3).applied);
 }
 
-/// Apply found the entry only after a snapshot had been accepted that replaces it. The replica served nothing
-/// from then on, with all data in place.
+/// Regression: Apply reached the bad entry after a snapshot replacing it had been accepted. The
+/// replica stayed halted even though it had all the data.
 #[test]
 fn a_replica_is_not_halted_by_an_entry_that_a_snapshot_replaces() {
     let mut cluster = Cluster::led();
@@ -241,7 +244,7 @@ fn a_replica_is_not_halted_by_an_entry_that_a_snapshot_replaces() {
     cluster.heal();
     cluster.tick(&[1], 4);
     let last = cluster.node(3).applies.back();
-    assert!(matches!(last, Some(Work::Install(_))), "the entries, and the snapshot behind them");
+    assert!(matches!(last, Some(Work::Install(_))), "the snapshot is queued after the entries");
     cluster.node(3).hold_apply = false;
     cluster.settle();
     assert!(!cluster.node(3).delegate.clone().unwrap().halted);
@@ -250,7 +253,7 @@ fn a_replica_is_not_halted_by_an_entry_that_a_snapshot_replaces() {
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
 }
 
-/// An entry that no replica can apply: PD must hear of it, or it would carry it to further Stores.
+/// PD must learn about an entry that no replica can apply, or it would spread it to more Stores.
 #[test]
 fn a_halted_leader_reports_itself_as_down() {
     let mut cluster = Cluster::led();

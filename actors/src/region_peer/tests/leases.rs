@@ -1,4 +1,4 @@
-//! The lease: what grows it, what ends it.
+//! Tests of how the leader lease is renewed and lost.
 use super::cluster::{Cluster, LEASE, options, put, voter};
 use crate::region_peer::core::Input;
 use crate::region_peer::core::lease::Lease;
@@ -16,7 +16,7 @@ fn a_lease_grows_in_its_own_term_only_and_never_shrinks() {
     assert_eq!(lease.renew(Term(5), Moment(900), second), None, "another term");
     assert_eq!(lease.renew(Term(7), Moment(900), second), None, "another term");
     assert_eq!(lease.renew(Term(6), Moment(400), second), None, "older");
-    assert_eq!(lease.renew(Term(6), Moment(500), second), None, "no news");
+    assert_eq!(lease.renew(Term(6), Moment(500), second), None, "unchanged");
     for (now, valid) in [(0, true), (1499, true), (1500, false), (u64::MAX, false)] {
         assert_eq!(lease.is_valid(Moment(now)), valid, "at {now}");
     }
@@ -79,8 +79,8 @@ fn without_answers_there_is_no_lease() {
     assert_eq!(cluster.node(1).lease, granted);
 }
 
-/// tikv#1593: the target of a transfer campaigns at once, however fresh the lease, and however late
-/// the order arrives.
+/// tikv#1593: a transfer target campaigns immediately, however fresh the lease is and however late
+/// `MsgTimeoutNow` arrives.
 #[test]
 fn a_transfer_ends_the_lease_for_the_rest_of_the_term() {
     let mut cluster = Cluster::led();
@@ -94,7 +94,7 @@ fn a_transfer_ends_the_lease_for_the_rest_of_the_term() {
     cluster.settle();
     cluster.write(1, put("b", "2"));
     assert_eq!(cluster.node(1).lease, Moment(0));
-    // The transfer fails; its order may still be under way. Only a new term gives a new lease.
+    // The transfer fails, but `MsgTimeoutNow` may still be in flight. A new lease needs a new term.
     let term = cluster.status(1).term;
     cluster.tick(&[1], 9);
     assert_eq!((cluster.status(1).term, cluster.node(1).lease), (term, Moment(0)));
@@ -106,8 +106,8 @@ fn a_transfer_ends_the_lease_for_the_rest_of_the_term() {
     assert!(status.term > term && status.lease_valid);
 }
 
-/// The order to take over was sent once. When it was lost, no write was taken for an election time-out, and
-/// then there was no leader for up to two more.
+/// Regression: `MsgTimeoutNow` was sent only once. If it was lost, writes were rejected for an
+/// election timeout, and then there was no leader for up to two more.
 #[test]
 fn a_lost_transfer_order_is_repeated() {
     let mut cluster = Cluster::led();
@@ -133,8 +133,8 @@ fn a_leader_that_nobody_takes_over_from_leads_on_in_a_new_term() {
     assert!(cluster.status(1).lease_valid);
 }
 
-/// Store 2 campaigned once and was refused by store 3, which had gone on to a later term by then. That answer
-/// comes late: store 2 has long acknowledged leader 1, which may read by its lease for a while.
+/// Store 3, already in a later term, rejected an old campaign by store 2. The rejection arrives
+/// long after store 2 has acknowledged leader 1, which may still be serving lease reads.
 #[test]
 fn a_late_answer_does_not_free_a_follower_to_vote_within_the_lease() {
     for kind in [
@@ -162,8 +162,8 @@ fn a_late_answer_does_not_free_a_follower_to_vote_within_the_lease() {
     }
 }
 
-/// The same for the hand-over of a node that stops. It ended the core's own lease, but told nobody:
-/// gateways went on reading at the old leader while the new one took writes.
+/// Regression: a stopping node's leader transfer forfeited the core's lease without publishing that,
+/// so gateways kept reading from the old leader while the new one accepted writes.
 #[test]
 fn stepping_aside_withdraws_the_lease_before_the_order_goes_out() {
     let mut cluster = Cluster::led();
@@ -179,7 +179,7 @@ fn stepping_aside_withdraws_the_lease_before_the_order_goes_out() {
     assert!(cluster.node(2).leads() || cluster.node(3).leads());
 }
 
-/// Two nodes stopped at the same time. Their replicas handed leadership to each other, and never to the third.
+/// Regression: two nodes stopping together passed leadership back and forth, never to the third.
 #[test]
 fn who_steps_aside_does_not_hand_back() {
     let mut cluster = Cluster::of(3);
@@ -189,7 +189,7 @@ fn who_steps_aside_does_not_hand_back() {
     cluster.admin(2, AdminCommand::TransferLeader { to: voter(3) });
     cluster.give(3, Input::StepAside { only_to_room: false });
     cluster.settle();
-    assert!(cluster.node(3).leads(), "it does not know yet who could lead");
+    assert!(cluster.node(3).leads(), "follower progress is not known yet");
     cluster.heal();
     cluster.tick(&[3], 3);
     cluster.give(3, Input::StepAside { only_to_room: false });
@@ -215,8 +215,8 @@ fn a_deposed_leader_has_no_lease() {
     assert_eq!(cluster.node(1).lease, Moment(0));
 }
 
-/// etcd#15247: a leader whose disk is stuck keeps its lease by heartbeats, and its Region serves no
-/// write, although the others could.
+/// etcd#15247: a leader with a stuck disk keeps its lease through heartbeats, so its Region serves
+/// no writes even though the other replicas could.
 #[test]
 fn a_leader_whose_disk_is_stuck_lets_another_lead() {
     let mut cluster = Cluster::led();

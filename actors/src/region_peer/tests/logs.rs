@@ -1,9 +1,9 @@
-//! Logs that are cut, and what they keep for slow replicas.
+//! Tests of log truncation and of the entries kept for slow replicas.
 use super::cluster::{Cluster, options, put};
 use crate::region_peer::core::Input;
 use troupe_types::LogIndex;
 
-/// Cuts the log of the replica on `store`. Returns its first index.
+/// Truncates the log of the replica on `store` and returns its new first index.
 pub(super) fn cut(cluster: &mut Cluster, store: u64) -> LogIndex {
     let durable = cluster.node(store).applied.0;
     cluster.give(store, Input::CutLog { durable, is_nearly_full: false });
@@ -17,7 +17,7 @@ fn a_leader_cuts_what_all_have_and_keeps_some_for_the_slow() {
         cluster.write(1, put("b", &i.to_string()));
     }
     let applied = cluster.status(1).applied;
-    assert_eq!(cut(&mut cluster, 1), applied.next(), "all have everything");
+    assert_eq!(cut(&mut cluster, 1), applied.next(), "all replicas are up to date");
     cluster.isolate(3);
     for i in 0..20 {
         cluster.write(1, put("b", &i.to_string()));
@@ -25,7 +25,7 @@ fn a_leader_cuts_what_all_have_and_keeps_some_for_the_slow() {
     let kept = options().log_keep_entries;
     let applied = cluster.status(1).applied;
     assert_eq!(cut(&mut cluster, 1), LogIndex(applied.get() - kept + 1));
-    // Once more: nothing to cut.
+    // A second truncation has nothing to do.
     cluster.node(1).compacted = None;
     cut(&mut cluster, 1);
     assert_eq!(cluster.node(1).compacted, None);
@@ -53,8 +53,8 @@ fn nothing_is_cut_that_is_not_applied() {
     assert!(status.first_index <= status.applied.next());
 }
 
-/// A follower may lead tomorrow: it cut its whole log, so that a leader change made every replica
-/// that was a little behind fetch all data again.
+/// Regression: followers truncated their whole log, so after a leader change every slightly lagging
+/// replica needed a full snapshot.
 #[test]
 fn a_follower_keeps_entries_for_the_slow_too() {
     let mut cluster = Cluster::led();
@@ -66,7 +66,7 @@ fn a_follower_keeps_entries_for_the_slow_too() {
     assert_eq!(cut(&mut cluster, 2), LogIndex(applied - options().log_keep_entries + 1));
 }
 
-/// 4,096 entries of 6 MiB are 24 GB.
+/// A limit on the count is not enough: 4,096 entries of 6 MiB take 24 GiB.
 #[test]
 fn a_log_is_kept_by_bytes_too() {
     let mut cluster = Cluster::led();
@@ -83,7 +83,7 @@ fn a_log_is_kept_by_bytes_too() {
     }
 }
 
-/// All Regions share the files of the log: old entries of one keep the newer ones of all others on disk.
+/// All Regions share the log files, so one Region's old entries pin the others' newer ones on disk.
 #[test]
 fn a_log_that_holds_back_space_keeps_less_once() {
     let mut cluster = Cluster::led();

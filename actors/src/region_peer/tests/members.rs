@@ -1,4 +1,4 @@
-//! Member changes: the shapes as tables, and what the group does.
+//! Tests of membership changes, both on descriptors and in a running group.
 use super::cluster::{Cluster, Work, learner, options, put, region_of, voter};
 use crate::region_peer::core::Input;
 use crate::region_peer::core::members::{after_entry, conf_change, conf_state, refusal};
@@ -16,11 +16,11 @@ fn what_is_refused() {
     use PeerChange::{AddLearner, AddVoter, Remove};
     let region = region_of(vec![voter(1), voter(2), voter(3), learner(4)]);
     let same_store = Peer::learner(PeerId(999), StoreId(2));
-    let twice = Some("it names a replica twice");
+    let twice = Some("a replica is listed twice");
     let held = Some("the store already holds another replica of the Region");
-    let voter_first = Some("a voter is made a learner before it is removed");
+    let voter_first = Some("a voter must be demoted to learner before it is removed");
     let table: &[(&[PeerChange], Option<&str>)] = &[
-        (&[], Some("it changes nothing")),
+        (&[], Some("no changes were given")),
         (&[AddLearner(learner(5))], None),
         (&[AddVoter(voter(4))], None),
         (&[AddVoter(voter(4)), AddLearner(learner(3))], None),
@@ -30,18 +30,21 @@ fn what_is_refused() {
         (&[AddLearner(same_store)], held),
         (&[Remove(voter(3))], voter_first),
         (&[Remove(learner(9))], Some("the replica is not a member")),
-        (&[AddLearner(learner(4))], Some("it is done already")),
-        (&[AddVoter(voter(3)), AddLearner(learner(4))], Some("it is done already")),
-        (&[AddLearner(learner(5)), AddLearner(learner(6))], Some("learners change one at a time")),
+        (&[AddLearner(learner(4))], Some("the change is already in effect")),
+        (&[AddVoter(voter(3)), AddLearner(learner(4))], Some("the change is already in effect")),
+        (
+            &[AddLearner(learner(5)), AddLearner(learner(6))],
+            Some("learners must be changed one at a time"),
+        ),
     ];
     for (changes, expected) in table {
         assert_eq!(refusal(&region, changes), *expected, "{changes:?}");
     }
     let alone = region_of(vec![voter(1)]);
-    let none_left = Some("it would leave no voter");
+    let none_left = Some("no voters would remain");
     assert_eq!(refusal(&alone, &[AddLearner(learner(1))]), none_left);
     let joint = region_of(vec![voter(1), with_role(2, PeerRole::IncomingVoter)]);
-    let busy = Some("another change is under way");
+    let busy = Some("another change is in progress");
     assert_eq!(refusal(&joint, &[AddLearner(learner(5))]), busy);
 }
 
@@ -94,13 +97,13 @@ fn a_replica_joins_as_learner_and_becomes_a_voter() {
     let added = cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
     cluster.tick(&[1], 6);
     let four = vec![voter(1), voter(2), voter(3), learner(4)];
-    let Some(Ok(RegionReply::Admin(region))) = cluster.reply(1, added) else { panic!("no answer") };
+    let Some(Ok(RegionReply::Admin(region))) = cluster.reply(1, added) else { panic!("no reply") };
     assert_eq!(region.peers, four);
     assert_eq!(cluster.node(4).region.peers, four);
     let promoted = cluster.change(1, vec![PeerChange::AddVoter(voter(4))]);
     cluster.tick(&[1], 2);
     assert!(cluster.reply(1, promoted).unwrap().is_ok());
-    // With 2 of the old voters gone, the new one makes the majority of 4.
+    // With one old voter unreachable, the new one is needed for a majority of four.
     cluster.loses = Box::new(|p| p.from == voter(3) || p.to == voter(3));
     let written = cluster.write(1, put("b", "2"));
     assert!(cluster.reply(1, written).unwrap().is_ok());
@@ -108,7 +111,7 @@ fn a_replica_joins_as_learner_and_becomes_a_voter() {
     assert_eq!(cluster.node(4).commands, [put("b", "2")], "the first came with the snapshot");
 }
 
-/// The only voter of a Region gave a vote to a replica that had just died, and had no majority any more.
+/// Regression: a Region's only voter promoted a replica that had just died, and lost its quorum.
 #[test]
 fn a_learner_that_does_not_answer_gets_no_vote() {
     let mut cluster = Cluster::led();
@@ -120,10 +123,10 @@ fn a_learner_that_does_not_answer_gets_no_vote() {
     let promote = |cluster: &mut Cluster| {
         let promoted = cluster.change(1, vec![PeerChange::AddVoter(voter(4))]);
         cluster.tick(&[1], 4);
-        cluster.reply(1, promoted).expect("it is answered")
+        cluster.reply(1, promoted).expect("a reply")
     };
     assert!(matches!(promote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
-    // That its Store answers for it, as it is in quarantine, is no sign of life.
+    // A Store's response on behalf of a quarantined replica does not count as contact.
     let (from, epoch, message) = (learner(4), cluster.status(1).region.epoch, Message::default());
     cluster.give(1, Input::Raft { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message });
     assert!(matches!(promote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
@@ -132,8 +135,8 @@ fn a_learner_that_does_not_answer_gets_no_vote() {
     assert!(promote(&mut cluster).is_ok());
 }
 
-/// Found by review: PD had a replica removed, and did not know yet that another one had died. The two that were left
-/// had no majority.
+/// Regression: PD removed one replica before learning that another had died, leaving the remaining
+/// two without a quorum.
 #[test]
 fn no_vote_is_taken_away_that_a_region_needs() {
     let mut cluster = Cluster::led();
@@ -142,10 +145,10 @@ fn no_vote_is_taken_away_that_a_region_needs() {
     let demote = |cluster: &mut Cluster| {
         let demoted = cluster.change(1, vec![PeerChange::AddLearner(learner(3))]);
         cluster.tick(&[1], 4);
-        cluster.reply(1, demoted).expect("it is answered")
+        cluster.reply(1, demoted).expect("a reply")
     };
     assert!(matches!(demote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
-    // The dead one itself may go.
+    // The dead voter itself may be demoted.
     let removed = cluster.change(1, vec![PeerChange::AddLearner(learner(2))]);
     cluster.tick(&[1], 4);
     assert!(cluster.reply(1, removed).unwrap().is_ok());
@@ -154,12 +157,12 @@ fn no_vote_is_taken_away_that_a_region_needs() {
     assert!(demote(&mut cluster).is_ok());
 }
 
-/// Found by the simulator: a replica was elected while the entry that makes it a learner was on its way,
-/// and led for ever, since a leader is not removed.
+/// Found by the simulator: a replica was elected while the entry demoting it was in flight. It then
+/// led indefinitely, since a leader cannot be removed.
 #[test]
 fn a_leader_that_becomes_a_learner_hands_over() {
     let mut cluster = Cluster::led();
-    // The others hear their leader and refuse to elect another: it hands over.
+    // Followers with a live leader refuse to elect another, so transfer leadership.
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
     cluster.tick(&[2], 1);
     assert!(cluster.node(2).leads());
@@ -175,8 +178,8 @@ fn a_leader_that_becomes_a_learner_hands_over() {
     assert!(cluster.node(2).leads() || cluster.node(3).leads());
 }
 
-/// Found by the simulator: PD took such a leader for a learner, tried to remove it at once, and its
-/// Store was never drained.
+/// Found by the simulator: PD mistook such a leader for a learner and tried to remove it directly,
+/// so its Store was never drained.
 #[test]
 fn a_leader_that_was_made_as_a_learner_reports_itself_as_a_voter() {
     let mut cluster = Cluster::led();
@@ -191,8 +194,8 @@ fn a_leader_that_was_made_as_a_learner_reports_itself_as_a_voter() {
     assert_eq!(cluster.node(4).reports.last().map(|report| report.leader), Some(voter(4)));
 }
 
-/// Found by the simulator: a voter was demoted and removed while its node was cut off. As a learner it
-/// stood for no election, kept its last leader, and so was never named to PD as an orphan.
+/// Found by the simulator: a voter was demoted and removed while partitioned. As a learner it never
+/// campaigned and kept its last leader, so it was never reported to PD as an orphan.
 #[test]
 fn a_learner_that_hears_nothing_misses_its_leader() {
     let mut cluster = Cluster::led();
@@ -203,7 +206,7 @@ fn a_learner_that_hears_nothing_misses_its_leader() {
     cluster.isolate(4);
     cluster.change(1, vec![PeerChange::Remove(learner(4))]);
     cluster.tick(&[1, 2, 3, 4], 10);
-    assert_eq!(cluster.status(4).leader, Some(voter(1)), "not at once");
+    assert_eq!(cluster.status(4).leader, Some(voter(1)), "not immediately");
     cluster.tick(&[1, 2, 3, 4], 20);
     assert_eq!(cluster.status(4).leader, None);
 }
@@ -228,8 +231,8 @@ fn a_swap_answers_once_it_is_no_longer_joint() {
     }
 }
 
-/// PD repeats a step for a report from before it was done. raft-rs then went through a joint configuration that
-/// changed nothing, of which the shape knew nothing: a replica that restarted in the middle crashed at its end.
+/// Regression: PD repeated a step on a stale report. raft-rs entered a no-op joint configuration
+/// that the descriptor did not record, and a replica that restarted in it crashed on leaving it.
 #[test]
 fn a_swap_that_is_repeated_changes_nothing() {
     let mut cluster = Cluster::led();
@@ -239,7 +242,7 @@ fn a_swap_that_is_repeated_changes_nothing() {
     let changes = vec![PeerChange::AddLearner(learner(3)), PeerChange::AddVoter(voter(4))];
     cluster.change(1, changes.clone());
     cluster.tick(&[1], 4);
-    // Store 2 has the first entry of the change only.
+    // Store 2 applies only the first entry of the change.
     let epoch = cluster.node(1).region.epoch;
     cluster.node(2).hold_apply = true;
     let repeated = cluster.change(1, changes);
@@ -252,7 +255,7 @@ fn a_swap_that_is_repeated_changes_nothing() {
     cluster.restart(2);
     cluster.tick(&[1], 4);
     assert_eq!(cluster.node(1).region.epoch, epoch);
-    let why = "it is done already".to_owned();
+    let why = "the change is already in effect".to_owned();
     assert_eq!(cluster.reply(1, repeated), Some(Err(RegionError::ChangeRefused { why })));
 }
 
@@ -261,17 +264,17 @@ fn changes_that_the_leader_cannot_take() {
     let mut cluster = Cluster::led();
     let refused = |why: &str| Some(Err(RegionError::ChangeRefused { why: why.to_owned() }));
     let me = cluster.change(1, vec![PeerChange::AddLearner(learner(1))]);
-    let expected = refused("the leader hands leadership over before it leaves");
+    let expected = refused("the leader cannot be demoted or removed; transfer leadership first");
     assert_eq!(cluster.reply(1, me), expected);
     cluster.isolate(1);
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
     let second = cluster.change(1, vec![PeerChange::AddLearner(learner(5))]);
-    assert_eq!(cluster.reply(1, second), refused("another change is under way"));
+    assert_eq!(cluster.reply(1, second), refused("another change is in progress"));
     let follower = cluster.change(2, vec![PeerChange::AddLearner(learner(4))]);
     assert!(matches!(cluster.reply(2, follower), Some(Err(RegionError::NotLeader { .. }))));
 }
 
-/// Led by 1, with 4 as a learner that was then removed while it could not be reached.
+/// Returns a cluster led by 1, from which learner 4 was removed while unreachable.
 fn removed_behind_its_back() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
@@ -290,7 +293,7 @@ fn a_removed_replica_ends_when_a_member_with_a_newer_shape_says_so() {
     let mut cluster = removed_behind_its_back();
     let own = cluster.node(4).region.epoch;
     cluster.give(4, Input::Expelled { epoch: own });
-    assert!(!cluster.node(4).is_destroyed, "no news");
+    assert!(!cluster.node(4).is_destroyed, "the epoch is not newer");
     let newer = cluster.node(1).region.epoch;
     assert!(newer.conf_ver > own.conf_ver);
     cluster.node(4).kinds.clear();
@@ -298,10 +301,10 @@ fn a_removed_replica_ends_when_a_member_with_a_newer_shape_says_so() {
     assert_eq!(cluster.node(4).kinds, ["lease", "destroy"]);
     cluster.node(4).kinds.clear();
     cluster.give(4, Input::Tick);
-    assert!(cluster.node(4).kinds.is_empty(), "it does nothing any more");
+    assert!(cluster.node(4).kinds.is_empty(), "a destroyed replica has no output");
 }
 
-/// A client of a replica that was being taken away heard that the outcome of its write was unknown.
+/// Regression: a write sent to a replica that was being removed failed with an unknown outcome.
 #[test]
 fn what_comes_to_a_removed_replica_is_refused_and_had_no_effect() {
     let mut cluster = removed_behind_its_back();
@@ -313,7 +316,7 @@ fn what_comes_to_a_removed_replica_is_refused_and_had_no_effect() {
     assert_eq!(cluster.reply(4, waiter), Some(Err(refused)));
 }
 
-/// PD may know of a Region only what was so before the replica was added: its data would be lost.
+/// PD's descriptor may predate the replica's addition; acting on it would lose the replica's data.
 #[test]
 fn a_replica_stays_when_it_is_missing_in_a_shape_from_before_it_was_added() {
     let mut cluster = Cluster::led();
@@ -331,7 +334,7 @@ fn a_replica_that_applies_its_own_removal_ends() {
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
     cluster.tick(&[1], 6);
-    // It learns of the commit while it is still a member: the leader's apply lags behind.
+    // The leader's apply lags, so the replica learns of the commit while it is still a member.
     cluster.node(1).hold_apply = true;
     cluster.change(1, vec![PeerChange::Remove(learner(4))]);
     cluster.tick(&[1], 2);
@@ -358,8 +361,8 @@ fn a_stranger_that_campaigns_with_an_older_shape_is_told_that_it_is_out() {
         },
     );
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);
-    assert_eq!(cluster.status(1).term, term, "its campaign disturbs nobody");
-    // One that this replica does not know yet has a newer shape.
+    assert_eq!(cluster.status(1).term, term, "the campaign does not disrupt the leader");
+    // A new member that this replica does not know about yet has a newer epoch.
     let epoch = RegionEpoch { conf_ver: 99, ..epoch };
     message.from = learner(5).id.get();
     cluster.give(
@@ -399,7 +402,7 @@ fn a_leader_tells_pd_of_its_election_of_changes_and_of_silence() {
     cluster.tick(&[1], 4);
     let report = cluster.node(1).reports.last().cloned().unwrap();
     assert_eq!(report.down, [voter(3).id]);
-    assert_eq!(report.pending, [], "it lacks nothing: nothing was written");
+    assert_eq!(report.pending, [], "nothing was written, so no replica is behind");
     cluster.node(1).reports.clear();
     cluster.heal();
     cluster.tick(&[1], 3);
@@ -423,8 +426,8 @@ fn reports_without_news_come_now_and_then() {
     assert!(cluster.now > Moment(0));
 }
 
-/// Found by the simulator: a report that met a full mailbox was not told again before its next turn,
-/// and met the same full mailbox each time; so PD did not know the Region.
+/// Found by the simulator: a report rejected by a full mailbox was not re-sent until the next
+/// interval, when the mailbox was full again. PD never learned about the Region.
 #[test]
 fn a_report_that_was_not_taken_comes_again_at_once() {
     let mut cluster = Cluster::led();
@@ -437,8 +440,8 @@ fn a_report_that_was_not_taken_comes_again_at_once() {
     assert_eq!(cluster.node(1).reports.len(), 1);
 }
 
-/// Leadership was to move to the other voter, which became a learner. At the next tick the only voter stood for election
-/// with entries that were not durable yet, and crashed.
+/// Regression: the leader transfer target was demoted to learner. On the next tick the only
+/// remaining voter campaigned with entries that were not yet durable, and crashed.
 #[test]
 fn the_only_voter_left_leads_on_after_a_hand_over_that_was_cut_short() {
     let mut cluster = Cluster::of(2);

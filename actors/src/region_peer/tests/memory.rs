@@ -1,4 +1,4 @@
-//! What replicas hold in memory while a disk or Apply stands still, and that nothing is lost by it.
+//! Tests that memory stays bounded, and no entry is lost, while a disk or Apply is stalled.
 use super::cluster::{Cluster, Work, options, put};
 use crate::region_peer::core::memory::EntryMemory;
 use crate::region_peer::core::storage::entry_bytes;
@@ -8,7 +8,7 @@ use troupe_types::{RegionError, WriteCommand};
 
 const LIMIT: u64 = 8 << 10;
 
-/// A led cluster in which Store `store` may hold [`LIMIT`] bytes.
+/// Returns a cluster with a leader, in which Store `store` has a budget of [`LIMIT`] bytes.
 fn with_limit(store: u64) -> (Cluster, Arc<EntryMemory>) {
     let mut cluster = Cluster::of(3);
     let memory = EntryMemory::new(LIMIT);
@@ -30,7 +30,7 @@ fn bytes_at_apply(cluster: &mut Cluster, store: u64) -> u64 {
     entries.sum()
 }
 
-/// Each Region kept the last 8 MiB of its log in memory for good.
+/// Regression: each Region permanently kept the last 8 MiB of its log in memory.
 #[test]
 fn an_idle_region_holds_nothing() {
     for store in [1, 2] {
@@ -40,7 +40,7 @@ fn an_idle_region_holds_nothing() {
         }
         cluster.tick(&[1], 2);
         assert_eq!(memory.held(), 0, "store {store}");
-        // Not even for one that is away for long.
+        // Nothing is cached for a replica that has long been unreachable either.
         cluster.isolate(3);
         cluster.write(1, large(5));
         cluster.tick(&[1, 2], 25);
@@ -48,7 +48,7 @@ fn an_idle_region_holds_nothing() {
     }
 }
 
-/// RocksDB stalls: all that was committed piled up in front of the apply thread.
+/// Regression: during a RocksDB stall, all committed entries piled up in the apply queue.
 #[test]
 fn a_follower_that_cannot_apply_leaves_committed_entries_in_its_log() {
     let (mut cluster, memory) = with_limit(2);
@@ -67,8 +67,8 @@ fn a_follower_that_cannot_apply_leaves_committed_entries_in_its_log() {
     assert_eq!(memory.held(), 0);
 }
 
-/// When RocksDB went on after a stall, everything that had waited was read from the log in one go, on the thread
-/// of all actors.
+/// Regression: when RocksDB resumed after a stall, the whole backlog was read from the log in one
+/// go, on the thread that all actors share.
 #[test]
 fn the_log_is_read_back_a_page_at_a_time() {
     let mut cluster = Cluster::of(3);
@@ -84,7 +84,7 @@ fn the_log_is_read_back_a_page_at_a_time() {
     }
     cluster.tick(&[1], 2);
     assert!(memory.is_short());
-    // The other replica makes room for many pages.
+    // The other replica frees enough memory for many pages.
     cluster.node(3).hold_apply = false;
     cluster.settle();
     assert!(memory.held() < 3 * LIMIT);
@@ -97,7 +97,7 @@ fn the_log_is_read_back_a_page_at_a_time() {
     assert_eq!(cluster.node(2).commands, all);
 }
 
-/// The log of such a follower had no limit.
+/// Regression: such a follower's log grew without bound.
 #[test]
 fn a_follower_that_is_far_behind_in_applying_takes_no_more_entries() {
     let (mut cluster, _) = with_limit(2);
@@ -113,7 +113,7 @@ fn a_follower_that_is_far_behind_in_applying_takes_no_more_entries() {
     }
     cluster.tick(&[1], 4);
     assert_eq!(cluster.status(2).last_index, last);
-    assert_eq!(cluster.node(1).commands, all, "the others go on");
+    assert_eq!(cluster.node(1).commands, all, "the other replicas continue");
     cluster.node(2).hold_apply = false;
     cluster.tick(&[1], 10);
     assert_eq!(cluster.node(2).commands, all);
@@ -133,7 +133,7 @@ fn a_leader_that_cannot_apply_refuses_writes_and_answers_those_it_took() {
         }
     };
     assert_eq!(refused, Err(busy));
-    assert!((8..options().proposals).contains(&taken.len()), "{} were taken", taken.len());
+    assert!((8..options().proposals).contains(&taken.len()), "{} were accepted", taken.len());
     cluster.node(1).hold_apply = false;
     cluster.settle();
     assert!(taken.iter().all(|w| cluster.node(1).replies.get(w).is_some_and(Result::is_ok)));
@@ -141,7 +141,7 @@ fn a_leader_that_cannot_apply_refuses_writes_and_answers_those_it_took() {
     assert!(cluster.reply(1, after).unwrap().is_ok());
 }
 
-/// What is not durable yet must stay in memory: so no more is taken.
+/// Entries must stay in memory until they are durable, so the follower has to stop accepting them.
 #[test]
 fn a_follower_whose_disk_stands_still_takes_no_more_than_it_can_hold() {
     let (mut cluster, memory) = with_limit(2);
@@ -157,15 +157,15 @@ fn a_follower_whose_disk_stands_still_takes_no_more_than_it_can_hold() {
         all.push(put("c", "1"));
     }
     assert!(memory.held() < (64 << 10) + 4096, "{} bytes are held", memory.held());
-    assert_eq!(cluster.node(1).commands.len(), all.len(), "the others go on");
+    assert_eq!(cluster.node(1).commands.len(), all.len(), "the other replicas continue");
     cluster.node(2).hold_disk = false;
     cluster.settle();
     cluster.tick(&[1], 60);
     assert_eq!(cluster.node(2).commands, all);
 }
 
-/// Before it campaigned it read everything that waited for Apply into memory, on the thread of all actors, and again
-/// at each election time-out.
+/// Regression: at every election timeout, a campaigning replica read its whole apply backlog into
+/// memory, on the thread that all actors share.
 #[test]
 fn a_replica_that_is_far_behind_in_applying_votes_but_does_not_campaign() {
     let mut cluster = Cluster::of(3);
@@ -194,7 +194,7 @@ fn a_replica_that_is_far_behind_in_applying_votes_but_does_not_campaign() {
     assert_eq!(cluster.node(3).commands, all);
 }
 
-/// A snapshot takes the place of entries that wait in the log for Apply.
+/// A snapshot replaces the entries that are waiting in the log for Apply.
 #[test]
 fn a_snapshot_overtakes_what_is_held_back() {
     let (mut cluster, memory) = with_limit(2);

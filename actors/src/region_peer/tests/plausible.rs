@@ -1,11 +1,11 @@
-//! Messages that no correct replica sends: nobody panics, and nothing changes.
+//! Tests that invalid Raft messages cause no panic and change no state.
 use super::cluster::{Cluster, put, voter};
 use crate::region_peer::core::Input;
 use raft::eraftpb::{Entry, Message, MessageType};
 use troupe_types::RegionEpoch;
 use troupe_types::raft_message::DiskRoom;
 
-/// Gives Store `to` a message of `kind` from Store `from`, as `edit` leaves it.
+/// Sends a `kind` message, altered by `edit`, from Store `from` to Store `to`; expects a rejection.
 fn forge(
     cluster: &mut Cluster,
     (from, to): (u64, u64),
@@ -23,11 +23,11 @@ fn forge(
     let (from, epoch) = (voter(from), RegionEpoch::INITIAL);
     cluster
         .give(to, Input::Raft { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message });
-    assert!(cluster.node(to).refused.pop().is_some(), "{kind:?} was taken");
+    assert!(cluster.node(to).refused.pop().is_some(), "{kind:?} was accepted");
 }
 
-/// A heartbeat with a commit index beyond the log made a replica panic; one with the largest term left its
-/// Region without elections for good.
+/// Regression: a heartbeat with a commit index beyond the log made a replica panic, and one with the
+/// maximum term permanently prevented elections.
 #[test]
 fn forged_messages_do_no_harm() {
     use MessageType::{MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgRequestVote};
@@ -49,7 +49,7 @@ fn forged_messages_do_no_harm() {
     cluster.isolate(1);
     cluster.tick(&[2, 3], 60);
     let leader = [2, 3].into_iter().find(|store| cluster.node(*store).leads());
-    let leader = leader.expect("elections go on");
+    let leader = leader.expect("elections still work");
     let written = cluster.write(leader, put("b", "2"));
     assert!(cluster.reply(leader, written).unwrap().is_ok());
 }

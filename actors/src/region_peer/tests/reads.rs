@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use troupe_types::request::AdminCommand;
 use troupe_types::{LogIndex, RegionError};
 
-/// Contexts of the rounds on the wire.
+/// Returns the contexts of the read rounds on the wire.
 fn contexts(cluster: &Cluster) -> Vec<Vec<u8>> {
     let beats = cluster.wire.iter().filter(|p| p.is(MessageType::MsgHeartbeat));
     beats.map(|p| p.message.context.to_vec()).filter(|context| !context.is_empty()).collect()
 }
 
-/// etcd#7331: a new leader does not know what is committed before an entry of its own term is.
+/// etcd#7331: a new leader does not know the commit index until it commits in its own term.
 #[test]
 fn a_read_waits_for_the_first_commit_of_the_term() {
     let mut cluster = Cluster::of(3);
@@ -66,7 +66,7 @@ fn a_context_never_comes_twice() {
             cluster.step(leader, Input::Flush);
             let round: BTreeSet<_> = contexts(&cluster).into_iter().collect();
             assert_eq!(round.len(), 1);
-            assert!(seen.is_disjoint(&round), "{round:?} comes twice");
+            assert!(seen.is_disjoint(&round), "{round:?} was reused");
             seen.extend(round);
             cluster.settle();
         }
@@ -74,8 +74,8 @@ fn a_context_never_comes_twice() {
     assert_eq!(seen.len(), 9);
 }
 
-/// etcd#20418: a leader that was deposed without knowing it must not take an answer to an earlier
-/// round, or a reader's context sent again, for the confirmation of a later read.
+/// etcd#20418: a leader that is unaware it was deposed must not let a response to an earlier round,
+/// or a replayed read context, confirm a later read.
 #[test]
 fn late_answers_of_an_earlier_round_confirm_nothing() {
     let mut cluster = Cluster::led();
@@ -86,7 +86,7 @@ fn late_answers_of_an_earlier_round_confirm_nothing() {
     assert!(cluster.node(1).permits.contains_key(&first));
     let late: Vec<_> = cluster.arrived.iter().filter(|p| p.to == voter(1)).cloned().collect();
     let is_round = |p: &&super::cluster::Packet| !p.message.context.is_empty();
-    assert!(late.iter().any(|p| is_round(&p)), "the round was answered");
+    assert!(late.iter().any(|p| is_round(&p)), "the round got a response");
 
     cluster.isolate(1);
     let second = cluster.read(1);
@@ -106,10 +106,10 @@ fn late_answers_of_an_earlier_round_confirm_nothing() {
         cluster.settle();
     }
     assert_eq!(cluster.node(1).permits.get(&second), None);
-    assert_eq!(cluster.reply(1, second), None, "it still waits");
+    assert_eq!(cluster.reply(1, second), None, "the read is still pending");
 }
 
-/// tikv#7971: a reader that comes behind a write sees it, whatever batch it falls into.
+/// tikv#7971: a read that follows a write sees it, regardless of batching.
 #[test]
 fn a_read_behind_an_answered_write_sees_it() {
     let mut cluster = Cluster::led();
@@ -161,7 +161,7 @@ fn a_follower_sends_readers_away_but_waits_for_an_index() {
     assert_eq!(cluster.node(2).permits.get(&700), Some(&index));
 }
 
-/// A replica that lags for long kept everybody who had ever waited for it.
+/// Regression: a lagging replica retained every reader that had ever waited for it.
 #[test]
 fn readers_that_gave_up_are_dropped_while_a_replica_lags() {
     let mut cluster = Cluster::led();
@@ -177,7 +177,7 @@ fn readers_that_gave_up_are_dropped_while_a_replica_lags() {
     assert_eq!(cluster.reply(2, 701), None);
 }
 
-/// Its followers have full disks, say: their votes get through, its first entry does not.
+/// For example, the followers' disks are full: they vote, but cannot store the first entry.
 #[test]
 fn readers_that_gave_up_are_dropped_while_a_leader_cannot_commit() {
     let mut cluster = Cluster::of(3);

@@ -18,7 +18,7 @@ fn delete(key: &str) -> WriteCommand {
     WriteCommand::RawWrite { changes: vec![(key.to_owned().into(), RawChange::Delete)] }
 }
 
-/// The leader on Store 1 hears how much room `store` has.
+/// Sets the free space of `store` and lets the leader on Store 1 learn about it.
 fn set_room(cluster: &mut Cluster, store: u64, room: Room) {
     cluster.node(store).room = room;
     cluster.tick(&[1], 4);
@@ -28,14 +28,14 @@ fn is_done(cluster: &mut Cluster, waiter: u64) -> bool {
     matches!(cluster.reply(1, waiter), Some(Ok(_)))
 }
 
-/// Two of three disks were full. The third one's leader went on, and filled them to the last byte: no delete was taken
-/// any more, and no member could be changed.
+/// Regression: two of three disks were nearly full, but the leader on the third kept writing until
+/// they had no space even for deletes or membership changes.
 #[test]
 fn values_are_refused_while_too_few_replicas_have_room() {
     let mut cluster = Cluster::led();
     set_room(&mut cluster, 2, Room::Short);
     let taken = cluster.write(1, put("b", "1"));
-    assert!(is_done(&mut cluster, taken), "a majority has room");
+    assert!(is_done(&mut cluster, taken), "a majority has free space");
     set_room(&mut cluster, 3, Room::Short);
     let refused = cluster.write(1, put("b", "2"));
     let full = RegionError::DiskFull { store: StoreId(2) };
@@ -53,8 +53,8 @@ fn values_are_refused_while_too_few_replicas_have_room() {
     assert!(is_done(&mut cluster, taken));
 }
 
-/// The halted replica was counted on until it had reached its limit. The disk that was spared got nothing then either,
-/// and no entry was committed any more.
+/// Regression: the leader relied on a halted replica until it reached its limit. The throttled
+/// replica got no entries either, so nothing could commit.
 #[test]
 fn a_halted_replica_and_a_full_disk_do_not_stop_deletes_and_member_changes() {
     let mut cluster = Cluster::led();
@@ -73,7 +73,7 @@ fn a_halted_replica_and_a_full_disk_do_not_stop_deletes_and_member_changes() {
     assert!(is_done(&mut cluster, changed));
 }
 
-/// The same with a replica whose Apply stands still: its messages do not say so.
+/// As above, but with a replica whose Apply is stalled, which its messages do not reveal.
 #[test]
 fn a_full_disk_gets_all_entries_if_another_replica_takes_no_more() {
     let mut cluster = Cluster::led();
@@ -92,7 +92,7 @@ fn a_full_disk_gets_all_entries_if_another_replica_takes_no_more() {
         }
         last = write(&mut cluster);
     }
-    assert_eq!(cluster.reply(1, last), None, "it takes no more");
+    assert_eq!(cluster.reply(1, last), None, "the stalled replica accepts no more entries");
     cluster.tick(&[1], 20);
     assert!(is_done(&mut cluster, last));
     let refused = write(&mut cluster);
@@ -106,7 +106,7 @@ fn a_full_disk_gets_all_entries_if_another_replica_takes_no_more() {
     assert!(is_done(&mut cluster, taken));
 }
 
-/// It got values until its disk was exhausted, and then no deletes.
+/// Regression: a replica received values until its disk was exhausted, then could take no deletes.
 #[test]
 fn a_full_disk_is_spared_values_while_the_others_have_room() {
     let mut cluster = Cluster::led();
@@ -115,7 +115,7 @@ fn a_full_disk_is_spared_values_while_the_others_have_room() {
     cluster.write(1, delete("b"));
     cluster.tick(&[1], 4);
     let before = [put("b", "1"), delete("b")];
-    assert_eq!(cluster.node(2).commands, before, "deletes make room");
+    assert_eq!(cluster.node(2).commands, before, "deletes are sent, since they free space");
     for _ in 0..10 {
         cluster.write(1, put("b", "2"));
         cluster.tick(&[1], 1);
@@ -126,7 +126,7 @@ fn a_full_disk_is_spared_values_while_the_others_have_room() {
     assert_eq!(cluster.node(2).commands.len(), 12);
 }
 
-/// Each time that the connection to it was lost, it got another value.
+/// Regression: a full replica was sent another value after every lost connection.
 #[test]
 fn a_full_disk_is_spared_values_when_its_store_can_be_reached_again() {
     let mut cluster = Cluster::led();
@@ -148,8 +148,8 @@ fn a_full_disk_is_spared_values_when_its_store_can_be_reached_again() {
     assert_eq!(cluster.node(2).commands.len(), 4);
 }
 
-/// The first entry of a new leader was taken for a value, and so were deletes that its predecessor had not delivered.
-/// Whoever lacked one of them got nothing more.
+/// Regression: a new leader's first entry was mistaken for a value, as were deletes that its
+/// predecessor had not delivered. A full replica missing one of them received nothing more.
 #[test]
 fn a_full_disk_gets_deletes_from_a_new_leader() {
     let mut cluster = Cluster::led();
@@ -166,7 +166,8 @@ fn a_full_disk_gets_deletes_from_a_new_leader() {
     assert_eq!(cluster.node(3).commands, [put("b", "1"), delete("b"), delete("c")]);
 }
 
-/// PD's rows are no values of clients. This leader does not know what was written before it restarted.
+/// PD's rows are not client values, even for a restarted leader that does not know what its older
+/// entries contain.
 #[test]
 fn a_full_disk_gets_all_entries_of_the_system_region() {
     let region = region_of(vec![voter(1), voter(2), voter(3)]);
@@ -187,7 +188,7 @@ fn a_full_disk_gets_all_entries_of_the_system_region() {
     assert_eq!(cluster.node(3).commands, [command]);
 }
 
-/// Leaders that are elected while all other disks are full could not even serve reads.
+/// Regression: a leader elected while all other disks were full could not even serve reads.
 #[test]
 fn a_full_disk_takes_the_first_entry_of_a_new_leader() {
     let mut cluster = Cluster::led();
@@ -202,8 +203,8 @@ fn a_full_disk_takes_the_first_entry_of_a_new_leader() {
     assert!(matches!(cluster.reply(3, deleted), Some(Ok(_))));
 }
 
-/// Leadership of the Region had been moved here at some time. Whoever had it before was taken for a node that is stopping
-/// for as long as the term lasted, and a full disk came first.
+/// Regression: after a leader transfer, the previous leader was assumed to be stopping for the whole
+/// term, so a replica with a full disk was preferred over it.
 #[test]
 fn a_leader_that_stops_hands_over_to_a_disk_with_room() {
     let mut cluster = Cluster::of(3);
@@ -217,7 +218,8 @@ fn a_leader_that_stops_hands_over_to_a_disk_with_room() {
     assert!(cluster.node(2).leads());
 }
 
-/// It was not sent what it lacked, so it could not take over, and no write was taken for an election time-out.
+/// Regression: the transfer target was not sent its missing entries, so it could not take over and
+/// writes were rejected for an election timeout.
 #[test]
 fn a_replica_with_a_full_disk_can_lead_if_the_other_one_is_stopping() {
     for ticks in [0, 3] {
@@ -238,7 +240,7 @@ fn a_replica_with_a_full_disk_can_lead_if_the_other_one_is_stopping() {
     }
 }
 
-/// Each was made, sent and refused, again and again.
+/// Regression: snapshots were generated, sent and rejected in a loop.
 #[test]
 fn no_snapshot_is_made_before_its_receiver_has_room_for_it() {
     let mut cluster = far_behind();
@@ -249,10 +251,10 @@ fn no_snapshot_is_made_before_its_receiver_has_room_for_it() {
     assert!(!cluster.node(1).kinds.contains(&"send-snapshot"));
     cluster.node(3).snapshot_room = 100;
     cluster.tick(&[1], 4);
-    assert_eq!(cluster.status(3).applied, cluster.status(1).applied, "it does not wait");
+    assert_eq!(cluster.status(3).applied, cluster.status(1).applied, "there is no backoff");
 }
 
-/// PD heard only that it was behind, and left it there for ever.
+/// Regression: the replica was only reported as behind, so PD never replaced it.
 #[test]
 fn a_replica_without_room_for_its_snapshot_is_reported_as_down() {
     let mut cluster = far_behind();
@@ -268,7 +270,7 @@ fn a_replica_without_room_for_its_snapshot_is_reported_as_down() {
     assert_eq!((report.down, report.without_room), (vec![], vec![]));
 }
 
-/// It gets no values, and so it never asks for a snapshot.
+/// The replica is sent no values, so it never triggers a snapshot request.
 #[test]
 fn a_replica_whose_disk_stays_full_is_reported_as_down_once_the_log_is_cut() {
     let mut cluster = Cluster::led();
@@ -287,7 +289,8 @@ fn a_replica_whose_disk_stays_full_is_reported_as_down_once_the_log_is_cut() {
     assert_eq!(cluster.node(1).reports.last().unwrap().down, []);
 }
 
-/// A Store handed each Region over once, and leadership may come back. From then on its values were refused.
+/// Regression: a Store transferred each Region's leadership only once. If leadership came back,
+/// values were rejected from then on.
 #[test]
 fn a_leader_with_a_full_disk_goes_where_there_is_room() {
     let mut cluster = Cluster::led();
@@ -303,8 +306,8 @@ fn a_leader_with_a_full_disk_goes_where_there_is_room() {
     assert!(cluster.node(3).leads());
 }
 
-/// A halted replica has room, but does not lead. Leadership went to and fro between the two full disks, and each order
-/// sealed the Region.
+/// Regression: the only replica with free space was halted and could not lead. Leadership bounced
+/// between the two full disks, sealing the Region each time.
 #[test]
 fn a_leader_with_a_full_disk_stays_if_the_replica_with_room_is_halted() {
     let mut cluster = Cluster::led();
@@ -313,15 +316,15 @@ fn a_leader_with_a_full_disk_stays_if_the_replica_with_room_is_halted() {
     halt(&mut cluster, 2);
     cluster.node(1).room = Room::Short;
     set_room(&mut cluster, 3, Room::Short);
-    assert!(!cluster.node(1).core.may_step_aside(true), "nobody has room");
+    assert!(!cluster.node(1).core.may_step_aside(true), "no candidate has free space");
     assert!(cluster.node(1).core.may_step_aside(false));
     cluster.give(1, Input::StepAside { only_to_room: true });
     cluster.settle();
     assert!(cluster.node(1).leads());
 }
 
-/// It lacked one value, and then it got no deletes either. PD heard of that only when the log was cut, which a Region
-/// with few writes never does.
+/// Regression: a replica missing one value received no deletes either. PD learned of it only once
+/// the log was truncated, which never happens in a Region with few writes.
 #[test]
 fn a_replica_that_gets_no_values_for_long_is_reported_as_down() {
     let mut cluster = Cluster::led();
@@ -337,7 +340,7 @@ fn a_replica_that_gets_no_values_for_long_is_reported_as_down() {
     assert_eq!((&report.down[..], &report.pending[..]), (&[][..], &[][..]));
 }
 
-/// It got a vote, and the replica that it was to replace was removed.
+/// Regression: the learner was promoted, and the replica it was meant to replace was removed.
 #[test]
 fn a_learner_that_gets_no_values_has_not_caught_up() {
     let mut cluster = Cluster::led();
@@ -350,7 +353,7 @@ fn a_learner_that_gets_no_values_has_not_caught_up() {
     assert_eq!(cluster.node(1).reports.last().unwrap().pending, [learner(4).id]);
 }
 
-/// Each lost connection, and each new leader, brought a message with values.
+/// Regression: every lost connection and every new leader caused a probe that carried values.
 #[test]
 fn probes_bring_no_values_to_a_full_disk() {
     let mut cluster = Cluster::led();
@@ -370,7 +373,7 @@ fn probes_bring_no_values_to_a_full_disk() {
     assert_eq!(cluster.node(3).commands.len(), 21);
 }
 
-/// Until one of them had answered, nobody counted as having room.
+/// Regression: a new leader counted no follower as having free space until it had responded.
 #[test]
 fn a_new_leader_takes_values_although_one_disk_is_full() {
     let mut cluster = Cluster::led();
@@ -385,7 +388,7 @@ fn a_new_leader_takes_values_although_one_disk_is_full() {
     assert_eq!(cluster.reply(2, waits), None);
 }
 
-/// The one whose disk is full would keep it from the other for minutes.
+/// Otherwise the replica with the full disk would tie up the snapshot for minutes.
 #[test]
 fn a_snapshot_goes_to_the_replica_that_has_room_for_it() {
     let mut cluster = two_far_behind();
@@ -399,7 +402,8 @@ fn a_snapshot_goes_to_the_replica_that_has_room_for_it() {
     assert_eq!(made, 1);
 }
 
-/// Old and new files together filled its disk for a while. Then it was sent another snapshot, and threw it away.
+/// Regression: old and new files together briefly filled a replica's disk. It was then sent a second
+/// snapshot, which it discarded.
 #[test]
 fn a_disk_that_is_full_during_an_installation_gets_no_second_snapshot() {
     let mut cluster = far_behind();
@@ -418,18 +422,18 @@ fn a_disk_that_is_full_during_an_installation_gets_no_second_snapshot() {
     assert_eq!(sent, 1);
 }
 
-/// A disk with room for fewer values than this is short, or exhausted.
+/// Free space, in values, below which a disk counts as short or exhausted.
 const SHORT: u64 = 32;
 const EXHAUSTED: u64 = 20;
 
-/// Room on the disk of `node`, which holds `size` values. What is not applied yet takes room too. As in a real Store,
-/// more room is needed to take values again than to go on with them.
+/// Returns the free space of `node`, whose disk fits `size` values. Unapplied entries use space
+/// too. As in a real Store there is hysteresis: resuming writes needs more space than continuing.
 fn measure(node: &Node, size: u64, was_short: &Cell<bool>) -> Room {
     let is_delete = |command: &&WriteCommand| !command.stores_values();
     let deleted = node.commands.iter().filter(is_delete).count();
     let stored = node.commands.len().saturating_sub(2 * deleted) as u64;
     let last = node.log.state(REGION).unwrap().unwrap().last_index;
-    // A halted replica takes few entries that it does not apply.
+    // A halted replica accepts only a few unapplied entries.
     let unapplied = last.get().saturating_sub(node.applied.0.get());
     let used = stored + if node.is_halted { 0 } else { unapplied };
     assert!(used < size, "the disk of {} is full", node.me.store);
@@ -472,7 +476,7 @@ impl World {
         leaders.max_by_key(|(_, node)| node.delegate.as_ref().map(|d| d.term)).map(|(id, _)| *id)
     }
 
-    /// A client's write, which its Store refuses if its own disk is short.
+    /// Writes a client value, unless the leader's own disk is low and its Store would reject it.
     fn put(&mut self) {
         let Some(leader) = self.leader() else { return };
         let node = self.cluster.node(leader);
@@ -497,7 +501,7 @@ impl World {
         }
     }
 
-    /// Sends `command` until it is done.
+    /// Retries `command` until it succeeds.
     fn insist(&mut self, command: &WriteCommand) {
         for _ in 0..20 {
             self.tick();
@@ -511,11 +515,12 @@ impl World {
                 }
             }
         }
-        panic!("not done: {command:?}");
+        panic!("command never succeeded: {command:?}");
     }
 }
 
-/// Whatever fills up first, and whoever leads: no disk is filled to the end, deletes are taken, and then values again.
+/// Whichever disk fills first and whichever replica leads, no disk fills completely, deletes
+/// succeed, and values are accepted again afterwards.
 #[test]
 fn disks_that_fill_up_at_different_times_have_room_for_deletes() {
     for seed in 0..60 {
@@ -536,15 +541,16 @@ fn disks_that_fill_up_at_different_times_have_room_for_deletes() {
         for key in 1..=world.keys {
             world.insist(&delete(&format!("b{key}")));
         }
-        // A halted replica does not count for values, and the last disk may be too full for those that it was spared.
+        // A halted replica does not count towards values, and the remaining disk may be too full
+        // for the values withheld from it.
         if halts_at.is_none() {
             world.insist(&put("c", "1"));
         }
     }
 }
 
-/// The last write of a burst was refused as busy. Later one disk got short of room, and its replica, which had everything,
-/// was reported as down.
+/// Regression: the last write of a burst was rejected as busy. When a disk later ran low, its
+/// replica was reported as down despite having every entry.
 #[test]
 fn a_refused_value_is_not_missing_anywhere() {
     let mut cluster = Cluster::led();
@@ -564,7 +570,7 @@ fn a_refused_value_is_not_missing_anywhere() {
     assert_eq!((report.down, report.pending, report.without_room), (vec![], vec![], vec![]));
 }
 
-/// Its leader took it for one that was still installing, so PD did not replace it.
+/// Regression: the leader assumed that the replica was still installing, so PD did not replace it.
 #[test]
 fn a_replica_that_had_no_room_to_install_its_snapshot_is_reported() {
     let mut cluster = far_behind();

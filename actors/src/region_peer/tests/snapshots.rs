@@ -1,4 +1,4 @@
-//! Replicas that need a snapshot, since the log was cut.
+//! Tests of replicas that need a snapshot because the log was truncated.
 use super::cluster::{Cluster, Packet, TICK, Work, learner, options, put, voter};
 use super::logs::cut;
 use crate::region_peer::core::Input;
@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{LogIndex, RegionError, RegionId, StoreId, Term};
 
-/// Ticks after which a silent replica is given up.
+/// Returns the number of ticks after which a silent replica counts as down.
 fn down_after() -> u32 {
     u32::try_from(options().down_after.as_millis() / TICK.as_millis()).unwrap()
 }
 
-/// Store 3 lacks entries that the leader has cut off.
+/// Returns a cluster in which Store 3 lacks entries that the leader has truncated.
 pub(super) fn far_behind() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.isolate(3);
@@ -24,7 +24,7 @@ pub(super) fn far_behind() -> Cluster {
     cluster
 }
 
-/// Five voters, of which those on Stores 4 and 5 lack entries that the leader has cut off.
+/// Returns five voters, with Stores 4 and 5 lacking entries that the leader has truncated.
 pub(super) fn two_far_behind() -> Cluster {
     let mut cluster = Cluster::of(5);
     cluster.elect(1);
@@ -54,7 +54,7 @@ fn a_replica_behind_the_cut_gets_a_snapshot_and_then_the_log() {
     assert_eq!(cluster.status(3).first_index, at_leader.applied.next());
 }
 
-/// Found by review: its disk had no room, and PD chose its Store again after each time-out.
+/// Regression: the learner's disk was full, and PD chose the same Store again after each timeout.
 #[test]
 fn a_learner_that_does_not_get_its_snapshot_is_reported_as_down() {
     let mut cluster = Cluster::led();
@@ -73,8 +73,8 @@ fn a_learner_that_does_not_get_its_snapshot_is_reported_as_down() {
     assert_eq!(cluster.node(1).reports.last().unwrap().down, []);
 }
 
-/// raft-rs panics in a campaign whose log begins behind the applied index, so a replica whose leader died during an
-/// installation crashed.
+/// Regression: raft-rs panics if it campaigns with a log that starts after the applied index, so a
+/// replica crashed when its leader died during an installation.
 #[test]
 fn a_replica_does_not_campaign_while_it_installs_a_snapshot() {
     let mut cluster = far_behind();
@@ -85,7 +85,7 @@ fn a_replica_does_not_campaign_while_it_installs_a_snapshot() {
     cluster.isolate(1);
     cluster.tick(&[3], 50);
     assert_eq!(cluster.status(3).leader, None);
-    // The data is there, and the log on its disk still ends before it.
+    // The data is installed, but the log on disk still ends before the snapshot.
     cluster.node(3).hold_disk = true;
     cluster.node(3).hold_apply = false;
     cluster.settle();
@@ -96,7 +96,7 @@ fn a_replica_does_not_campaign_while_it_installs_a_snapshot() {
     assert!(cluster.node(2).leads() || cluster.node(3).leads());
 }
 
-/// B11, and the order of the log behind the data: the log may begin anew only once the data is there.
+/// B11. Also checks that the log is reset only after the data is in place.
 #[test]
 fn nothing_is_persisted_while_a_snapshot_is_installed() {
     let mut cluster = far_behind();
@@ -115,7 +115,8 @@ fn nothing_is_persisted_while_a_snapshot_is_installed() {
     assert_eq!(cluster.node(3).commands, [put("c", "after")]);
 }
 
-/// It was told once, and not again before the installation was over; with a full disk that was never.
+/// Regression: the replica was notified of its removal once, and not again until the installation
+/// finished, which on a full disk never happened.
 #[test]
 fn a_replica_can_be_removed_while_it_installs_a_snapshot() {
     let mut cluster = far_behind();
@@ -125,7 +126,7 @@ fn a_replica_can_be_removed_while_it_installs_a_snapshot() {
     assert!(matches!(cluster.node(3).applies.front(), Some(Work::Install(_))));
     let mut epoch = cluster.node(1).region.epoch;
     cluster.give(3, Input::Expelled { epoch });
-    assert!(!cluster.node(3).is_destroyed, "the snapshot is of that shape");
+    assert!(!cluster.node(3).is_destroyed, "the snapshot has the same epoch");
     epoch.conf_ver += 1;
     cluster.give(3, Input::Expelled { epoch });
     assert!(cluster.node(3).is_destroyed);
@@ -135,8 +136,8 @@ fn a_replica_can_be_removed_while_it_installs_a_snapshot() {
     assert!(cluster.node(3).kinds.is_empty(), "{:?}", cluster.node(3).kinds);
 }
 
-/// A Region that takes writes all the time cut its log while the snapshot travelled and was installed. The
-/// replica then lacked entries that nobody had any more, got a newer snapshot, and so on for ever.
+/// Regression: a busy Region truncated its log while the snapshot was sent and installed. The
+/// replica then lacked entries that no longer existed and needed another snapshot, indefinitely.
 #[test]
 fn a_busy_region_regains_a_replica_by_one_snapshot() {
     let mut cluster = far_behind();
@@ -162,7 +163,7 @@ fn a_busy_region_regains_a_replica_by_one_snapshot() {
     cluster.node(3).hold_apply = true;
     cluster.give(3, packet.input());
     busy(&mut cluster);
-    // An installation takes longer than a silent replica is waited for.
+    // The installation takes longer than the timeout for a silent replica.
     cluster.node(1).reports.clear();
     cluster.tick(&[1], 2 * down_after());
     assert!(cluster.node(1).reports.iter().all(|report| report.down.is_empty()));
@@ -172,13 +173,14 @@ fn a_busy_region_regains_a_replica_by_one_snapshot() {
     cluster.tick(&[1], 4);
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
     assert_eq!(cluster.node(1).kinds.iter().filter(|kind| **kind == "generate").count(), 1);
-    // Once it is there, nothing is kept for it.
+    // Once the replica has caught up, no entries are kept for it.
     busy(&mut cluster);
     let status = cluster.status(1);
     assert_eq!(status.first_index, status.applied.next());
 }
 
-/// A thousand Regions may wait for the thread that makes snapshots. Each kept its log from when it had asked.
+/// Regression: each Region retained its log from the moment it requested a snapshot, although a
+/// thousand Regions may be waiting for the snapshot thread.
 #[test]
 fn nothing_is_kept_for_a_snapshot_that_waits_for_its_turn() {
     let mut cluster = far_behind();
@@ -194,7 +196,7 @@ fn nothing_is_kept_for_a_snapshot_that_waits_for_its_turn() {
     assert_eq!(cut(&mut cluster, 1), LogIndex(applied - kept + 1));
 }
 
-/// The log of a healthy leader grew for as long as a snapshot travelled.
+/// Regression: a healthy leader's log grew for as long as a snapshot was in flight.
 #[test]
 fn a_log_is_kept_for_a_snapshot_up_to_a_limit() {
     let mut cluster = far_behind();
@@ -209,8 +211,8 @@ fn a_log_is_kept_for_a_snapshot_up_to_a_limit() {
     }
     let first = cut(&mut cluster, 1).get();
     let kept = cluster.status(1).applied.get() + 1 - first;
-    assert!(kept <= 6, "{kept} entries are kept, which help nobody any more");
-    // The snapshot comes too late; the next one does not.
+    assert!(kept <= 6, "{kept} entries were kept that no replica can use");
+    // This snapshot arrives too late, but the next one succeeds.
     cluster.give(1, packet.sent(true));
     cluster.give(3, packet.input());
     cluster.settle();
@@ -218,8 +220,8 @@ fn a_log_is_kept_for_a_snapshot_up_to_a_limit() {
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
 }
 
-/// A replica that cannot install its snapshot, since its own disk is full, answers heartbeats. The log that was
-/// kept for it filled the disk of its leader, too.
+/// Regression: a replica with no space to install its snapshot still responded to heartbeats, so the
+/// log kept for it filled the leader's disk too.
 #[test]
 fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_room() {
     let mut cluster = far_behind();
@@ -235,8 +237,8 @@ fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_room() {
     assert_eq!(cluster.status(1).first_index, LogIndex(applied - kept + 1));
 }
 
-/// PD repeated the order to hand over to a replica that waited for its snapshot. Each time no write was taken
-/// for an election time-out, and the snapshot was begun anew.
+/// Regression: PD kept requesting a leader transfer to a replica that was waiting for a snapshot.
+/// Each attempt blocked writes for an election timeout and restarted the snapshot.
 #[test]
 fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
     let mut cluster = far_behind();
@@ -247,8 +249,8 @@ fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
     assert!(matches!(cluster.reply(1, written), Some(Ok(_))));
 }
 
-/// A snapshot is sent again to a replica that is away for a while. The log after it was cut meanwhile, so that
-/// it arrived too old, and another one had to follow.
+/// Regression: the log was truncated while a snapshot was being re-sent to an unreachable replica,
+/// so the snapshot was stale on arrival and another one was needed.
 #[test]
 fn the_log_is_kept_for_a_silent_replica_while_its_snapshot_is_being_sent() {
     let mut cluster = far_behind();
@@ -268,8 +270,8 @@ fn the_log_is_kept_for_a_silent_replica_while_its_snapshot_is_being_sent() {
     assert_eq!(asked(&mut cluster), 1, "the snapshot came too late");
 }
 
-/// A snapshot that was sent in an earlier term is given up after minutes. That counted for the one which was on
-/// its way by then, so the log was cut under it, and a third one was made.
+/// Regression: a snapshot from an earlier term failed minutes later, and the failure was attributed
+/// to the one then in flight. The log was truncated past it, so a third was needed.
 #[test]
 fn the_end_of_an_older_snapshot_does_not_count_for_a_newer_one() {
     let mut cluster = far_behind();
@@ -277,7 +279,7 @@ fn the_end_of_an_older_snapshot_does_not_count_for_a_newer_one() {
     cluster.loses = Box::new(|_| true);
     cluster.tick(&[1], 30);
     assert!(!cluster.node(1).leads());
-    // Misses its leader, and may vote again.
+    // Store 2 times out on its leader and may vote again.
     cluster.tick(&[2], 12);
     cluster.isolate(3);
     cluster.elect(1);
@@ -295,11 +297,11 @@ fn the_end_of_an_older_snapshot_does_not_count_for_a_newer_one() {
     cluster.settle();
     cluster.tick(&[1], 4);
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
-    assert_eq!(asked(&mut cluster), 0, "another snapshot was made");
+    assert_eq!(asked(&mut cluster), 0, "another snapshot was generated");
 }
 
-/// Found by the simulator: the leader lost an election and won the next while its snapshot was on the way. That
-/// came in vain, and its Region had no majority until another one had waited for its turn.
+/// Found by the simulator: the leader was re-elected while its snapshot was in flight. The snapshot
+/// was discarded, leaving the Region without a quorum until another could be generated.
 #[test]
 fn a_snapshot_that_its_leader_sent_in_an_earlier_term_is_installed() {
     let mut cluster = far_behind();
@@ -323,7 +325,7 @@ fn a_snapshot_that_its_leader_sent_in_an_earlier_term_is_installed() {
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
 }
 
-/// The log of a busy Region must not grow for a replica that died when it had got its snapshot.
+/// A busy Region's log must not keep growing for a replica that died after receiving its snapshot.
 #[test]
 fn nothing_is_kept_for_long_for_a_replica_that_fell_silent() {
     let mut cluster = far_behind();
@@ -335,7 +337,7 @@ fn nothing_is_kept_for_long_for_a_replica_that_fell_silent() {
         cluster.write(1, put("c", &i.to_string()));
     }
     let applied = cluster.status(1).applied.get();
-    assert!(cut(&mut cluster, 1) < LogIndex(applied - kept + 1), "kept for a snapshot on its way");
+    assert!(cut(&mut cluster, 1) < LogIndex(applied - kept + 1), "kept for the snapshot receiver");
     cluster.tick(&[1], down_after());
     assert!(cluster.node(1).leads());
     let applied = cluster.status(1).applied.get();
@@ -353,7 +355,7 @@ fn a_snapshot_that_was_lost_is_made_and_sent_again() {
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
 }
 
-/// The snapshot message of the leader to store 3, caught on its way.
+/// Intercepts the leader's snapshot message to store 3.
 fn catch_snapshot(cluster: &mut Cluster) -> Packet {
     cluster.heal();
     cluster.holds_snapshots = true;
@@ -362,8 +364,8 @@ fn catch_snapshot(cluster: &mut Cluster) -> Packet {
     cluster.held.pop().expect("a snapshot is sent")
 }
 
-/// A leader sends one, loses touch, sends a newer one; the network delivers the newer one first. The
-/// files of the older one took the place of the accepted one's, and the replica crashed.
+/// Regression: a leader sent two snapshots, and the network delivered the newer one first. The older
+/// snapshot's files replaced those of the accepted one, and the replica crashed.
 #[test]
 fn two_snapshots_of_one_batch_do_not_mix_up_their_files() {
     let mut cluster = far_behind();
@@ -403,7 +405,7 @@ fn a_snapshot_of_what_is_there_already_is_discarded() {
     assert_eq!(cluster.node(3).discarded, [folder]);
 }
 
-/// A `MsgSnapshot` without files, as only a broken sender makes it, crashed the replica.
+/// Regression: a `MsgSnapshot` without files, which only a broken peer sends, crashed the replica.
 #[test]
 fn a_snapshot_message_without_its_files_is_ignored() {
     let mut cluster = far_behind();
@@ -414,8 +416,8 @@ fn a_snapshot_message_without_its_files_is_ignored() {
     assert!(cluster.node(3).applies.is_empty());
 }
 
-/// Apply lags: the replica has handed a member change to it when a snapshot from behind that change
-/// is accepted. The change was then made a second time, on top of the snapshot's newer shape.
+/// Regression: a membership change was still queued for Apply when a later snapshot was accepted.
+/// The change was then applied a second time, on top of the snapshot's newer descriptor.
 #[test]
 fn a_member_change_that_a_snapshot_has_overtaken_is_not_made_again() {
     let mut cluster = Cluster::led();
@@ -431,7 +433,7 @@ fn a_member_change_that_a_snapshot_has_overtaken_is_not_made_again() {
     cut(&mut cluster, 1);
     cluster.heal();
     cluster.tick(&[1], 4);
-    assert_eq!(cluster.node(3).applies.len(), 2, "and the snapshot behind it");
+    assert_eq!(cluster.node(3).applies.len(), 2, "the snapshot is queued after the change");
     cluster.node(3).hold_apply = false;
     cluster.settle();
     cluster.tick(&[1], 2);
@@ -463,7 +465,7 @@ fn asked(cluster: &mut Cluster) -> usize {
     cluster.node(1).kinds.iter().filter(|kind| **kind == "generate").count()
 }
 
-/// A snapshot that could not be made was asked for again with each message to the replica that needs it.
+/// Regression: a failed snapshot was requested again with every message to the lagging replica.
 #[test]
 fn a_leader_asks_again_after_a_while_when_no_snapshot_was_made() {
     let mut cluster = far_behind();
@@ -483,7 +485,7 @@ fn a_leader_asks_again_after_a_while_when_no_snapshot_was_made() {
     assert!(cluster.wire.iter().all(|p| !p.is(MessageType::MsgSnapshot)));
 }
 
-/// A replica that asked once more in the batch in which its snapshot was ready had it made anew.
+/// Regression: a repeated request in the batch in which the snapshot became ready regenerated it.
 #[test]
 fn a_late_request_does_not_replace_the_snapshot_that_was_made() {
     let mut cluster = far_behind();
@@ -502,8 +504,8 @@ fn a_late_request_does_not_replace_the_snapshot_that_was_made() {
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
 }
 
-/// Found by review: a leader without room for a copy of its Region never brought a replica up to date, and nobody
-/// learned of it.
+/// Regression: a leader without space for a copy of its Region never caught a replica up, and did
+/// not report the problem.
 #[test]
 fn a_leader_without_room_for_a_snapshot_says_so_until_one_is_made() {
     let mut cluster = far_behind();
@@ -518,8 +520,8 @@ fn a_leader_without_room_for_a_snapshot_says_so_until_one_is_made() {
     assert!(!cluster.node(1).reports.last().unwrap().lacks_room);
 }
 
-/// Found by review: two replicas needed a snapshot, and the disk had room for one. Leadership moved away while that was
-/// sent, and it was of no use any more.
+/// Regression: two replicas needed a snapshot, and the disk had space for one. Leadership was moved
+/// away during the first transfer, which wasted it.
 #[test]
 fn a_leader_that_sends_a_snapshot_does_not_lack_room() {
     let mut cluster = two_far_behind();
@@ -542,8 +544,8 @@ fn a_leader_that_sends_a_snapshot_does_not_lack_room() {
     assert!(has_no_room(&mut cluster));
 }
 
-/// No snapshot is made for a Store that takes none. Another replica of the Region, perhaps the one that shall
-/// replace it, must not wait for that.
+/// No snapshot is generated for a Store that cannot accept one. That must not block another replica
+/// of the Region, which may be its replacement.
 #[test]
 fn a_snapshot_is_asked_for_on_behalf_of_all_who_need_one() {
     let mut cluster = two_far_behind();
@@ -557,8 +559,8 @@ fn a_snapshot_is_asked_for_on_behalf_of_all_who_need_one() {
     assert_eq!(cluster.node(1).snapshot_for.stores, [StoreId(4), StoreId(5)]);
 }
 
-/// Found by the simulator: a replica was lost, another one needed a snapshot, and that waited for those of Regions
-/// which could do without.
+/// Found by the simulator: one replica was lost and another needed a snapshot, which then waited
+/// for the snapshots of Regions that still had a quorum.
 #[test]
 fn a_snapshot_is_urgent_if_nothing_can_be_committed_without_it() {
     let mut cluster = far_behind();

@@ -1,9 +1,9 @@
-//! A leader whose own disk does not come back gives leadership away, by the rules of any hand-over, and
-//! only if that helps. (That another leads then: `leases.rs`.)
+//! A leader with a stalled disk performs a normal leader transfer, but only if that helps.
+//! `leases.rs` tests that another replica then takes over.
 use super::cluster::{Cluster, Node, put};
 use crate::region_peer::core::Input;
 
-/// A leader with a write that only the others have made durable.
+/// Returns a cluster with a write that only the followers have persisted.
 fn stalled() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.node(1).hold_disk = true;
@@ -23,7 +23,7 @@ fn the_lease_ends_before_the_order_goes_out() {
     assert!(at("lease").is_some() && at("lease") < at("send"), "{kinds:?}");
 }
 
-/// Without it the other cannot commit anything: to leave would help nobody.
+/// The other replica cannot commit without this one, so stepping down would not help.
 #[test]
 fn a_leader_stays_while_no_majority_does_better() {
     let mut pair = Cluster::of(2);
@@ -34,7 +34,7 @@ fn a_leader_stays_while_no_majority_does_better() {
     assert!(pair.node(1).leads());
 }
 
-/// RocksDB may take no writes for long, for instance on a full disk.
+/// RocksDB may block writes for a long time, for instance on a full disk.
 #[test]
 fn reads_go_on_while_nothing_is_applied() {
     for voters in [1, 3] {

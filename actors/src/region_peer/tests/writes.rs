@@ -1,4 +1,4 @@
-//! Writes from the proposal to their fate, and the order of what is persisted, sent and applied.
+//! Tests of writes from proposal to outcome, and of the order of persisting, sending and applying.
 use super::cluster::{Cluster, put, voter};
 use crate::region_peer::core::Input;
 use raft::eraftpb::MessageType;
@@ -26,7 +26,7 @@ fn commands_of_a_batch_share_entries() {
     let waiters: Vec<u64> = keys.iter().map(|key| cluster.propose(1, put(key, "v"))).collect();
     cluster.step(1, Input::Flush);
     cluster.settle();
-    // Four commands an entry: 4, 4 and 2.
+    // At most four commands per entry: 4, 4 and 2.
     assert_eq!(cluster.status(1).last_index.get(), before + 3);
     assert!(waiters.iter().all(|w| cluster.node(1).replies.get(w).is_some_and(Result::is_ok)));
     let all: Vec<_> = keys.iter().map(|key| put(key, "v")).collect();
@@ -64,8 +64,8 @@ fn a_command_that_may_copy_a_large_value_has_an_entry_of_its_own() {
     assert_eq!(cluster.status(1).last_index.get(), before + 4);
 }
 
-/// Raft thesis 10.2.1: followers may write while the leader does; nobody answers before its own
-/// disk has.
+/// Raft thesis 10.2.1: followers may write in parallel with the leader, but no replica acknowledges
+/// an entry before its own sync completes.
 #[test]
 fn a_leader_sends_before_its_sync_and_a_follower_answers_after_its_own() {
     let mut cluster = Cluster::led();
@@ -78,21 +78,21 @@ fn a_leader_sends_before_its_sync_and_a_follower_answers_after_its_own() {
     cluster.step(1, Input::Flush);
     assert_eq!(cluster.node(1).kinds, ["send", "persist"]);
     cluster.settle();
-    assert_eq!(cluster.node(2).kinds, ["persist"], "the answer waits for the disk");
+    assert_eq!(cluster.node(2).kinds, ["persist"], "the response waits for the sync");
     cluster.node(2).hold_disk = false;
     cluster.settle();
     assert_eq!(cluster.node(2).kinds, ["persist", "send"]);
-    // A majority without the leader's own disk is not enough: one of two disks.
+    // The leader does not count until it has synced, so only one of the two required disks has it.
     assert!(cluster.node(1).commands.is_empty());
     cluster.node(3).hold_disk = false;
     cluster.settle();
-    assert!(cluster.node(1).commands.is_empty(), "the leader applies what it has itself");
+    assert!(cluster.node(1).commands.is_empty(), "the leader applies only what it has persisted");
     cluster.node(1).hold_disk = false;
     cluster.settle();
     assert_eq!(cluster.node(1).commands, [put("b", "1")]);
 }
 
-/// A commit index alone needs no sync, but what stands behind unwritten entries waits for them.
+/// A commit index alone needs no sync, but responses that follow unsynced entries wait for them.
 #[test]
 fn answers_behind_an_unwritten_entry_keep_their_order() {
     let mut cluster = Cluster::led();
@@ -128,7 +128,7 @@ fn an_overtaken_proposal_is_known_to_have_failed() {
     assert_eq!(cluster.node(1).commands, [put("b", "kept")]);
 }
 
-/// A leader that comes back into its own log: the entry that it lost sight of was committed.
+/// A deposed leader learns that an entry it proposed was committed after all.
 #[test]
 fn a_proposal_that_another_leader_commits_has_succeeded() {
     let mut cluster = Cluster::led();
@@ -142,9 +142,9 @@ fn a_proposal_that_another_leader_commits_has_succeeded() {
     assert_eq!(cluster.reply(1, waiter), Some(Ok(RegionReply::Write(WriteReply::Done))));
 }
 
-/// Leader 1 has five writes in flight when it loses touch; another leader commits in their place; then 1
-/// leads again and proposes at indexes that its old writes had. A book that went by index alone told the
-/// new writers that their applied writes had had no effect, and gateways sent them again.
+/// Leader 1 is partitioned with five writes in flight, and another leader overwrites them. Then 1
+/// leads again and reuses their indexes. Matching proposals by index alone reported the new,
+/// applied writes as having no effect, so gateways re-sent them.
 #[test]
 fn a_leader_that_returns_does_not_mix_up_old_and_new_writes() {
     let mut cluster = Cluster::led();
@@ -165,11 +165,11 @@ fn a_leader_that_returns_does_not_mix_up_old_and_new_writes() {
     assert_eq!(cluster.node(1).commands.len(), 6);
 }
 
-/// Nothing but a commit decides: here the leader is replaced by one that has its writes and commits them.
+/// Only a commit decides the outcome: here the next leader has the writes and commits them.
 #[test]
 fn an_old_write_may_still_be_committed_by_another_leader() {
     let mut cluster = Cluster::led();
-    // Store 3 gets the writes, and nobody hears of it.
+    // Store 3 receives the writes, but its acknowledgements are lost.
     cluster.loses = Box::new(|p| p.to.store.get() != 3);
     let open: Vec<u64> = (0..3).map(|i| cluster.write(1, put("b", &format!("open {i}")))).collect();
     cluster.heal();
@@ -247,7 +247,7 @@ fn a_restarted_replica_goes_on_from_its_disks() {
     assert_eq!(cluster.node(2).commands, [put("b", "1"), put("b", "2")]);
 }
 
-/// Entries carry the epoch of the proposer, by which Apply refuses them after a split.
+/// Entries carry the proposer's epoch, so that Apply can reject them after a split.
 #[test]
 fn an_entry_carries_the_epoch_it_was_proposed_in() {
     let mut cluster = Cluster::led();

@@ -1,11 +1,12 @@
-//! Removes raw values whose time to live has passed, in the Regions that this Store leads.
+//! Removes expired raw values from the Regions that this Store leads.
 //!
-//! [`crate::apply::ExpirySchedule`] says which Region has something to remove, and how often it is looked at. The
-//! Store looks through one Region at a time, some MiB in one go, and rests as long as it worked.
-//! Each value is removed by a compare-and-swap that expects none at a time when it had ended: it is
-//! replicated, so all replicas decide alike, and what was stored meanwhile stays.
+//! [`crate::apply::ExpirySchedule`] decides which Regions to scan and how often. The Store scans
+//! one Region at a time, a few MiB per batch, and sleeps for as long as each batch took. A value is
+//! removed by a compare-and-swap that expects the key to be absent as of a time after its expiry.
+//! The command is replicated, so all replicas agree, and a value written in the meantime survives.
 //!
-//! Time is PD's, since the wall clocks of nodes may differ. A value stays [`GRACE`] longer than it lives.
+//! The time comes from PD, since nodes' wall clocks may differ. A value is kept for [`GRACE`] after
+//! it expires.
 use super::Store;
 use crate::apply::expiry::{GRACE, LookResult, later};
 use crate::cell::{Cx, ReplyTo};
@@ -21,15 +22,15 @@ use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Key, KeyRange, Moment, RegionEpoch, RegionId, UnixMillis, WriteCommand};
 
-/// Values removed in one go, and bytes of rows looked at.
+/// Per-batch limits: values removed and bytes of rows scanned.
 const AT_ONCE: (usize, usize) = (256, 2 << 20);
-/// Time that one step gets: to ask PD, or to remove values.
+/// Timeout for one step: querying PD or removing a batch of values.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Regions led elsewhere that are passed over in one go.
+/// Maximum number of Regions to skip per call, for example because another Store leads them.
 const PASSED_OVER: usize = 256;
 
 impl Store {
-    /// Begins with the next Region that has values to remove, unless one is under way.
+    /// Starts scanning the next Region that is due, unless a scan is already running.
     pub(super) fn remove_ended(&mut self, cx: &mut Cx<'_, Self>) {
         if self.removing_ended {
             return;
@@ -64,7 +65,7 @@ impl Store {
             let peer = self.parts.router.get(region).filter(|peer| peer.view.leads(cx.now()));
             let led = peer.and_then(|peer| Some((peer.view.delegate()?, peer)));
             let Some((delegate, peer)) = led else {
-                // It may lead later.
+                // Reschedule: this replica may become the leader later.
                 schedule.note_unknown(region);
                 continue;
             };
@@ -79,7 +80,7 @@ impl Store {
     }
 }
 
-/// A walk through the raw rows of a Region.
+/// A scan of one Region's raw rows.
 struct Walk {
     env: Env,
     engine: Arc<dyn KvEngine>,
@@ -94,7 +95,7 @@ impl Walk {
         self.env.now().after(PATIENCE)
     }
 
-    /// Removes what expired [`GRACE`] before `now`.
+    /// Removes the values that expired at least [`GRACE`] before `now`.
     async fn run(self, now: UnixMillis) -> LookResult {
         let ended_by = UnixMillis(now.get().saturating_sub(later(UnixMillis(0), GRACE).get()));
         let (mut rest, mut next) = (Some(self.range.clone()), None);
@@ -118,14 +119,14 @@ impl Walk {
     async fn look(&self, range: KeyRange, ended_by: UnixMillis) -> Option<Ended> {
         let (reply, found) = ReplyTo::channel();
         let engine = self.engine.clone();
-        self.worker.run(essential("the Store's collection", move || {
+        self.worker.run(essential("the scan for expired values", move || {
             let found = find_ended(&*engine.snapshot(), &range, ended_by, AT_ONCE);
             reply.send(chores::or_fatal(found));
         }));
         found.await.ok()
     }
 
-    /// Answers `None` if one of them may still be there.
+    /// Removes the expired `keys`. Returns `None` if any of them may remain.
     async fn remove(&self, keys: Vec<Key>, ended_by: UnixMillis) -> Option<()> {
         let deadline = self.deadline();
         let mut answers = Vec::with_capacity(keys.len());

@@ -1,4 +1,4 @@
-//! What a Store does about old versions: it asks for the safe points, and has its engine collect.
+//! Garbage collection of old versions: fetches the safe points from PD and drives the engine.
 use super::{Store, tell};
 use crate::cell::{Cx, On};
 use crate::env::essential;
@@ -9,7 +9,7 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::GcState;
 
 impl Store {
-    /// Asks which versions are still served; counts from before it is asked.
+    /// Fetches the safe points from PD. The trust period starts before the request is sent.
     pub(super) fn ask_safe_point(&mut self, cx: &mut Cx<'_, Self>) {
         let asked = cx.now();
         self.ask_pd(PdRequest::GcState, cx, move |store, result, _| match result {
@@ -21,7 +21,7 @@ impl Store {
         });
     }
 
-    /// Asks how far PD's timestamps have come, so that few requests need to.
+    /// Refreshes the estimate of PD's time, so that requests rarely need to query PD themselves.
     pub(super) fn ask_time(&self, cx: &mut Cx<'_, Self>) {
         let oracle_time = self.parts.oracle_time.clone();
         cx.spawn(async move { oracle_time.ask().await }, |_, _, _| {});
@@ -29,7 +29,7 @@ impl Store {
 
     fn on_safe_points(&mut self, state: &GcState, asked: Moment) {
         let safe_point = &self.parts.safe_point;
-        // In this order: what is collected is refused before.
+        // Order matters: reads of a version must be rejected before it can be garbage-collected.
         safe_point.heard(state.txn_safe_point, asked);
         safe_point.heard_gc(state.gc_safe_point);
         self.parts.engine.set_gc_safe_point(state.gc_safe_point);
@@ -41,7 +41,7 @@ impl Store {
             return;
         }
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
-        self.parts.collects.run(essential("the Store's collection", move || {
+        self.parts.collects.run(essential("the Store's garbage collection", move || {
             let collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
             tell(&me, GarbageCollected { collected });
         }));
@@ -56,7 +56,7 @@ impl On<GarbageCollected> for Store {
         self.parts.garbage.runs.fetch_add(1, Relaxed);
         self.parts.garbage.records.fetch_add(collected.records, Relaxed);
         if collected.records > 0 {
-            tracing::debug!(records = collected.records, "old versions were collected");
+            tracing::debug!(records = collected.records, "garbage-collected old versions");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a Store reports to PD, and how it carries out PD's orders.
+//! Sends a Store's reports to PD and carries out PD's instructions.
 use super::{Store, tell};
 use crate::cell::{Cx, ReplyTo};
 use crate::region_peer::{AdminRequest, Expelled};
@@ -11,7 +11,7 @@ use troupe_types::pd::{
 };
 use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId};
 
-/// Least time that a call to PD gets.
+/// Minimum timeout for a call to PD.
 const PD_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Store {
@@ -34,8 +34,8 @@ impl Store {
         }
     }
 
-    /// Replicas that may have left their groups without knowing: those without a leader for long, and those
-    /// that take no messages.
+    /// Returns the replicas that may have been removed without knowing it: those that have long had
+    /// no leader, and those that cannot receive messages.
     fn orphans(&self, now: Moment) -> Vec<(RegionId, Peer)> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
         let is_lost = |region: &RegionId| {
@@ -102,8 +102,8 @@ impl Store {
         });
     }
 
-    /// PD says that the replica is no member: it learns that as from a fellow replica. One that takes no messages
-    /// is removed here, by the same comparison of shapes.
+    /// Handles PD's notice that a replica is no longer a member. A running replica gets `Expelled`,
+    /// as it would from a peer. Any other is removed here, after the same epoch comparison.
     fn expel(&mut self, Expulsion { region, peer, epoch }: &Expulsion, cx: &mut Cx<'_, Self>) {
         if let Some(handle) = self.parts.router.get(*region) {
             if handle.peer.id == peer.id {
@@ -141,12 +141,12 @@ impl Store {
         for (region, RegionInstruction::Do(command)) in steps {
             let Some(handle) = self.parts.router.get(region) else { continue };
             let (reply, done) = ReplyTo::channel();
-            tracing::info!(%region, ?command, "PD's step");
+            tracing::info!(%region, ?command, "executing an operator step from PD");
             let told = handle.mailbox.tell(AdminRequest { command, reply });
             if told.is_ok() {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {
-                        tracing::info!(%region, %error, "PD's step was refused");
+                        tracing::info!(%region, %error, "an operator step from PD was rejected");
                     }
                 });
             }

@@ -1,8 +1,8 @@
-//! Replicas that enter and leave quarantine.
+//! Moves replicas into and out of quarantine.
 //!
-//! Apply alone writes the row of a replica that has data: it may still be applying a member change of
-//! the replica that crashed. Until it has answered, the Region is in `changing`, and nothing else
-//! happens to it here: no replica is created, released or removed.
+//! Only Apply writes the state row of a replica that has data, because it may still be applying a
+//! membership change for the crashed replica. Until Apply replies, the Region stays in `changing`,
+//! and this Store does not create, release or remove a replica of it.
 use super::Store;
 use crate::apply::{DestroyData, SetQuarantine};
 use crate::cell::{Cx, On, ReplyTo};
@@ -15,19 +15,19 @@ use troupe_types::request::RegionReply;
 use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
 
 impl Store {
-    /// The replica can run no more.
+    /// Quarantines a replica that can no longer run.
     pub(super) fn quarantine(&mut self, region: RegionId, reason: String, cx: &mut Cx<'_, Self>) {
         self.set_quarantine(region, Some(reason), cx, move |store, replica, _| match replica {
             Some(replica) => {
                 store.quarantined.insert(region, replica);
             }
-            // It crashed while it was being destroyed.
+            // The replica crashed while it was being destroyed.
             None => store.forget_replica(region),
         });
     }
 
-    /// The quarantined replica has left its group: a newer one is coming, or PD says so. Its data must be gone
-    /// before a newer one starts, and it cannot be released any more.
+    /// Removes a quarantined replica that has left its group, according to PD or a message for its
+    /// successor. It can no longer be released, and its data must be gone before a successor starts.
     pub(super) fn remove_quarantined(
         &mut self,
         region: RegionId,
@@ -39,17 +39,17 @@ impl Store {
         }
     }
 
-    /// A replica that waits to start has left its group. Its supervision ends first, so that no life
-    /// begins while the data is removed; then [`Store::remove_left`] does that.
+    /// Stops supervising a replica that left its group while waiting to start, so that it cannot
+    /// start while its data is being removed. [`Store::remove_left`] then removes the data.
     pub(super) fn stop_starting(&self, region: RegionId) {
         if let Some(child) = self.children.get(&region) {
             child.stop();
         }
     }
 
-    /// Removes a replica that has left its group and does not run.
+    /// Removes a replica that has left its group and is not running.
     pub(super) fn remove_left(&mut self, region: RegionId, peer: PeerId, cx: &mut Cx<'_, Self>) {
-        tracing::info!(%region, %peer, "removing a replica that has left its group and does not run");
+        tracing::info!(%region, %peer, "removing a stopped replica that has left its group");
         self.changing.insert(region);
         let (reply, removed) = ReplyTo::channel();
         let told = self.parts.apply.tell(DestroyData { region, peer, reply });
@@ -60,14 +60,14 @@ impl Store {
         });
     }
 
-    /// Replies for a replica in quarantine, so that a new leader reports it as down at once. Returns `false` if the
-    /// addressee is not in quarantine.
+    /// Replies on behalf of a quarantined replica, so that a new leader immediately reports it as
+    /// down. Returns `false` if the recipient is not quarantined.
     pub(super) fn answer_for_quarantined(&self, envelope: &RaftEnvelope) -> bool {
         let known = self.quarantined.get(&envelope.region);
         let Some((_, epoch)) = known.filter(|(peer, _)| *peer == envelope.to.id) else {
             return false;
         };
-        // Never reply to such a reply: two Stores would go on forever.
+        // Never reply to such a reply, or two Stores would exchange them forever.
         if !envelope.is_tombstone && !envelope.message.is_empty() {
             let answer = RaftEnvelope {
                 from: envelope.to,
@@ -106,7 +106,7 @@ impl Store {
         self.check_stopped();
     }
 
-    /// The data is gone, durably: so may be the log, and the entry among the actors.
+    /// Deletes a replica's log and actor registry entry once its data is durably gone.
     fn forget_replica(&self, region: RegionId) {
         let _ = self.parts.log_writer.tell(ForgetLog { region });
         self.forget_quarantined(region);
@@ -128,7 +128,7 @@ impl On<ReleaseReplica> for Store {
         }
         self.set_quarantine(region, None, cx, move |store, _, cx| {
             store.forget_quarantined(region);
-            // Otherwise the next start of the node starts it.
+            // If the Store is stopping, the replica starts when the node restarts.
             if store.stopping.is_none() {
                 store.start_peer(region, cx);
             }

@@ -1,4 +1,4 @@
-//! When a Store collects.
+//! Tests of when a Store runs garbage collection.
 use super::*;
 
 fn at(seconds: u64) -> Moment {
@@ -27,7 +27,7 @@ fn each_safe_point_is_collected_behind_once() {
     assert!(!one.begin(at(0)), "one run at a time");
     one.ended(at(0), false);
     one.heard(Timestamp(6));
-    assert!(!one.begin(at(5)), "an old one is no news");
+    assert!(!one.begin(at(5)), "a stale safe point starts no run");
     one.heard(Timestamp(8));
     assert!(one.begin(at(5)));
 }
@@ -51,9 +51,9 @@ fn a_run_is_followed_by_a_rest_as_long_as_itself() {
     assert!(one.begin(at(0)));
     one.ended(at(30), true);
     assert!(!one.begin(at(59)));
-    assert!(one.begin(at(60)), "more was left");
+    assert!(one.begin(at(60)), "the last run left work undone");
     one.ended(at(60), true);
-    assert!(!one.begin(at(60)), "a short run is followed by a rest too");
+    assert!(!one.begin(at(60)), "the minimum delay applies after a short run");
     assert!(one.begin(at(61)));
 }
 

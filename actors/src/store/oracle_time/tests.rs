@@ -1,4 +1,4 @@
-//! Which timestamps PD can have given.
+//! Tests of which timestamps PD may have issued.
 use super::*;
 use crate::cell::tests::run;
 use futures::FutureExt;
@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use troupe_types::pd::{PdError, PdResult};
 
-/// PD, whose clock shows what the test wants.
+/// A fake PD whose clock the test controls.
 #[derive(Default)]
 struct Pd {
     ms: AtomicU64,
@@ -42,7 +42,7 @@ fn timestamps_count_as_given_up_to_the_present_and_no_further() {
         pd.is_silent.store(false, Ordering::Relaxed);
         assert_eq!(judge(at(1_000_000)).await, Given::Possibly);
         assert_eq!(pd.asked.swap(0, Ordering::Relaxed), 2);
-        // PD is not asked for what the passing of time explains.
+        // A timestamp explained by the elapsed time needs no request to PD.
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(judge(at(1_060_000)).await, Given::Possibly);
         assert_eq!(pd.asked.swap(0, Ordering::Relaxed), 0);

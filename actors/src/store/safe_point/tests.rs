@@ -1,4 +1,4 @@
-//! What a Store serves, depending on what it heard and when.
+//! Tests of which timestamps a Store serves, given the value and age of its safe point.
 use super::*;
 
 const TRUST: Duration = Duration::from_secs(60);

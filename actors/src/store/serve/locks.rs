@@ -1,4 +1,4 @@
-//! Locks as a leader knows them: those that are stored, and those that it only remembers.
+//! Lists a leader's locks, merging stored locks with those held only in memory.
 use super::{Outcome, refused_by};
 use crate::cell::ReplyTo;
 use crate::store::StoreHandle;
@@ -11,7 +11,7 @@ use troupe_types::{
     Key, KeyRange, Moment, ReadCommand, ReadReply, RegionError, RegionId, Timestamp,
 };
 
-/// Locks in key order, and what is left to look at.
+/// Locks in key order, and the range that remains to be scanned.
 #[derive(Debug, PartialEq, Eq)]
 struct Found {
     locks: Vec<LockInfo>,
@@ -19,7 +19,7 @@ struct Found {
 }
 
 impl StoreHandle {
-    /// All locks of a part of a Region that this Store leads.
+    /// Returns the stored and in-memory locks in a range of a Region that this Store leads.
     pub(super) async fn all_locks(
         &self,
         target: RegionTarget,
@@ -27,8 +27,8 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let most = limit as usize;
-        // In this order: a lock that is remembered may be stored at any moment, never the other way.
-        // One more than fits, so that it shows when there are more.
+        // Read the in-memory locks first: one may move to storage at any time, but never back.
+        // Request one extra to detect whether there are more.
         let wanted = (max_ts, most.saturating_add(1));
         let remembered =
             self.remembered_locks(target.region, (range.clone(), wanted), deadline).await?;
@@ -58,8 +58,9 @@ impl StoreHandle {
 }
 
 impl Found {
-    /// Together with the locks of `range` that are only remembered (the first ones, more than `limit` if
-    /// there are more), at most `limit` of all. One that is stored counts before one that is remembered.
+    /// Merges in the in-memory locks of `range`, keeping at most `limit` locks in total.
+    /// `remembered` holds the first of them: more than `limit`, if that many exist. A stored lock
+    /// takes precedence over an in-memory lock on the same key.
     fn with(self, remembered: Vec<LockInfo>, range: &KeyRange, limit: usize) -> Self {
         let is_seen = |key: &Key| self.rest.as_ref().is_none_or(|rest| *key < rest.start);
         let remembered = remembered.into_iter().filter(|lock| is_seen(&lock.key));

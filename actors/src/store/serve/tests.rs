@@ -1,4 +1,4 @@
-//! Pages of scans that a published lock cuts.
+//! Tests of truncating a scan page at a published lock.
 use super::txn::Page;
 use bytes::Bytes;
 use troupe_types::key::{successor, txn_key};

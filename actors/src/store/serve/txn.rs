@@ -1,5 +1,5 @@
-//! Transactional requests at a Store: commands for its scheduler, snapshot reads beside commits that
-//! are on their way, and what the Store as a whole is asked.
+//! Transactional requests on a Store: scheduler commands, snapshot reads that race with in-flight
+//! commits, and Store-wide queries.
 use super::{Outcome, refused_by};
 use crate::cell::ReplyTo;
 use crate::store::inbox::LocalStores;
@@ -18,23 +18,23 @@ use troupe_types::{
     Key, KeyRange, Moment, ReadCommand, ReadReply, RegionError, SYSTEM_REGION, Timestamp,
 };
 
-/// Time beyond the deadline that the scheduler gets to say what became of a command: most often that
-/// it had no effect, where the Store itself would have to call it unknown.
+/// Extra time after the deadline for the scheduler to report a command's outcome. It can usually
+/// report that there was no effect, whereas the Store would have to report an unknown outcome.
 const GRACE: Duration = Duration::from_millis(100);
-/// Locks that are looked at in one go when a range is cleaned.
+/// Number of locks scanned per page when resolving the locks in a range.
 const RESOLVE_PAGE: u32 = 256;
 
-/// What stood in the way of a snapshot read before its snapshot was taken.
+/// The published locks that blocked a snapshot read before its snapshot was taken.
 #[derive(Default)]
 pub(super) struct InTheWay {
-    /// Of keys, by their places.
+    /// For a point read: each blocked key's position and its lock.
     of_keys: Vec<(usize, LockInfo)>,
-    /// The first of a scan.
+    /// For a scan: the first blocking lock.
     of_scan: Option<LockInfo>,
 }
 
 impl StoreHandle {
-    /// Steps 1 and 2 of a reader (see `txn_scheduler/concurrency.rs`).
+    /// Performs steps 1 and 2 of the reader protocol (see `txn_scheduler/concurrency.rs`).
     pub(super) fn note_read(&self, command: &ReadCommand) -> InTheWay {
         let mut found = InTheWay::default();
         let Some(view) = command.view() else { return found };
@@ -63,7 +63,7 @@ impl StoreHandle {
         found
     }
 
-    /// Why a request with the timestamp `ts` is not served: PD has not given it.
+    /// Returns the error to reject a request with if PD has not issued `ts`.
     async fn refuse_future(
         &self,
         target: RegionTarget,
@@ -79,7 +79,8 @@ impl StoreHandle {
         }
     }
 
-    /// The same for a read. [`Timestamp::MAX`] reads the newest, and leaves no trace.
+    /// Like `refuse_future`, for a read. [`Timestamp::MAX`] is allowed: it reads the newest version
+    /// and is not recorded.
     pub(super) async fn refuse_read(
         &self,
         target: RegionTarget,
@@ -91,7 +92,7 @@ impl StoreHandle {
         }
     }
 
-    /// Refuses what was read at `ts` if versions that it needed may have been collected meanwhile.
+    /// Rejects a completed read at `ts` if versions it needed may have been garbage-collected.
     pub(super) fn check_read(
         &self,
         target: RegionTarget,
@@ -109,7 +110,7 @@ impl StoreHandle {
         }
     }
 
-    /// Executes a command of a transaction.
+    /// Executes a transactional command.
     pub(super) async fn txn(
         &self,
         target: RegionTarget,
@@ -130,7 +131,7 @@ impl StoreHandle {
         command: TxnCommand,
         deadline: Moment,
     ) -> RegionResult {
-        // A Region that is not here at all is told without the scheduler's help.
+        // Reject an unknown Region without involving the scheduler.
         self.peer(target)?;
         if let Some(refusal) = self.refuse_future(target, command.newest_ts()).await? {
             return Ok(RegionReply::Txn(Box::new(Err(refusal))));
@@ -143,8 +144,8 @@ impl StoreHandle {
         self.await_answer(answer, patience, Outcome::Unknown, target.region).await
     }
 
-    /// Finds the locks of `txns` page by page, and resolves those of each page by ordinary commands.
-    /// Transactions that have ended make no new locks, so one pass leaves none.
+    /// Scans for the locks of `txns` page by page and resolves each page with ordinary commands.
+    /// Finished transactions take no new locks, so one pass is enough.
     async fn resolve_locks(
         &self,
         target: RegionTarget,
@@ -160,7 +161,9 @@ impl StoreHandle {
             let scan = ReadCommand::ScanLocks { range, max_ts, limit: RESOLVE_PAGE };
             let page = self.read(target, scan, Consistency::Leader, deadline).await?;
             let RegionReply::Read(ReadReply::Locks { locks, rest }) = page else {
-                return Err(RegionError::Malformed { what: format!("{page:?} as locks") });
+                return Err(RegionError::Malformed {
+                    what: format!("expected locks, got {page:?}"),
+                });
             };
             left = rest;
             for (start_ts, keys) in by_txn(locks, &outcomes) {
@@ -175,13 +178,13 @@ impl StoreHandle {
         done()
     }
 
-    /// Locks below a safe point, none of which a command that is under way can add to.
+    /// Returns the locks below `safe_point`, once no in-flight command can add another.
     ///
-    /// A command that takes locks looks at the safe point behind its look at the engine, and its flight
-    /// began before. So once this Store knows the safe point, only commands that fly already can leave
-    /// a lock below it. Those of earlier leaders are applied here, or never will be, when this replica
-    /// serves; and later leaders know the safe point, or trust no older one, since the one who asks has
-    /// waited for that.
+    /// A command that takes locks is already in flight when it reads the engine, and checks the
+    /// safe point afterwards. So once this Store knows the safe point, only commands already in
+    /// flight can leave a lock below it. By the time this replica serves, earlier leaders' commands
+    /// have been applied here or never will be. Later leaders either know the safe point or no
+    /// longer trust an older one, because the caller has waited for that.
     pub(super) async fn last_locks(
         &self,
         target: RegionTarget,
@@ -199,7 +202,7 @@ impl StoreHandle {
         self.all_locks(target, (range, max_ts, limit), deadline).await
     }
 
-    /// As a leader's ReadIndex, for a snapshot that another replica will read.
+    /// Performs a ReadIndex on the leader for a snapshot read that another replica will serve.
     pub(super) async fn snapshot_read_index(
         &self,
         target: RegionTarget,
@@ -223,7 +226,7 @@ impl StoreHandle {
         self.concurrency.note_read(&view);
         let blocking =
             ranges.iter().find_map(|range| self.concurrency.first_blocking(range, false, &view));
-        // Only the leader's word about locks counts, and this is what confirms that it leads.
+        // Only the leader's view of the locks is valid, and this confirms leadership.
         let index = self.read_index(&handle, deadline).await?;
         Ok(match blocking {
             Some(lock) => RegionReply::ReadBlocked(Box::new(lock)),
@@ -231,7 +234,7 @@ impl StoreHandle {
         })
     }
 
-    /// Asks the graph of waits, if this Store leads the system Region.
+    /// Queries the wait-for graph. This Store must lead the system Region.
     pub(super) fn detect(&self, target: RegionTarget, request: DetectRequest) -> RegionResult {
         let region = target.region;
         if region != SYSTEM_REGION {
@@ -279,18 +282,18 @@ impl LocalStores {
 }
 
 impl InTheWay {
-    /// Was the way free?
+    /// Returns whether no lock blocked the read.
     pub(super) fn is_empty(&self) -> bool {
         self.of_keys.is_empty() && self.of_scan.is_none()
     }
 
-    /// `reply`, as far as what stood in the way lets it be seen.
+    /// Applies the blocking locks to `reply`, hiding the values that they block.
     pub(super) fn merge(self, command: &ReadCommand, reply: RegionReply) -> RegionReply {
         let Self { of_keys, of_scan } = self;
         match (reply, command) {
             (RegionReply::Read(ReadReply::TxnValues(mut values)), _) => {
                 for (place, lock) in of_keys {
-                    // What the reply leaves out is asked for again.
+                    // Keys omitted from the reply are requested again.
                     if let Some(value) = values.get_mut(place) {
                         *value = TxnValue::Locked(Box::new(lock));
                     }
@@ -323,7 +326,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// The page up to `lock`, if that lies inside.
+    /// Truncates the page at `lock`, if the lock falls within it.
     pub(super) fn cut(mut self, range: &KeyRange, reverse: bool, lock: LockInfo) -> Self {
         let key = lock.key.clone();
         let is_behind = match &self.rest {
@@ -331,7 +334,7 @@ impl Page {
             Some(rest) if reverse => !rest.end.is_empty() && key < rest.end,
             Some(rest) => key >= rest.start,
         };
-        // A stored lock at the same place, or one before it, says as much.
+        // The page already ends at or before this key, possibly at a stored lock.
         if is_behind {
             return self;
         }
@@ -346,7 +349,7 @@ impl Page {
     }
 }
 
-/// Keys of `locks` by transaction, of those whose outcome is known.
+/// Groups the keys of `locks` by transaction, skipping transactions with no known outcome.
 fn by_txn(
     locks: Vec<LockInfo>,
     outcomes: &BTreeMap<Timestamp, Timestamp>,

@@ -1,4 +1,4 @@
-//! When writes are refused, and what happens to the reserve.
+//! Tests of when writes are rejected and when the reserve is released.
 use super::Room::{Enough, Exhausted, Short};
 use super::Step::{GiveBack, Keep, Take};
 use super::*;
@@ -7,12 +7,12 @@ use troupe_types::pd::snapshot_fits;
 #[test]
 fn the_reserve_is_given_back_late_and_taken_again_when_there_is_much_room() {
     const RESERVE: u64 = 400;
-    // (free, is the reserve held, room before) → (room, step)
+    // (free, reserve held, previous state) → (state, step)
     let table = [
         ((5000, true, Enough), (Enough, Keep)),
         ((400, true, Enough), (Enough, Keep)),
         ((399, true, Enough), (Short, Keep)),
-        // Not back and forth with every write.
+        // Hysteresis keeps the state from flapping with every write.
         ((450, true, Short), (Short, Keep)),
         ((500, true, Short), (Enough, Keep)),
         ((100, true, Short), (Short, Keep)),
@@ -29,16 +29,16 @@ fn the_reserve_is_given_back_late_and_taken_again_when_there_is_much_room() {
     for ((free, is_held, before), expected) in table {
         let decided = decide((free, 0), RESERVE, is_held, before);
         assert_eq!(decided, expected, "{free} free, held: {is_held}, before: {before:?}");
-        assert_eq!(decide((free, 0), 0, is_held, before), (Enough, Keep), "no reserve is wanted");
+        assert_eq!(decide((free, 0), 0, is_held, before), (Enough, Keep), "reserve disabled");
     }
 }
 
-/// Found by review: compactions had stopped for want of room, so deletes freed nothing, and values were refused for
-/// good.
+/// Regression: compactions stopped for lack of space, so deletes freed nothing and values were
+/// rejected permanently.
 #[test]
 fn the_reserve_is_given_back_when_the_engine_needs_it_to_free_space() {
     const RESERVE: u64 = 400;
-    // (free, wanted by the engine, is the reserve held, room before) → (room, step)
+    // (free, needed by the engine, reserve held, previous state) → (state, step)
     let table = [
         ((700, 700, true, Enough), (Enough, Keep)),
         ((699, 700, true, Enough), (Short, GiveBack)),
@@ -47,7 +47,7 @@ fn the_reserve_is_given_back_when_the_engine_needs_it_to_free_space() {
         ((1199, 700, false, Short), (Short, Keep)),
         ((1200, 700, false, Short), (Enough, Take)),
         ((799, 700, true, Short), (Short, Keep)),
-        // The compaction does not fit all the same. Deletes go on, until there is really no room.
+        // The compaction still does not fit. Deletes continue until the disk is exhausted.
         ((100, 700, false, Short), (Short, Keep)),
         ((99, 700, false, Short), (Exhausted, Keep)),
     ];
@@ -61,7 +61,7 @@ fn the_reserve_is_given_back_when_the_engine_needs_it_to_free_space() {
 fn a_real_disk_gets_a_reserve() {
     let folder = tempfile::tempdir().unwrap();
     let space = DiskSpace::new(folder.path().to_owned(), space_of, 8192);
-    assert_eq!(space.disk_room(), DiskRoom::PLENTY, "nobody has looked yet");
+    assert_eq!(space.disk_room(), DiskRoom::PLENTY, "not checked yet");
     let (capacity, free) = space.look(0);
     assert!(capacity > 0 && free > 0);
     let largest = space.disk_room().snapshot;
@@ -79,12 +79,12 @@ fn a_real_disk_gets_a_reserve() {
     space.set_log_waits(true);
     assert!(!space.take_refused());
     assert!(space.refuses(true) && space.refuses(false));
-    assert!(space.take_refused() && !space.take_refused(), "others should lead");
+    assert!(space.take_refused() && !space.take_refused(), "a rejection is reported once");
     make_room(folder.path()).unwrap();
-    assert!(folder.path().join(RESERVE).exists(), "there is room");
+    assert!(folder.path().join(RESERVE).exists(), "the disk has free space");
 }
 
-/// Logs that were kept for the receivers of snapshots were cut only when clients were already refused.
+/// Regression: logs kept for snapshot receivers were not truncated until writes were being rejected.
 #[test]
 fn a_disk_is_nearly_full_before_values_are_refused() {
     assert!(is_nearly_full(1599, 400) && !is_nearly_full(1600, 400));

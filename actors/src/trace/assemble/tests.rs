@@ -1,4 +1,4 @@
-//! Order, causes, clocks, and what is missing. Times are in microseconds.
+//! Tests of ordering, causes, clock correction and gaps. Times are in microseconds.
 use super::*;
 use troupe_types::{Moment, TraceTags};
 
@@ -11,7 +11,7 @@ fn micros(us: u64) -> Moment {
     Moment(us * 1000)
 }
 
-/// The id of span `number` of `node`.
+/// Returns the id of span `number` on `node`.
 fn id(node: NodeId, number: u64) -> u64 {
     (node.get() << 32) | number
 }
@@ -40,7 +40,7 @@ fn message(node: NodeId, number: u64, causes: &[u64], (began, done): (u64, u64))
     WireSpan { node, clock_us: 1_000_000, span }
 }
 
-/// A way over the network that ended at `node`.
+/// A network hop that ends at `node`.
 fn hop(node: NodeId, number: u64, cause: u64, from: (NodeId, u64), arrived: u64) -> WireSpan {
     let mut wire = message(node, number, &[cause], (arrived, arrived));
     wire.span.kind = SpanKind::Network;
@@ -52,7 +52,7 @@ fn names(trace: &Trace) -> Vec<&str> {
     trace.spans.iter().map(|span| span.name.as_str()).collect()
 }
 
-/// A question of node 1 at 100 to node 2, which takes 40, and the answer; each way takes 10.
+/// Node 1 sends a request to node 2 at time 100. Handling takes 40, and each hop takes 10.
 fn question(clock_of_2: i64) -> Vec<WireSpan> {
     let mut spans = vec![
         message(N1, 1, &[], (100, 101)),
@@ -94,7 +94,7 @@ fn a_clock_that_is_wrong_is_corrected_by_cause_and_said() {
 #[test]
 fn a_clock_is_corrected_by_the_node_that_it_talks_to() {
     let mut spans = question(5_000);
-    // Node 2 asks node 3, whose clock is right.
+    // Node 2 calls node 3, whose clock is correct.
     spans.push(hop(N3, 1, id(N2, 2), (N2, 120), 125));
     let trace = assemble(TRACE, spans, Vec::new());
     assert_eq!(names(&trace), ["1.1", "2.1", "2.2", "3.1", "1.2", "1.3"]);
@@ -130,9 +130,9 @@ fn what_is_missing_is_said() {
     let trace = assemble(TRACE, spans, silent);
     assert_eq!(names(&trace), ["1.1", "2.1", "1.2", "1.3", "1.9"]);
     let missing: Vec<_> = trace.missing.iter().map(|m| (m.node, m.why.as_str())).collect();
-    let lost = "1 span not done yet, or overwritten by newer ones";
-    let gone = "1 span of a node that does not answer or was restarted";
-    assert_eq!(missing, [(Some(N3), "no answer: no connection"), (None, gone), (Some(N2), lost)]);
+    let lost = "1 span still in progress or already evicted";
+    let gone = "1 span from a node that is unreachable or has restarted";
+    assert_eq!(missing, [(Some(N3), "no response: no connection"), (None, gone), (Some(N2), lost)]);
 }
 
 #[test]

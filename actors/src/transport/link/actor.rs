@@ -1,4 +1,4 @@
-//! The actor around [`super::core`]: frames to streams, events from them. Guide: `mod.rs`.
+//! The link actor: connects [`super::core`] to the streams. See `mod.rs` for an overview.
 use super::calls::Calls;
 use super::core::{Attempt, Input, LinkCore, Output, QueuedCall};
 use super::stream::{self, Connection, Plan};
@@ -17,11 +17,9 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionRequest;
 use troupe_types::{Generation, Moment, NodeId, RegionError, StoreId, TraceTags};
 
-/// `GrpcTransport` → link. Droppable: Raft sends again.
+/// `GrpcTransport` → link: send Raft messages to a Store, in order. Raft re-sends any that are lost.
 pub struct SendRaft {
-    /// For which Store.
     pub to: StoreId,
-    /// In order.
     pub messages: Vec<RaftEnvelope>,
 }
 
@@ -38,13 +36,11 @@ impl Message for SendRaft {
     }
 }
 
-/// `GrpcTransport` → link. Ask: the answer goes through the in-flight table.
+/// `GrpcTransport` → link: forward a request. The response is delivered through the in-flight table.
 pub struct Forward {
-    /// Number in the in-flight table.
+    /// Key in the in-flight table.
     pub id: u64,
-    /// When the asker gives up.
     pub deadline: Moment,
-    /// What is asked.
     pub request: RegionRequest,
 }
 
@@ -61,9 +57,9 @@ impl Message for Forward {
     }
 }
 
-/// `GrpcTransport` → link. Droppable: the request has a deadline.
+/// `GrpcTransport` → link: the caller has stopped waiting. If lost, the deadline still applies.
 pub struct Abandon {
-    /// Number in the in-flight table.
+    /// Key in the in-flight table.
     pub id: u64,
 }
 
@@ -76,25 +72,21 @@ impl Message for Abandon {
     }
 }
 
-/// Streams of a link → their link. Must; those of an older connection are ignored.
+/// A link's streams → link: a connection event. Events from older connections are ignored.
 pub struct LinkEvent {
-    /// Which connection.
     pub attempt: Attempt,
-    /// What happened.
     pub kind: LinkEventKind,
 }
 
 /// What happened to a connection.
 #[derive(Debug)]
 pub enum LinkEventKind {
-    /// It stands.
     Connected,
-    /// It could not be made, or broke.
+    /// The connection attempt failed, or the connection broke.
     Lost {
-        /// Why.
         why: String,
     },
-    /// A stream took a frame that the core waited for.
+    /// A stream consumed a frame while the core was waiting for capacity.
     Room,
 }
 
@@ -107,26 +99,21 @@ impl Message for LinkEvent {
     }
 }
 
-/// What links share.
+/// Dependencies shared by all links.
 #[derive(Clone)]
 pub struct LinkParts {
-    /// The environment.
     pub env: Env,
     /// Runs the streams.
     pub runtime: NetRuntime,
-    /// Who we are.
     pub identity: Identity,
-    /// Where the remote node is.
     pub directory: SharedDirectory,
-    /// Takes reports of unreachable Stores.
+    /// Receives reports of unreachable Stores.
     pub inbox: Arc<dyn RaftInbox>,
-    /// Limits.
     pub options: TransportOptions,
-    /// Figures.
     pub counters: Arc<NetCounters>,
 }
 
-/// The actor.
+/// The actor that sends Raft messages and forwarded requests to one remote node.
 pub struct PeerLink {
     core: LinkCore,
     node: NodeId,
@@ -145,7 +132,7 @@ impl PeerLink {
         }
     }
 
-    /// The only place with effects.
+    /// Performs one of the core's outputs.
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         match output {
             Output::Connect(attempt) => self.connect(attempt, cx),
@@ -173,7 +160,7 @@ impl PeerLink {
     fn connect(&mut self, attempt: Attempt, cx: &mut Cx<'_, Self>) {
         let mailbox = cx.mailbox();
         let events = move |kind| {
-            // Refused only when the link has ended, and with it whoever cares.
+            // Fails only if the link has stopped, in which case the event is irrelevant.
             let _ = mailbox.tell(LinkEvent { attempt, kind });
         };
         let directory = self.parts.directory.load();
@@ -222,7 +209,7 @@ impl PeerLink {
         for call in wanted {
             let request = wire::to_bytes(&call.request);
             if request.len() > MAX_CALL_BYTES {
-                // Sent, it would end the connection.
+                // Sending it would close the connection.
                 let (actual, limit) = (request.len() as u64, MAX_CALL_BYTES as u64);
                 self.calls.complete(call.id, Err(RegionError::EntryTooLarge { actual, limit }));
                 continue;
@@ -243,7 +230,7 @@ impl PeerLink {
             abandoned,
         };
         if let Err(frame) = connection.send_calls(frame) {
-            // The stream was gone before it could take any of it.
+            // The stream closed before accepting the frame, so nothing was sent.
             for call in frame.calls {
                 self.calls.fail_unsent(call.id, "the connection was lost");
             }
@@ -304,13 +291,13 @@ impl On<LinkEvent> for PeerLink {
                 let jitter = self.jitter.next_u64();
                 self.step(Input::Lost { attempt, jitter }, cx);
             }
-            // The flush behind this message does the work.
+            // The flush that follows this message does the work.
             LinkEventKind::Room => {}
         }
     }
 }
 
-/// A link under supervision: after a crash a new one starts without any state.
+/// Supervision spec for a link. After a crash, the link restarts with no state.
 pub(crate) struct LinkSpec {
     pub(crate) node: NodeId,
     pub(crate) parts: LinkParts,
@@ -326,7 +313,7 @@ impl ChildSpec for LinkSpec {
     }
 
     fn policy(&self) -> Policy {
-        // It holds nothing that a restart could lose, and the node is deaf without it.
+        // A link has no state to lose, and the remote node is unreachable without it.
         Policy { restarts: u32::MAX - 1, ..Policy::default() }
     }
 

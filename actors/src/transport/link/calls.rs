@@ -1,4 +1,4 @@
-//! Requests that were forwarded to another node and wait for its answer.
+//! The in-flight table: forwarded requests that are awaiting a response.
 use crate::transport::TransportError;
 use crate::transport::link::core::Attempt;
 use std::collections::BTreeMap;
@@ -7,38 +7,36 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use troupe_types::request::RegionResult;
 
-/// What the asker gets.
+/// The remote node's response, or a transport error.
 pub type CallResult = Result<RegionResult, TransportError>;
 
 struct Waiting {
-    /// The connection whose stream it was handed to, if it was.
+    /// The connection the request was sent on, if it has been sent.
     sent_on: Option<Attempt>,
     reply: oneshot::Sender<CallResult>,
 }
 
-/// The table of one link. Answers go from the stream straight to the askers.
+/// One link's in-flight table. Responses go straight from the stream to the callers.
 #[derive(Default)]
 pub struct Calls {
     next: AtomicU64,
     waiting: Mutex<BTreeMap<u64, Waiting>>,
 }
 
-/// The asker's end. Dropping it cancels a request that was not sent yet.
+/// The caller's handle to a request. Dropping it cancels the request if it has not been sent yet.
 pub struct PendingCall {
     calls: Arc<Calls>,
-    /// Number of the request.
     pub id: u64,
-    /// The answer.
     pub answer: oneshot::Receiver<CallResult>,
 }
 
 impl Calls {
     fn table(&self) -> MutexGuard<'_, BTreeMap<u64, Waiting>> {
-        // A panic inside leaves a map that is whole: no operation below is half done.
+        // Poisoning is harmless: no operation leaves the map partly updated.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a request.
+    /// Registers a new request.
     pub fn open(self: &Arc<Self>) -> PendingCall {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
         let (reply, answer) = oneshot::channel();
@@ -46,8 +44,8 @@ impl Calls {
         PendingCall { calls: self.clone(), id, answer }
     }
 
-    /// The request is about to be handed to the stream of `attempt`. `false` if its asker went away:
-    /// then it must not be sent.
+    /// Marks a request as about to be sent on connection `attempt`. Returns `false` if the caller has
+    /// stopped waiting, in which case the request must not be sent.
     pub fn mark_sent(&self, id: u64, attempt: Attempt) -> bool {
         match self.table().get_mut(&id) {
             Some(waiting) => {
@@ -58,17 +56,17 @@ impl Calls {
         }
     }
 
-    /// The answer came.
+    /// Delivers the response to the caller.
     pub fn complete(&self, id: u64, result: RegionResult) {
         self.end(id, Ok(result));
     }
 
-    /// It was not sent.
+    /// Fails a request that was never sent.
     pub fn fail_unsent(&self, id: u64, why: &str) {
         self.end(id, Err(TransportError::Unreachable { why: why.to_owned() }));
     }
 
-    /// It was sent, and its answer is lost.
+    /// Fails a request that was sent but whose response was lost.
     pub fn break_one(&self, id: u64, why: &str) {
         self.end(id, Err(TransportError::Broken { why: why.to_owned() }));
     }
@@ -80,7 +78,7 @@ impl Calls {
         }
     }
 
-    /// The connection of `attempt` is lost: whether what was handed to it took effect is not known.
+    /// Fails every request sent on the lost connection `attempt`. Their outcomes are unknown.
     pub fn break_sent(&self, attempt: Attempt, why: &str) {
         let lost: Vec<Waiting> = {
             let mut table = self.table();
@@ -93,7 +91,7 @@ impl Calls {
         }
     }
 
-    /// The link itself is gone.
+    /// Fails all requests because the link has stopped.
     pub fn break_all(&self, why: &str) {
         for waiting in std::mem::take(&mut *self.table()).into_values() {
             let why = why.to_owned();
@@ -105,13 +103,13 @@ impl Calls {
         }
     }
 
-    /// Requests that wait.
+    /// Returns the number of pending requests.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table().len()
     }
 
-    /// Does none wait?
+    /// Returns whether no requests are pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -119,20 +117,20 @@ impl Calls {
 }
 
 impl PendingCall {
-    /// The asker has gone away. Returns whether the other node still works on the request.
+    /// Stops waiting. Returns whether the remote node may still be working on the request.
     pub fn abandon(&self) -> bool {
         let waiting = self.calls.table().remove(&self.id);
         waiting.is_some_and(|waiting| waiting.sent_on.is_some())
     }
 
-    /// The asker gives up: was the request sent?
+    /// Stops waiting and returns an error that shows whether the request was sent.
     #[must_use]
     pub fn give_up(&self, why: &str) -> TransportError {
         let waiting = self.calls.table().remove(&self.id);
         let why = why.to_owned();
         match waiting {
             Some(Waiting { sent_on: None, .. }) => TransportError::Unreachable { why },
-            // Also when it is gone from the table: an answer is on its way.
+            // A missing entry also counts as sent: its response is being delivered.
             Some(Waiting { sent_on: Some(_), .. }) | None => TransportError::Broken { why },
         }
     }

@@ -1,4 +1,4 @@
-//! What the link to one remote node decides: out-box limits, frames, reconnecting, reports. Pure.
+//! The link's state machine: outbox limits, framing, reconnection and unreachable reports. Pure.
 use crate::transport::options::LinkOptions;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,128 +6,100 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionRequest;
 use troupe_types::{Moment, StoreId, TraceTags};
 
-/// A connection attempt and what came of it. Events of older ones are ignored.
+/// Identifies a connection attempt and the resulting connection. Events from older ones are ignored.
 pub type Attempt = u64;
 
-/// A request on its way to the remote node.
+/// A request waiting to be sent to the remote node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueuedCall {
-    /// Number in the in-flight table.
+    /// Key in the in-flight table.
     pub id: u64,
-    /// When the asker gives up.
     pub deadline: Moment,
-    /// Rough size.
+    /// Approximate size.
     pub bytes: usize,
-    /// What is asked.
     pub request: RegionRequest,
-    /// Its traces.
     pub tags: TraceTags,
 }
 
-/// What happens to a link.
+/// An input to [`LinkCore`].
 #[derive(Debug)]
 pub enum Input {
-    /// Raft messages for a Store of the node.
-    Raft {
-        /// Which Store.
-        to: StoreId,
-        /// In order.
-        messages: Vec<RaftEnvelope>,
-        /// Their traces.
-        tags: TraceTags,
-    },
-    /// A request for a Store of the node.
+    /// Raft messages for a Store on the remote node, in order.
+    Raft { to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags },
+    /// A request for a Store on the remote node.
     Call(QueuedCall),
-    /// Nobody waits any more for the answer to a request that was sent.
+    /// The caller has stopped waiting for a request that was already sent.
     Abandon(u64),
-    /// The batch of messages is over, or a stream took a frame.
+    /// The mailbox batch ended, or a stream consumed a frame.
     Flush {
-        /// Frames that the Raft stream takes.
+        /// Free capacity of the Raft stream, in frames.
         raft_room: usize,
-        /// Frames that the Regions stream takes.
+        /// Free capacity of the Regions stream, in frames.
         call_room: usize,
     },
-    /// The connection stands.
+    /// The connection is established.
     Connected(Attempt),
-    /// The connection could not be made, or broke.
+    /// The connection attempt failed, or the connection broke.
     Lost {
-        /// Which.
         attempt: Attempt,
-        /// A random number that spreads the waits.
+        /// A random number used to vary the backoff.
         jitter: u64,
     },
-    /// The wait after a lost connection is over.
+    /// The reconnection backoff has elapsed.
     Woken(Attempt),
 }
 
-/// What the link shall do.
+/// An action requested by [`LinkCore`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Connect; answer with [`Input::Connected`] or [`Input::Lost`].
+    /// Open a connection. Completes with [`Input::Connected`] or [`Input::Lost`].
     Connect(Attempt),
-    /// Hand a frame to the Raft stream.
+    /// Send a frame on the Raft stream.
     SendRaft {
-        /// For which Store.
         to: StoreId,
-        /// In order.
         messages: Vec<RaftEnvelope>,
-        /// Traces of all of them.
+        /// Shared by all messages in the frame.
         tags: TraceTags,
     },
-    /// Hand a frame to the Regions stream.
+    /// Send a frame on the Regions stream.
     SendCalls {
-        /// In order.
         calls: Vec<QueuedCall>,
-        /// Earlier requests that nobody waits for any more.
+        /// Earlier requests whose callers have stopped waiting.
         abandoned: Vec<u64>,
     },
-    /// Nothing of it was sent.
-    FailCall {
-        /// Which.
-        id: u64,
-        /// Why.
-        why: &'static str,
-    },
-    /// All that was handed to this connection is lost.
+    /// Fail a request that was never sent.
+    FailCall { id: u64, why: &'static str },
+    /// Discard the connection and fail the requests in flight on it.
     ForgetConnection(Attempt),
     /// Raft messages were dropped.
-    Dropped {
-        /// How many.
-        messages: usize,
-    },
-    /// Tell our replicas that messages to this Store do not get through.
+    Dropped { messages: usize },
+    /// Notify local replicas that this Store is unreachable.
     ReportUnreachable(StoreId),
-    /// Give [`Input::Woken`] after this time.
+    /// Deliver [`Input::Woken`] after this delay.
     WakeAfter(Duration, Attempt),
-    /// Frames wait for room: give [`Input::Flush`] when a stream has taken one.
-    TellRoom {
-        /// For the Raft stream.
-        raft: bool,
-        /// For the Regions stream.
-        calls: bool,
-    },
+    /// Frames are waiting: deliver [`Input::Flush`] when one of these streams has capacity.
+    TellRoom { raft: bool, calls: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// No connection, none wanted.
+    /// No connection is open or needed.
     Idle,
-    /// Being made: what comes meanwhile waits.
+    /// New messages are queued until the connection is up.
     Connecting,
-    /// Stands since then.
+    /// Connected since this time.
     Up(Moment),
-    /// Lost: what comes is refused until the wait is over.
+    /// The connection was lost. New messages are rejected until the backoff has elapsed.
     BackingOff,
 }
 
 #[derive(Debug, Default)]
 struct StoreBox {
-    /// With their traces.
     messages: VecDeque<(RaftEnvelope, TraceTags)>,
     reported: Option<Moment>,
 }
 
-/// The pure part of a link.
+/// The queues and connection state of a link.
 #[derive(Debug)]
 pub struct LinkCore {
     options: LinkOptions,
@@ -135,18 +107,18 @@ pub struct LinkCore {
     attempt: Attempt,
     failures: u32,
     stores: BTreeMap<StoreId, StoreBox>,
-    /// Invariant: messages and bytes of all `stores`.
+    /// Invariant: the total message count and size across `stores`.
     held: (usize, usize),
     calls: VecDeque<QueuedCall>,
-    /// Requests that were sent, and that nobody waits for any more.
+    /// Sent requests whose callers have stopped waiting.
     abandoned: Vec<u64>,
-    /// Something was asked since the last loss: connect again without waiting to be asked.
+    /// Whether there has been traffic since the last loss. If so, reconnect right after the backoff.
     is_wanted: bool,
 }
 
-/// A connection that stood so long was a good one: the next wait is short again.
+/// A connection that lasts this long resets the backoff.
 const GOOD_CONNECTION: Duration = Duration::from_secs(5);
-/// What an envelope weighs beside its message.
+/// Size of an envelope, excluding its message.
 const ENVELOPE_BYTES: usize = 96;
 
 fn weight(envelope: &RaftEnvelope) -> usize {
@@ -154,7 +126,7 @@ fn weight(envelope: &RaftEnvelope) -> usize {
 }
 
 impl LinkCore {
-    /// Without connection.
+    /// Creates an idle link.
     #[must_use]
     pub fn new(options: LinkOptions) -> Self {
         Self {
@@ -170,7 +142,7 @@ impl LinkCore {
         }
     }
 
-    /// Takes `input` at `now`.
+    /// Handles one input.
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Raft { to, messages, tags } => self.on_raft(now, to, messages, &tags, out),
@@ -206,7 +178,7 @@ impl LinkCore {
         out.push(Output::Connect(self.attempt));
     }
 
-    /// Is there, or will there be, a connection for what was just asked?
+    /// Connects if idle, and returns whether a new message may be queued.
     fn may_wait(&mut self, out: &mut Vec<Output>) -> bool {
         self.is_wanted = true;
         match self.state {
@@ -233,7 +205,7 @@ impl LinkCore {
         let store = self.stores.entry(to).or_default();
         for message in messages {
             let bytes = weight(&message);
-            // One message may exceed the bytes alone, or it could never be sent.
+            // An empty outbox accepts an oversized message, which could otherwise never be sent.
             let has_room = self.held.0 < options.outbox_messages
                 && (self.held.1 == 0 || self.held.1 + bytes <= options.outbox_bytes);
             if may_wait && has_room {
@@ -249,7 +221,7 @@ impl LinkCore {
         }
     }
 
-    /// Reports `to`, unless it was reported a moment ago.
+    /// Reports `to` as unreachable, unless it was reported recently.
     fn report(&mut self, now: Moment, to: StoreId, out: &mut Vec<Output>) {
         let store = self.stores.entry(to).or_default();
         let is_due =
@@ -264,7 +236,7 @@ impl LinkCore {
         if !self.may_wait(out) {
             out.push(Output::FailCall { id: call.id, why: "no connection; waiting to try again" });
         } else if self.calls.len() >= self.options.waiting_calls {
-            out.push(Output::FailCall { id: call.id, why: "too many requests wait" });
+            out.push(Output::FailCall { id: call.id, why: "too many queued requests" });
         } else {
             self.calls.push_back(call);
         }
@@ -294,7 +266,7 @@ impl LinkCore {
         }
     }
 
-    /// The next messages that fit into a frame and belong to the same traces.
+    /// Takes the next run of messages that fit in a frame and share the same trace tags.
     fn take_raft_frame(&mut self, to: StoreId) -> Option<Output> {
         let store = self.stores.get_mut(&to)?;
         let tags = store.messages.front()?.1.clone();
@@ -313,7 +285,7 @@ impl LinkCore {
         Some(Output::SendRaft { to, messages, tags })
     }
 
-    /// Is there something for the Regions stream?
+    /// Returns whether there is anything to send on the Regions stream.
     fn has_calls(&self) -> bool {
         !self.calls.is_empty() || !self.abandoned.is_empty()
     }
@@ -350,7 +322,7 @@ impl LinkCore {
         for call in self.calls.drain(..) {
             out.push(Output::FailCall { id: call.id, why: "the connection was lost" });
         }
-        // Old Raft messages are worth nothing after a loss: Raft sends what is needed again.
+        // Queued Raft messages are now stale; Raft re-sends whatever is still needed.
         if self.held.0 > 0 {
             out.push(Output::Dropped { messages: self.held.0 });
         }
@@ -365,7 +337,7 @@ impl LinkCore {
         out.push(Output::WakeAfter(self.wait(jitter), attempt));
     }
 
-    /// Doubles with each failure up to the limit, spread by up to a quarter.
+    /// Returns the backoff, which doubles with each failure up to a limit, plus up to 25% jitter.
     fn wait(&self, jitter: u64) -> Duration {
         let doubled = self.options.backoff_min.saturating_mul(1 << (self.failures - 1).min(16));
         let wait = doubled.min(self.options.backoff_max);

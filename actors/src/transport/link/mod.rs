@@ -1,14 +1,14 @@
-//! The link to one remote node: everything that is sent to it goes through this actor.
+//! The link to one remote node. All Raft messages and forwarded requests go through this actor.
 //!
 //! ```text
 //! Transport::send_raft ──SendRaft──►┐                     ┌► Raft stream ────►
 //! Transport::call_region ─Forward──►│ PeerLink (core) ──frames──► Regions stream ─► remote node
 //!         ▲                         └─────▲───────────────┘        │
-//!         └───────── Calls (in-flight table) ◄───── answers ◄──────┘
+//!         └───────── Calls (in-flight table) ◄──── responses ◄─────┘
 //! ```
-//! The core decides what waits, what is dropped, what makes a frame, and when to connect again. The
-//! streams run on the network's runtime. A stream takes few frames ahead, so what arrives while it is
-//! busy makes the next frame larger: the load itself is the batching window.
+//! The core decides what to queue, what to drop, how to fill frames and when to reconnect. The
+//! streams run on the network runtime. A stream buffers only a few frames, so messages that arrive
+//! while it is busy make the next frame larger: batch size follows load, with no timer.
 //!
 //! | message | from | class |
 //! |---|---|---|
@@ -17,8 +17,8 @@
 //! | [`actor::Abandon`] | `GrpcTransport` | Droppable |
 //! | [`actor::LinkEvent`] | the link's own streams | Must |
 //!
-//! A request that was never handed to a stream fails as `Unreachable`; one that was, as `Broken`:
-//! a write behind it may have happened.
+//! A request that never reached a stream fails as `Unreachable`. One that did fails as `Broken`,
+//! meaning that a write may have taken effect.
 pub mod actor;
 pub mod calls;
 pub mod core;

@@ -1,4 +1,4 @@
-//! One connection to a remote node: the Raft stream and the Regions stream over it.
+//! A connection to a remote node, carrying the Raft stream and the Regions stream.
 use super::actor::LinkEventKind;
 use super::calls::Calls;
 use super::core::Attempt;
@@ -21,7 +21,7 @@ use troupe_types::request::{RegionBody, RegionRequest};
 use troupe_types::txn::session::SessionRequest;
 use troupe_types::{ClusterId, KeyRange};
 
-/// Where to connect, and who takes the answers.
+/// Where to connect and where to deliver responses.
 pub(super) struct Plan {
     pub(super) address: String,
     pub(super) cluster: ClusterId,
@@ -31,7 +31,7 @@ pub(super) struct Plan {
     pub(super) env: Env,
 }
 
-/// Counts the frames that a stream has been handed and has not yet taken.
+/// Counts the frames queued for a stream but not yet consumed.
 struct Window {
     limit: usize,
     ahead: AtomicUsize,
@@ -51,10 +51,10 @@ impl Window {
         }
     }
 
-    /// Asks for an event when a frame is taken.
+    /// Requests an event when the next frame is consumed.
     fn tell_room(&self) {
         self.is_room_wanted.store(true, Ordering::SeqCst);
-        // All frames may have been taken just before, and then nothing would tell.
+        // If the queue has just drained, no later frame would trigger the event.
         let is_empty = self.ahead.load(Ordering::SeqCst) == 0;
         if is_empty && self.is_room_wanted.swap(false, Ordering::SeqCst) {
             (self.on_room)();
@@ -62,7 +62,7 @@ impl Window {
     }
 }
 
-/// Frames of one direction, as tonic pulls them.
+/// The stream of outgoing frames that tonic polls.
 struct Frames<T> {
     queue: mpsc::UnboundedReceiver<T>,
     window: Arc<Window>,
@@ -110,7 +110,7 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    /// Begins to connect; `events` hears how it goes.
+    /// Starts connecting and reports progress to `events`.
     pub(super) fn open(
         runtime: &NetRuntime,
         plan: Plan,
@@ -132,12 +132,12 @@ impl Connection {
         Self { attempt, raft, calls, task }
     }
 
-    /// Frames that the Raft and the Regions stream take.
+    /// Returns the free capacity of the Raft and Regions streams, in frames.
     pub(super) fn room(&self) -> (usize, usize) {
         (self.raft.window.room(), self.calls.window.room())
     }
 
-    /// Asks for an event when the Raft or the Regions stream takes a frame.
+    /// Requests an event when a selected stream consumes a frame.
     pub(super) fn tell_room(&self, raft: bool, calls: bool) {
         if raft {
             self.raft.window.tell_room();
@@ -147,12 +147,12 @@ impl Connection {
         }
     }
 
-    /// Hands a frame to the Raft stream; `false` if that has ended.
+    /// Queues a frame on the Raft stream. Returns `false` if the stream is closed.
     pub(super) fn send_raft(&self, frame: proto::RaftFrame) -> bool {
         self.raft.send(frame).is_ok()
     }
 
-    /// Hands a frame to the Regions stream; gives it back if that has ended.
+    /// Queues a frame on the Regions stream. Returns the frame if the stream is closed.
     pub(super) fn send_calls(&self, frame: proto::RegionCalls) -> Result<(), proto::RegionCalls> {
         self.calls.send(frame)
     }
@@ -169,7 +169,7 @@ fn lane<T>(limit: usize, on_room: &Arc<dyn Fn() + Send + Sync>) -> (Lane<T>, Fra
     (Lane { queue: sender, window: window.clone() }, Frames { queue, window })
 }
 
-/// Runs the connection to its end and says why it ended.
+/// Runs the connection until it closes and returns the reason.
 async fn run(
     plan: Plan,
     raft: Frames<proto::RaftFrame>,
@@ -189,7 +189,7 @@ async fn run(
     events(LinkEventKind::Connected);
     let raft = async move {
         match raft_client.raft(wire::request(cluster, raft)).await {
-            Ok(_) => "the other side ended the raft stream".to_owned(),
+            Ok(_) => "the remote node closed the Raft stream".to_owned(),
             Err(status) => describe(&status),
         }
     };
@@ -210,12 +210,12 @@ async fn take_answers(mut answers: tonic::Streaming<proto::RegionAnswers>, plan:
                 }
             }
             Some(Err(status)) => return describe(&status),
-            None => return "the other side ended the stream of answers".to_owned(),
+            None => return "the remote node closed the response stream".to_owned(),
         }
     }
 }
 
-/// Completes a call. A large answer is decoded in a task of its own, so that others need not wait.
+/// Completes a call. A large response is decoded in a separate task so it does not delay others.
 fn take_answer(answer: proto::RegionAnswer, plan: &Plan) {
     let (calls, counters) = (plan.calls.clone(), plan.counters.clone());
     let mut taken = Box::pin(async move {
@@ -223,7 +223,7 @@ fn take_answer(answer: proto::RegionAnswer, plan: &Plan) {
             Ok(result) => calls.complete(answer.id, result),
             Err(error) => {
                 count(&counters.malformed);
-                calls.break_one(answer.id, &format!("unreadable answer: {error}"));
+                calls.break_one(answer.id, &format!("malformed response: {error}"));
             }
         }
     });
@@ -232,7 +232,7 @@ fn take_answer(answer: proto::RegionAnswer, plan: &Plan) {
     }
 }
 
-/// A client with our limits.
+/// Creates a client with our message size limits.
 pub(in crate::transport) fn client(channel: Channel) -> NodeClient<Channel> {
     NodeClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -246,7 +246,7 @@ pub(in crate::transport) async fn connect(
 ) -> Result<Channel, String> {
     let uri = format!("http://{address}");
     let endpoint =
-        Endpoint::from_shared(uri).map_err(|e| format!("{address} is no address: {e}"))?;
+        Endpoint::from_shared(uri).map_err(|e| format!("invalid address {address}: {e}"))?;
     let endpoint = endpoint
         .connect_timeout(options.connect_timeout)
         .tcp_nodelay(true)
@@ -260,12 +260,12 @@ pub(in crate::transport) async fn connect(
     connected.map_err(|e| format!("cannot connect to {address}: {}", with_causes(&e)))
 }
 
-/// A gRPC status in a few words.
+/// Formats a gRPC status as its code and message.
 pub(in crate::transport) fn describe(status: &tonic::Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
-/// Rough bytes of a request.
+/// Returns the approximate size of a request.
 pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
     const BASE: usize = 96;
     let body = match &request.body {

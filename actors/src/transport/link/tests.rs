@@ -1,4 +1,4 @@
-//! What the link decides, without any network.
+//! Tests of the link core, without a network.
 use super::core::{Input, LinkCore, Output, QueuedCall};
 use super::stream::request_bytes;
 use crate::transport::options::LinkOptions;
@@ -40,7 +40,7 @@ fn envelope(number: u64, bytes: usize) -> RaftEnvelope {
     }
 }
 
-/// A follower read of many keys counted as next to nothing, and frames of such requests had no limit.
+/// Regression test: the keys of a follower read were not counted, so frame size was unbounded.
 #[test]
 fn the_keys_of_a_follower_read_count() {
     let key = txn_key(0, &[7; 100]);
@@ -50,7 +50,7 @@ fn the_keys_of_a_follower_read_count() {
     let body = RegionBody::SnapshotReadIndex { ranges, view };
     let request = RegionRequest { store: TO, target, body };
     let (counted, sent) = (request_bytes(&request), codec::encode(&request).len());
-    assert!(counted >= sent, "{counted} of {sent} bytes count");
+    assert!(counted >= sent, "only {counted} of {sent} bytes were counted");
 }
 
 fn call(id: u64) -> Input {
@@ -98,7 +98,7 @@ impl Link {
             Output::WakeAfter(wait, _) => Some(*wait),
             _ => None,
         });
-        wait.expect("a loss plans the next attempt")
+        wait.expect("a lost connection schedules a retry")
     }
 }
 
@@ -116,7 +116,7 @@ fn frames(outputs: &[Output]) -> Vec<Vec<u64>> {
 fn connects_on_demand_and_sends_what_waited_in_order() {
     let mut link = Link::new();
     assert_eq!(link.raft(0..2, 10), [Output::Connect(1)]);
-    assert_eq!(link.flush(), [], "nothing is sent before the connection stands");
+    assert_eq!(link.flush(), [], "nothing is sent before the connection is up");
     assert_eq!(link.raft(2..4, 10), [], "one attempt at a time");
     link.step(Input::Connected(1));
     assert_eq!(frames(&link.flush()), [vec![0, 1, 2], vec![3]]);
@@ -178,8 +178,8 @@ fn a_loss_fails_what_waits_and_refuses_until_the_wait_is_over() {
     );
     assert!(matches!(link.step(call(2))[..], [Output::FailCall { id: 2, .. }]));
     assert_eq!(link.raft(2..3, 10), [Output::Dropped { messages: 1 }]);
-    assert_eq!(link.step(Input::Woken(1)), [Output::Connect(2)], "it was wanted meanwhile");
-    assert_eq!(link.step(Input::Lost { attempt: 1, jitter: 0 }), [], "late news");
+    assert_eq!(link.step(Input::Woken(1)), [Output::Connect(2)], "there was traffic meanwhile");
+    assert_eq!(link.step(Input::Lost { attempt: 1, jitter: 0 }), [], "stale event");
     assert_eq!(link.step(call(3)), []);
     link.step(Input::Connected(2));
     assert!(matches!(&link.flush()[..], [Output::SendCalls { calls, .. }] if calls[0].id == 3));
@@ -223,5 +223,5 @@ fn the_other_node_hears_of_askers_that_left() {
     link.step(Input::Connected(2));
     let flushed = link.flush();
     let [Output::SendCalls { calls, abandoned }] = &flushed[..] else { panic!("{flushed:?}") };
-    assert_eq!((calls[0].id, &abandoned[..]), (10, &[][..]), "its connection is gone");
+    assert_eq!((calls[0].id, &abandoned[..]), (10, &[][..]), "9 was on the old connection");
 }

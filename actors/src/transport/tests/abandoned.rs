@@ -1,7 +1,7 @@
-//! Requests whose askers go away.
+//! Tests of requests whose callers stop waiting.
 use super::*;
 
-/// Found by review: clients that left had given their memory back, and the leader still read for all of them.
+/// Regression test: disconnected clients released their memory, but the leader kept reading for them.
 #[actix::test]
 async fn nobody_reads_for_an_asker_that_left() {
     let net = Net::start();
@@ -11,19 +11,19 @@ async fn nobody_reads_for_an_asker_that_left() {
         RegionBody::Read { command, consistency: Consistency::Leader }
     };
     let write = RegionBody::Write(WriteCommand::RawWrite { changes: Vec::new() });
-    // Nobody answers in Region 1.
+    // Region 1 never responds.
     let ask = |body| net.ask(REMOTE, 1, body, 60_000);
     let mut patient = Box::pin(ask(read()));
     let all = futures::future::join3(ask(read()), ask(write), ask(read()));
     tokio::select! {
-        _ = &mut patient => panic!("answered"),
-        _ = all => panic!("answered"),
-        () = until("all are served", || net.serving() == 4) => {}
+        _ = &mut patient => panic!("unexpected response"),
+        _ = all => panic!("unexpected response"),
+        () = until("all requests to arrive", || net.serving() == 4) => {}
     }
-    until("those who left are not served, unless they write", || net.serving() == 2).await;
+    until("the abandoned reads to be cancelled", || net.serving() == 2).await;
     tokio::select! {
-        _ = &mut patient => panic!("answered"),
+        _ = &mut patient => panic!("unexpected response"),
         answer = net.call(20, 5000) => assert!(answer.is_ok(), "{answer:?}"),
     }
-    assert_eq!(net.serving(), 2, "one that waits, and a write");
+    assert_eq!(net.serving(), 2, "the awaited read and the write remain");
 }

@@ -1,10 +1,10 @@
-//! Snapshots between two nodes.
+//! Tests of snapshot transfer between two nodes.
 use super::*;
 use std::path::Path;
 use troupe_types::Term;
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 
-/// A snapshot whose files lie in `folder`.
+/// Creates a snapshot with its files in `folder`.
 fn snapshot(folder: &Path, contents: &[&[u8]]) -> OutgoingSnapshot {
     let mut files = Vec::new();
     for (number, content) in contents.iter().enumerate() {
@@ -68,7 +68,7 @@ async fn damaged_short_and_misdirected_snapshots_are_refused_and_leave_nothing()
     assert!(matches!(elsewhere, Err(TransportError::Refused { .. })), "{elsewhere:?}");
     assert!(net.there.snapshots.lock().unwrap().is_empty());
     let folder = net.there.folder.clone().unwrap();
-    until("nothing is left", || std::fs::read_dir(&folder).unwrap().count() == 0).await;
+    until("cleanup", || std::fs::read_dir(&folder).unwrap().count() == 0).await;
     assert_eq!(net.wrong("snapshots_refused"), 5);
 }
 
@@ -83,12 +83,12 @@ async fn too_many_snapshots_at_once_are_refused() {
     assert!(matches!(refused, Err(TransportError::Refused { .. })), "{refused:?}");
 }
 
-/// The sender waited a day for the answer to the last chunk.
+/// Regression test: the sender waited a day for the response to the last chunk.
 #[actix::test]
 async fn a_receiver_that_does_not_answer_is_given_up() {
     let net = Net::with(CLUSTER, CLUSTER, |client, server| {
         client.snapshot_stall = Duration::from_millis(100);
-        // All that is sent waits for a slot, for some seconds.
+        // Every snapshot waits several seconds for a slot.
         server.snapshots_in_flight = 0;
     });
     let source = tempfile::tempdir().unwrap();
@@ -96,8 +96,8 @@ async fn a_receiver_that_does_not_answer_is_given_up() {
     assert!(matches!(given_up, Err(TransportError::Broken { .. })), "{given_up:?}");
 }
 
-/// Those that waited for a slot used up what their connection may hold unread, so that the one with the slot
-/// stood still until they were refused.
+/// Regression test: snapshots waiting for a slot exhausted the connection window, which stalled the
+/// active snapshot until they were rejected.
 #[actix::test]
 async fn a_snapshot_that_waits_holds_up_no_other() {
     let net = Net::with(CLUSTER, CLUSTER, |_, server| {

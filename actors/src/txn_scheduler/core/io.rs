@@ -1,4 +1,4 @@
-//! What the scheduler's core is told, and what it wants done. Guide: `mod.rs`.
+//! Inputs and outputs of the scheduler core. See `mod.rs` for an overview.
 use std::collections::BTreeMap;
 use troupe_storage::mvcc::Lock;
 use troupe_types::request::{RegionResult, RegionTarget};
@@ -6,130 +6,104 @@ use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
 use troupe_types::txn::{LockInfo, TxnCommand};
 use troupe_types::{Key, Moment, Peer, RegionId, Term, Timestamp};
 
-/// A command on its way. Never used twice on a Store while the node runs.
+/// Identifies a command. Never reused on a Store while the node is running.
 pub type CommandId = u64;
 
-/// A command and who waits for it.
+/// A command and the caller waiting for its result.
 #[derive(Debug)]
 pub struct Task<W> {
-    /// What to do.
     pub command: Box<TxnCommand>,
-    /// Where, and the shape that it was routed by.
+    /// The Region, and the epoch the command was routed with.
     pub target: RegionTarget,
-    /// Not begun after that.
+    /// The command is not started after this time.
     pub deadline: Moment,
-    /// It has waited for a lock, and does so no longer than this.
+    /// Deadline for lock waits, set once the command has waited.
     pub wait_until: Option<Moment>,
-    /// Who waits.
     pub waiter: W,
 }
 
-/// What a command may know of this Store's memory.
+/// The in-memory state visible to a command.
 #[derive(Debug, Default)]
 pub struct MemoryView {
-    /// The term in which `locks` hold.
+    /// The term in which `locks` are valid.
     pub term: Term,
-    /// Pessimistic locks of the command's keys that are held in memory.
+    /// In-memory pessimistic locks on the command's keys.
     pub locks: BTreeMap<Key, Lock>,
-    /// There is room for more.
+    /// Whether there is capacity for more in-memory locks.
     pub may_remember: bool,
-    /// In this term none may be added.
+    /// The term in which no more in-memory locks may be added.
     pub sealed: Option<Term>,
     /// The term in which a commit timestamp may be chosen.
     pub synced: Option<Term>,
 }
 
-/// What a command that has ended did.
+/// The effects of a finished command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Which Region.
     pub region: RegionId,
-    /// The leader's term that it was decided in.
+    /// The leader term in which the command ran.
     pub term: Term,
-    /// Its transaction.
     pub start_ts: Timestamp,
     /// Pessimistic locks to hold in memory.
     pub remembered: Vec<(Key, Lock)>,
-    /// Keys whose lock in memory has ended.
+    /// Keys whose in-memory lock was removed.
     pub forgotten: Vec<Key>,
-    /// Keys whose lock has ended, wherever it was.
+    /// Keys whose lock was released, whether in memory or in the engine.
     pub released: Vec<Key>,
-    /// Locks that it took for a pessimistic transaction.
+    /// Locks acquired for a pessimistic transaction.
     pub locked: Vec<LockInfo>,
-    /// Locks that its transaction gave up.
+    /// Locks that the transaction gave up.
     pub given_up: GivenUp,
 }
 
-/// Pessimistic locks that a transaction does not want any more, whether it has them or waits for them.
+/// Pessimistic locks that a transaction no longer needs, whether held or awaited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GivenUp {
-    /// Keys that are no longer to be locked.
     pub keys: Vec<Key>,
-    /// Requests with a later `for_update_ts` still stand.
+    /// Requests with a later `for_update_ts` are unaffected.
     pub for_update_ts: Timestamp,
 }
 
-/// What happens to a scheduler.
+/// An input to the scheduler core.
 #[derive(Debug)]
 pub enum Input<W> {
-    /// A command came.
+    /// A new command arrived.
     Submit(Task<W>),
-    /// A command had its effect, or needed none, and was answered.
+    /// A command took effect or had nothing to write, and its reply was sent.
     Done(CommandId, Box<Effects>),
-    /// A command ended without effect, now and for ever, and was answered.
+    /// A command had no effect and never will, and its reply was sent.
     NoEffect(CommandId),
     /// A command must wait for this lock and run again.
     Blocked(CommandId, Task<W>, Box<LockInfo>),
-    /// The detector has found a deadlock, which the first of these waits closes.
+    /// The detector found a deadlock. The first edge is the one that closes the cycle.
     Deadlock(Vec<WaitEdge>),
-    /// A replica here leads, may serve, and is not about to give up leadership.
-    Led {
-        /// Which Region.
-        region: RegionId,
-        /// In which term.
-        term: Term,
-    },
-    /// A command was refused as it may choose no commit timestamp in this term yet.
-    NotSynced {
-        /// Which Region.
-        region: RegionId,
-        /// In which term.
-        term: Term,
-    },
-    /// The replica here serves as leader no more.
+    /// A local replica is leader, may serve, and is not about to give up leadership.
+    Led { region: RegionId, term: Term },
+    /// A command was rejected because commit timestamps cannot be chosen in this term yet.
+    NotSynced { region: RegionId, term: Term },
+    /// The local replica is no longer serving as leader.
     LeadLost {
-        /// Which Region.
         region: RegionId,
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<Peer>,
     },
-    /// PD gave a timestamp and `max_ts` was raised to it, or PD did not answer.
-    TimestampAnswered {
-        /// Was it raised?
-        is_raised: bool,
-    },
-    /// The time of [`super::SchedulerCore::next_wake`] has come.
+    /// The timestamp request finished: either `max_ts` was raised or the request failed.
+    TimestampAnswered { is_raised: bool },
+    /// The timer for [`super::SchedulerCore::next_wake`] fired.
     Wake,
 }
 
-/// What the world shall do for a scheduler.
+/// An action requested by the scheduler core.
 #[derive(Debug)]
 pub enum Output<W> {
-    /// Execute, then say [`Input::Done`], [`Input::NoEffect`] or [`Input::Blocked`].
-    Run {
-        /// Which command.
-        id: CommandId,
-        /// The command.
-        task: Task<W>,
-        /// What it may know of memory.
-        memory: MemoryView,
-    },
-    /// Answer.
+    /// Execute a command. Completes with [`Input::Done`], [`Input::NoEffect`] or [`Input::Blocked`].
+    Run { id: CommandId, task: Task<W>, memory: MemoryView },
+    /// Reply to the caller.
     Answer(W, RegionResult),
     /// Report this to the detector, which returns [`Input::Deadlock`] if it finds one.
     Report(WaitChange),
-    /// Ask PD for a timestamp now, raise `max_ts` to it, then say [`Input::TimestampAnswered`].
+    /// Raise `max_ts` to a fresh timestamp from PD. Completes with [`Input::TimestampAnswered`].
     AskTimestamp,
-    /// Say [`Input::LeadLost`] for those of these Regions that are not led here any more.
+    /// Deliver [`Input::LeadLost`] for each of these Regions that this Store no longer leads.
     CheckLeads(Vec<RegionId>),
 }

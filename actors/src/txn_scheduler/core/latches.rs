@@ -1,31 +1,30 @@
-//! Latches: commands that share a key run one after the other, in the order in which they came.
+//! Latches: commands that share a key run one at a time, in arrival order.
 //!
-//! A key is hashed to a slot; a slot is a queue. A command stands in the queues of all its slots from
-//! the moment it comes, and may run when it is the first in each of them. All queues therefore have
-//! the same order, the order of arrival, so that no two commands ever wait for each other. Two keys in
-//! one slot only make their commands wait without need.
+//! Each key hashes to a slot, and each slot is a queue. A command joins all its queues on arrival and
+//! may run once it is at the front of every one. All queues therefore agree on the order, so commands
+//! cannot deadlock. A hash collision only causes an unnecessary wait.
 use super::CommandId;
 use std::collections::VecDeque;
 use troupe_types::Key;
 
-/// See the module.
+/// A fixed-size table of latch queues.
 #[derive(Debug)]
 pub struct Latches {
     slots: Vec<VecDeque<CommandId>>,
 }
 
-/// The slots of one command, sorted, each once.
+/// A command's slots, sorted and deduplicated.
 pub type Slots = Vec<u32>;
 
 impl Latches {
-    /// With `slots` slots, a power of two.
+    /// Creates a table with `slots` slots, which must be a power of two.
     #[must_use]
     pub fn new(slots: usize) -> Self {
-        assert!(slots.is_power_of_two(), "the slot is the lower bits of a hash");
+        assert!(slots.is_power_of_two(), "the number of slots must be a power of two");
         Self { slots: vec![VecDeque::new(); slots] }
     }
 
-    /// The slots of `keys`.
+    /// Returns the slots that `keys` hash to.
     #[must_use]
     pub fn slots_of<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> Slots {
         let mask = u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX);
@@ -35,7 +34,7 @@ impl Latches {
         slots
     }
 
-    /// `id` queues up in `slots`. Answers in how many of them others are before it.
+    /// Queues `id` in `slots` and returns the number of slots in which it must wait.
     pub fn enter(&mut self, id: CommandId, slots: &Slots) -> usize {
         let mut behind = 0;
         for slot in slots {
@@ -46,18 +45,18 @@ impl Latches {
         behind
     }
 
-    /// The commands in `slots`; one that stands in several of them comes as often.
+    /// Returns the commands queued in `slots`, once for each slot they are in.
     pub fn queued(&self, slots: &Slots) -> impl Iterator<Item = CommandId> {
         slots.iter().flat_map(|slot| &self.slots[*slot as usize]).copied()
     }
 
-    /// `id`, the first in all of `slots`, goes. `next` is called with each command that is the first
-    /// of a slot now.
+    /// Removes `id`, which must be at the front of all of `slots`. Calls `next` with the new front
+    /// of each queue.
     pub fn leave(&mut self, id: CommandId, slots: &Slots, mut next: impl FnMut(CommandId)) {
         for slot in slots {
             let queue = &mut self.slots[*slot as usize];
             let first = queue.pop_front();
-            assert!(first == Some(id), "only the first of a queue leaves it");
+            assert!(first == Some(id), "only the front command may leave a queue");
             if let Some(first) = queue.front() {
                 next(*first);
             }

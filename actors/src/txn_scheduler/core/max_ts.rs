@@ -1,37 +1,37 @@
-//! In which term of which Region a commit timestamp may be chosen from the Store's `max_ts`.
+//! Tracks, per Region, the term in which commit timestamps may be derived from the Store's `max_ts`.
 //!
-//! A former leader may have served snapshots that this Store has never heard of. All of them had
-//! timestamps that PD gave before this replica led: the former leader's lease was over by then, and a
-//! read without lease was confirmed by a majority that had not voted for this replica yet. So one
-//! timestamp that PD is asked for *after* the replica led lies above all of them. Until it is known,
-//! commands that choose a commit timestamp are refused in that term.
+//! A previous leader may have served snapshots that this Store knows nothing about. PD issued all
+//! their timestamps before this replica became leader: the old lease had expired by then, and any
+//! read without a lease was confirmed by a majority that had not yet voted for this replica. So a
+//! timestamp requested *after* the election is above all of them. Until it arrives, commands that
+//! choose a commit timestamp are rejected in that term.
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_types::{Moment, RegionId, Term};
 
-/// Pause after PD did not answer.
+/// Backoff after a failed PD request.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// See the module. One request to PD serves all Regions that led before it was sent.
+/// The sync state of each Region. One PD request covers every leader elected before it was sent.
 #[derive(Debug, Default)]
 pub struct MaxTsBook {
     synced: BTreeMap<RegionId, Term>,
-    /// Led, and not asked for yet.
+    /// New leaders that no request covers yet.
     wanted: BTreeMap<RegionId, Term>,
-    /// What the request under way will be good for.
+    /// The leaders covered by the request in flight.
     asking: Option<BTreeMap<RegionId, Term>>,
     retry_at: Option<Moment>,
 }
 
-/// May a command choose its commit timestamp in `term`, where `synced` is the term that is known to
-/// be in order?
+/// Returns whether a command may choose its commit timestamp in `term`, given the term for which
+/// `max_ts` has been synced.
 #[must_use]
 pub fn may_choose_commit_ts(synced: Option<Term>, term: Term) -> bool {
     synced == Some(term) || planted!(MaxTsNotSynced)
 }
 
 impl MaxTsBook {
-    /// A replica here leads `region` in `term` and may serve.
+    /// Records that the local replica of `region` is serving as leader in `term`.
     pub fn on_led(&mut self, region: RegionId, term: Term) {
         let covers = |known: Option<&Term>| known.is_some_and(|known| *known >= term);
         let asked = self.asking.as_ref().and_then(|asking| asking.get(&region));
@@ -41,7 +41,7 @@ impl MaxTsBook {
         }
     }
 
-    /// Must PD be asked now? Then the request is to be sent at once, and nothing before it counts.
+    /// Returns whether to request a timestamp now. It must be a new request, sent immediately.
     pub fn begin(&mut self, now: Moment) -> bool {
         let waits = self.retry_at.is_some_and(|at| now < at);
         if self.wanted.is_empty() || self.asking.is_some() || waits {
@@ -52,7 +52,7 @@ impl MaxTsBook {
         true
     }
 
-    /// PD has answered, and `max_ts` was raised to its timestamp; or it has not.
+    /// Handles the outcome of the request. `is_raised` is true if `max_ts` was raised to PD's timestamp.
     pub fn on_answer(&mut self, now: Moment, is_raised: bool) {
         let asked = self.asking.take().unwrap_or_default();
         if is_raised {
@@ -65,13 +65,13 @@ impl MaxTsBook {
         }
     }
 
-    /// The term of `region` for which `max_ts` is known to be in order.
+    /// Returns the term of `region` for which `max_ts` has been synced.
     #[must_use]
     pub fn synced(&self, region: RegionId) -> Option<Term> {
         self.synced.get(&region).copied()
     }
 
-    /// When to ask PD again.
+    /// Returns when to retry the PD request.
     #[must_use]
     pub fn retry_at(&self) -> Option<Moment> {
         self.retry_at.filter(|_| !self.wanted.is_empty())

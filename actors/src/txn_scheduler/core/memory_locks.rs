@@ -1,13 +1,13 @@
-//! Pessimistic locks that a leader holds in memory only. They are lost when the leader or this actor
-//! crashes: a prewrite that misses its lock makes it anew if nobody has committed since, so that a lost
-//! lock costs a transaction at most a conflict, never its atomicity. A leader that gives up leadership
-//! has them replicated first, and its Region *sealed*: see `region_peer/actor/hand_over.rs`.
+//! Pessimistic locks that a leader holds only in memory. They are lost if the leader or this actor
+//! crashes. A prewrite recreates a missing lock if the key has no newer commit, so a lost lock can
+//! cause a conflict but never breaks atomicity. Before a leader transfer, the locks are replicated
+//! and the Region is *sealed*; see `region_peer/actor/hand_over.rs`.
 use std::collections::BTreeMap;
 use troupe_storage::mvcc::Lock;
 use troupe_types::txn::LockInfo;
 use troupe_types::{Key, KeyRange, RegionId, Term, Timestamp};
 
-/// Bytes of a lock beside its keys.
+/// Size of a lock in bytes, excluding its keys.
 const OVERHEAD: usize = 128;
 
 /// The locks of one Region in one term.
@@ -18,11 +18,11 @@ struct RegionLocks {
     bytes: usize,
 }
 
-/// See the module.
+/// A Store's in-memory locks, by Region.
 #[derive(Debug)]
 pub struct MemoryLocks {
     regions: BTreeMap<RegionId, RegionLocks>,
-    /// Regions whose locks are all replicated in this term.
+    /// Regions that must replicate all their locks in the given term.
     sealed: BTreeMap<RegionId, Term>,
     bytes: usize,
     region_limit: usize,
@@ -34,51 +34,51 @@ fn size(key: &Key, lock: &Lock) -> usize {
 }
 
 impl MemoryLocks {
-    /// At most so many bytes in a Region, and in all of them. What does not fit is replicated.
+    /// Creates a table with byte limits per Region and per Store. Locks beyond them are replicated.
     #[must_use]
     pub fn new(region_limit: usize, store_limit: usize) -> Self {
         let (regions, sealed) = (BTreeMap::new(), BTreeMap::new());
         Self { regions, sealed, bytes: 0, region_limit, store_limit }
     }
 
-    /// Is there room for more in `region`?
+    /// Returns whether `region` has capacity for more in-memory locks.
     #[must_use]
     pub fn has_room(&self, region: RegionId) -> bool {
         let held = self.regions.get(&region).map_or(0, |locks| locks.bytes);
         held < self.region_limit && self.bytes < self.store_limit
     }
 
-    /// No new lock of `region` is to be held in memory in `term`.
+    /// Forbids new in-memory locks in `region` during `term`.
     pub fn seal(&mut self, region: RegionId, term: Term) {
         self.sealed.insert(region, term);
     }
 
-    /// The term in which no lock of `region` may be held in memory.
+    /// Returns the term in which `region` is sealed, if any.
     #[must_use]
     pub fn sealed(&self, region: RegionId) -> Option<Term> {
         self.sealed.get(&region).copied()
     }
 
-    /// A replica here leads `region` in `term` and means to stay: locks of earlier terms are lost, new
-    /// ones may be held in memory.
+    /// Unseals `region` and drops locks from earlier terms. Called when the local replica leads in
+    /// `term` with no leader transfer pending.
     pub fn open(&mut self, region: RegionId, term: Term) {
         self.sealed.remove(&region);
         self.enter_term(region, term);
     }
 
-    /// Keys of all locks of `region`.
+    /// Returns the locked keys in `region`.
     pub fn keys(&self, region: RegionId) -> impl Iterator<Item = &Key> {
         self.regions.get(&region).into_iter().flat_map(|held| held.locks.keys())
     }
 
-    /// All locks of `region` that hold in `term`.
+    /// Returns all locks in `region` that are valid in `term`.
     #[must_use]
     pub fn all(&self, region: RegionId, term: Term) -> BTreeMap<Key, Lock> {
         let held = self.regions.get(&region).filter(|held| held.term == term);
         held.map(|held| held.locks.clone()).unwrap_or_default()
     }
 
-    /// The locks on `keys`, and the term in which they hold.
+    /// Returns the locks on `keys` and the term in which they are valid.
     #[must_use]
     pub fn view<'k>(
         &self,
@@ -92,7 +92,7 @@ impl MemoryLocks {
         (held.term, keys.into_iter().filter_map(of).collect())
     }
 
-    /// Locks in `range` of transactions that began at or below `max_ts`, at most `limit`, in key order.
+    /// Returns up to `limit` locks in `range` with `start_ts <= max_ts`, in key order.
     #[must_use]
     pub fn in_range(
         &self,
@@ -107,8 +107,8 @@ impl MemoryLocks {
         wanted.map(|(key, lock)| lock.info(key.clone())).collect()
     }
 
-    /// Holds `locks` from now on, which were decided in `term`. Those of an earlier term go; those of
-    /// a term that is over are not taken.
+    /// Adds `locks` acquired in `term`, dropping any from an earlier term. Does nothing if `term` is
+    /// stale.
     pub fn remember(&mut self, region: RegionId, term: Term, locks: Vec<(Key, Lock)>) {
         if locks.is_empty() || self.regions.get(&region).is_some_and(|held| held.term > term) {
             return;
@@ -126,7 +126,7 @@ impl MemoryLocks {
         self.bytes = self.bytes - before + held.bytes;
     }
 
-    /// The locks on `keys` have ended, as was decided in `term`.
+    /// Removes the locks on `keys` if they belong to `term`.
     pub fn forget(&mut self, region: RegionId, term: Term, keys: &[Key]) {
         let Some(held) = self.regions.get_mut(&region).filter(|held| held.term == term) else {
             return;
@@ -139,14 +139,14 @@ impl MemoryLocks {
         }
     }
 
-    /// `term` has begun: locks of earlier ones are lost.
+    /// Drops the locks from terms before `term`.
     fn enter_term(&mut self, region: RegionId, term: Term) {
         if self.regions.get(&region).is_some_and(|held| held.term < term) {
             self.lose(region);
         }
     }
 
-    /// The Region's leader or term has changed: its locks are lost.
+    /// Drops a Region's locks and seal after its leader or term has changed.
     pub fn drop_region(&mut self, region: RegionId) {
         self.sealed.remove(&region);
         self.lose(region);
@@ -158,7 +158,7 @@ impl MemoryLocks {
         }
     }
 
-    /// Bytes held.
+    /// Returns the total size of all locks.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes

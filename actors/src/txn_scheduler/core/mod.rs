@@ -1,23 +1,23 @@
-//! The decisions of a Store's scheduler of transactional commands: a pure state machine.
+//! The pure state machine of a Store's transaction scheduler.
 //!
 //! ```text
-//!  Submit ──► latches ──► Run ──► (worker, proposal) ──► Done ──► next in the latches, who waited
-//!                          ▲                        ├──► NoEffect  for a released lock
+//!  Submit ──► latches ──► Run ──► (worker, proposal) ──► Done ──► wake the next command in the
+//!                          ▲                        ├──► NoEffect  latch and lock-wait queues
 //!                          │                        └──► Blocked ──► lock-wait queue ─┐
-//!                          └──────────── released, or the one before did not take it ◄┘
+//!                          └───────── released, or not taken by the previous waiter ◄─┘
 //! ```
-//! A request for a lock that others wait for joins their queue in place of running.
+//! A request for a lock that already has waiters joins their queue without running.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `mod.rs` | commands on their way, room, deadlines |
+//! | `mod.rs` | in-flight commands, admission, deadlines |
 //! | `io.rs` | [`Input`] and [`Output`] |
-//! | `latches.rs` | who runs after whom |
-//! | `waits.rs`, `waiting.rs` | who waits for which lock; waking, giving up, deadlocks |
+//! | `latches.rs` | ordering of commands that share keys |
+//! | `waits.rs`, `waiting.rs` | lock-wait queues; wake-ups, timeouts, deadlocks |
 //! | `memory_locks.rs` | pessimistic locks that are not replicated |
-//! | `max_ts.rs` | in which term a commit timestamp may be chosen here |
+//! | `max_ts.rs` | the terms in which a commit timestamp may be chosen |
 //!
-//! `W` is who waits for the answer: opaque here. It travels with the command to whoever executes it.
+//! `W` is an opaque handle to the caller. It is passed to the executor along with the command.
 mod io;
 pub mod latches;
 pub mod max_ts;
@@ -38,28 +38,28 @@ use troupe_types::txn::TxnCommand;
 use troupe_types::{Key, Moment, RegionError, RegionId};
 use waits::{SeenLock, WaitQueues};
 
-/// Limits and times of a scheduler.
+/// The scheduler's limits and intervals.
 #[derive(Clone, Copy, Debug)]
 pub struct SchedulerOptions {
-    /// Commands that may be on their way. Those that wait for locks do not count: what would release
-    /// the locks must always find room.
+    /// Maximum number of in-flight commands. Lock waiters do not count, so they cannot crowd out the
+    /// commands that would release their locks.
     pub commands: usize,
-    /// Bytes of all these.
+    /// Maximum total size of in-flight commands.
     pub bytes: usize,
-    /// Commands that may wait for locks; others are told at once which lock is in the way. Below the
-    /// number of requests that a node serves for another one at a time, for the same reason.
+    /// Maximum number of lock waiters; any more fail immediately with the blocking lock. Kept below
+    /// the limit on concurrent forwarded requests, again so that locks can always be released.
     pub waits: usize,
-    /// Bytes of all these. Each of them takes a small part of what is left, so that a few large ones
-    /// do not keep all others from waiting.
+    /// Maximum total size of lock waiters. Each may use only a small fraction of the remainder, so a
+    /// few large commands cannot exclude all others.
     pub wait_bytes: usize,
-    /// Slots of the latches, a power of two.
+    /// Number of latch slots; must be a power of two.
     pub latch_slots: usize,
-    /// Bytes of pessimistic locks in memory in one Region.
+    /// Maximum size of in-memory pessimistic locks per Region.
     pub region_lock_bytes: usize,
-    /// Bytes of pessimistic locks in memory in all Regions.
+    /// Maximum size of in-memory pessimistic locks across all Regions.
     pub store_lock_bytes: usize,
-    /// How often a wait is told to the detector of deadlocks again. It forgets what it does not hear
-    /// of for some times as long.
+    /// Interval at which waits are re-sent to the deadlock detector, which expires a wait after
+    /// several missed reports.
     pub retell: Duration,
 }
 
@@ -78,14 +78,14 @@ impl Default for SchedulerOptions {
     }
 }
 
-/// Where a command stands in the latches.
+/// A command's state in the latch queues.
 #[derive(Debug)]
 enum Stage<W> {
-    /// Others are before it.
+    /// Waiting for its latches.
     Queued(Task<W>),
-    /// It was answered in the queue; it goes when it comes to the front.
+    /// Replied to while still queued. It is removed when it reaches the front.
     Answered,
-    /// It executes, or its proposal is on its way.
+    /// Executing, or waiting for its proposal.
     Running,
 }
 
@@ -93,15 +93,15 @@ enum Stage<W> {
 struct Entry<W> {
     region: RegionId,
     slots: Slots,
-    /// Slots in which others are before it.
+    /// Number of slots in which the command is not yet at the front.
     behind: usize,
     bytes: usize,
     stage: Stage<W>,
-    /// It waited for a lock on this key, and its turn has come.
+    /// The key whose lock-wait queue the command was woken from.
     woken_on: Option<Key>,
 }
 
-/// See the module.
+/// Decides when each command runs, waits or is rejected.
 #[derive(Debug)]
 pub struct SchedulerCore<W> {
     options: SchedulerOptions,
@@ -109,20 +109,20 @@ pub struct SchedulerCore<W> {
     last_id: CommandId,
     entries: BTreeMap<CommandId, Entry<W>>,
     latches: Latches,
-    /// Commands at the front of all their slots, not looked at yet.
+    /// Commands that hold all their latches but have not been started.
     ready: VecDeque<CommandId>,
-    /// When queued commands are no longer worth running.
+    /// Deadlines of the commands waiting for latches.
     deadlines: BTreeSet<(Moment, CommandId)>,
     waits: WaitQueues<W>,
     retell_at: Option<Moment>,
     memory: MemoryLocks,
     max_ts: MaxTsBook,
-    /// Bytes of commands in `entries`.
+    /// Total size of the commands in `entries`.
     bytes: usize,
 }
 
 impl<W> SchedulerCore<W> {
-    /// Nothing is under way. Ids of commands begin behind `first_id`.
+    /// Creates an idle scheduler whose command ids start after `first_id`.
     #[must_use]
     pub fn new(options: SchedulerOptions, first_id: CommandId) -> Self {
         Self {
@@ -141,9 +141,9 @@ impl<W> SchedulerCore<W> {
         }
     }
 
-    /// Takes `input` at `now`.
+    /// Handles one input.
     pub fn step(&mut self, now: Moment, input: Input<W>, out: &mut Vec<Output<W>>) {
-        assert!(now >= self.now, "the monotonic clock went back");
+        assert!(now >= self.now, "the monotonic clock went backwards");
         self.now = now;
         match input {
             Input::Submit(task) => self.on_submit(task, out),
@@ -168,7 +168,7 @@ impl<W> SchedulerCore<W> {
         }
     }
 
-    /// When it wants to be woken, at the latest.
+    /// Returns when the next [`Input::Wake`] is due.
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
@@ -176,19 +176,19 @@ impl<W> SchedulerCore<W> {
         all.into_iter().flatten().min()
     }
 
-    /// Commands on their way.
+    /// Returns the number of in-flight commands, excluding lock waiters.
     #[must_use]
     pub fn running(&self) -> usize {
         self.entries.len()
     }
 
-    /// Pessimistic locks that are not replicated.
+    /// Returns the in-memory pessimistic locks.
     #[must_use]
     pub fn remembered(&self) -> &MemoryLocks {
         &self.memory
     }
 
-    /// Those who wait for locks.
+    /// Returns the lock-wait queues.
     #[must_use]
     pub fn waits(&self) -> &WaitQueues<W> {
         &self.waits
@@ -200,7 +200,7 @@ impl<W> SchedulerCore<W> {
         }
         let bytes = task.command.approximate_bytes();
         let held = self.entries.len();
-        // One command always fits, however large it is.
+        // An empty scheduler accepts a command of any size.
         let is_full = held >= self.options.commands || self.bytes + bytes > self.options.bytes;
         if is_full && held > 0 {
             let what = BusyReason::TxnScheduler;
@@ -230,8 +230,8 @@ impl<W> SchedulerCore<W> {
         self.entries.insert(id, entry);
     }
 
-    /// Slots of all locks of `region` that are held in memory, or may be once the commands that run
-    /// there now have ended.
+    /// Returns the slots of all in-memory locks in `region`, including any that its running commands
+    /// may still add.
     fn slots_of_memory_locks(&self, region: RegionId) -> Slots {
         let is_running = |stage: &Stage<W>| matches!(stage, Stage::Running);
         let mut slots = self.latches.slots_of(self.memory.keys(region));
@@ -278,13 +278,13 @@ impl<W> SchedulerCore<W> {
         MemoryView { term, locks, may_remember, sealed, synced }
     }
 
-    /// `id` is over: those behind it move up.
+    /// Removes a finished command and releases its latches.
     fn leave(&mut self, id: CommandId) -> Entry<W> {
         let entry = self.entries.remove(&id).expect("invariant: a command ends once");
-        assert!(entry.behind == 0, "a command that others are before cannot end");
+        assert!(entry.behind == 0, "a command cannot finish without holding its latches");
         let (entries, ready) = (&mut self.entries, &mut self.ready);
         self.latches.leave(id, &entry.slots, |next| {
-            let next_entry = entries.get_mut(&next).expect("invariant: who queues has an entry");
+            let next_entry = entries.get_mut(&next).expect("invariant: queued ids have entries");
             next_entry.behind -= 1;
             if next_entry.behind == 0 {
                 ready.push_back(next);
@@ -315,7 +315,7 @@ impl<W> SchedulerCore<W> {
         }
     }
 
-    /// `id` ended and changed nothing. A lock that it was woken for is still free.
+    /// Finishes a command that changed nothing. If it was woken for a lock, wakes the next waiter.
     fn on_no_effect(&mut self, id: CommandId, out: &mut Vec<Output<W>>) {
         let entry = self.leave(id);
         if let Some(key) = entry.woken_on {
@@ -333,9 +333,9 @@ impl<W> SchedulerCore<W> {
         self.retell_waits(out);
     }
 
-    /// Answers a command that queues for latches: it is not executed any more.
+    /// Replies to a command that is waiting for latches. It will not be executed.
     fn answer_queued(&mut self, id: CommandId, answer: RegionResult, out: &mut Vec<Output<W>>) {
-        let entry = self.entries.get_mut(&id).expect("invariant: who queues has an entry");
+        let entry = self.entries.get_mut(&id).expect("invariant: queued ids have entries");
         if let Stage::Queued(task) = std::mem::replace(&mut entry.stage, Stage::Answered) {
             self.deadlines.remove(&(task.deadline, id));
             out.push(Output::Answer(task.waiter, answer));

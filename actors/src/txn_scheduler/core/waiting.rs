@@ -1,4 +1,4 @@
-//! Waiting for others' locks: who is woken, who gives up, what the detector of deadlocks is told.
+//! Lock waits: wake-ups, timeouts, cancellation and reports to the deadlock detector.
 use super::latches::Slots;
 use super::waits::{SeenLock, Waiting};
 use super::{CommandId, GivenUp, Output, SchedulerCore, Stage, Task};
@@ -9,13 +9,13 @@ use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError};
 use troupe_types::{Key, Timestamp};
 
-/// Into so many parts the free room for waits is cut; a command that needs more than one does not wait.
+/// A command may wait only if its size is at most the free wait capacity divided by this.
 const PARTS_OF_ROOM: usize = 64;
-/// For so long after a command has met a lock, others wait for that lock without looking for it themselves.
-/// A lock can be lost without a word, so one of them looks now and then.
+/// How long after a lock was last seen new commands queue for it without checking that it exists. A
+/// lock can be lost silently, so it must be rechecked periodically.
 const LOCK_STAYS_KNOWN: Duration = Duration::from_secs(1);
 
-/// The refusal of a command that does not wait, or has waited long enough.
+/// Returns the reply for a blocked command that cannot wait or has timed out.
 pub fn locked(lock: Box<LockInfo>) -> RegionResult {
     Ok(RegionReply::Txn(Box::new(Err(TxnError::Locked(lock)))))
 }
@@ -25,8 +25,8 @@ fn wait_ended<W>(waiting: &Waiting<W>) -> Output<W> {
 }
 
 impl<W> SchedulerCore<W> {
-    /// A lock that `task` would meet if it ran now: others wait for it already. Those that want a busy key are
-    /// many, and whoever holds it needs the latches to release it.
+    /// Returns a lock that already has waiters and would block `task`. Queueing without executing
+    /// keeps the many requests for a hot key from occupying the latches that its holder needs.
     pub(super) fn lock_in_the_way(&self, task: &Task<W>) -> Option<SeenLock> {
         task.command.lock_wait()?;
         let start_ts = task.command.start_ts();
@@ -38,9 +38,8 @@ impl<W> SchedulerCore<W> {
         locks.find(is_in_the_way).cloned()
     }
 
-    /// The latches go; the command stands in the queue of the key that is locked. Its own wait for the
-    /// key that it was woken for is over: whoever is next there gets his turn, unless it waits there
-    /// again.
+    /// Releases the command's latches and queues it on the locked key. If it had been woken for a
+    /// different key, wakes that key's next waiter.
     pub(super) fn on_blocked(
         &mut self,
         id: CommandId,
@@ -61,7 +60,7 @@ impl<W> SchedulerCore<W> {
             out.push(Output::Answer(task.waiter, locked(held_by.lock)));
             return;
         }
-        // They may be many, and whoever needs them asks the primary.
+        // The list may be long, and can be fetched from the primary if needed.
         held_by.lock.secondaries = Vec::new();
         let start_ts = task.command.start_ts().unwrap_or_default();
         let (key, holder) = (held_by.lock.key.clone(), held_by.lock.start_ts);
@@ -73,7 +72,7 @@ impl<W> SchedulerCore<W> {
         self.retell_at.get_or_insert(self.now.after(self.options.retell));
     }
 
-    /// The oldest that waits for `key` tries again.
+    /// Retries the first waiter for `key`.
     pub(super) fn wake_oldest(&mut self, key: &Key, out: &mut Vec<Output<W>>) {
         let Some(id) = self.waits.oldest(key) else { return };
         self.try_again(id, out);
@@ -85,14 +84,14 @@ impl<W> SchedulerCore<W> {
         self.enqueue(id, waiting.task, Some(waiting.key));
     }
 
-    /// `lock` was taken, and everybody in the queue now waits for it. Only one of these waits is reported, however
-    /// many there are. Deadlocks of the others are found when all waits are reported again.
+    /// Makes everything in the key's queue wait for the newly acquired `lock`. Only one of these waits
+    /// is reported; deadlocks involving the others are found by the next full report.
     pub(super) fn pass_on_hold(&mut self, lock: LockInfo, out: &mut Vec<Output<W>>) {
         let changed = self.waits.set_lock(SeenLock { lock: Box::new(lock), at: self.now });
         out.extend(changed.map(|edge| Output::Report(WaitChange::Waiting(edge))));
     }
 
-    /// Ends a wait with an answer.
+    /// Ends a wait and replies to the caller.
     pub(super) fn end_wait(
         &mut self,
         id: CommandId,
@@ -104,9 +103,9 @@ impl<W> SchedulerCore<W> {
         out.push(Output::Answer(waiting.task.waiter, answer));
     }
 
-    /// The transaction that began at `start_ts` has given up locks. Its earlier requests for them are answered
-    /// and never executed: nobody would release what they lock. Those that were woken meanwhile queue
-    /// in `slots`, the latches of the command that gave the locks up.
+    /// Cancels transaction `start_ts`'s earlier requests for locks it has given up, since nothing would
+    /// release those locks. Requests that were already woken are queued in `slots`, the latches of the
+    /// command that gave up the locks.
     pub(super) fn end_requests(
         &mut self,
         start_ts: Timestamp,
@@ -147,7 +146,7 @@ impl<W> SchedulerCore<W> {
 
     pub(super) fn on_deadlock(&mut self, cycle: &[WaitEdge], out: &mut Vec<Output<W>>) {
         let Some(WaitEdge { waiter, holder, key }) = cycle.first() else { return };
-        // The lock has passed on, or nobody waits for it any more.
+        // The report is stale: the lock has changed hands or has no waiters.
         if self.waits.holder(key) != Some(*holder) {
             return;
         }
@@ -161,9 +160,9 @@ impl<W> SchedulerCore<W> {
     pub(super) fn end_overdue_waits(&mut self, out: &mut Vec<Output<W>>) {
         while let Some(id) = self.waits.overdue(self.now) {
             let Some(waiting) = self.waits.get(id) else { return };
-            let held_by = self.waits.lock(&waiting.key).expect("invariant: it waits there");
+            let held_by = self.waits.lock(&waiting.key).expect("invariant: a waiter has a queue");
             if held_by.lock.start_ts == waiting.start_ts {
-                // Another delivery of the same request got the lock.
+                // A duplicate of this request acquired the lock.
                 self.try_again(id, out);
             } else {
                 let answer = locked(held_by.lock.clone());
@@ -172,8 +171,8 @@ impl<W> SchedulerCore<W> {
         }
     }
 
-    /// The detector may have a new leader, who has heard of no wait yet; and a Region may have been
-    /// lost without a word, as its replica crashed.
+    /// Re-sends all waits, in case the detector has moved to a new leader. Also rechecks leadership,
+    /// which is lost silently when a replica crashes.
     pub(super) fn retell_waits(&mut self, out: &mut Vec<Output<W>>) {
         if self.retell_at.is_none_or(|at| self.now < at) {
             return;

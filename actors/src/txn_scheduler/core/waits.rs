@@ -1,29 +1,26 @@
-//! Commands that wait for others' locks: by key, the oldest transaction first. Only deletions of keys whose lease is
-//! over come before all others.
+//! Per-key lock-wait queues, oldest transaction first. The one exception is the deletion of a key whose
+//! lease has expired, which goes to the front.
 use super::{CommandId, Task};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::txn::LockInfo;
 use troupe_types::txn::deadlock::WaitEdge;
 use troupe_types::{Key, Moment, RegionId, Timestamp};
 
-/// One that waits.
+/// A command waiting for a lock.
 #[derive(Debug)]
 pub struct Waiting<W> {
-    /// The command; it runs again when it is its turn.
+    /// Runs again when it is woken.
     pub task: Task<W>,
-    /// Its transaction.
     pub start_ts: Timestamp,
     /// See [`troupe_types::TxnCommand::ends_lease`].
     pub ends_lease: bool,
-    /// The key whose lock it waits for.
     pub key: Key,
-    /// Since when.
     pub since: Moment,
-    /// Until when at most.
+    /// When the wait times out.
     pub until: Moment,
 }
 
-/// Where a command stands in a queue; `false`, and so the first, if it ends a lease.
+/// Sort key within a queue. The flag is `false` for lease deletions, so they sort first.
 type Place = (bool, Timestamp, CommandId);
 
 impl<W> Waiting<W> {
@@ -32,23 +29,22 @@ impl<W> Waiting<W> {
     }
 }
 
-/// The lock on a key, as a command found or took it.
+/// A lock as last observed or acquired by a command.
 #[derive(Clone, Debug)]
 pub struct SeenLock {
-    /// Who holds it, and since which timestamp.
     pub lock: Box<LockInfo>,
-    /// When that was.
+    /// When the lock was observed.
     pub at: Moment,
 }
 
-/// Those who wait for one key.
+/// The waiters for one key.
 #[derive(Debug)]
 struct Queue {
     held_by: SeenLock,
     waiters: BTreeSet<Place>,
 }
 
-/// See the module.
+/// All lock waiters, indexed by command, key and timeout.
 #[derive(Debug)]
 pub struct WaitQueues<W> {
     all: BTreeMap<CommandId, Waiting<W>>,
@@ -64,25 +60,25 @@ impl<W> Default for WaitQueues<W> {
 }
 
 impl<W> WaitQueues<W> {
-    /// Does nobody wait?
+    /// Returns whether there are no waiters.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// How many wait.
+    /// Returns the number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Bytes of all their commands.
+    /// Returns the total size of the waiting commands.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// `id` waits from now on.
+    /// Adds a waiter and records `held_by` as the key's current lock.
     pub fn add(&mut self, id: CommandId, waiting: Waiting<W>, held_by: SeenLock) {
         let place = waiting.place(id);
         let new = || Queue { held_by: held_by.clone(), waiters: BTreeSet::new() };
@@ -92,10 +88,10 @@ impl<W> WaitQueues<W> {
         self.ends.insert((waiting.until, id));
         self.bytes += waiting.task.command.approximate_bytes();
         let before = self.all.insert(id, waiting);
-        assert!(before.is_none(), "a command waits once at a time");
+        assert!(before.is_none(), "the command is already waiting");
     }
 
-    /// `id` waits no more.
+    /// Removes and returns a waiter.
     pub fn remove(&mut self, id: CommandId) -> Option<Waiting<W>> {
         let waiting = self.all.remove(&id)?;
         self.ends.remove(&(waiting.until, id));
@@ -109,19 +105,19 @@ impl<W> WaitQueues<W> {
         Some(waiting)
     }
 
-    /// The wait of `id`.
+    /// Returns the wait of command `id`, if it is waiting.
     #[must_use]
     pub fn get(&self, id: CommandId) -> Option<&Waiting<W>> {
         self.all.get(&id)
     }
 
-    /// Whose turn it is when `key` is released.
+    /// Returns the command to wake when `key` is released.
     #[must_use]
     pub fn oldest(&self, key: &Key) -> Option<CommandId> {
         self.by_key.get(key)?.waiters.first().map(|(.., id)| *id)
     }
 
-    /// Commands of the transaction that began at `start_ts` that wait for `key`.
+    /// Returns the commands of transaction `start_ts` that are waiting for `key`.
     #[must_use]
     pub fn of_txn(&self, start_ts: Timestamp, key: &Key) -> Vec<CommandId> {
         let Some(queue) = self.by_key.get(key) else { return Vec::new() };
@@ -145,38 +141,38 @@ impl<W> WaitQueues<W> {
         Some(WaitEdge { waiter: *waiter, holder, key })
     }
 
-    /// The lock on `key` as it was last seen, if others wait for it.
+    /// Returns the last observed lock on `key`, if it has waiters.
     #[must_use]
     pub fn lock(&self, key: &Key) -> Option<&SeenLock> {
         self.by_key.get(key).map(|queue| &queue.held_by)
     }
 
-    /// The transaction that holds the lock on `key`, if others wait for it.
+    /// Returns the transaction that holds the lock on `key`, if it has waiters.
     #[must_use]
     pub fn holder(&self, key: &Key) -> Option<Timestamp> {
         self.lock(key).map(|held_by| held_by.lock.start_ts)
     }
 
-    /// The first whose time is over at `now`.
+    /// Returns the first waiter that has timed out by `now`.
     #[must_use]
     pub fn overdue(&self, now: Moment) -> Option<CommandId> {
         self.ends.first().filter(|(until, _)| *until <= now).map(|(_, id)| *id)
     }
 
-    /// When the next one's time is over.
+    /// Returns the earliest timeout.
     #[must_use]
     pub fn next_end(&self) -> Option<Moment> {
         self.ends.first().map(|(until, _)| *until)
     }
 
-    /// Those who wait in `region`.
+    /// Returns the waiters in `region`.
     #[must_use]
     pub fn in_region(&self, region: RegionId) -> Vec<CommandId> {
         let there = self.all.iter().filter(|(_, w)| w.task.target.region == region);
         there.map(|(id, _)| *id).collect()
     }
 
-    /// All waits in order of arrival, each with its edge.
+    /// Returns all waits in arrival order, each with its wait-for edge.
     pub fn iter(&self) -> impl Iterator<Item = (&Waiting<W>, WaitEdge)> {
         self.all.values().map(|waiting| {
             let (waiter, key) = (waiting.start_ts, waiting.key.clone());

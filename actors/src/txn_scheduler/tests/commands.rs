@@ -1,4 +1,4 @@
-//! Latches, room and deadlines.
+//! Tests of latches, admission and deadlines.
 use super::*;
 
 #[test]
@@ -9,7 +9,7 @@ fn commands_on_a_key_run_one_after_the_other_and_others_beside_them() {
     script.submit("c", commit(&["m"], 3));
     script.submit("d", commit(&["n"], 4));
     script.saw(&["run a", "run d"]);
-    // c came behind b on m, though m itself is free.
+    // c queues after b on m, even though no running command uses m.
     script.done("a", effects(1));
     script.saw(&["run b"]);
     script.no_effect("b");
@@ -20,7 +20,7 @@ fn commands_on_a_key_run_one_after_the_other_and_others_beside_them() {
     assert_eq!(script.core.running(), 0);
 }
 
-/// All commands take all their slots at once, in the order of arrival: no two wait for each other.
+/// Commands join all their queues atomically in arrival order, so they cannot deadlock.
 #[test]
 fn keys_in_any_order_are_no_deadlock() {
     let mut script = Script::new();

@@ -1,4 +1,4 @@
-//! What readers and committing transactions tell each other.
+//! Tests of `max_ts` and published locks.
 use super::*;
 use crate::txn_scheduler::ConcurrencyManager;
 use crate::txn_scheduler::concurrency::blocks;
@@ -29,19 +29,19 @@ fn which_lock_blocks_which_read() {
     let lock = published("k", 10, 20);
     let committed = ReadIsolation::ReadCommitted;
     let table = [
-        ("before it began", view(9), false),
-        ("before it can commit", view(19), false),
-        ("at its commit", view(20), true),
-        ("the newest", view(u64::MAX), true),
-        ("told to pass it by", ReadView { bypass: by(&[10]), ..view(30) }, false),
-        ("told that it is committed", ReadView { access: by(&[10]), ..view(30) }, false),
-        ("told so of another one", ReadView { bypass: by(&[11]), ..view(30) }, true),
+        ("below start_ts", view(9), false),
+        ("below min_commit_ts", view(19), false),
+        ("at min_commit_ts", view(20), true),
+        ("latest version", view(u64::MAX), true),
+        ("bypassed", ReadView { bypass: by(&[10]), ..view(30) }, false),
+        ("known to be committed", ReadView { access: by(&[10]), ..view(30) }, false),
+        ("another lock is bypassed", ReadView { bypass: by(&[11]), ..view(30) }, true),
         ("read committed", ReadView { isolation: committed, ..view(30) }, false),
     ];
     for (what, view, expected) in table {
         assert_eq!(blocks(&lock, &view), expected, "{what}");
     }
-    // Before its commit timestamp is chosen it blocks whoever began later.
+    // Until its commit timestamp is chosen, a lock blocks all reads at or above its `start_ts`.
     assert!(blocks(&published("k", 10, 0), &view(10)));
     assert!(!blocks(&published("k", 10, 0), &view(9)));
 }
@@ -60,7 +60,7 @@ fn locks_are_found_by_key_and_by_range_until_they_are_withdrawn() {
     assert_eq!(first("a", "z", true), Some(key("d")), "f begins later");
     assert_eq!(first("c", "d", false), None);
     assert_eq!(first("d", "d", false), None);
-    // Its commit timestamp is known, and one key turned out to need no lock.
+    // The commit timestamp is now known, and one key turns out not to need a lock.
     memory.replace(&keys(&["b", "d"]), vec![published("b", 10, 30)]);
     assert_eq!(first("a", "z", false), None);
     assert_eq!(memory.published(), 2);

@@ -1,14 +1,14 @@
-//! In which term commit timestamps may be chosen.
+//! Tests of `max_ts` synchronisation after a leader change.
 use super::*;
 use crate::txn_scheduler::core::max_ts::{MaxTsBook, may_choose_commit_ts};
 
 #[test]
 fn only_a_timestamp_that_was_asked_for_later_counts() {
     let mut book = MaxTsBook::default();
-    assert!(!book.begin(ms(0)), "nobody leads");
+    assert!(!book.begin(ms(0)), "there is no leader yet");
     book.on_led(REGION, Term(6));
     assert!(book.begin(ms(1)));
-    // It leads another term and another Region while the request is under way.
+    // The Store wins a new term and another Region while the request is in flight.
     book.on_led(REGION, Term(7));
     book.on_led(RegionId(8), Term(9));
     assert!(!book.begin(ms(2)), "one request at a time");
@@ -18,7 +18,7 @@ fn only_a_timestamp_that_was_asked_for_later_counts() {
     book.on_answer(ms(4), true);
     assert_eq!((book.synced(REGION), book.synced(RegionId(8))), (Some(Term(7)), Some(Term(9))));
     book.on_led(REGION, Term(7));
-    assert!(!book.begin(ms(5)), "it is known");
+    assert!(!book.begin(ms(5)), "the term is already synced");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_new_leader_asks_pd_by_itself() {
     script.saw(&["ask PD"]);
     script.step(Input::TimestampAnswered { is_raised: false });
     script.saw(&[]);
-    let retry = script.core.next_wake().expect("it will ask again");
+    let retry = script.core.next_wake().expect("a retry is scheduled");
     script.wake_at(retry);
     script.saw(&["ask PD"]);
     script.step(Input::TimestampAnswered { is_raised: true });

@@ -1,4 +1,4 @@
-//! Pessimistic locks in memory.
+//! Tests of in-memory pessimistic locks.
 use super::*;
 use crate::txn_scheduler::core::memory_locks::MemoryLocks;
 use troupe_storage::mvcc::Lock;
@@ -33,7 +33,7 @@ fn locks_hold_in_their_term_and_are_lost_with_it() {
     let mut locks = MemoryLocks::new(1 << 20, 1 << 20);
     locks.remember(REGION, TERM, vec![(key("a"), held(1)), (key("b"), held(2))]);
     assert_eq!(starts(&locks, &["a", "b", "c"]), (TERM, vec![1, 2]));
-    // What was decided in a term that is over comes too late.
+    // Changes from a stale term are ignored.
     locks.remember(REGION, Term(5), vec![(key("c"), held(3))]);
     locks.forget(REGION, Term(5), &keys(&["a"]));
     assert_eq!(starts(&locks, &["a", "b", "c"]), (TERM, vec![1, 2]));
@@ -53,7 +53,7 @@ fn room_is_bounded_in_a_region_and_in_all() {
     assert!(locks.has_room(REGION));
     locks.remember(REGION, TERM, vec![(key("a"), held(1)), (key("b"), held(2))]);
     assert!(!locks.has_room(REGION) && locks.has_room(other));
-    // The same lock again takes no more room.
+    // Adding the same lock again uses no extra memory.
     locks.remember(REGION, TERM, vec![(key("a"), held(1))]);
     assert_eq!(locks.bytes(), 2 * one);
     locks.remember(other, TERM, vec![(key("c"), held(3))]);
@@ -75,18 +75,18 @@ fn a_command_sees_the_locks_of_its_keys() {
     }
 }
 
-/// Locks on keys that are held in memory from now on.
+/// Returns effects that add in-memory locks on `names`.
 fn remembering(names: &[&str], start_ts: u64) -> Effects {
     let remembered = keys(names).into_iter().map(|key| (key, held(start_ts))).collect();
     Effects { remembered, ..locking(names, start_ts) }
 }
 
-/// What happens when the leader is about to hand over.
+/// Submits the command that precedes a leader transfer.
 fn persist(script: &mut Script, term: Term) {
     script.submit("persist", TxnCommand::PersistLocks { term });
 }
 
-/// The locks that the last command was told of, by key.
+/// Returns the keys of the in-memory locks given to the last command.
 fn told(script: &Script) -> Vec<Key> {
     script.memory.locks.keys().cloned().collect()
 }
@@ -98,7 +98,7 @@ fn locks_are_persisted_behind_what_runs_and_before_what_comes() {
         script.submit(name, lock(&[name], start_ts, None));
         script.done(name, remembering(&[name], start_ts));
     }
-    // One lock is about to be replaced by a prewrite, another one is being taken.
+    // One lock is about to be replaced by a prewrite, and another is being acquired.
     script.submit("prewrite", commit(&["a"], 1));
     script.submit("lock", lock(&["c"], 3, None));
     script.lines.clear();
@@ -127,18 +127,18 @@ fn no_lock_is_held_in_memory_from_the_order_to_hand_over_until_the_leader_stays(
     persist(&mut script, TERM);
     assert_eq!(sealed(&mut script), Some(TERM));
     script.done("persist", effects(0));
-    // That a commit timestamp may not be chosen yet says nothing of the hand-over.
+    // `NotSynced` is unrelated to the leader transfer and must not unseal the Region.
     script.step(Input::NotSynced { region: REGION, term: TERM });
     assert_eq!(sealed(&mut script), Some(TERM));
     script.step(Input::Led { region: REGION, term: TERM });
-    assert_eq!(sealed(&mut script), None, "the order was refused");
+    assert_eq!(sealed(&mut script), None, "the transfer was rejected");
     persist(&mut script, TERM);
     script.step(Input::LeadLost { region: REGION, leader: None });
     assert_eq!(sealed(&mut script), None);
 }
 
-/// The order comes late: the replica has lost its lead and won it again. Others may have taken the keys
-/// meanwhile, and commands of the new term may hold no latch that the order knows of.
+/// The command arrives after the replica has lost and regained leadership. Other transactions may have
+/// locked the keys since, and its latches may not cover the new term's commands.
 #[test]
 fn locks_of_another_term_are_not_persisted() {
     let mut script = Script::new();

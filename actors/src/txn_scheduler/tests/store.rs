@@ -1,5 +1,5 @@
-//! A whole Store with one replica: commands through the gateway's door down to the engine and back.
-//! Here with a small model in place of the real commands, in `real.rs` with these.
+//! Tests against a complete single-replica Store, from the gateway interface down to the engine. This
+//! file uses a small model of the commands; `real.rs` uses the real ones.
 mod clients;
 mod election;
 mod full_disk;
@@ -112,7 +112,7 @@ fn a_released_lock_wakes_who_waits_for_it() {
         assert_eq!(world.txn(commit(&["a"], 10)).await, "Done");
         assert!(second.await.unwrap().starts_with("Locked"));
         assert_eq!(world.waiting().await, 0);
-        // Nobody releases it: the wait ends by itself.
+        // The lock is never released, so the wait times out.
         let before = world.env.now();
         assert_eq!(world.txn(lock(&["a"], 30, Some(1500))).await, "locked by 20");
         let waited = world.env.now().since(before);
@@ -129,13 +129,13 @@ fn a_deadlock_of_two_is_broken() {
         let first = world.begin(lock(&["b"], 10, Some(9000)));
         world.until_waiting(1).await;
         assert_eq!(world.txn(lock(&["a"], 20, Some(9000))).await, "deadlock of 2");
-        // The victim goes, and the other one has its lock.
+        // The victim releases its lock, and the other transaction acquires it.
         assert_eq!(world.txn(commit(&["b"], 20)).await, "Done");
         assert!(first.await.unwrap().starts_with("Locked"));
     });
 }
 
-/// B19, the half on one leader: a snapshot that was read is never changed by a commit below it.
+/// B19, on a single leader: once a snapshot has been read, nothing commits below it.
 #[test]
 fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
     run(|env| async {
@@ -146,7 +146,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         let under_way = world.begin(prewrite(&["a"], 100, true));
         let published = world.store.concurrency.clone();
         until("the lock is published", || published.published() == 1).await;
-        // It commits at 501 or later, which is not in the engine yet.
+        // The transaction will commit at 501 or later, but its lock is not in the engine yet.
         for (ts, expected) in [(99, false), (500, false), (501, true), (900, true)] {
             let found = published.blocking(&key("a"), &ReadView::at(Timestamp(ts))).is_some();
             assert_eq!(found, expected, "at {ts}");
@@ -156,11 +156,11 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         world.inline.release_log();
         let answer = under_way.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
-        assert_eq!(published.published(), 0, "the stored lock says it now");
+        assert_eq!(published.published(), 0, "the stored lock has taken over");
     });
 }
 
-/// B19, the other half: what was read under a former leader is not known here.
+/// B19, across leaders: a new leader does not know what was read from its predecessor.
 #[test]
 fn a_new_leader_chooses_no_commit_timestamp_before_pd_gave_it_one() {
     run(|env| async {
@@ -176,16 +176,16 @@ fn a_new_leader_chooses_no_commit_timestamp_before_pd_gave_it_one() {
         assert!(world.store.router.get(REGION).unwrap().view.delegate().unwrap().term > term);
         let refused = world.serve(RegionBody::Txn(Box::new(prewrite(&["b"], 20, true)))).await;
         assert_eq!(refused, Err(RegionError::MaxTimestampNotSynced { region: REGION }));
-        // Two phases need none.
+        // Two-phase commit does not depend on `max_ts`.
         assert!(world.txn(prewrite(&["c"], 30, false)).await.starts_with("Prewritten"));
         world.outside.is_deaf.store(false, Ordering::SeqCst);
-        until("PD was asked again", || world.store.concurrency.max_ts().get() > 7000).await;
+        until("the PD request is retried", || world.store.concurrency.max_ts().get() > 7000).await;
         let answer = world.until_prewritten("b", 20).await;
         assert!(answer.contains("min_commit_ts: 700"), "{answer}");
     });
 }
 
-/// Locks in memory do not outlive the term; the transaction's prewrite decides what that means.
+/// In-memory locks do not outlive their term. The transaction's prewrite deals with the loss.
 #[test]
 fn locks_in_memory_are_lost_with_the_term() {
     run(|env| async {
@@ -200,15 +200,15 @@ fn locks_in_memory_are_lost_with_the_term() {
     });
 }
 
-/// The replica crashes while a commit is in its log and not durable: the outcome is unknown, and the
-/// key is free again once another term has begun.
+/// The replica crashes while a write is in its log but not yet durable. The outcome is unknown, and
+/// the latch is released only when the term is over.
 #[test]
 fn an_unknown_outcome_keeps_the_key_until_the_term_is_over() {
     run(|env| async {
         let world = World::start(env).await;
         world.inline.holds_log.store(true, Ordering::SeqCst);
         let under_way = world.begin(prewrite(&["a"], 10, false));
-        until("it is in the log's queue", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         let behind = world.begin(prewrite(&["a"], 20, false));
         world.crash.0.store(true, Ordering::SeqCst);
         let answer = under_way.await.unwrap();
@@ -216,7 +216,7 @@ fn an_unknown_outcome_keeps_the_key_until_the_term_is_over() {
         world.inline.release_log();
         world.until_led().await;
         let behind = behind.await.unwrap();
-        // It ran in a term behind that, whose leader knows what became of the first: it is there.
+        // The second prewrite can only run in a later term, whose leader has applied the first.
         let later = ["Blocked", "Region 7 is not ready", "Store 1 has no Region 7"];
         let is_told = later.iter().any(|start| behind.starts_with(start));
         assert!(is_told, "{behind}");
@@ -244,7 +244,7 @@ fn commands_that_do_not_fit_the_region_are_refused() {
     });
 }
 
-/// Found by review: the answer was "Store 1 has no Region 0".
+/// Regression test: the error named Region 0 instead of the replica's Region.
 #[test]
 fn a_replica_that_has_just_ended_is_called_by_its_region() {
     run(|env| async {
@@ -267,23 +267,23 @@ fn nothing_new_begins_below_the_safe_point() {
         let answer = world.txn(prewrite(&["a"], 99, false)).await;
         assert_eq!(answer, "timestamp 99 is below the safe point 100");
         assert!(world.txn(prewrite(&["a"], 100, false)).await.starts_with("Prewritten"));
-        // What has begun may end.
+        // A transaction that has already started may finish.
         assert_eq!(world.txn(commit(&["b"], 50)).await, "Done");
     });
 }
 
-/// The scheduler crashes: what it held is unknown, what is under way goes on, and the next life begins
-/// behind that.
+/// When the scheduler crashes, queued commands fail with an unknown outcome and in-flight ones continue.
+/// The next incarnation starts once those have finished.
 #[test]
 fn a_scheduler_that_crashes_begins_anew_when_all_has_landed() {
     run(|env| async {
         let world = World::start(env).await;
         world.inline.holds_log.store(true, Ordering::SeqCst);
         let under_way = world.begin(prewrite(&["a"], 10, false));
-        until("it is in the log's queue", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         let queued = world.begin(prewrite(&["a"], 20, false));
         tokio::time::sleep(Duration::from_millis(1)).await;
-        // A command that it has never heard of.
+        // Crash the scheduler by reporting an unknown command.
         world.store.scheduler.executed.cast(CommandExecuted { id: 1, report: Report::NoEffect });
         assert!(queued.await.unwrap().contains("unknown"));
         tokio::time::sleep(Duration::from_secs(3)).await;

@@ -1,4 +1,4 @@
-//! Waiting for others' locks.
+//! Tests of lock waits.
 use super::*;
 use crate::txn_scheduler::execute::locks_taken;
 use troupe_types::Peer;
@@ -7,8 +7,7 @@ use troupe_types::txn::TxnReply;
 use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::deadlock::WaitEdge;
 
-/// A script in which `names` wait for the lock of transaction 1 on `k`, each as the transaction with
-/// its number.
+/// Returns a script in which each `(name, start_ts)` waits for transaction 1's lock on `k`.
 fn waiting(names: &[(&'static str, u64)]) -> Script {
     let mut script = Script::new();
     for (name, start_ts) in names {
@@ -44,7 +43,7 @@ fn the_oldest_transaction_is_woken_and_the_others_wait_for_it_then() {
     script.saw(&["6 waits for 3"]);
 }
 
-/// Each new holder was reported for each of those who wait for a busy row.
+/// Regression test: every change of holder was reported once per waiter.
 #[test]
 fn a_lock_that_changes_hands_costs_the_same_however_many_wait_for_it() {
     let mut script = Script::new();
@@ -58,15 +57,15 @@ fn a_lock_that_changes_hands_costs_the_same_however_many_wait_for_it() {
         script.done("holds", locking(&["k"], holder));
     }
     assert!(script.lines.len() <= 300, "{}", script.lines.len());
-    // All know whom they wait for, and so does the detector a second later.
+    // Every waiter has the new holder, and the detector learns of it a second later.
     script.lines.clear();
     script.wake_at(ms(1001));
     let reported = script.lines.iter().filter(|line| line.ends_with(" waits for 101"));
     assert_eq!(reported.count(), 1000);
 }
 
-/// The prewrite of whoever held the lock came behind hundreds of requests for that lock, each of which was executed
-/// to find the key locked.
+/// Regression test: the holder's prewrite queued behind hundreds of requests for its lock, each of which
+/// was executed only to find the key locked.
 #[test]
 fn the_holder_of_a_lock_does_not_queue_behind_those_who_want_it() {
     let mut script = waiting(&[("a", 3)]);
@@ -80,13 +79,13 @@ fn the_holder_of_a_lock_does_not_queue_behind_those_who_want_it() {
     script.saw(&[&["run another"][..], &waits, &["run holder"]].concat());
     script.done("holder", releasing(&["k"], 1));
     script.saw(&["3 waits no more", "run a"]);
-    // Another delivery of a request must not wait for its own lock.
+    // A duplicate request must not wait for its own lock.
     script.done("a", locking(&["k"], 3));
     script.submit("a again", lock(&["k"], 3, Some(1000)));
     script.saw(&["4 waits for 3", "run a again"]);
 }
 
-/// A lock can be lost without a word.
+/// A lock can be lost silently.
 #[test]
 fn a_lock_that_many_wait_for_is_looked_for_every_second() {
     let mut script = Script::new();
@@ -103,7 +102,7 @@ fn a_lock_that_many_wait_for_is_looked_for_every_second() {
     script.saw(&["5 waits for 1", "6 waits for 1"]);
 }
 
-/// It was told of the transaction that had held the lock when it came, and asked what had become of that.
+/// Regression test: the error named the original holder, so the caller checked the wrong transaction.
 #[test]
 fn who_has_waited_in_vain_hears_who_holds_the_lock_now() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
@@ -115,7 +114,7 @@ fn who_has_waited_in_vain_hears_who_holds_the_lock_now() {
     script.saw(&["6 waits no more", "answer b: locked by 3"]);
 }
 
-/// Candidates for the place of a dead leader may lock its key all the time.
+/// Candidates to replace a dead leader may keep its key locked continuously.
 #[test]
 fn the_deletion_of_a_key_whose_lease_is_over_comes_first() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
@@ -132,7 +131,7 @@ fn the_deletion_of_a_key_whose_lease_is_over_comes_first() {
     script.saw(&["3 waits no more", "run a"]);
 }
 
-/// A woken command that ends without the lock must not let the others wait for nobody.
+/// A woken command that does not take the lock must not leave the others waiting for a free key.
 #[test]
 fn the_next_is_woken_when_the_woken_one_does_not_take_the_lock() {
     let mut script = waiting(&[("a", 3), ("b", 6), ("c", 9)]);
@@ -145,7 +144,7 @@ fn the_next_is_woken_when_the_woken_one_does_not_take_the_lock() {
     // Another key is locked.
     script.blocked("b", lock_on("m", 2));
     script.saw(&["9 waits no more", "6 waits for 2", "run c"]);
-    // Somebody was faster.
+    // Another transaction got there first.
     script.blocked("c", lock_on("k", 8));
     script.saw(&["9 waits for 8"]);
     assert_eq!(script.core.waits().len(), 2);
@@ -156,13 +155,13 @@ fn giving_up(names: &[&str], start_ts: u64, for_update_ts: u64) -> Effects {
     Effects { given_up, ..effects(start_ts) }
 }
 
-/// A client gives up while it waits. Its lock command would take the key when that is free, for nobody.
+/// A client gives up while waiting. Its lock command must not acquire the key later.
 #[test]
 fn a_transaction_that_gives_up_its_locks_waits_for_none() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
     script.submit("elsewhere", rollback(&["m"], 3));
     script.done("elsewhere", giving_up(&["m"], 3, 3));
-    // It asks again, for what it needs by now: an earlier rollback that comes late does not mean that.
+    // A delayed rollback with an older `for_update_ts` does not cancel the newer request.
     script.submit("earlier", rollback(&["k"], 3));
     script.done("earlier", giving_up(&["k"], 3, 2));
     script.saw(&["run elsewhere", "run earlier"]);
@@ -175,8 +174,8 @@ fn a_transaction_that_gives_up_its_locks_waits_for_none() {
     script.saw(&["run commit", "6 waits no more", "run b"]);
 }
 
-/// The lock is released while the rollback stands behind that in the latches: the command was woken, and
-/// stands behind the rollback.
+/// The lock is released while the rollback is waiting for latches, so the woken command queues after the
+/// rollback.
 #[test]
 fn a_woken_command_of_a_transaction_that_gives_up_does_not_run() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
@@ -204,7 +203,7 @@ fn a_woken_one_that_is_too_late_passes_its_turn_on() {
     script.submit("second", commit(&["k"], 2));
     script.done("first", releasing(&["k"], 1));
     script.lines.clear();
-    // a stands behind `second` in the latches now.
+    // `a` is now queued after `second` in the latches.
     script.wake_at(ms(60));
     script.saw(&["answer a: too late"]);
     script.done("second", effects(2));
@@ -290,7 +289,7 @@ fn who_waits_at_a_leader_that_is_none_any_more_is_sent_on() {
     ]);
 }
 
-/// Whoever would release the locks must find room, however many wait for them.
+/// Commands that release locks must be admitted however many waiters there are.
 #[test]
 fn those_who_wait_leave_room_for_commits() {
     let options = SchedulerOptions { commands: 2, waits: 2, ..SchedulerOptions::default() };
@@ -299,7 +298,7 @@ fn those_who_wait_leave_room_for_commits() {
         script.submit(name, lock(&["k"], start_ts, Some(1000)));
         script.blocked(name, lock_on("k", 1));
     }
-    // The third may not wait here.
+    // The third command exceeds the wait limit.
     script.saw(&["run a", "3 waits for 1", "6 waits for 1", "answer c: locked by 1"]);
     script.submit("commit", commit(&["k"], 1));
     script.saw(&["run commit"]);
@@ -318,7 +317,7 @@ fn bytes_of_those_who_wait_are_bounded_apart() {
     }
 }
 
-/// A client locks one key, and has large commands wait for it.
+/// A client locks one key and makes large commands wait for it.
 #[test]
 fn large_commands_leave_others_room_to_wait() {
     let options = SchedulerOptions { wait_bytes: 1 << 20, ..SchedulerOptions::default() };
@@ -331,14 +330,14 @@ fn large_commands_leave_others_room_to_wait() {
         }
         script.core.waits().len() - before
     };
-    // 50 keys with some 4 KiB: 256 such commands would take up everything.
+    // 50 keys take about 4 KiB, so 256 such commands would use the whole budget.
     let large = wait(&["k"; 50], 300);
     assert!((100..250).contains(&large), "{large}");
     assert_eq!(wait(&["k"], 100), 100);
     assert_eq!(wait(&["k"; 1000], 1), 0);
 }
 
-/// A take leaves the choice of its primary to the Region. Others who waited for the row were told that there was none.
+/// Regression test: a take lets the Region choose its primary, and waiters saw an empty primary.
 #[test]
 fn who_waits_for_a_row_that_was_taken_learns_its_primary() {
     let TxnCommand::PessimisticLock(lock) = lock(&["a", "b", "c"], 10, None) else {

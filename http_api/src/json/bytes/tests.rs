@@ -1,4 +1,4 @@
-//! What is encoded decodes to the same bytes, in every encoding and in URLs.
+//! Bytes round-trip in every encoding, both in JSON and in URLs.
 use super::{BytesIn, BytesOut, Enc, KeyEnc, key_in_words, percent_decode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
@@ -13,7 +13,7 @@ fn round_trip(bytes: &[u8], enc: Enc) -> Bytes {
     serde_json::from_slice::<BytesIn>(&json).unwrap().value().unwrap()
 }
 
-/// Only what must be escaped in a path.
+/// The minimal set of characters to escape in a path.
 const SPARSE: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
 
 proptest! {
@@ -55,7 +55,7 @@ fn json_is_kept_as_it_was_written() {
         let body = format!("{{\"json\":{text}}}");
         let read = serde_json::from_str::<BytesIn>(&body);
         let Ok(read) = read else {
-            assert_eq!(text, "007.0e+1", "only a number with leading zeros is no JSON");
+            assert_eq!(text, "007.0e+1", "only the number with leading zeros is invalid JSON");
             continue;
         };
         let value = read.value().unwrap();

@@ -1,4 +1,4 @@
-//! Queries are decoded as forms are, and nothing unknown passes.
+//! Queries are decoded like HTML forms, and unknown names are rejected.
 use super::{Query, from_json, from_json_within, unknown};
 use crate::json::request::{KeysBody, ScanBody};
 use troupe_types::Code;
@@ -25,13 +25,13 @@ fn an_unknown_field_is_named_with_the_nearest_known_one() {
     assert_eq!(far.detail, "there is no field `zzz`; known: keys");
 }
 
-/// Issue 11: 24 MiB of them took 2.3 GB before anything was counted.
+/// Issue 11: 24 MiB of array elements used 2.3 GB of memory before any limit was checked.
 #[test]
 fn elements_are_counted_while_they_are_decoded() {
     let within = |body: &str| from_json_within::<KeysBody>(body.as_bytes(), 2);
     assert_eq!(within(r#"{"keys":["a","b"]}"#).unwrap().0.keys.len(), 2);
-    // Decoding stops with the third: what follows is not even JSON.
+    // Decoding stops at the third element, so the invalid JSON after it is never reached.
     let problem = within(r#"{"keys":["a","b","c",}"#).unwrap_err();
     assert_eq!(problem.code, Code::TooLarge);
-    assert_eq!(problem.detail, "the arrays of the body have more than 2 elements");
+    assert_eq!(problem.detail, "the body has more than 2 array elements");
 }

@@ -1,5 +1,5 @@
-//! Ids of interactive transactions as text: `tx_<store>-<start_ts>-<nonce in base 36>`, in exactly
-//! one form each.
+//! The text form of an interactive transaction's id: `tx_<store>-<start_ts>-<nonce in base 36>`.
+//! Each id has exactly one valid spelling.
 use super::numbers::digits;
 use crate::error::Problem;
 use crate::json::strict::shortened;
@@ -10,7 +10,7 @@ const PREFIX: &str = "tx_";
 const BASE: u64 = 36;
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
-/// The id as text.
+/// Formats `id` in its canonical form.
 #[must_use]
 pub fn format(id: &TxnId) -> String {
     format!("{PREFIX}{}-{}-{}", id.store, id.start_ts, base36(id.nonce))
@@ -27,14 +27,14 @@ fn base36(mut number: u64) -> String {
     }
 }
 
-/// The id that `text` names.
+/// Parses a transaction id.
 ///
 /// # Errors
-/// `BAD_PARAMETER`: it is no id.
+/// `BAD_PARAMETER` unless `text` is an id in canonical form.
 pub fn parse(text: &str) -> Result<TxnId, Problem> {
     read(text).filter(|id| format(id) == text).ok_or_else(|| {
         let detail = format!(
-            "`{}` is not the id of a transaction, such as tx_1-455930120-9fk3",
+            "`{}` is not a transaction id; ids look like tx_1-455930120-9fk3",
             shortened(text)
         );
         Problem::bad_parameter("id", detail)

@@ -8,14 +8,14 @@ use troupe_actors::kv_service::txn::Lease;
 use troupe_types::Timestamp;
 use utoipa::ToSchema;
 
-/// The lease that `text` names.
+/// Parses a lease id.
 ///
 /// # Errors
 /// `BAD_PARAMETER`.
 pub fn id(text: &str) -> Result<Timestamp, Problem> {
     let id = digits(text).filter(|id| *id > 0).map(Timestamp);
     id.ok_or_else(|| {
-        let detail = format!("the id of a lease is a decimal number, not `{text}`");
+        let detail = format!("a lease id must be a decimal number, not `{text}`");
         Problem::bad_parameter("lease", detail)
     })
 }
@@ -28,7 +28,7 @@ pub struct LeaseOut {
     pub lease: Decimal,
     /// Time to live after each keepalive, in milliseconds.
     pub granted_ttl_ms: u64,
-    /// Milliseconds until it ends, unless it is kept alive.
+    /// Milliseconds until the lease expires, unless it is kept alive.
     pub ttl_ms: u64,
 }
 
@@ -42,24 +42,24 @@ impl From<&Lease> for LeaseOut {
 /// A page of leases.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LeasesOut {
-    /// Leases, oldest first. A page may have fewer than `limit`, or none, without being the last.
+    /// Leases, oldest first. A short or empty page is not necessarily the last.
     pub items: Vec<LeaseOut>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }
 
-/// A key of a lease.
+/// A key attached to a lease.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LeaseKey {
     /// Key.
     pub key: BytesOut,
 }
 
-/// A page of the keys of a lease.
+/// A page of the keys attached to a lease.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LeaseKeysOut {
-    /// Keys, in order. A page may have fewer than `limit`, or none, without being the last.
+    /// Keys, in order. A short or empty page is not necessarily the last.
     pub items: Vec<LeaseKey>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,8 +72,8 @@ pub struct RevokedOut {
     /// Id of the lease.
     #[schema(value_type = String)]
     pub lease: Decimal,
-    /// Keys deleted so far.
+    /// Number of keys deleted so far.
     pub deleted: u64,
-    /// Whether all its keys are deleted. If not, the cluster goes on deleting them.
+    /// Whether all its keys have been deleted. If not, deletion continues in the background.
     pub done: bool,
 }

@@ -1,4 +1,4 @@
-//! Locks, who waits for whom, history of keys, and safe points in replies.
+//! Response bodies for locks, lock waits, key history and safe points.
 use super::row::version;
 use super::when::WallTime;
 use crate::json::bytes::{BytesOut, Enc};
@@ -31,9 +31,9 @@ pub struct LockOut {
     pub age_ms: u64,
     /// Milliseconds until the lock expires, unless its transaction is kept alive.
     pub ttl_ms: u64,
-    /// Whether it has expired. An expired lock is resolved by the next request that meets it.
+    /// Whether the lock has expired. The next request to encounter an expired lock resolves it.
     pub expired: bool,
-    /// Number of keys in the transaction, as far as known.
+    /// Number of keys known to be in the transaction.
     pub txn_size: u64,
     /// Timestamp up to which a pessimistic lock has seen commits.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,12 +43,12 @@ pub struct LockOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub min_commit_ts: Option<Decimal>,
-    /// Whether the transaction uses the `async` commit.
+    /// Whether the transaction uses async commit.
     pub async_commit: bool,
 }
 
 impl LockOut {
-    /// `lock` as it is shown at `now`.
+    /// Converts `lock`, computing its age and remaining TTL at `now`.
     #[must_use]
     pub fn new(lock: &LockInfo, now: UnixMillis) -> Self {
         let age_ms = now.get().saturating_sub(lock.start_ts.physical_ms());
@@ -71,7 +71,7 @@ impl LockOut {
 /// A page of locks.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LocksOut {
-    /// Locks, in key order. A page may have fewer than `limit`, or none, without being the last.
+    /// Locks, in key order. A short or empty page is not necessarily the last.
     pub items: Vec<LockOut>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,7 +113,7 @@ impl From<&WaitEdge> for EdgeOut {
 /// A command that is waiting for a lock.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WaitOut {
-    /// Id of the Store where it waits.
+    /// Id of the Store on which it is waiting.
     pub store: u64,
     /// Start timestamp of the waiting transaction.
     #[schema(value_type = String)]
@@ -123,7 +123,7 @@ pub struct WaitOut {
     pub holder: Decimal,
     /// Locked key.
     pub key: BytesOut,
-    /// Milliseconds that it has been waiting.
+    /// How long it has been waiting, in milliseconds.
     pub waited_ms: u64,
 }
 
@@ -137,7 +137,7 @@ impl From<&LockWait> for WaitOut {
 /// A deadlock that was broken.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeadlockOut {
-    /// When, in milliseconds since 1970.
+    /// Time of the deadlock, in Unix milliseconds.
     pub at_ms: u64,
     /// Start timestamp of the transaction that was rolled back.
     #[schema(value_type = String)]
@@ -161,7 +161,7 @@ impl From<&DeadlockRecord> for DeadlockOut {
 pub struct DeadlocksOut {
     /// Commands that are waiting for locks.
     pub waits: Vec<WaitOut>,
-    /// The deadlock detector's graph: each waiting transaction and the one that it is waiting for.
+    /// Edges of the deadlock detector's wait-for graph.
     pub edges: Vec<EdgeOut>,
     /// Recent deadlocks, newest last.
     pub recent: Vec<DeadlockOut>,
@@ -184,10 +184,10 @@ pub struct RecordOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub committed_at: Option<WallTime>,
-    /// Value of a `put`, unless it has been collected.
+    /// Value of a `put`, unless it has been garbage-collected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<BytesOut>,
-    /// When the value expires, in milliseconds since 1970.
+    /// When the value expires, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
 }
@@ -206,7 +206,7 @@ impl RecordOut {
     }
 }
 
-/// Everything that is stored about a key.
+/// Everything that is stored for a key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HistoryOut {
     /// Key.
@@ -215,13 +215,13 @@ pub struct HistoryOut {
     pub lock: Option<LockOut>,
     /// Commit records, newest first.
     pub versions: Vec<RecordOut>,
-    /// Cursor for older records, if there are more than fit into one reply (8 MiB).
+    /// Cursor for older records, if they do not all fit in one response (8 MiB).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }
 
 impl HistoryOut {
-    /// `history` as it is shown at `now`.
+    /// Converts `history`, computing the age of any lock at `now`.
     #[must_use]
     pub fn new(
         history: &MvccHistory,
@@ -238,15 +238,15 @@ impl HistoryOut {
     }
 }
 
-/// A barrier: it keeps old versions from being collected.
+/// A barrier, which protects old versions from garbage collection.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BarrierOut {
     /// Name of the service.
     pub service: String,
-    /// Versions from this timestamp on are kept.
+    /// Versions from this timestamp onwards are kept.
     #[schema(value_type = String)]
     pub at: Decimal,
-    /// When the barrier expires, in milliseconds since 1970; null if it stays until removed.
+    /// When the barrier expires, in Unix milliseconds; null if it stays until removed.
     pub expires_at_ms: Option<u64>,
 }
 
@@ -263,7 +263,7 @@ impl From<&GcBarrier> for BarrierOut {
 /// Progress of garbage collection.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GcRoundOut {
-    /// Number of the round, counted since the collector started.
+    /// Round number, counted from when the collector started.
     pub number: u64,
     /// `idle`, `moving`, `waiting`, `resolving`, `releasing` or `sweeping`.
     pub phase: &'static str,
@@ -274,9 +274,9 @@ pub struct GcRoundOut {
     pub locks_resolved: u64,
     /// Expired values deleted in this round.
     pub values_removed: u64,
-    /// When it began, in milliseconds since 1970.
+    /// When the round began, in Unix milliseconds.
     pub began_at_ms: u64,
-    /// When a round last finished, in milliseconds since 1970.
+    /// When a round last finished, in Unix milliseconds.
     pub finished_at_ms: Option<u64>,
     /// Why the last round failed.
     pub last_error: Option<String>,
@@ -300,18 +300,18 @@ impl From<GcRound> for GcRoundOut {
 /// Safe points and barriers.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GcOut {
-    /// Reads and transactions at earlier timestamps are refused.
+    /// Reads and transactions at earlier timestamps are rejected.
     #[schema(value_type = String)]
     pub txn_safe_point: Decimal,
-    /// Versions that were replaced before this timestamp may have been collected.
+    /// Versions that were replaced before this timestamp may have been garbage-collected.
     #[schema(value_type = String)]
     pub gc_safe_point: Decimal,
     /// Barriers, by service.
     pub barriers: Vec<BarrierOut>,
-    /// Latest round; null if none has begun since the Placement Driver last changed its leader.
+    /// Latest round; null if none has begun since the Placement Driver's last leader change.
     pub round: Option<GcRoundOut>,
-    /// Timestamp of the requested safe point; only in the reply to that request. If `txn_safe_point` is later, it
-    /// had already passed that time; if it is earlier, a barrier keeps it back.
+    /// The requested safe point; only in the response to that request. If `txn_safe_point` is later,
+    /// it had already passed this time. If it is earlier, a barrier is holding it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub requested: Option<Decimal>,

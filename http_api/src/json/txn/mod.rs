@@ -1,16 +1,16 @@
-//! JSON of the transactional space.
+//! JSON types for the transactional space.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`numbers`] | 64-bit numbers, and values that are bare or compared |
-//! | [`when`] | moments: timestamps, RFC 3339, so long ago |
+//! | [`numbers`] | 64-bit numbers; bare values and comparison objects |
+//! | [`when`] | points in time: timestamps, RFC 3339 and ages |
 //! | [`id`] | ids of interactive transactions |
-//! | [`request`] | bodies of requests |
+//! | [`request`] | request bodies |
 //! | [`row`] | rows and writes in replies |
-//! | [`outcome`] | outcomes of transactions in replies |
+//! | [`outcome`] | transaction outcomes in replies |
 //! | [`lease`] | leases |
 //! | [`locks`] | locks, waits, history and safe points in replies |
-//! | [`refusal`] | what a problem says of a refused transaction |
+//! | [`refusal`] | messages and context for transaction errors |
 pub mod id;
 pub mod lease;
 pub mod locks;

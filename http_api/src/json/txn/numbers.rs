@@ -1,5 +1,5 @@
-//! 64-bit numbers in requests, as numbers or as decimal digits in a string, and what stands either
-//! bare or in an object of comparisons.
+//! Request fields with two forms: 64-bit integers, given as a number or a decimal string, and
+//! conditions, given as a bare value or an object of comparisons.
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -18,7 +18,7 @@ pub struct DecimalIn(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IntegerIn(pub i64);
 
-/// The number of decimal digits and nothing else.
+/// Parses a string that consists only of decimal digits.
 #[must_use]
 pub fn digits(text: &str) -> Option<u64> {
     let plain = !text.is_empty() && text.bytes().all(|c| c.is_ascii_digit());
@@ -82,14 +82,11 @@ impl<'de> Deserialize<'de> for IntegerIn {
     }
 }
 
-/// Something bare, which means "equal to it", or an object of comparisons.
+/// Either a bare value, which tests for equality, or an object of comparisons.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BareOr<T> {
-    /// A string.
     Text(String),
-    /// A number.
     Number(u64),
-    /// An object.
     Compared(T),
 }
 

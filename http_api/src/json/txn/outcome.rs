@@ -1,4 +1,4 @@
-//! Outcomes of transactions in replies.
+//! Response bodies for transaction outcomes.
 use super::id;
 use super::row::{KvItem, KvRow, RowStyle};
 use super::when::WallTime;
@@ -18,13 +18,13 @@ use utoipa::ToSchema;
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum StepOut {
-    /// A row, or that there is none; of `add`, the sum.
+    /// A row or a missing key. For `add`, the row holds the sum.
     Row(KvItem),
-    /// Rows of a scan.
+    /// Rows returned by a scan.
     Rows {
         /// Rows, in scan order.
         items: Vec<KvRow>,
-        /// Cursor for the next page, for a later scan step; absent on the last page.
+        /// Cursor to pass to a later scan step for the next page; absent on the last page.
         #[serde(skip_serializing_if = "Option::is_none")]
         next_cursor: Option<String>,
     },
@@ -32,34 +32,33 @@ pub enum StepOut {
     Taken {
         /// Rows, in key order.
         items: Vec<KvRow>,
-        /// Why there are no more: `limit` of rows; `end`: the range has no others; `locked`: other
-        /// transactions hold the others, try again later; `bytes`: enough was read, take again, from
-        /// `next_start` if there is one.
+        /// Why the step stopped. `limit`: the row limit was reached. `end`: the range has no more
+        /// rows. `locked`: other transactions hold the rest; retry later. `bytes`: the read limit was
+        /// reached; take again, from `next_start` if it is present.
         #[schema(value_type = String)]
         stopped_by: TakeStop,
-        /// The step passed as many deleted rows as it may, and ended here: `start` of the next one.
+        /// Set if the step stopped after skipping too many deleted rows. Use it as the next `start`.
         #[serde(skip_serializing_if = "Option::is_none")]
         next_start: Option<BytesOut>,
     },
-    /// It takes effect with the commit.
+    /// The step takes effect when the transaction commits.
     Done {
         /// Always true.
         done: bool,
     },
 }
 
-/// What is needed to show the answer to a step.
+/// The parts of a step that are needed to render its result.
 #[derive(Clone, Debug, Default)]
 pub struct Asked {
-    /// The key of a step that has one.
+    /// The step's key, if it has one.
     pub key: Key,
-    /// Of a scan: what its cursors belong to.
+    /// For a scan, the cluster and parameters that its cursors are bound to.
     pub scan: Option<(ClusterId, Question)>,
-    /// Its rows come without values.
     pub keys_only: bool,
 }
 
-/// Answers to steps.
+/// Renders the result of each step.
 #[must_use]
 pub fn steps_out(asked: &[Asked], results: Vec<TxnOpResult>, style: RowStyle) -> Vec<StepOut> {
     let unknown = Asked::default();
@@ -87,10 +86,10 @@ fn step_out(asked: &Asked, result: TxnOpResult, style: RowStyle) -> StepOut {
     }
 }
 
-/// Outcome of a transaction in one request.
+/// Outcome of a single-request transaction.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TxnOut {
-    /// Whether the conditions held, so that `then` was done.
+    /// Whether the conditions held, in which case `then` was executed.
     pub succeeded: bool,
     /// Commit timestamp: the version of everything it wrote. Absent if it changed nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,15 +110,15 @@ pub struct TxnOut {
     pub committed_by: Option<CommittedBy>,
     /// Number of attempts.
     pub attempts: u32,
-    /// An earlier request with the same Idempotency-Key took effect; this one only repeats its result.
+    /// True if this is the replayed result of an earlier request with the same Idempotency-Key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repeated: bool,
-    /// One result for each step that was done.
+    /// One result for each step that was executed.
     pub results: Vec<StepOut>,
 }
 
 impl TxnOut {
-    /// `outcome` of a transaction whose steps in that branch were `asked`.
+    /// Converts `outcome`. `asked` describes the steps of the branch that was executed.
     #[must_use]
     pub fn new(outcome: OneShotOutcome, asked: &[Asked], style: RowStyle) -> Self {
         let version = wrote(&outcome).then_some(outcome.commit_ts);
@@ -137,13 +136,13 @@ impl TxnOut {
     }
 }
 
-/// Has a transaction committed anything, now or when it was sent before?
+/// Returns whether the transaction committed anything, in this attempt or an earlier one.
 #[must_use]
 pub fn wrote(outcome: &OneShotOutcome) -> bool {
     outcome.repeated || outcome.committed_by != CommittedBy::Nothing
 }
 
-/// Results of steps of an interactive transaction.
+/// Results of steps in an interactive transaction.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OpsOut {
     /// One result for each step.
@@ -157,7 +156,7 @@ pub struct SessionOut {
     pub txn: String,
     /// `open`, `committing`, `committed`, `rolled_back` or `unknown`.
     pub state: &'static str,
-    /// Start timestamp, and the snapshot that it reads.
+    /// Start timestamp, which identifies the snapshot that it reads.
     #[schema(value_type = String)]
     pub start_ts: Decimal,
     /// Commit timestamp: the version of everything it wrote. Absent if it changed nothing.
@@ -168,8 +167,8 @@ pub struct SessionOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub committed_at: Option<WallTime>,
-    /// How it was committed: `one_phase`, `async`, `two_phase`, or `nothing` if it changed nothing. Absent if that
-    /// is not known any more.
+    /// How it was committed: `one_phase`, `async`, `two_phase`, or `nothing` if it changed nothing.
+    /// Absent if this is no longer known.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub committed_by: Option<CommittedBy>,
@@ -189,9 +188,9 @@ pub struct SessionOut {
     pub keys: u64,
     /// Id of a Store on the node that owns it.
     pub owner_store: u64,
-    /// When it began, in milliseconds since 1970.
+    /// When it began, in Unix milliseconds.
     pub began_at_ms: u64,
-    /// Milliseconds until it is rolled back, unless a request comes; only while it is open.
+    /// Milliseconds until it is rolled back for being idle; only while it is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
@@ -227,7 +226,7 @@ impl From<&SessionState> for SessionOut {
     }
 }
 
-/// Open interactive transactions of a node.
+/// The interactive transactions that are open on a node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SessionsOut {
     /// Id of the node.

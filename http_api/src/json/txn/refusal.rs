@@ -1,4 +1,4 @@
-//! What a problem says of a refused transaction: one sentence with the user's key, and facts.
+//! Turns a transaction error into a one-sentence message that names the user key, plus context.
 use super::locks::EdgeOut;
 use crate::error::Fact;
 use crate::json::bytes::{BytesOut, Enc, key_in_words};
@@ -7,12 +7,12 @@ use serde_json::Value;
 use troupe_types::txn::{LockInfo, TxnError};
 use troupe_types::{Key, Timestamp};
 
-/// Names and figures, in the order shown.
+/// Named context values, in display order.
 pub type Facts = Vec<(&'static str, Fact)>;
 
 fn key(key: &Key) -> Value {
     let shown = BytesOut::key(user_part(key), Enc::Auto);
-    serde_json::to_value(shown).expect("invariant: every key has a form in JSON")
+    serde_json::to_value(shown).expect("invariant: every key serialises to JSON")
 }
 
 fn ts(ts: Timestamp) -> Fact {
@@ -23,7 +23,7 @@ fn of_key(at: &Key, start_ts: Timestamp) -> Facts {
     vec![("key", Fact::Json(key(at))), ("start_ts", ts(start_ts))]
 }
 
-/// What is known of the lock in the way.
+/// Returns the context for a conflicting lock.
 #[must_use]
 pub fn lock_facts(lock: &LockInfo) -> Facts {
     vec![
@@ -34,7 +34,7 @@ pub fn lock_facts(lock: &LockInfo) -> Facts {
     ]
 }
 
-/// One sentence for people: what happened to which key, and what to do. The figures are facts.
+/// Returns one sentence on what happened to which key and what to do. [`facts`] has the details.
 #[must_use]
 pub fn detail(error: &TxnError) -> String {
     let named = |key: &Key| key_in_words(&user_part(key));
@@ -94,7 +94,7 @@ pub fn detail(error: &TxnError) -> String {
     }
 }
 
-/// Names and figures.
+/// Returns the keys, timestamps and other context of `error`.
 #[must_use]
 pub fn facts(error: &TxnError) -> Facts {
     match error {
@@ -159,5 +159,5 @@ pub fn facts(error: &TxnError) -> Facts {
 }
 
 fn json<T: serde::Serialize>(content: &T) -> Fact {
-    Fact::Json(serde_json::to_value(content).expect("invariant: plain data has a form in JSON"))
+    Fact::Json(serde_json::to_value(content).expect("invariant: plain data serialises to JSON"))
 }

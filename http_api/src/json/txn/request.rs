@@ -1,4 +1,4 @@
-//! Bodies of requests of the transactional space.
+//! Request bodies for the transactional space.
 use super::numbers::{BareOr, DecimalIn, IntegerIn};
 use crate::json::bytes::BytesIn;
 use crate::json::formats::{Duration, Time};
@@ -9,10 +9,10 @@ use utoipa::ToSchema;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KvGetBody {
-    /// Keys, in the order of the reply.
+    /// Keys. Results are returned in the same order.
     #[schema(min_items = 1)]
     pub keys: Vec<BytesIn>,
-    /// Read the past: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
+    /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.
     #[schema(value_type = Option<Time>)]
     pub at: Option<String>,
 }
@@ -21,7 +21,7 @@ pub struct KvGetBody {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KvScanBody {
-    /// Keys with this prefix. Not together with `start` and `end`.
+    /// Key prefix. Cannot be combined with `start` or `end`.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -29,7 +29,7 @@ pub struct KvScanBody {
     pub end: Option<BytesIn>,
     /// Maximum number of rows.
     pub limit: Option<u64>,
-    /// Scan from the end of the range to its start.
+    /// Scan in descending key order.
     #[serde(default)]
     pub reverse: bool,
     /// Return keys without values.
@@ -37,8 +37,8 @@ pub struct KvScanBody {
     pub keys_only: bool,
     /// `next_cursor` of the previous page. The other fields must stay the same.
     pub cursor: Option<String>,
-    /// Read the past: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now. All pages of a scan
-    /// read the same snapshot.
+    /// Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now. All
+    /// pages of a scan read the same snapshot.
     #[schema(value_type = Option<Time>)]
     pub at: Option<String>,
     /// Encoding of keys and values in the reply: `auto`, `utf8`, `b64`, `hex` or `json`.
@@ -46,17 +46,17 @@ pub struct KvScanBody {
     pub enc: Option<String>,
 }
 
-/// A transaction in one request.
+/// A single-request transaction.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TxnBody {
-    /// Conditions. If all hold, or there are none, `then` is done; otherwise `else`.
+    /// Conditions. If all hold, or there are none, `then` runs; otherwise `else` runs.
     #[serde(rename = "if", default)]
     pub conditions: Vec<CompareIn>,
-    /// Steps to do if the conditions hold.
+    /// Steps to run if all conditions hold.
     #[serde(default)]
     pub then: Vec<StepIn>,
-    /// Steps to do if they do not.
+    /// Steps to run if any condition fails.
     #[serde(rename = "else", default)]
     pub otherwise: Vec<StepIn>,
     /// `optimistic` (default) or `pessimistic`.
@@ -68,12 +68,12 @@ pub struct TxnBody {
     /// `auto` (default), `async` or `two_phase`.
     #[schema(pattern = "^(auto|async|two_phase)$")]
     pub commit: Option<String>,
-    /// How long to wait for locks held by others, e.g. `500ms`. Default: 1s. `0s`: do not wait.
+    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. Default: 1s.
     #[schema(value_type = Option<Duration>)]
     pub lock_wait: Option<String>,
 }
 
-/// An interactive transaction to begin.
+/// Options for a new interactive transaction.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BeginBody {
@@ -86,11 +86,11 @@ pub struct BeginBody {
     /// `auto` (default), `async` or `two_phase`.
     #[schema(pattern = "^(auto|async|two_phase)$")]
     pub commit: Option<String>,
-    /// How long to wait for locks held by others, e.g. `500ms`. Default: 1s. `0s`: do not wait. The commit of an
-    /// optimistic transaction may give up after 60 ms if the holder began first.
+    /// How long to wait for a lock, e.g. `500ms`, or `0s` not to wait. Default: 1s. An optimistic
+    /// commit may give up after 60 ms if the lock belongs to an older transaction.
     #[schema(value_type = Option<Duration>)]
     pub lock_wait: Option<String>,
-    /// Rolled back after this time without a request, e.g. `30s` (the default).
+    /// Idle time after which the transaction is rolled back. Default: `30s`.
     #[schema(value_type = Option<Duration>)]
     pub ttl: Option<String>,
 }
@@ -99,24 +99,24 @@ pub struct BeginBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OpsBody {
-    /// Steps, in order. Later ones see what earlier ones did.
+    /// Steps, in order. Each sees the effects of those before it.
     #[schema(min_items = 1)]
     pub ops: Vec<StepIn>,
 }
 
-/// A condition on a key: at least one of `exists`, `value` and `version`; all that are given must
-/// hold.
+/// A condition on a key. Specify at least one of `exists`, `value` and `version`; all specified
+/// tests must hold.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompareIn {
     /// Key.
     pub key: BytesIn,
-    /// Whether it must have a value.
+    /// True if the key must exist, false if it must not.
     pub exists: Option<bool>,
-    /// Its value: a string that it must equal, or comparisons.
+    /// The expected value as a string, or an object of comparisons.
     #[schema(value_type = Option<ValueTest>)]
     pub value: Option<BareOr<ValueIs>>,
-    /// Its version (0: no value): a version that it must equal, or comparisons.
+    /// The expected version, or an object of comparisons. A missing key has version 0.
     #[schema(value_type = Option<VersionTest>)]
     pub version: Option<BareOr<VersionIs>>,
 }
@@ -135,58 +135,58 @@ pub enum ValueTest {
 #[derive(ToSchema)]
 #[serde(untagged)]
 pub enum VersionTest {
-    /// The version must be this one.
+    /// The version must equal this number.
     Equal(DecimalIn),
     /// Comparisons.
     Compared(Box<VersionIs>),
 }
 
-/// Comparisons with a value; all that are given must hold. Values are compared byte by byte, or as decimal numbers
-/// by `…_int`, which fails if the value is not a number.
+/// Comparisons on a value, all of which must hold. Values are compared byte by byte. The `…_int`
+/// forms compare decimal integers, and fail if the value is not one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ValueIs {
-    /// Equal.
+    /// Equal to.
     pub eq: Option<BytesIn>,
-    /// Not equal; holds if there is no value.
+    /// Not equal to. Also holds if the key does not exist.
     pub ne: Option<BytesIn>,
-    /// Less.
+    /// Less than.
     pub lt: Option<BytesIn>,
-    /// Less or equal.
+    /// Less than or equal to.
     pub le: Option<BytesIn>,
-    /// Greater.
+    /// Greater than.
     pub gt: Option<BytesIn>,
-    /// Greater or equal.
+    /// Greater than or equal to.
     pub ge: Option<BytesIn>,
-    /// Equal, as numbers.
+    /// Numerically equal to.
     pub eq_int: Option<IntegerIn>,
-    /// Not equal, as numbers.
+    /// Numerically not equal to.
     pub ne_int: Option<IntegerIn>,
-    /// Less, as numbers.
+    /// Numerically less than.
     pub lt_int: Option<IntegerIn>,
-    /// Less or equal, as numbers.
+    /// Numerically less than or equal to.
     pub le_int: Option<IntegerIn>,
-    /// Greater, as numbers.
+    /// Numerically greater than.
     pub gt_int: Option<IntegerIn>,
-    /// Greater or equal, as numbers.
+    /// Numerically greater than or equal to.
     pub ge_int: Option<IntegerIn>,
 }
 
-/// Comparisons with a version (decimal; 0 = no value); all that are given must hold.
+/// Comparisons on a decimal version, all of which must hold. A missing key has version 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VersionIs {
-    /// Equal.
+    /// Equal to.
     pub eq: Option<DecimalIn>,
-    /// Not equal.
+    /// Not equal to.
     pub ne: Option<DecimalIn>,
-    /// Older.
+    /// Older than.
     pub lt: Option<DecimalIn>,
-    /// Older or equal.
+    /// Older than or equal to.
     pub le: Option<DecimalIn>,
-    /// Newer.
+    /// Newer than.
     pub gt: Option<DecimalIn>,
-    /// Newer or equal.
+    /// Newer than or equal to.
     pub ge: Option<DecimalIn>,
 }
 
@@ -198,7 +198,7 @@ pub enum StepIn {
     Get(GetStep),
     /// Write a key.
     Put(PutStep),
-    /// Write a key that has no value; if it has one, the transaction fails.
+    /// Create a key. The transaction fails if the key already exists.
     Insert(PutStep),
     /// Delete a key.
     Delete(DeleteStep),
@@ -208,9 +208,9 @@ pub enum StepIn {
     Scan(ScanStep),
     /// Lock keys without changing them.
     Lock(LockStep),
-    /// Delete the first rows of a range that no other transaction holds, and return them.
+    /// Delete and return the first rows in a range that no other transaction has locked.
     Take(TakeStep),
-    /// Set the time to live of a key and keep its value.
+    /// Set a key's time to live without changing its value.
     Touch(TouchStep),
 }
 
@@ -220,8 +220,8 @@ pub enum StepIn {
 pub struct GetStep {
     /// Key.
     pub key: BytesIn,
-    /// Nobody else may change it before the commit: a pessimistic transaction locks it, an
-    /// optimistic one checks it.
+    /// Require the key to stay unchanged until the commit. A pessimistic transaction locks the key;
+    /// an optimistic one checks it for conflicts.
     #[serde(default)]
     pub for_update: bool,
 }
@@ -237,7 +237,7 @@ pub struct PutStep {
     /// Time to live, e.g. `30s`.
     #[schema(value_type = Option<Duration>)]
     pub ttl: Option<String>,
-    /// Id of a lease: the row is deleted when the lease ends.
+    /// Id of a lease. The row is deleted when it expires or is revoked.
     pub lease: Option<String>,
 }
 
@@ -249,7 +249,7 @@ pub struct DeleteStep {
     pub key: BytesIn,
 }
 
-/// Adds to a decimal number. A key without a value counts as 0.
+/// Adds to a decimal integer. A missing key counts as 0.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddStep {
@@ -257,8 +257,8 @@ pub struct AddStep {
     pub key: BytesIn,
     /// Number to add; may be negative.
     pub by: IntegerIn,
-    /// Id of a lease: the row is deleted when the lease ends. Without it, the row no longer belongs to any
-    /// lease.
+    /// Id of a lease. The row is deleted when it expires or is revoked. If omitted, the row is
+    /// detached from any lease.
     pub lease: Option<String>,
 }
 
@@ -266,7 +266,7 @@ pub struct AddStep {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanStep {
-    /// Keys with this prefix. Not together with `start` and `end`.
+    /// Key prefix. Cannot be combined with `start` or `end`.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -274,7 +274,7 @@ pub struct ScanStep {
     pub end: Option<BytesIn>,
     /// Maximum number of rows. Default: 100.
     pub limit: Option<u64>,
-    /// Scan from the end of the range to its start.
+    /// Scan in descending key order.
     #[serde(default)]
     pub reverse: bool,
     /// Return keys without values.
@@ -291,17 +291,17 @@ pub struct LockStep {
     /// Keys.
     #[schema(min_items = 1)]
     pub keys: Vec<BytesIn>,
-    /// How long to wait for locks held by others. `0s`: do not wait. Default: `lock_wait` of the transaction.
+    /// How long to wait for a lock, or `0s` not to wait. Default: the transaction's `lock_wait`.
     #[schema(value_type = Option<Duration>)]
     pub wait: Option<String>,
 }
 
-/// Takes rows, as a worker takes jobs from a queue. Needs `prefix`, or both `start` and `end`. With `prefix`,
-/// `start` alone says where to begin.
+/// Removes and returns rows, like a worker taking jobs from a queue. Requires `prefix`, or both
+/// `start` and `end`. With `prefix`, an optional `start` says where to begin.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TakeStep {
-    /// Keys with this prefix. Not together with `end`.
+    /// Key prefix. Cannot be combined with `end`.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -315,11 +315,12 @@ pub struct TakeStep {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TouchStep {
-    /// Key. If it has no value, nothing is changed.
+    /// Key. If it does not exist, nothing changes.
     pub key: BytesIn,
-    /// Time to live from now on, e.g. `30s`; `none`: the row never expires.
+    /// New time to live, measured from now, e.g. `30s`, or `none` for no expiry.
     pub ttl: String,
-    /// Id of a lease: the row is deleted when the lease ends. Without it, the row no longer belongs to any lease.
+    /// Id of a lease. The row is deleted when it expires or is revoked. If omitted, the row is
+    /// detached from any lease.
     pub lease: Option<String>,
 }
 
@@ -335,7 +336,7 @@ pub struct LeaseBody {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResolveBody {
-    /// Keys with this prefix. Not together with `start` and `end`.
+    /// Key prefix. Cannot be combined with `start` or `end`.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -351,12 +352,12 @@ pub struct ResolveBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GcBody {
-    /// A timestamp, an RFC 3339 time, or an age such as `-10m`. Reads at earlier times are refused from now on.
+    /// A timestamp, an RFC 3339 time, or an age such as `-10m`. Earlier reads will be rejected.
     #[schema(value_type = Time)]
     pub safe_point: String,
 }
 
-/// Old versions that a service needs.
+/// A barrier that keeps old versions for a service.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BarrierBody {

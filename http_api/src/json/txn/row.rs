@@ -1,4 +1,4 @@
-//! Rows and writes of the transactional space in replies.
+//! Response bodies for reads and writes in the transactional space.
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{Decimal, FailedKey, user_part};
 use crate::json::txn::when::WallTime;
@@ -15,7 +15,7 @@ pub struct KvRow {
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<BytesOut>,
-    /// Commit timestamp, for `If-Match`; absent for what the transaction itself wrote.
+    /// Commit timestamp, for `If-Match`; absent for the transaction's own writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "455930112233472001")]
     pub version: Option<Decimal>,
@@ -32,19 +32,17 @@ pub struct KvRow {
     pub read_ts: Option<Decimal>,
 }
 
-/// How rows are shown.
+/// Options for rendering rows.
 #[derive(Clone, Copy, Debug)]
 pub struct RowStyle {
-    /// Encoding of bytes.
     pub enc: Enc,
-    /// Without values.
     pub keys_only: bool,
-    /// For what is left of a row's life.
+    /// Used to compute a row's remaining TTL.
     pub now: UnixMillis,
 }
 
 impl KvRow {
-    /// `row` as it is shown.
+    /// Renders `row` in the given style.
     #[must_use]
     pub fn new(row: TxnRow, style: RowStyle) -> Self {
         let left = |at: UnixMillis| at.get().saturating_sub(style.now.get());
@@ -60,7 +58,7 @@ impl KvRow {
     }
 }
 
-/// A timestamp, unless it is 0.
+/// Returns `ts` as a decimal, or `None` if it is 0.
 #[must_use]
 pub fn version(ts: Timestamp) -> Option<Decimal> {
     (ts != Timestamp::ZERO).then_some(Decimal(ts.get()))
@@ -72,7 +70,7 @@ pub fn version(ts: Timestamp) -> Option<Decimal> {
 pub enum KvItem {
     /// The row.
     Found(KvRow),
-    /// There is none.
+    /// The key does not exist.
     Missing {
         /// Key.
         key: BytesOut,
@@ -82,7 +80,7 @@ pub enum KvItem {
 }
 
 impl KvItem {
-    /// What was found under the stored `key`.
+    /// Renders the result of reading the stored key `key`.
     #[must_use]
     pub fn new(key: &Key, row: Option<TxnRow>, style: RowStyle) -> Self {
         match row {
@@ -95,7 +93,7 @@ impl KvItem {
 /// Results of a batch read, all from the same snapshot.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KvItems {
-    /// One result for each key, in the order of the request.
+    /// One result per key, in request order.
     pub items: Vec<KvItem>,
     /// Timestamp of the read.
     #[schema(value_type = String)]
@@ -105,7 +103,7 @@ pub struct KvItems {
 /// A page of rows, all from the same snapshot.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KvPage {
-    /// Rows, in scan order. A page may have fewer than `limit`, or none, without being the last.
+    /// Rows, in scan order. A short or empty page is not necessarily the last.
     pub items: Vec<KvRow>,
     /// Timestamp of the snapshot; the same for all pages of a scan.
     #[schema(value_type = String)]
@@ -113,8 +111,8 @@ pub struct KvPage {
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
-    /// Why the page ends: the `end` of the range, the `limit` on rows, the limit on `bytes`, or the `time`: half of
-    /// the request's `timeout` is over.
+    /// Why the page ended: `end` (end of the range), `limit` (row limit), `bytes` (size limit) or
+    /// `time` (half of the request's `timeout` has elapsed).
     pub stopped_by: &'static str,
 }
 
@@ -144,7 +142,7 @@ pub struct KvBatchWritten {
 /// Result of a batch delete.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KvBatchDeleted {
-    /// Number of keys that have no value now, including those that had none before.
+    /// Number of keys that are now absent, including any that did not exist.
     pub keys: usize,
     /// Commit timestamp of the deletion.
     #[schema(value_type = String)]

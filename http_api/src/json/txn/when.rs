@@ -1,5 +1,5 @@
-//! Moments as requests name them: a timestamp (`455930112233472001`), RFC 3339
-//! (`2026-11-25T04:43:32Z`), or so long ago (`-5s`). And the times of day that replies show.
+//! Parses and formats points in time. Requests may give a timestamp (`455930112233472001`), an
+//! RFC 3339 time (`2026-11-25T04:43:32Z`) or an age (`-5s`). Responses use RFC 3339.
 use super::numbers::digits;
 use crate::error::Problem;
 use crate::json::strict::shortened;
@@ -9,23 +9,23 @@ use std::time::Duration;
 use troupe_config::units::duration;
 use troupe_types::{Timestamp, UnixMillis};
 
-/// Timestamps beyond this are none of the oracle.
+/// The oracle never issues a timestamp above this.
 const LARGEST: u64 = i64::MAX as u64;
 const MS_PER_DAY: i64 = 24 * 3600 * 1000;
 
-/// A moment that may be relative.
+/// An absolute or relative point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// A timestamp of the oracle.
+    /// A timestamp from the oracle.
     At(Timestamp),
-    /// Wall clock.
+    /// A wall-clock time.
     Wall(UnixMillis),
-    /// So long before now.
+    /// An offset back from now.
     Ago(Duration),
 }
 
 impl When {
-    /// Reads `text`, the value of the parameter or field `name`.
+    /// Parses `text`, the value of the parameter or field `name`.
     ///
     /// # Errors
     /// `BAD_PARAMETER`.
@@ -51,7 +51,7 @@ fn read(text: &str) -> Option<When> {
     rfc3339(text).map(When::Wall)
 }
 
-/// Milliseconds since 1970 of an RFC 3339 time; finer fractions are cut off.
+/// Parses an RFC 3339 time, truncating it to milliseconds.
 fn rfc3339(text: &str) -> Option<UnixMillis> {
     let (date, rest) = text.split_at_checked(10)?;
     let rest = rest.strip_prefix(['T', 't', ' '])?;
@@ -59,7 +59,7 @@ fn rfc3339(text: &str) -> Option<UnixMillis> {
     let (fraction_ms, zone) = fraction(rest)?;
     let days = days(fixed(date, [4, 2, 2], '-')?)?;
     let [hour, minute, second] = fixed(clock, [2, 2, 2], ':')?;
-    // A leap second is taken for the one behind it.
+    // A leap second is treated as the following second.
     if hour > 23 || minute > 59 || second > 60 {
         return None;
     }
@@ -68,7 +68,7 @@ fn rfc3339(text: &str) -> Option<UnixMillis> {
     u64::try_from(ms).ok().map(UnixMillis)
 }
 
-/// Three numbers of exactly so many digits, with `between` between them.
+/// Parses three fixed-width numbers separated by `between`.
 fn fixed(text: &str, lengths: [usize; 3], between: char) -> Option<[i64; 3]> {
     let mut parts = text.split(between);
     let mut numbers = [0; 3];
@@ -79,7 +79,7 @@ fn fixed(text: &str, lengths: [usize; 3], between: char) -> Option<[i64; 3]> {
     parts.next().is_none().then_some(numbers)
 }
 
-/// Milliseconds of `.5` and the like, and what stands behind.
+/// Parses an optional fraction such as `.5`. Returns its milliseconds and the remaining text.
 fn fraction(text: &str) -> Option<(i64, &str)> {
     let Some(rest) = text.strip_prefix('.') else { return Some((0, text)) };
     let length = rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -107,8 +107,8 @@ fn offset_ms(zone: &str) -> Option<i64> {
     within.then(|| i64::try_from(hours * 60 + minutes).ok()).flatten().map(|m| sign * m * 60_000)
 }
 
-/// Days from 1970-01-01 to a day of the Gregorian calendar, counted in eras of 400 years that begin
-/// in March, so that the leap day is the last of its year.
+/// Returns the number of days from 1970-01-01 to a Gregorian date. Works in 400-year eras whose
+/// years start in March, so that a leap day falls at the end of the year.
 fn days([year, month, day]: [i64; 3]) -> Option<i64> {
     const OF_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
     let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
@@ -124,7 +124,7 @@ fn days([year, month, day]: [i64; 3]) -> Option<i64> {
     Some(era * 146_097 + day_of_era - 719_468)
 }
 
-/// A moment in a reply: RFC 3339 in UTC, with milliseconds.
+/// A time in a response: RFC 3339 in UTC, with milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallTime(pub UnixMillis);
 
@@ -154,7 +154,7 @@ impl Serialize for WallTime {
     }
 }
 
-/// The day of the Gregorian calendar so many days after 1970-01-01: the reverse of [`days`].
+/// Returns the Gregorian date `days` days after 1970-01-01. The inverse of [`days`].
 fn date(days: u64) -> [u64; 3] {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);

@@ -1,4 +1,4 @@
-//! The Placement Driver of the cluster in memory.
+//! The in-memory cluster's Placement Driver.
 use super::*;
 
 impl Fake {
@@ -43,7 +43,7 @@ impl Fake {
             PdRequest::Operators => {
                 let mut operators = self.operators.lock().unwrap();
                 let views = operators.clone();
-                // Whoever looks a second time finds it done.
+                // Operators are finished by the second poll.
                 operators.iter_mut().for_each(|view| view.state = OperatorState::Succeeded);
                 Ok(PdReply::Operators(views))
             }
@@ -67,7 +67,7 @@ impl Fake {
             | PdRequest::StoreHeartbeat { .. }
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
-            | PdRequest::AdvanceGcSafePoint { .. } => panic!("no question of a gateway"),
+            | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),
             PdRequest::GcRound => Ok(PdReply::GcRound(self.gc_round.lock().unwrap().clone())),
             PdRequest::GcState => Ok(PdReply::Gc(self.gc.lock().unwrap().clone())),
             PdRequest::AdvanceTxnSafePoint { target } => {

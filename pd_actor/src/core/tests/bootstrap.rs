@@ -1,4 +1,4 @@
-//! The first rows and Regions.
+//! Tests creation of the initial rows and Regions.
 use super::*;
 use crate::core::bootstrap::{Place, assign, cut_space, initial_ranges};
 use troupe_types::key::raw_key;
@@ -40,7 +40,7 @@ fn split_keys_outside_or_repeated_are_left_out() {
 
 #[test]
 fn replicas_and_leaders_are_even_and_on_distinct_nodes() {
-    // Stores and nodes, Regions.
+    // (Store, node) pairs and the number of Regions.
     let cases: [(&[(u64, u64)], usize); 4] = [
         (&[(1, 1), (2, 2), (3, 3)], 32),
         (&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)], 32),
@@ -96,15 +96,15 @@ fn three_stores_get_their_regions_until_all_have_made_them() {
         routes.iter().flat_map(|r| r.region.peers.iter().map(|peer| peer.id)).collect();
     peers.sort();
     peers.dedup();
-    assert_eq!(peers.len(), 96, "no peer id twice");
+    assert_eq!(peers.len(), 96, "peer ids are unique");
 
     for store in [1, 2, 3] {
-        assert_eq!(pd.heartbeat(store, true).create.len(), 64, "its early yes means nothing");
+        assert_eq!(pd.heartbeat(store, true).create.len(), 64, "a premature flag is ignored");
         assert_eq!(pd.heartbeat(store, false).create.len(), 64);
         assert!(pd.heartbeat(store, true).create.is_empty());
     }
     let initial = KeyRange::prefix(b"s/initial/");
-    assert!(pd.rows.scan(&initial).is_empty(), "the plan is forgotten");
+    assert!(pd.rows.scan(&initial).is_empty(), "the plan is deleted");
     let key = raw_key(0, b"hello");
     assert!(
         matches!(pd.ask(PdRequest::RegionByKey { key }), Ok(PdReply::Routes(r)) if r.len() == 1)
@@ -116,7 +116,7 @@ fn another_leader_goes_on_with_the_plan() {
     let mut pd = Bench::first(1, 4);
     pd.register(1, StoreId(1));
     let planned = pd.heartbeat(1, false).create;
-    assert_eq!(planned.len(), 8, "four of each space");
+    assert_eq!(planned.len(), 8, "four per key space");
     let mut next = Bench::new(2, &pd.rows, None);
     next.lead();
     assert_eq!(next.heartbeat(1, false).create, planned);

@@ -1,4 +1,4 @@
-//! What PD changes by itself while disks are full.
+//! Tests automatic placement when disks are full.
 use super::operators::{Group, cluster, views};
 use super::placement::{begin_move, data, hear, settle, settle_after};
 use super::*;
@@ -11,7 +11,7 @@ pub(super) fn full_disk() -> StoreStats {
     StoreStats { capacity_bytes: 1 << 40, available_bytes: 1 << 20, ..StoreStats::default() }
 }
 
-/// The leader of PD changed, and has not heard yet how full the disks are.
+/// A new PD leader does not yet know how full the disks are.
 #[test]
 fn a_store_gets_no_replica_before_it_has_told_of_its_disk() {
     let mut pd = cluster(4);
@@ -24,7 +24,8 @@ fn a_store_gets_no_replica_before_it_has_told_of_its_disk() {
     assert_eq!(views(&mut pd)[0].request, request);
 }
 
-/// Found by review: the learner waited for its snapshot, the operator timed out, and the next one chose it again.
+/// Regression: the learner waited for its snapshot until the operator timed out, and the next
+/// operator chose the same learner.
 #[test]
 fn a_store_without_room_gets_no_replica() {
     let mut pd = cluster(5);
@@ -41,7 +42,7 @@ fn a_store_without_room_gets_no_replica() {
     assert_eq!(groups[0].stores(), [1, 2, 5]);
 }
 
-/// A learner that has all data needs no more room.
+/// A learner that has all the data needs no more space.
 #[test]
 fn a_learner_that_has_caught_up_is_used_although_its_disk_is_full() {
     let mut pd = cluster(5);
@@ -52,8 +53,7 @@ fn a_learner_that_has_caught_up_is_used_although_its_disk_is_full() {
     assert_eq!(groups[0].stores(), [1, 2, 4]);
 }
 
-/// Found by review: the leader had no room to make a snapshot, and none of the Region's replicas could ever be
-/// replaced.
+/// Regression: the leader had no space to create a snapshot, so no replica could ever be replaced.
 #[test]
 fn a_leader_without_room_for_a_snapshot_gives_way_to_one_that_has_it() {
     let mut pd = cluster(4);
@@ -66,7 +66,7 @@ fn a_leader_without_room_for_a_snapshot_gives_way_to_one_that_has_it() {
     group.full = vec![StoreId(1), StoreId(2)];
     group.region.peers.push(learner);
     group.pending = vec![learner.id];
-    // Also if it is its own replica that shall go.
+    // This holds even if the new leader's Store is being drained.
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
     group.report(&mut pd);
     group.report(&mut pd);
@@ -89,8 +89,7 @@ fn a_leader_without_room_for_a_snapshot_stays_if_no_other_has_it() {
     assert_eq!(group.report(&mut pd), None);
 }
 
-/// Found by review: the Store with the fewest leaders was chosen, and that was the one which had just given its own
-/// away.
+/// Regression: PD chose the Store with the fewest leaders, which had just shed its own.
 #[test]
 fn a_store_with_a_full_disk_is_the_last_to_lead() {
     let mut pd = cluster(4);
@@ -102,8 +101,8 @@ fn a_store_with_a_full_disk_is_the_last_to_lead() {
     assert_eq!(groups[1].leader, StoreId(2));
 }
 
-/// Found by review: several moves to one Store fitted one by one, but not together. The snapshot of the last was
-/// refused, and the next operator chose the same Store again.
+/// Regression: several moves to one Store fitted individually but not together. The last snapshot
+/// was rejected, and the next operator chose the same Store again.
 #[test]
 fn a_move_that_timed_out_goes_to_another_store() {
     let mut pd = cluster(5);
@@ -122,7 +121,7 @@ fn a_move_that_timed_out_goes_to_another_store() {
     assert_eq!(groups[0].stores(), [1, 2, other]);
 }
 
-/// Each time-out had another Store receive all of it from the start.
+/// Regression: each timeout restarted the whole transfer on another Store.
 #[test]
 fn a_large_snapshot_that_arrives_slowly_is_not_sent_to_others_too() {
     let mut pd = cluster(5);
@@ -142,7 +141,8 @@ fn a_large_snapshot_that_arrives_slowly_is_not_sent_to_others_too() {
     assert!(!groups[0].stores().contains(&3));
 }
 
-/// It has taken up its room already. Looking for as much again would end each transfer that outlasts an operator.
+/// The snapshot has already claimed its space. Requiring that much again would abort every transfer
+/// that outlasts an operator.
 #[test]
 fn a_snapshot_that_arrives_for_long_is_not_given_up() {
     let mut pd = cluster(4);
@@ -163,10 +163,10 @@ fn a_snapshot_that_arrives_for_long_is_not_given_up() {
     groups[0].pending.clear();
     settle(&mut pd, &mut groups);
     assert_eq!(groups[0].stores(), [1, 2, 4]);
-    assert!(groups[0].region.peer(learner.id).is_some(), "the same one");
+    assert!(groups[0].region.peer(learner.id).is_some(), "the learner was kept");
 }
 
-/// The halted replica has a vote and the log. It goes only if another can take its place.
+/// A halted replica still has a vote and the log, so it is removed only if it can be replaced.
 #[test]
 fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
     let mut pd = cluster(3);
@@ -179,7 +179,7 @@ fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
     assert!(groups[0].region.peer(old).is_some());
 }
 
-/// It was removed to be built anew there, but a Store that leaves gets no replicas.
+/// Regression: the replica was removed for an in-place rebuild, but a draining Store takes none.
 #[test]
 fn a_halted_replica_on_a_store_that_leaves_stays_until_another_can_take_it() {
     let mut pd = cluster(4);
@@ -195,7 +195,7 @@ fn a_halted_replica_on_a_store_that_leaves_stays_until_another_can_take_it() {
     assert_eq!(groups[0].stores(), [1, 2, 4]);
 }
 
-/// Waiting for the learner would leave the Region without its third voter until somebody makes room.
+/// Waiting for the learner would leave the Region without a third voter until space is freed.
 #[test]
 fn a_learner_without_room_does_not_keep_a_halted_replica_from_being_built_anew() {
     let mut pd = cluster(4);
@@ -215,13 +215,13 @@ fn a_learner_without_room_does_not_keep_a_halted_replica_from_being_built_anew()
 
 const GIB: u64 = 1 << 30;
 
-/// A disk of 1 TiB, of which 1 GiB must stay free when a snapshot arrives.
+/// Returns a 1 TiB disk with `gib` GiB free. An incoming snapshot must leave 1 GiB free.
 fn free(gib: u64) -> StoreStats {
     StoreStats { available_bytes: gib * GIB, ..full_disk() }
 }
 
-/// A Region of 4 GiB on Stores 1 to 3. The replica on Store 3 fell behind while its disk was full. Since then it needs a
-/// snapshot, and the Region has grown by 1 GiB.
+/// Returns a 4 GiB Region on Stores 1 to 3 whose replica on Store 3 fell behind on a full disk. The
+/// replica now needs a snapshot, and the Region has since grown by 1 GiB.
 fn left_behind(pd: &mut Bench) -> Group {
     let mut group = data(10, &[1, 2, 3], 1);
     group.bytes = 4 * GIB;
@@ -237,7 +237,7 @@ fn voters(group: &Group) -> BTreeSet<u64> {
     voters.map(|peer| peer.store.get()).collect()
 }
 
-/// It stayed behind until people moved it.
+/// Regression: the replica lagged until it was moved manually.
 #[test]
 fn a_replica_whose_disk_has_no_room_for_its_snapshot_moves_when_another_store_has_it() {
     let mut pd = cluster(4);
@@ -245,16 +245,16 @@ fn a_replica_whose_disk_has_no_room_for_its_snapshot_moves_when_another_store_ha
     let mut group = left_behind(&mut pd);
     settle(&mut pd, std::slice::from_mut(&mut group));
     settle_after(3600, &mut pd, std::slice::from_mut(&mut group));
-    assert_eq!(group.stores(), [1, 2, 3], "nobody has room");
+    assert_eq!(group.stores(), [1, 2, 3], "no Store has space");
     pd.stats.insert(StoreId(4), free(6));
     hear(&mut pd, 1..=4);
     while group.stores() != [1, 2, 4] {
         assert!(group.report(&mut pd).is_some());
-        assert_eq!(voters(&group).len(), 3, "the new one comes first");
+        assert_eq!(voters(&group).len(), 3, "the new replica is added first");
     }
 }
 
-/// Its leader sends a snapshot each time that there is room.
+/// The leader sends a snapshot whenever there is space.
 #[test]
 fn a_replica_whose_disk_has_room_now_and_then_does_not_move() {
     let mut pd = cluster(4);
@@ -267,17 +267,17 @@ fn a_replica_whose_disk_has_room_now_and_then_does_not_move() {
     assert!(views(&mut pd).is_empty());
 }
 
-/// With three Stores there is no other one. The old replica has to go first, so that its files make room.
+/// With three Stores there is nowhere to move. The old replica must be removed first to free space.
 #[test]
 fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
     type Change = fn(&mut Bench, &mut Group);
     let cases: [(&str, bool, Change); 8] = [
         ("half of the old files and 4 GiB are enough", true, |_, _| ()),
-        ("the disk is short of room for writes alone", false, |pd, _| {
+        ("the disk only lacks space for writes", false, |pd, _| {
             pd.stats.extend([(StoreId(3), free(6))]);
         }),
-        ("too little room", false, |pd, _| pd.stats.extend([(StoreId(3), free(3))])),
-        ("the others have no room to make a snapshot", false, |pd, _| {
+        ("not enough space", false, |pd, _| pd.stats.extend([(StoreId(3), free(3))])),
+        ("no other Store has space to create a snapshot", false, |pd, _| {
             pd.stats.extend([(StoreId(1), free(5)), (StoreId(2), free(5))]);
         }),
         ("another of five voters is behind", false, |pd, group| {
@@ -288,18 +288,18 @@ fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
             }
             group.pending.push(PeerId(999));
         }),
-        ("the Store leaves", false, |pd, _| {
+        ("the Store is draining", false, |pd, _| {
             let full = pd.join(4);
             pd.stats.insert(full, full_disk());
             pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
         }),
-        ("others on the Store lack more than it has", false, |pd, _| {
+        ("other replicas on the Store need the space", false, |pd, _| {
             let mut other = data(11, &[1, 2, 3], 1);
             (other.bytes, other.pending) = (4 * GIB, vec![other.region.peers[2].id]);
             other.report(pd);
         }),
-        ("nobody knows what the old replica holds", false, |_, group| {
-            // PD hears of the Region for the first time.
+        ("the size of the old replica is unknown", false, |_, group| {
+            // PD has never seen this Region before.
             group.region.id = RegionId(12);
             group.region.range = KeyRange::new(raw_key(0, b"x"), raw_key(0, b"y"));
         }),
@@ -318,7 +318,7 @@ fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
     }
 }
 
-/// Each time the Region has only two replicas for a while.
+/// Each rebuild temporarily leaves the Region with only two replicas.
 #[test]
 fn a_replica_whose_disk_is_full_again_is_not_built_anew_each_half_hour() {
     let mut pd = cluster(3);
@@ -330,7 +330,7 @@ fn a_replica_whose_disk_is_full_again_is_not_built_anew_each_half_hour() {
         replicas.insert(replica);
         settle_after(60, &mut pd, std::slice::from_mut(&mut group));
         if group.region.peer(replica).is_none() {
-            // It has all data, and then its disk is full.
+            // The new replica catches up, then the disk fills again.
             (group.down, group.without_room, group.pending) = Default::default();
             group.bytes = 4 * GIB;
             settle_after(60, &mut pd, std::slice::from_mut(&mut group));

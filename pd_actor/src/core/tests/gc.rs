@@ -1,9 +1,9 @@
-//! Safe points only grow, barriers hold them back, and both outlive their leader.
+//! Safe points only advance, barriers hold them back, and both survive a leader change.
 use super::*;
 use troupe_types::Timestamp;
 use troupe_types::txn::gc::{GcBarrier, GcState};
 
-/// A timestamp so many seconds before the clock of a fresh [`Bench`].
+/// Returns a timestamp `seconds` before the initial time of a [`Bench`].
 fn ago(seconds: u64) -> Timestamp {
     Timestamp::compose(UNIX - seconds * 1000, 0)
 }
@@ -35,10 +35,10 @@ fn safe_points_only_grow_and_gc_stays_behind() {
     let mut pd = Bench::first(1, 1);
     assert_eq!(pd.gc(PdRequest::GcState), GcState::default());
     assert_eq!(pd.gc(txn_to(ago(60))).txn_safe_point, ago(60));
-    assert_eq!(pd.gc(txn_to(ago(90))).txn_safe_point, ago(60), "never back");
-    assert_eq!(pd.code(gc_to(ago(50))), "BAD_PARAMETER", "beyond what is still served");
+    assert_eq!(pd.gc(txn_to(ago(90))).txn_safe_point, ago(60), "never moves back");
+    assert_eq!(pd.code(gc_to(ago(50))), "BAD_PARAMETER", "past the transaction safe point");
     assert_eq!(pd.gc(gc_to(ago(60))).gc_safe_point, ago(60));
-    assert_eq!(pd.gc(gc_to(ago(70))).gc_safe_point, ago(60), "never back");
+    assert_eq!(pd.gc(gc_to(ago(70))).gc_safe_point, ago(60), "never moves back");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_barrier_holds_the_safe_point_until_it_is_removed() {
     assert_eq!(pd.code(barrier("cdc", ago(30), None)), "ok");
     assert_eq!(pd.gc(txn_to(ago(10))).txn_safe_point, ago(60), "the lowest barrier counts");
     let state = pd.gc(barrier("backup", ago(20), None));
-    assert_eq!(state.barriers.len(), 2, "one barrier a service");
+    assert_eq!(state.barriers.len(), 2, "one barrier per service");
     assert_eq!(pd.gc(txn_to(ago(10))).txn_safe_point, ago(30));
     let removed = PdRequest::RemoveGcBarrier { service: "cdc".to_owned() };
     assert_eq!(pd.gc(removed.clone()).barriers.len(), 1);
@@ -126,7 +126,7 @@ fn the_next_leader_goes_on_where_the_former_was_once_that_one_is_silent() {
     new.tick(true);
     new.tick(true);
     assert_eq!(new.gc(PdRequest::GcState), before);
-    // The former leader is still within its lease and may answer from what it holds.
+    // The old leader's lease is still valid, so it may reply from memory.
     assert_eq!(old.gc(PdRequest::GcState), before);
     assert_eq!(new.code(txn_to(ago(60))), "unavailable");
     (0..6).for_each(|_| new.tick(true));

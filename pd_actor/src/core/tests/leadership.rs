@@ -1,4 +1,4 @@
-//! Claims, fencing, and what those who wait are told.
+//! Tests claims, fencing and the replies to waiting requests.
 use super::*;
 
 fn not_leader(result: &PdResult) -> bool {
@@ -29,7 +29,7 @@ fn a_deposed_leader_answers_nothing_after_its_write_was_rejected() {
     let ids = old.send(PdRequest::AllocateIds { count: 5 });
     let behind = old.send(PdRequest::AllocateIds { count: 5 });
     let reads = old.send(PdRequest::Cluster);
-    assert!(old.replies.is_empty(), "all wait for rows");
+    assert!(old.replies.is_empty(), "all replies wait for the write");
 
     let mut new = Bench::new(2, &old.rows, None);
     new.lead();
@@ -40,7 +40,7 @@ fn a_deposed_leader_answers_nothing_after_its_write_was_rejected() {
     }
     assert!(not_leader(&old.ask(PdRequest::Timestamps { count: 1 })));
     let (unix, now) = (old.unix, old.now);
-    assert!(old.oracle.take(1, unix, || now).is_err(), "nor without a message");
+    assert!(old.oracle.take(1, unix, || now).is_err(), "the fast path is revoked too");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn a_lost_lead_refuses_those_who_wait_and_says_what_is_unknown() {
     let mut pd = Bench::first(3, 4);
     pd.holds_writes = true;
     let sent = pd.send(PdRequest::AllocateIds { count: 5 });
-    // The second needs another row, which is not sent while the first is on its way.
+    // The second request needs another row, which stays staged while the first is in flight.
     let staged = pd.send(PdRequest::AllocateIds { count: 5000 });
     pd.status(None, Some("n2:1"));
     assert!(matches!(pd.replies.remove(&sent), Some(Err(PdError::Unknown { .. }))));
@@ -68,7 +68,7 @@ fn a_late_write_of_the_predecessor_is_loaded_or_rejected() {
     assert_eq!(new.held.len(), 1, "the claim");
     assert_eq!(old.release(), WriteOutcome::Done);
     let Some(Ok(PdReply::Ids { first, count })) = old.replies.pop_first().map(|(_, r)| r) else {
-        panic!("durable, so answered")
+        panic!("a durable write must be acknowledged")
     };
     new.holds_writes = false;
     assert_eq!(new.release(), WriteOutcome::Done);
@@ -76,7 +76,7 @@ fn a_late_write_of_the_predecessor_is_loaded_or_rejected() {
     let Ok(PdReply::Ids { first: next, .. }) = new.ask(PdRequest::AllocateIds { count: 1 }) else {
         panic!("ids")
     };
-    assert!(next >= first + u64::from(count), "{next} was given before");
+    assert!(next >= first + u64::from(count), "{next} was already issued");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_write_without_effect_is_sent_again() {
 fn a_new_term_ends_the_reign() {
     let mut pd = Bench::first(3, 4);
     pd.status(Some((Term(8), true)), None);
-    assert!(!pd.core.is_serving(), "others may have led in between");
+    assert!(!pd.core.is_serving(), "another node may have led in between");
 }
 
 #[test]

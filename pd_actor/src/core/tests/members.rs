@@ -1,4 +1,4 @@
-//! Join, register, drain, remove, views.
+//! Tests joining, registering, draining, removal and the cluster view.
 use super::*;
 use troupe_actors::node::Directory;
 use troupe_types::pd::{Expulsion, StoreState};
@@ -107,12 +107,12 @@ fn a_store_is_removed_only_when_all_regions_say_it_is_empty() {
     let Ok(PdReply::Joined { stores, .. }) = pd.ask(join("n4:1", "n4:2", &[2004])) else {
         panic!("a new disk at the old address")
     };
-    assert_eq!(stores, [StoreId(5)], "ids are never used again");
+    assert_eq!(stores, [StoreId(5)], "ids are never reused");
     let Ok(PdReply::Cluster(view)) = pd.ask(PdRequest::Cluster) else { panic!("cluster") };
     assert!(view.stores.iter().all(|store| store.info.state != StoreState::Removed));
 }
 
-/// Issue 11, 1.8: all Stores could be drained, and none could be taken back.
+/// Issue 11, 1.8: every Store could be drained, and a drain could not be undone.
 #[test]
 fn a_store_is_drained_only_if_enough_others_stay_and_can_be_taken_back() {
     let mut pd = Bench::first(9, 4);
@@ -122,7 +122,7 @@ fn a_store_is_drained_only_if_enough_others_stay_and_can_be_taken_back() {
     let drain = |store| PdRequest::DrainStore { store: StoreId(store) };
     let undrain = |store| PdRequest::UndrainStore { store: StoreId(store) };
     assert_eq!(pd.code(drain(4)), "ok");
-    assert_eq!(pd.code(drain(4)), "ok", "it may be repeated");
+    assert_eq!(pd.code(drain(4)), "ok", "draining is idempotent");
     assert_eq!(pd.code(drain(3)), "OPERATOR_CONFLICT");
     assert_eq!(pd.code(undrain(4)), "ok");
     assert_eq!(pd.code(drain(3)), "ok", "Store 4 takes replicas again");
@@ -158,7 +158,7 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
     assert_eq!(destroyed, [vec![], vec![expulsion.clone()], vec![expulsion]]);
 }
 
-/// Nodes and Stores as Store 1 hears them if it knows the version `directory`.
+/// Returns the directory sent to Store 1 when it already has version `directory`.
 fn told(pd: &mut Bench, directory: u64) -> Vec<(NodeInfo, Vec<StoreId>)> {
     let (store, stats, orphans) = (StoreId(1), StoreStats::default(), Vec::new());
     let bootstrapped = true;
@@ -167,8 +167,8 @@ fn told(pd: &mut Bench, directory: u64) -> Vec<(NodeInfo, Vec<StoreId>)> {
     told.directory
 }
 
-/// Found by review: PD was looked for on all nodes that had ever joined, in the order of their ids. Once some of the
-/// first were replaced, it was not found in time.
+/// Regression: clients looked for PD on every node that had ever joined, in id order. Once some of
+/// the first nodes had been replaced, the search timed out.
 #[test]
 fn the_directory_begins_with_the_nodes_of_pd_and_omits_those_without_stores() {
     let mut pd = Bench::first(9, 4);
@@ -199,7 +199,7 @@ fn the_directory_begins_with_the_nodes_of_pd_and_omits_those_without_stores() {
 #[test]
 fn a_store_gets_the_directory_only_when_it_has_another_one() {
     let mut pd = Bench::first(9, 4);
-    assert_eq!(told(&mut pd, 0), vec![], "PD does not know yet on which nodes it runs");
+    assert_eq!(told(&mut pd, 0), vec![], "PD does not yet know which nodes host it");
     let reports = vec![report(&region(1, KeyRange::system(), &[1]), 1)];
     pd.ask(PdRequest::RegionHeartbeat { reports }).unwrap();
     let first = told(&mut pd, 0);

@@ -1,10 +1,10 @@
-//! The life of an operator, against a Region that does what it is told.
+//! Tests the operator lifecycle against a fake Region.
 use super::*;
 use troupe_types::pd::{OperatorRequest, OperatorState, OperatorView, RegionInstruction};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{PeerRole, key::raw_key};
 
-/// A Raft group that obeys at once.
+/// A fake Raft group that applies every command immediately.
 pub(super) struct Group {
     pub region: Region,
     pub leader: StoreId,
@@ -12,7 +12,7 @@ pub(super) struct Group {
     pub pending: Vec<PeerId>,
     pub down: Vec<PeerId>,
     pub without_room: Vec<PeerId>,
-    /// Stores that have too little room to make a snapshot.
+    /// Stores without enough space to create a snapshot.
     pub full: Vec<StoreId>,
     pub bytes: u64,
 }
@@ -37,7 +37,7 @@ impl Group {
         }
     }
 
-    /// Reports, obeys the answer, and says what it was told.
+    /// Sends a report, then applies and returns the command in the reply.
     pub fn report(&mut self, pd: &mut Bench) -> Option<AdminCommand> {
         let mut report = report(&self.region, self.leader.get());
         report.term = self.term;
@@ -143,13 +143,13 @@ fn a_move_hands_leadership_over_first_and_swaps_in_one_joint_change() {
     assert!(view.steps.iter().all(|(_, is_done)| *is_done));
 }
 
-/// Whether the new replica had caught up was asked once: if it died then, the old one was removed all the
-/// same, and with it one of the copies.
+/// Regression: catch-up was checked only once. If the new replica died afterwards, the old one was
+/// still removed and the Region lost a copy.
 #[test]
 fn nothing_more_is_done_for_a_new_replica_that_has_died_again() {
     let requests = [move_peer(1, 4), OperatorRequest::AddPeer { store: StoreId(4) }];
     for request in requests {
-        // So many orders are obeyed before it dies.
+        // The number of commands applied before the new replica dies.
         for healthy_for in 1..4 {
             let mut pd = cluster(4);
             let mut group = Group::new(&[1, 2, 3], 1);
@@ -173,7 +173,8 @@ fn nothing_more_is_done_for_a_new_replica_that_has_died_again() {
     }
 }
 
-/// Of four voters one was to go; meanwhile two others died, and without its vote nothing could be written.
+/// Regression: two of four voters died while a third was being removed, and losing its vote
+/// blocked all writes.
 #[test]
 fn a_voter_keeps_its_vote_if_others_have_died_since() {
     let mut pd = cluster(4);
@@ -189,7 +190,7 @@ fn a_voter_keeps_its_vote_if_others_have_died_since() {
     assert_eq!(group.stores(), [1, 2, 3]);
 }
 
-/// It kept the Region from getting another replica for ten minutes.
+/// Regression: the stalled transfer blocked the replica's replacement for ten minutes.
 #[test]
 fn leadership_does_not_wait_for_a_replica_that_has_died() {
     let mut pd = cluster(4);
@@ -235,7 +236,7 @@ fn the_only_voter_can_move() {
 #[test]
 fn removal_below_quorum_is_refused() {
     let request = |store| OperatorRequest::RemovePeer { store: StoreId(store) };
-    // Voters, down, Store to remove: what happens.
+    // Voters, down voters, Store to remove, expected result.
     let cases: [(&[u64], &[u64], u64, &str); 6] = [
         (&[1, 2, 3, 4], &[], 4, "ok"),
         (&[1, 2, 3], &[], 3, "OPERATOR_CONFLICT"),
@@ -264,8 +265,8 @@ fn what_an_operator_cannot_do() {
     group.report(&mut pd);
     assert_eq!(pd.code(add(50, lead(3))), "OPERATOR_CONFLICT", "behind");
     assert_eq!(pd.code(add(50, lead(4))), "OPERATOR_CONFLICT", "no replica");
-    assert_eq!(pd.code(add(50, move_peer(1, 2))), "OPERATOR_CONFLICT", "has one");
-    assert_eq!(pd.code(add(50, move_peer(1, 1))), "OPERATOR_CONFLICT", "it is there");
+    assert_eq!(pd.code(add(50, move_peer(1, 2))), "OPERATOR_CONFLICT", "already has a replica");
+    assert_eq!(pd.code(add(50, move_peer(1, 1))), "OPERATOR_CONFLICT", "same Store");
     assert_eq!(pd.code(add(50, move_peer(1, 9))), "STORE_NOT_FOUND");
     assert_eq!(pd.code(add(50, lead(2))), "ok");
     assert_eq!(pd.code(add(50, move_peer(1, 4))), "OPERATOR_RUNNING", "one at a time");
@@ -280,7 +281,7 @@ fn what_an_operator_cannot_do() {
     pd.heartbeat(4, true);
     pd.pass(Duration::from_secs(31));
     pd.tick(true);
-    assert_eq!(pd.code(add(50, move_peer(1, 4))), "OPERATOR_CONFLICT", "it is silent");
+    assert_eq!(pd.code(add(50, move_peer(1, 4))), "OPERATOR_CONFLICT", "the Store is down");
     pd.heartbeat(4, true);
     assert_eq!(pd.code(add(50, move_peer(1, 4))), "ok");
 }
@@ -295,7 +296,7 @@ fn a_region_without_a_known_leader_may_be_changed_later() {
     assert_eq!(pd.code(add(id, move_peer(1, 2))), "REGION_UNAVAILABLE");
 }
 
-/// Issue 11, 1.4: a client whose answer was lost asked again, and its own operator was in the way.
+/// Issue 11, 1.4: a client that retried after a lost reply conflicted with its own operator.
 #[test]
 fn an_operator_that_is_asked_for_again_is_the_one_that_runs() {
     let mut pd = cluster(4);
@@ -304,7 +305,7 @@ fn an_operator_that_is_asked_for_again_is_the_one_that_runs() {
     pd.ask(add(50, move_peer(1, 4))).unwrap();
     group.report(&mut pd);
     group.report(&mut pd);
-    assert_eq!(group.stores(), [1, 2, 3, 4], "it is under way");
+    assert_eq!(group.stores(), [1, 2, 3, 4], "the move is in progress");
     let again = pd.ask(add(50, move_peer(1, 4))).unwrap();
     assert_eq!(again, PdReply::Operator(views(&mut pd).remove(0)));
     assert_eq!(views(&mut pd).len(), 1);
@@ -328,8 +329,8 @@ fn another_change_cancels_and_time_runs_out() {
     assert_eq!(views(&mut pd).remove(0).state, OperatorState::TimedOut);
 }
 
-/// Found by review: after ten minutes the learner of a large Region was removed in the middle of its snapshot, each
-/// time that somebody asked for the move.
+/// Regression: every attempt to move a large Region timed out after ten minutes, and the learner
+/// was removed in the middle of its snapshot.
 #[test]
 fn an_operator_that_copies_a_large_region_has_more_time() {
     let mut pd = cluster(4);

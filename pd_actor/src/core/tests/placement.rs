@@ -1,4 +1,4 @@
-//! What PD changes by itself.
+//! Tests automatic placement.
 use super::disks::full_disk;
 use super::operators::{Group, cluster, views};
 use super::*;
@@ -7,7 +7,7 @@ use troupe_types::key::raw_key;
 use troupe_types::pd::{OperatorRequest, OperatorState};
 use troupe_types::{PeerRole, ids::SYSTEM_REGION};
 
-/// Reports until no Region is told anything and nothing runs.
+/// Sends heartbeats until PD issues no more commands and no operator is running.
 pub(super) fn settle(pd: &mut Bench, groups: &mut [Group]) {
     for _ in 0..200 {
         for store in 1..=5 {
@@ -25,22 +25,22 @@ pub(super) fn settle(pd: &mut Bench, groups: &mut [Group]) {
             return;
         }
     }
-    panic!("it never settles: {:?}", views(pd));
+    panic!("placement never settled: {:?}", views(pd));
 }
 
-/// Stores of `stores` say that they live.
+/// Sends a heartbeat from each of `stores`.
 pub(super) fn hear(pd: &mut Bench, stores: std::ops::RangeInclusive<u64>) {
     stores.for_each(|store| drop(pd.heartbeat(store, true)));
 }
 
-/// The same, so many seconds later.
+/// Advances time by `seconds`, then calls [`settle`].
 pub(super) fn settle_after(seconds: u64, pd: &mut Bench, groups: &mut [Group]) {
     pd.pass(Duration::from_secs(seconds));
     pd.tick(true);
     settle(pd, groups);
 }
 
-/// Drains Store 3 until the Region has the replica that shall replace the one there.
+/// Starts draining Store 3 and returns the learner added to replace its replica.
 pub(super) fn begin_move(pd: &mut Bench, group: &mut Group, stores: u64) -> Peer {
     hear(pd, 1..=stores);
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
@@ -68,8 +68,8 @@ fn the_system_region_grows_one_by_one_on_the_first_nodes() {
     assert_eq!(made, [SYSTEM_REGION; 2], "two operators, one after the other");
 }
 
-/// Found by the simulator: with a replica on every Store there is none to move to, and the Store that
-/// leaves kept its replica for ever.
+/// Found by the simulator: with a replica on every Store there was nowhere to move to, so the
+/// draining Store kept its replica forever.
 #[test]
 fn a_drained_store_loses_a_replica_that_its_region_has_too_many_of() {
     let mut pd = cluster(4);
@@ -129,13 +129,13 @@ fn a_replica_that_is_down_for_long_is_replaced() {
     let mut groups = [data(10, &[1, 2, 3], 1)];
     groups[0].down = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
     settle(&mut pd, &mut groups);
-    assert_eq!(groups[0].stores(), [1, 2, 3], "not at once");
+    assert_eq!(groups[0].stores(), [1, 2, 3], "not replaced immediately");
     settle_after(1801, &mut pd, &mut groups);
     assert_eq!(groups[0].stores(), [1, 2, 4]);
 }
 
-/// Found by the simulator: leadership moved now and then, and each new leader had to miss the dead replica first.
-/// Its reports until then counted as proof that the replica was back.
+/// Found by the simulator: each new leader took time to notice the dead replica, and PD treated its
+/// earlier reports as proof that the replica had recovered.
 #[test]
 fn a_replica_that_is_down_is_replaced_although_leaders_change() {
     let mut pd = cluster(4);
@@ -148,7 +148,7 @@ fn a_replica_that_is_down_is_replaced_although_leaders_change() {
         pd.tick(true);
     };
     for _ in 0..4 {
-        // None of them leads for long enough to miss it.
+        // No leader lasts long enough to notice the dead replica.
         for _ in 0..3 {
             groups[0].term = groups[0].term.next();
             live_for(&mut groups, 29, false);
@@ -156,12 +156,12 @@ fn a_replica_that_is_down_is_replaced_although_leaders_change() {
         live_for(&mut groups, 400, true);
     }
     live_for(&mut groups, 1, false);
-    assert_eq!(groups[0].stores(), [1, 2, 3], "no leader misses it now");
+    assert_eq!(groups[0].stores(), [1, 2, 3], "not currently reported as down");
     live_for(&mut groups, 1, true);
     assert_eq!(groups[0].stores(), [1, 2, 4]);
 }
 
-/// A second Store of the node `id`.
+/// Adds a second Store to node `id`.
 fn add_store(pd: &mut Bench, id: u64) -> StoreId {
     let joins = PdRequest::Join { node: node(id), identities: vec![1000 + id, 2000 + id] };
     let Ok(PdReply::Joined { stores, .. }) = pd.ask(joins) else { panic!("refused") };
@@ -170,8 +170,8 @@ fn add_store(pd: &mut Bench, id: u64) -> StoreId {
     stores[1]
 }
 
-/// Found by review: a learner was left behind on another Store of the same node, and took the place of a dead voter.
-/// One machine had two of three votes then.
+/// Regression: a leftover learner on a node's second Store replaced a dead voter, giving that node
+/// two of the three votes.
 #[test]
 fn a_learner_beside_another_replica_of_its_node_gets_no_vote() {
     let mut pd = cluster(3);
@@ -188,7 +188,7 @@ fn a_learner_beside_another_replica_of_its_node_gets_no_vote() {
     assert_eq!(votes, BTreeSet::from([1, 3, 5]));
 }
 
-/// Found by review: the learner waited for room, and kept the other Store of its node from taking the replica.
+/// Regression: a learner waiting for space kept the node's other Store from taking the replica.
 #[test]
 fn a_learner_without_room_does_not_keep_a_dead_voter_from_being_replaced() {
     let mut pd = cluster(4);
@@ -210,7 +210,7 @@ fn a_learner_without_room_does_not_keep_a_dead_voter_from_being_replaced() {
     assert_eq!(group.stores(), [1, 2, 5]);
 }
 
-/// It was away, and one leader has heard it for a while.
+/// The timer resets once a single leader has seen the replica stay up.
 #[test]
 fn a_replica_that_is_back_is_not_replaced_when_it_is_down_again() {
     let mut pd = cluster(4);
@@ -245,7 +245,7 @@ fn a_store_can_be_removed_after_a_replica_came_and_left() {
     assert_eq!(pd.code(PdRequest::RemoveStore { store: StoreId(4) }), "ok");
 }
 
-/// Somebody chose that Store, and would have to ask again.
+/// An administrator chose the target Store and would have to repeat a cancelled request.
 #[test]
 fn a_move_that_somebody_asked_for_waits_for_its_new_replica() {
     let mut pd = cluster(5);
@@ -267,7 +267,7 @@ fn a_move_that_somebody_asked_for_waits_for_its_new_replica() {
     assert_eq!(groups[0].stores(), [1, 2, 4]);
 }
 
-/// Found by review: people moved a few Regions to a Store that could not take them, and PD repaired nothing meanwhile.
+/// Regression: a few manual moves to a Store that could not take them blocked all automatic repair.
 #[test]
 fn operators_of_people_do_not_keep_pd_from_its_work() {
     let mut pd = cluster(5);
@@ -282,7 +282,7 @@ fn operators_of_people_do_not_keep_pd_from_its_work() {
     assert_eq!(views(&mut pd)[0].region, RegionId(10));
 }
 
-/// The leader shall leave a Store that is drained, and somebody wants its replica elsewhere.
+/// PD is moving leadership off a draining Store when an administrator moves the replica itself.
 #[test]
 fn what_people_ask_for_replaces_a_transfer_of_leadership_by_pd() {
     let mut pd = cluster(5);
@@ -302,8 +302,8 @@ fn what_people_ask_for_replaces_a_transfer_of_leadership_by_pd() {
     assert_eq!(groups[0].stores(), [1, 2, 5]);
 }
 
-/// Found by the simulator: a Store where the replica of one Region crashes each time. The move to it waited for ten
-/// minutes, and the next one went there again.
+/// Found by the simulator: a Region's replica always crashed on one Store. The move stalled for ten
+/// minutes, and the next move chose the same Store.
 #[test]
 fn a_move_whose_new_replica_dies_goes_to_another_store() {
     let mut pd = cluster(5);
@@ -312,7 +312,7 @@ fn a_move_whose_new_replica_dies_goes_to_another_store() {
     groups[0].down = vec![dead.id];
     groups[0].report(&mut pd);
     settle_after(31, &mut pd, &mut groups);
-    // The next one begins after a pause.
+    // The next move starts after a backoff.
     settle_after(31, &mut pd, &mut groups);
     let voters = groups[0].region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
     let voters: BTreeSet<u64> = voters.map(|peer| peer.store.get()).collect();
@@ -321,7 +321,7 @@ fn a_move_whose_new_replica_dies_goes_to_another_store() {
     assert_eq!(views(&mut pd).last().unwrap().state, OperatorState::Cancelled);
 }
 
-/// Found by review: each time its new replica had been down for 30 s, the next Store was tried, and perhaps harmed.
+/// Regression: whenever the new replica had been down for 30 s, PD put yet another Store at risk.
 #[test]
 fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
     let mut pd = cluster(30);
@@ -343,7 +343,7 @@ fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
     assert!(most <= 6, "{most} dead learners at once");
 }
 
-/// The node of the new replica restarts, and there is no other to go to.
+/// The new replica's node restarts, and no other Store is available.
 #[test]
 fn a_move_goes_on_if_no_other_store_is_free() {
     let mut pd = cluster(4);
@@ -361,7 +361,7 @@ fn a_move_goes_on_if_no_other_store_is_free() {
     assert_eq!(views(&mut pd).len(), 1);
 }
 
-/// The learner that should have replaced the dead voter died too. Each kept the other from being removed.
+/// Regression: the learner meant to replace a dead voter died too. Each blocked the other's removal.
 #[test]
 fn a_dead_learner_makes_room_for_another() {
     let mut pd = cluster(4);
@@ -388,8 +388,8 @@ fn a_halted_replica_is_built_anew_on_its_store_if_no_other_is_free() {
     assert_eq!(groups[0].region.peer(old), None, "a new replica");
 }
 
-/// A move that was given up because its new voter died leaves the old replica as a learner: the only other
-/// copy until that voter is back or replaced.
+/// A move abandoned because its new voter died leaves the old replica as a learner. That is the
+/// only spare copy until the voter recovers or is replaced.
 #[test]
 fn a_learner_stays_while_a_voter_is_down_and_takes_its_place() {
     let mut pd = cluster(4);
@@ -405,7 +405,7 @@ fn a_learner_stays_while_a_voter_is_down_and_takes_its_place() {
     assert_eq!(groups[0].region.peer(learner.id).unwrap().role, PeerRole::Voter);
 }
 
-/// All its replicas have met an entry that they cannot apply: a further one would meet it too.
+/// Every replica has hit an entry that it cannot apply, and so would a new one.
 #[test]
 fn a_region_whose_leader_is_halted_gets_no_new_replica() {
     let mut pd = cluster(4);
@@ -427,7 +427,7 @@ fn a_learner_left_behind_is_used_or_removed() {
     groups[1].region.peers[3].id = PeerId(99_999);
     settle(&mut pd, &mut groups);
     assert_eq!(groups[0].region.peer(PeerId(999)).unwrap().role, PeerRole::Voter);
-    assert_eq!(groups[1].stores(), [1, 2, 3, 4], "it has some time");
+    assert_eq!(groups[1].stores(), [1, 2, 3, 4], "still within the grace period");
     settle_after(61, &mut pd, &mut groups);
     assert_eq!(groups[1].stores(), [1, 2, 3]);
 }

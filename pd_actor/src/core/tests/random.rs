@@ -1,11 +1,11 @@
-//! Three nodes, random changes of the leader, lost and late outcomes, clocks that step: timestamps
-//! grow for every observer, and no id is given twice.
+//! Runs three nodes with random leader changes, lost and late write outcomes, and clock jumps.
+//! Timestamps must increase for every observer, and no id may be issued twice.
 use super::*;
 use crate::oracle::PER_MS;
 use std::collections::BTreeSet;
 use troupe_types::pd::MAX_TIMESTAMPS;
 
-/// Small generator (xorshift): a seed decides the whole run.
+/// A small xorshift generator. The seed determines the whole run.
 struct Dice(u64);
 
 impl Dice {
@@ -20,12 +20,12 @@ impl Dice {
 struct World {
     dice: Dice,
     nodes: Vec<Bench>,
-    /// Who leads the system Region.
+    /// Index of the node that leads the system Region.
     leader: usize,
     term: u64,
-    /// Largest timestamp that anybody was told.
+    /// The largest timestamp returned to any caller.
     largest: u64,
-    /// Requests under way: node, request, largest timestamp when it was sent.
+    /// In-flight requests by node and id, with the largest timestamp at the time each was sent.
     asked: BTreeMap<(usize, u64), u64>,
     ids: BTreeSet<u64>,
     timestamps: u64,
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// A node that no longer leads may not hear of it for a while.
+    /// A deposed leader may not find out for a while.
     fn tell_status(&mut self, i: usize) {
         let was_serving = self.nodes[i].core.is_serving();
         if self.dice.roll(2) == 0 {
@@ -113,7 +113,7 @@ impl World {
         let id = self.nodes[i].send(request);
         self.asked.insert((i, id), self.largest);
         let (unix, now) = (self.nodes[i].unix, self.nodes[i].now);
-        // More than a request may: the milliseconds fill up.
+        // Take more than a request is allowed to, so that milliseconds fill up.
         let count = count * (PER_MS / MAX_TIMESTAMPS);
         if let Ok(last) = self.nodes[i].oracle.take(count, unix, || now) {
             self.told(last.get(), count, self.largest);
@@ -122,12 +122,12 @@ impl World {
 
     fn hear(&mut self, i: usize) {
         for (id, result) in std::mem::take(&mut self.nodes[i].replies) {
-            let before = self.asked.remove(&(i, id)).expect("asked once");
+            let before = self.asked.remove(&(i, id)).expect("one reply per request");
             match result {
                 Ok(PdReply::Timestamps { last, count }) => self.told(last.get(), count, before),
                 Ok(PdReply::Ids { first, count }) => {
                     for id in first..first + u64::from(count) {
-                        assert!(self.ids.insert(id), "id {id} was given twice");
+                        assert!(self.ids.insert(id), "id {id} was issued twice");
                     }
                 }
                 Ok(other) => panic!("unexpected {other:?}"),
@@ -138,7 +138,7 @@ impl World {
 
     fn told(&mut self, last: u64, count: u32, before: u64) {
         let first = last + 1 - u64::from(count);
-        assert!(first > before, "{first} is not above {before}, told before it was asked for");
+        assert!(first > before, "{first} is not above {before}, issued before the request");
         self.largest = self.largest.max(last);
         self.timestamps += 1;
     }

@@ -1,9 +1,9 @@
-//! Checks the counts of Stores against a full scan.
+//! Checks the per-Store counts against a full scan.
 use super::*;
 use crate::core::routes::Routes;
 use troupe_types::key::raw_key;
 
-/// Regions split, merge, move and change leaders; whatever is known of them, the counts agree with it.
+/// The counts match the routes as Regions split, merge, move and change leaders.
 #[test]
 fn each_store_has_as_many_replicas_and_leaders_as_the_routes_say() {
     let mut routes = Routes::default();

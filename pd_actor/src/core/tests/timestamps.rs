@@ -1,4 +1,4 @@
-//! Timestamps only grow; ids never repeat.
+//! Timestamps always increase and ids never repeat.
 use super::*;
 use crate::oracle::TakeError;
 use troupe_types::Timestamp;
@@ -29,7 +29,7 @@ fn batches_do_not_overlap_and_share_a_millisecond() {
     assert_eq!(pd.code(PdRequest::Timestamps { count: MAX_TIMESTAMPS + 1 }), "BAD_PARAMETER");
 }
 
-/// A request could take all timestamps of a millisecond, so that a thousand a second left the clock behind.
+/// Regression: one request could use up a millisecond, so 1,000 per second outran the clock.
 #[test]
 fn no_client_pushes_timestamps_ahead_of_the_clock() {
     let mut pd = Bench::first(1, 1);
@@ -52,8 +52,8 @@ fn timestamps_follow_the_clock_but_never_back() {
     assert_eq!(ahead.physical_ms(), pd.unix.get(), "the window follows a jump");
 }
 
-/// Found by the simulator: after the wall clock had been set back, locks of dead transactions did not
-/// expire for as long as it was set back, and their keys could not be read.
+/// Found by the simulator: after the wall clock was set back, dead transactions' locks did not
+/// expire until it caught up, and their keys were unreadable.
 #[test]
 fn time_goes_on_while_the_wall_clock_is_behind() {
     let mut pd = Bench::first(1, 1);
@@ -66,7 +66,7 @@ fn time_goes_on_while_the_wall_clock_is_behind() {
     }
     let passed = u64::try_from(pd.now.since(began).as_millis()).unwrap();
     let grown = take(&mut pd, 1).physical_ms() - before.physical_ms();
-    assert!(passed > 1_000, "{passed} ms show something");
+    assert!(passed > 1_000, "{passed} ms is too short to measure");
     assert!((passed * 3 / 4..=passed).contains(&grown), "{grown} ms in {passed} ms");
 }
 
@@ -115,7 +115,7 @@ fn a_new_leader_waits_until_the_old_one_surely_gives_none() {
     new.now = old.now;
     new.tick(true);
     let waits = new.send(PdRequest::Timestamps { count: 1 });
-    // The old one was confirmed a tick ago, for four ticks; the new one waits five.
+    // The old leader got a four-tick lease one tick ago; the new leader waits five ticks.
     let mut answered_at = None;
     for _ in 0..10 {
         old.pass(TICK);
@@ -124,14 +124,14 @@ fn a_new_leader_waits_until_the_old_one_surely_gives_none() {
         let old_gives = old.oracle.take(1, unix, || now).is_ok();
         if new.replies.contains_key(&waits) {
             answered_at = answered_at.or(Some(new.now));
-            assert!(!old_gives, "both would give timestamps");
+            assert!(!old_gives, "both leaders would issue timestamps");
         }
     }
     assert!(answered_at.is_some());
 }
 
-/// A machine sleeps while another node takes the lead and gives timestamps. Whoever asks it after it woke gets
-/// none of its old window, though it does not know yet that it leads no more.
+/// A machine is suspended while another node takes over and issues timestamps. On waking it must
+/// not serve from its old window, even though it does not yet know it was deposed.
 #[test]
 fn a_leader_that_slept_gives_no_old_timestamps() {
     let mut old = Bench::first(1, 1);
@@ -145,7 +145,7 @@ fn a_leader_that_slept_gives_no_old_timestamps() {
     let (unix, now) = (old.unix, old.now);
     assert_eq!(old.oracle.take(1, unix, || now), Err(TakeError::Revoked));
     let asked = old.send(PdRequest::Timestamps { count: 1 });
-    assert!(!old.replies.contains_key(&asked), "it waits for a confirmation");
+    assert!(!old.replies.contains_key(&asked), "leadership must be confirmed first");
     old.status(None, Some("n2:1"));
     assert!(matches!(old.replies[&asked], Err(PdError::NotLeader { .. })));
 }

@@ -1,4 +1,4 @@
-//! Which nodes are asked after one that failed, and what is told at the end.
+//! Tests for failover between nodes and the outcome that is reported.
 use super::Client;
 use crate::api::{ApiRequest, Body};
 use crate::cli::{ClientArgs, OutputFormat};
@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 const HTML: &str = "<html>no healthy upstream</html>";
 
-/// A node that gives every request the same answer, and remembers the bodies.
+/// A fake node that returns a fixed response and records request bodies.
 struct Node {
     url: String,
     bodies: Arc<Mutex<Vec<Bytes>>>,
@@ -51,7 +51,7 @@ impl Node {
     }
 }
 
-/// The address of a node that takes a request and ends without an answer.
+/// Returns the URL of a node that reads a request and disconnects without responding.
 fn lost() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -62,7 +62,7 @@ fn lost() -> String {
     url
 }
 
-/// The address of a node that does not run.
+/// Returns the URL of a node that is not running.
 fn down() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     format!("http://{}", listener.local_addr().unwrap())
@@ -88,7 +88,8 @@ fn keyed() -> ApiRequest {
     put(Body::Bytes(b"1".to_vec())).with_header("Idempotency-Key", "\"k-1\"")
 }
 
-/// `--file <(dump)`: the first node read the value and was busy, and the second one stored an empty one.
+/// Regression: with `--file <(dump)`, a busy node consumed the value and the next node stored an
+/// empty one.
 #[actix_web::test]
 async fn what_comes_from_a_pipe_is_sent_to_one_node() {
     let busy = Node::problem(503, "SERVER_BUSY", "not_applied");
@@ -114,7 +115,7 @@ async fn what_comes_from_a_pipe_is_sent_to_one_node() {
     assert_eq!(ready.bodies(), ["value", "whole"]);
 }
 
-/// A proxy answers 503 as well when a node took the request and its answer was lost.
+/// A proxy also returns 503 when a node accepted the request but its response was lost.
 #[actix_web::test]
 async fn a_write_is_repeated_only_if_a_node_says_that_it_had_no_effect() {
     let (proxy, ready) = (Node::new(503, HTML), Node::new(200, "{}"));
@@ -127,14 +128,15 @@ async fn a_write_is_repeated_only_if_a_node_says_that_it_had_no_effect() {
     assert_eq!(send([&busy.url, &ready.url], plain).await, Exit::Ok);
 }
 
-/// Exit code 5 promised that a payment had not been made, although the first node may have made it.
+/// Regression: exit code 5 claimed that a payment was not made, although the first node may have
+/// made it.
 #[actix_web::test]
 async fn an_unknown_outcome_is_not_forgotten() {
     let cases = [
         (Node::new(404, HTML), Exit::OutcomeUnknown),
         (Node::problem(503, "SERVER_BUSY", "unknown"), Exit::OutcomeUnknown),
         (Node::problem(409, "IDEMPOTENT_IN_PROGRESS", "unknown"), Exit::OutcomeUnknown),
-        // It speaks of all sendings.
+        // This outcome covers all attempts.
         (Node::problem(409, "ALREADY_EXISTS", "not_applied"), Exit::Conflict),
         (Node::new(200, "{}"), Exit::Ok),
     ];

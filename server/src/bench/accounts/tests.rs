@@ -1,8 +1,8 @@
-//! Transfers are between the right accounts; balances that cannot be are seen.
+//! Tests for pairing accounts and detecting impossible balances.
 use super::{Accounts, Balances, OPENING, Pairing, Transfer};
 use crate::bench::data::{Keys, Random};
 
-/// Ten accounts: those with even numbers in one Region, the others in another.
+/// Returns ten accounts: the even ones in one Region, the odd ones in another.
 fn accounts() -> Accounts {
     Accounts::new(Keys::others("", 10), (0..10).map(|account| account % 2).collect())
 }
@@ -49,9 +49,9 @@ fn acknowledged_transfers_must_be_there_and_those_in_doubt_may() {
     let wrong = |moved: [i64; 3]| balances.wrong(&moved.map(|moved| Some(OPENING + moved)));
     assert_eq!(wrong([-30, 30, 0]), 0);
     assert_eq!(wrong([-30, 23, 7]), 0);
-    // Half of a transfer: the sum is wrong, though each balance alone could be.
+    // A half-applied transfer: each balance is possible, but the total is wrong.
     assert_eq!(wrong([-30, 23, 0]), 1);
-    // A lost one: two balances.
+    // A lost transfer makes two balances wrong.
     assert_eq!(wrong([0, 0, 0]), 2);
     assert_eq!(balances.wrong(&[None, None, None]), 4);
 }

@@ -1,8 +1,8 @@
-//! Transfers between accounts, and reading balances, over either protocol.
+//! Transfers and balance reads over either protocol.
 //!
-//! Troupe takes a transfer as one request. etcd cannot add, so the same effect takes two: read both
-//! balances, then write both if nobody changed either; if somebody did, the same request answered
-//! the new balances, and it is tried again.
+//! Troupe runs a transfer in one request. etcd has no add operation, so it needs two: read both
+//! balances, then write both if neither has changed. On a conflict, the second request returns the
+//! new balances and is retried.
 use super::{Client, ClientError, Key, accepted, base, chosen};
 use crate::bench::accounts::{Accounts, Transfer};
 use crate::bench::etcd::{self, KeyValue, KvClient, Response, TxnRequest, TxnResponse};
@@ -30,10 +30,10 @@ struct Row {
 }
 
 impl Client {
-    /// Moves an amount.
+    /// Runs one transfer.
     ///
     /// # Errors
-    /// The server did not acknowledge it, or says that the amount was not there.
+    /// Fails if the server does not acknowledge it or reports insufficient funds.
     pub async fn transfer(
         &mut self,
         accounts: &Accounts,
@@ -57,10 +57,7 @@ impl Client {
         }
     }
 
-    /// Balances under these keys, all read at the same time; `None` where there is none.
-    ///
-    /// # Errors
-    /// The server did not answer as it should.
+    /// Reads the balances at `keys` atomically. A missing account yields `None`.
     pub async fn balances(&mut self, keys: &[Bytes]) -> Result<Vec<Option<i64>>, ClientError> {
         match self {
             Self::Grpc(client) => {
@@ -84,7 +81,7 @@ impl Client {
     }
 }
 
-/// The body of `POST /v1/txn`. Keys of the bench need no escapes.
+/// Builds the body of `POST /v1/txn`. Benchmark keys need no escaping.
 fn body([from, to]: [&Bytes; 2], (amount, kind): (i64, TransferKind)) -> String {
     let (from, to) = (String::from_utf8_lossy(from), String::from_utf8_lossy(to));
     let mut body = String::with_capacity(192);
@@ -133,7 +130,7 @@ async fn compare_and_put(
         };
         let (gives, takes) = (balance(from)?, balance(to)?);
         if conditional && gives < amount {
-            return Err(strange(b"the amount is not there"));
+            return Err(strange(b"insufficient funds"));
         }
         let request = TxnRequest {
             compare: vec![etcd::unchanged(from), etcd::unchanged(to)],
@@ -150,7 +147,7 @@ async fn compare_and_put(
     }
 }
 
-/// What the reads of a transaction found.
+/// Extracts the results of a transaction's reads.
 fn pairs(answer: TxnResponse) -> Vec<Option<KeyValue>> {
     let read = |response| match response {
         Some(Response::ResponseRange(range)) => Some(range.kvs.into_iter().next()),

@@ -1,4 +1,4 @@
-//! Which differences count.
+//! Tests for telling significant differences from noise.
 use super::*;
 use crate::bench::groups::tests::{cell, repetition, result};
 use crate::bench::options::Workload;

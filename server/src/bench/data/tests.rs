@@ -1,5 +1,5 @@
-//! Keys are different and spread; values have their length and their stamp.
-#![allow(clippy::unwrap_used, reason = "a test ends where something fails")]
+//! Tests for key and value generation.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 use super::{Keys, Random, Values};
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ fn keys_differ_are_safe_in_a_url_and_are_spread() {
     let all: BTreeSet<_> = (0..keys.count()).map(|i| keys.get(i).clone()).collect();
     assert_eq!(all.len(), 20_000);
     let first: BTreeSet<u8> = all.iter().map(|key| key[6]).collect();
-    assert_eq!(first.len(), 64, "every character opens some key");
+    assert_eq!(first.len(), 64, "every character starts some key");
     for key in &all {
         let text = std::str::from_utf8(key).unwrap();
         assert!(text.starts_with("bench-") && text.len() == 22, "{text}");

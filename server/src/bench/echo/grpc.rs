@@ -1,4 +1,4 @@
-//! A server that speaks as etcd does to the bench.
+//! An echo server that imitates etcd for the benchmark.
 use crate::bench::etcd::{
     KeyValue, Kv, KvServer, PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest,
     TxnResponse,
@@ -38,5 +38,5 @@ pub(super) async fn serve(listener: TcpListener, value: Vec<u8>) -> Result<(), C
         .add_service(KvServer::new(Echo { value: value.into() }))
         .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)))
         .await
-        .map_err(|error| CliError::Failed(format!("the echo server ended: {error}")))
+        .map_err(|error| CliError::Failed(format!("the echo server failed: {error}")))
 }

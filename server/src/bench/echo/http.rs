@@ -1,4 +1,4 @@
-//! The shortest server that speaks as Troupe's JSON API does to the bench.
+//! A minimal echo server that imitates Troupe's JSON API for the benchmark.
 use crate::bench::http::Head;
 use crate::error::CliError;
 use bytes::BytesMut;
@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::LocalSet;
 
-/// What a write is answered with: as long as Troupe's own answer.
+/// The response to a write; the same length as Troupe's.
 const WRITTEN: &str = r#"{"key":"0123456789abcdef","etag":"0123456789abcdef","created":false}"#;
 
 pub(super) async fn serve(listener: TcpListener, value: Vec<u8>) -> Result<(), CliError> {
@@ -19,7 +19,7 @@ pub(super) async fn serve(listener: TcpListener, value: Vec<u8>) -> Result<(), C
                 listener.accept().await.map_err(|source| CliError::io("cannot accept", source))?;
             let answers = Rc::clone(&answers);
             tokio::task::spawn_local(async move {
-                // A client that goes away ends its connection alone.
+                // A client that disconnects affects only its own connection.
                 let _ = connection(stream, &answers.0, &answers.1).await;
             });
         }

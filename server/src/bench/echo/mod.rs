@@ -1,6 +1,6 @@
-//! `troupe bench echo`: answers every request at once and keeps nothing. The load generator is
-//! measured against it, in the same run as the databases, so that one can see how far it is from
-//! being what limits them.
+//! `troupe bench echo`: responds to every request immediately and stores nothing. The load
+//! generator is measured against it in the same run as the databases, to show how far the generator
+//! is from being the bottleneck.
 mod grpc;
 mod http;
 
@@ -9,10 +9,10 @@ use crate::error::CliError;
 use crate::output::write_line;
 use tokio::net::TcpListener;
 
-/// Prints its address and serves until it is killed.
+/// Prints the listen address and serves until killed.
 ///
 /// # Errors
-/// No port, or stdout is closed.
+/// Fails if no port is available or stdout is closed.
 pub(super) async fn run(protocol: EchoProtocol, value_bytes: usize) -> Result<(), CliError> {
     let failed = |source| CliError::io("cannot listen", source);
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;

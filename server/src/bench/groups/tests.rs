@@ -1,4 +1,4 @@
-//! Medians, and which measurements belong together. Also makes results for other tests.
+//! Tests for grouping and medians, and result fixtures for other tests.
 use super::*;
 use crate::bench::client::Protocol;
 use crate::bench::machine::Machine;
@@ -6,7 +6,7 @@ use crate::bench::options::Route;
 use crate::bench::recorder::Latency;
 use crate::bench::result::{PerOperation, Repetition, SCHEMA};
 
-/// A closed loop with so many clients and requests a second.
+/// Returns a closed-loop measurement with the given client count and throughput.
 pub fn cell(workload: Workload, clients: usize, ops_per_second: f64) -> Cell {
     let ms = 1e6 / ops_per_second * clients as f64;
     Cell {
@@ -30,7 +30,7 @@ pub fn cell(workload: Workload, clients: usize, ops_per_second: f64) -> Cell {
     }
 }
 
-/// A repetition with values of 256 bytes.
+/// Returns a repetition with 256-byte values.
 pub fn repetition(target: TargetName, cells: Vec<Cell>) -> Repetition {
     Repetition {
         target,
@@ -46,7 +46,7 @@ pub fn repetition(target: TargetName, cells: Vec<Cell>) -> Repetition {
     }
 }
 
-/// A run.
+/// Returns a run made up of `repetitions`.
 pub fn result(repetitions: Vec<Repetition>) -> RunResult {
     RunResult {
         schema: SCHEMA.to_owned(),

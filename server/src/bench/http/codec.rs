@@ -1,33 +1,29 @@
-//! HTTP/1.1 as far as the bench speaks it: heads of requests and replies, bodies with a stated
-//! length. Pure.
+//! The subset of HTTP/1.1 that the benchmark needs: message heads and bodies with a
+//! `Content-Length`. Pure.
 
-/// What the head of a request or a reply says.
+/// The parsed head of a request or response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head<'a> {
-    /// The first line.
     pub first_line: &'a str,
-    /// Bytes of the head, with the empty line.
+    /// Length of the head, including the blank line.
     pub head_bytes: usize,
-    /// Bytes of the body behind it.
+    /// Length of the body that follows.
     pub body_bytes: usize,
 }
 
-/// Why bytes are no message that the bench understands.
+/// An error from parsing an HTTP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Not HTTP, or not UTF-8.
     #[error("not an HTTP/1.1 message")]
     NotHttp,
-    /// A body in chunks.
-    #[error("the body has no stated length")]
+    /// The body is chunked.
+    #[error("the body has no Content-Length")]
     NoLength,
 }
 
 impl<'a> Head<'a> {
-    /// Reads the head at the start of `bytes`; `None` if there is more to come.
-    ///
-    /// # Errors
-    /// The bytes are not understood.
+    /// Parses the head at the start of `bytes`. Returns `None` if it is incomplete.
     pub fn parse(bytes: &'a [u8]) -> Result<Option<Self>, CodecError> {
         let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {
             return Ok(None);
@@ -47,22 +43,22 @@ impl<'a> Head<'a> {
         Ok(Some(Self { first_line, head_bytes: end + 4, body_bytes }))
     }
 
-    /// Status of a reply.
+    /// Returns the status code of a response.
     ///
     /// # Errors
-    /// It is no reply.
+    /// Fails if the message is not a response.
     pub fn status(&self) -> Result<u16, CodecError> {
         let status = self.first_line.split(' ').nth(1).and_then(|status| status.parse().ok());
         status.ok_or(CodecError::NotHttp)
     }
 
-    /// Is it a request that writes?
+    /// Returns whether this is a PUT request.
     #[must_use]
     pub fn is_put(&self) -> bool {
         self.first_line.starts_with("PUT ")
     }
 
-    /// Bytes of head and body together.
+    /// Returns the combined length of the head and body.
     #[must_use]
     pub fn total(&self) -> usize {
         self.head_bytes + self.body_bytes

@@ -1,5 +1,5 @@
-//! A connection to Troupe's JSON API that does nothing but what a measurement needs: one request at
-//! a time on a connection that stays open, written and read with one system call each.
+//! A minimal keep-alive connection to Troupe's JSON API. It handles one request at a time, with one
+//! system call to write and one to read.
 mod codec;
 
 pub use codec::Head;
@@ -9,10 +9,10 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Room for an answer with a value of some KiB.
+/// Large enough for a response with a value of a few KiB.
 const BUFFER: usize = 16 << 10;
 
-/// One connection. After an error it must not be used again.
+/// A connection that must not be reused after an error.
 #[derive(Debug)]
 pub struct HttpConnection {
     stream: TcpStream,
@@ -23,9 +23,6 @@ pub struct HttpConnection {
 
 impl HttpConnection {
     /// Connects to `address`, such as `127.0.0.1:20180`.
-    ///
-    /// # Errors
-    /// Nobody listens there.
     pub async fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -33,19 +30,19 @@ impl HttpConnection {
         Ok(Self { stream, address: address.to_owned(), out: Vec::with_capacity(BUFFER), buffer })
     }
 
-    /// Sends a request with an empty body and answers the status; then [`HttpConnection::body`].
+    /// Sends a GET request and returns the status. [`HttpConnection::body`] returns the body.
     ///
     /// # Errors
-    /// The connection broke, or the answer is not understood.
+    /// Fails if the connection breaks or the response is malformed.
     pub async fn get(&mut self, path: &[&[u8]]) -> io::Result<u16> {
         self.head(b"GET ", path, None);
         self.exchange().await
     }
 
-    /// Sends a request with a body that `body` appends, which has `length` bytes.
+    /// Sends a request with a body. `body` must append exactly `length` bytes.
     ///
     /// # Errors
-    /// As [`HttpConnection::get`].
+    /// Fails as [`HttpConnection::get`] does.
     pub async fn send(
         &mut self,
         verb: &[u8],
@@ -55,11 +52,11 @@ impl HttpConnection {
         self.head(verb, path, Some(length));
         let before = self.out.len();
         body(&mut self.out);
-        assert_eq!(self.out.len() - before, length, "the body has its stated length");
+        assert_eq!(self.out.len() - before, length, "the body must have the declared length");
         self.exchange().await
     }
 
-    /// Body of the last answer.
+    /// Returns the body of the last response.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         &self.buffer
@@ -78,7 +75,7 @@ impl HttpConnection {
         out.extend_from_slice(b"\r\n\r\n");
     }
 
-    /// Sends what was written and reads one answer, of which only the body stays in the buffer.
+    /// Sends the buffered request and reads one response, leaving only its body in the buffer.
     async fn exchange(&mut self) -> io::Result<u16> {
         self.buffer.clear();
         self.stream.write_all(&self.out).await?;

@@ -1,4 +1,4 @@
-//! Which value may be found after which writes.
+//! Tests for which values are valid after a sequence of writes.
 use super::Ledger;
 
 #[test]
@@ -11,7 +11,7 @@ fn a_write_that_another_followed_is_not_the_last() {
     assert!(ledger.allows(0, Some(2)));
     assert!(!ledger.allows(0, Some(1)), "write 2 was lost");
     assert!(!ledger.allows(0, None), "both were lost");
-    assert!(!ledger.allows(0, Some(3)), "nobody wrote that");
+    assert!(!ledger.allows(0, Some(3)), "write 3 never happened");
 }
 
 #[test]

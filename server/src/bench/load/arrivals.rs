@@ -1,4 +1,4 @@
-//! Requests of an open loop become due on time, whatever clients and servers do.
+//! Releases open-loop requests on schedule, regardless of how fast clients and servers are.
 use super::{Data, Phase, Window};
 use crate::bench::schedule::Schedule;
 use crate::error::CliError;
@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Longest sleep of the thread that lets requests become due, so that it sees the end.
+/// Maximum sleep of the scheduling thread, so that it notices when the measurement ends.
 const NAP: Duration = Duration::from_millis(20);
 
-/// Requests that are due. A thread of its own adds them, since timers of a runtime are only good to
-/// a millisecond.
+/// The queue of due requests. A dedicated thread fills it, because runtime timers have only
+/// millisecond resolution.
 #[derive(Debug)]
 pub struct Arrivals {
     schedule: Schedule,
-    /// A permit for each request that is due and was not taken.
+    /// One permit per due request that no client has taken yet.
     due: Semaphore,
     taken: AtomicU64,
     answered: AtomicU64,
@@ -23,7 +23,7 @@ pub struct Arrivals {
 }
 
 impl Arrivals {
-    /// So many a second, none due yet.
+    /// Creates an empty queue for `rate` requests per second.
     #[must_use]
     pub fn new(rate: u32) -> Self {
         Self {
@@ -35,10 +35,7 @@ impl Arrivals {
         }
     }
 
-    /// Lets requests become due until measuring ends.
-    ///
-    /// # Errors
-    /// No thread can be started.
+    /// Spawns the thread that releases requests until the measurement ends.
     pub fn start(self: &Arc<Self>, data: &Arc<Data>, window: &Arc<Window>) -> Result<(), CliError> {
         let (arrivals, data, window) = (Arc::clone(self), Arc::clone(data), Arc::clone(window));
         let started = data.now();
@@ -58,19 +55,19 @@ impl Arrivals {
         spawned.map(drop).map_err(|source| CliError::io("cannot start a thread", source))
     }
 
-    /// The next request that is due, as the time at which it was meant to start; `None` at the end.
+    /// Waits for the next due request and returns its scheduled time, or `None` once closed.
     pub async fn next(&self) -> Option<u64> {
         self.due.acquire().await.ok()?.forget();
         let number = self.taken.fetch_add(1, Ordering::Relaxed);
         Some(self.started.load(Ordering::Relaxed) + self.schedule.at(number))
     }
 
-    /// A request that was taken is over.
+    /// Records that a request has completed.
     pub fn answered(&self) {
         self.answered.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Requests that are due and not over.
+    /// Returns the number of due requests that have not completed.
     #[must_use]
     pub fn open(&self) -> u64 {
         let taken = self.taken.load(Ordering::Relaxed);
@@ -78,7 +75,7 @@ impl Arrivals {
         running + self.due.available_permits() as u64
     }
 
-    /// Nothing is taken any more.
+    /// Stops handing out requests.
     pub fn close(&self) {
         self.due.close();
     }

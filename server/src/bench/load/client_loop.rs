@@ -1,4 +1,4 @@
-//! What one client does, again and again.
+//! The request loop of one client.
 use super::{Arrivals, Data, Measured, Phase, Window};
 use crate::bench::client::{Client, ClientError, Key};
 use crate::bench::data::Random;
@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// After an error, so that a server that refuses everything is not flooded.
+/// Backoff after an error, to avoid flooding a server that rejects everything.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A client and what it needs.
+/// A client and the state its loop needs.
 pub(super) struct ClientLoop {
     pub client: Client,
     pub plan: CellPlan,
@@ -22,7 +22,7 @@ pub(super) struct ClientLoop {
 }
 
 impl ClientLoop {
-    /// Sends a request when the one before it is answered.
+    /// Runs a closed loop: sends each request when the previous one completes.
     pub async fn closed(mut self) {
         while self.window.phase() < Phase::Draining {
             let started = self.data.now();
@@ -36,7 +36,7 @@ impl ClientLoop {
         }
     }
 
-    /// Sends each request when it is due; if that is not possible, its latency says so.
+    /// Runs an open loop: sends each request when it is due. Any delay counts towards its latency.
     pub async fn open(mut self, arrivals: Arc<Arrivals>) {
         while let Some(due) = arrivals.next().await {
             let outcome = self.operate().await;
@@ -70,7 +70,7 @@ impl ClientLoop {
             | Workload::Async
             | Workload::TwoPhase => {
                 let kind = self.plan.workload.transfers();
-                self.transfer(kind.expect("invariant: a workload of transfers")).await
+                self.transfer(kind.expect("invariant: this is a transfer workload")).await
             }
         }
     }
@@ -106,7 +106,7 @@ impl ClientLoop {
             Some(value) if value.len() == self.data.values.length() => Ok(()),
             Some(_) | None => Err(ClientError::Status {
                 status: 200,
-                body: "the value is missing or has another length".to_owned(),
+                body: "the value is missing or has the wrong length".to_owned(),
             }),
         }
     }

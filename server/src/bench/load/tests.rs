@@ -1,5 +1,5 @@
-//! Loads against a small server that stands still when it is told to.
-#![allow(clippy::unwrap_used, reason = "a test ends where something fails")]
+//! Tests the load generator against a small server that can be stalled.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 use super::*;
 use crate::bench::client::Protocol;
 use crate::bench::http::Head;
@@ -13,10 +13,10 @@ use std::sync::{Condvar, Mutex};
 
 const RATE: u32 = 500;
 const STALL: Duration = Duration::from_millis(400);
-/// Before and after the stall.
+/// How long requests flow before and after the stall.
 const FLOW: Duration = Duration::from_millis(150);
 
-/// Answers each request with `answer`, unless it stands still. Its threads end with the test.
+/// Returns a fixed response to every request unless stalled. Its threads end with the test.
 struct Server {
     address: String,
     still: Arc<(Mutex<bool>, Condvar)>,
@@ -68,7 +68,7 @@ fn data() -> Arc<Data> {
     })
 }
 
-/// Runs a load for as long as `during` takes; answers also how many requests were left unanswered.
+/// Runs a load until `during` completes. Also returns the number of unanswered requests.
 async fn run(
     server: &Server,
     plan: CellPlan,
@@ -115,8 +115,8 @@ async fn with_a_stall(rate: Option<u32>) -> Latency {
     recorder.latency()
 }
 
-/// Of 350 requests that are due, 200 are due while the server stands still; a closed loop only has
-/// the four that it was waiting for.
+/// In an open loop, 200 of 350 requests fall due during the stall. In a closed loop, the stall
+/// affects only the four requests in flight.
 #[tokio::test]
 async fn an_open_loop_charges_a_stall_to_all_requests_that_were_due() {
     let (open, closed) = (with_a_stall(Some(RATE)).await, with_a_stall(None).await);

@@ -1,23 +1,23 @@
-//! Which part of a load counts.
+//! The phases of a load, and the window in which it is measured.
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-/// How far a load is.
+/// The phases of a load, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Phase {
-    /// Clients connect.
+    /// Clients are connecting.
     Connecting,
-    /// Requests run and do not count.
+    /// Requests run but are not measured.
     WarmUp,
-    /// What is answered counts.
+    /// Responses are measured.
     Measuring,
-    /// No new request of an open loop is due; what was due is still answered.
+    /// An open loop releases no new requests but completes those already due.
     Draining,
-    /// Clients end.
+    /// Clients exit.
     Stopped,
 }
 
-/// The present phase, and from when to when was measured.
+/// The current phase, and the start and end of the measurement.
 #[derive(Debug)]
 pub struct Window {
     phase: AtomicU8,
@@ -33,7 +33,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// The present phase.
+    /// Returns the current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         let phases = [Phase::Connecting, Phase::WarmUp, Phase::Measuring, Phase::Draining];
@@ -46,19 +46,19 @@ impl Window {
         self.phase.store(phase as u8, Ordering::Release);
     }
 
-    /// Measuring begins, at this time.
+    /// Starts measuring at `now`.
     pub fn open(&self, now: u64) {
         self.from.store(now, Ordering::Release);
         self.set(Phase::Measuring);
     }
 
-    /// Measuring ends, at this time.
+    /// Stops measuring at `now`.
     pub fn close(&self, now: u64) {
         self.until.store(now, Ordering::Release);
         self.set(Phase::Draining);
     }
 
-    /// Does the latency of a request that was due at `time` count?
+    /// Returns whether a request due at `time` falls within the window.
     #[must_use]
     pub fn contains(&self, time: u64) -> bool {
         self.from.load(Ordering::Acquire) <= time && time < self.until.load(Ordering::Acquire)

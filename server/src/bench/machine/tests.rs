@@ -1,4 +1,4 @@
-//! Facts about machines, from the kernel's texts.
+//! Tests for parsing `/proc` and probing the disk.
 use super::{cpu_model, file_system, probe_sync_us};
 use std::path::Path;
 
@@ -21,7 +21,7 @@ fn the_cpu_has_a_name() {
 
 #[test]
 fn a_probe_of_the_disk_takes_some_time() {
-    let folder = tempfile::tempdir().expect("a folder");
-    assert!(probe_sync_us(folder.path()).expect("it can be written") >= 0.0);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    assert!(probe_sync_us(folder.path()).expect("the directory is writable") >= 0.0);
     assert!(probe_sync_us(Path::new("/no-such-folder")).is_err());
 }

@@ -1,4 +1,4 @@
-//! What a result says about how it was made.
+//! Tests for how a run describes its command line and measurements.
 use super::{anonymous, ceiling_cells, describe};
 use crate::bench::options::{CellPlan, Workload};
 

@@ -1,4 +1,4 @@
-//! What a command line measures.
+//! Tests for turning a command line into a measurement plan.
 use super::{CellPlan, Options, TargetName, Workload};
 use crate::cli::{BenchCommand, Cli, Command};
 use clap::Parser;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 fn options(line: &str) -> Options {
     let line = format!("troupe bench run {line}");
-    let cli = Cli::try_parse_from(line.split_whitespace()).expect("a good line");
+    let cli = Cli::try_parse_from(line.split_whitespace()).expect("a valid command line");
     let Command::Bench(bench) = cli.command else { panic!("not `bench`") };
     let BenchCommand::Run(args) = bench.command else { panic!("not `run`") };
     Options::new(&args)

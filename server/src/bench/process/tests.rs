@@ -1,4 +1,4 @@
-//! The kernel's texts, and this very process.
+//! Tests for parsing kernel statistics and sampling the current process.
 use super::{Usage, cpu_ticks, field, sectors_written};
 
 #[test]
@@ -18,7 +18,7 @@ fn fields_are_found_by_their_whole_name() {
 
 #[test]
 fn this_process_uses_memory_and_a_difference_is_of_what_grows() {
-    let now = Usage::of(std::process::id()).expect("it runs");
+    let now = Usage::of(std::process::id()).expect("this process is running");
     assert!(now.memory_bytes > 1 << 20 && now.context_switches > 0, "{now:?}");
     let before = Usage { user_us: 5, system_us: 1, ..Usage::default() };
     let after = Usage { user_us: 9, system_us: 3, memory_bytes: 7, ..Usage::default() };

@@ -1,20 +1,20 @@
-//! What Troupe is meant to reach beside etcd in the same run. Pure.
+//! Troupe's performance goals, relative to etcd in the same run. Pure.
 use crate::bench::groups::{Figure, Groups, Spread, Subject};
 use crate::bench::options::{TargetName, Workload};
 
-/// A ratio of Troupe's figure to etcd's.
+/// A goal for one metric, as a ratio of Troupe's value to etcd's.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bar {
-    /// The load.
+    /// Description of the load.
     what: &'static str,
     workload: Workload,
     clients: usize,
     figure: Figure,
-    /// It is met from here on: above for figures where more is better, else below.
+    /// The threshold: a minimum if higher is better, otherwise a maximum.
     pub ratio: f64,
 }
 
-/// All of them: values of 256 bytes, closed loop.
+/// All goals. They apply to closed loops with 256-byte values.
 pub const BARS: [Bar; 6] = [
     bar("put, 256 clients", Workload::Put, 256, (Figure::Throughput, 3.0)),
     bar("put, 256 clients", Workload::Put, 256, (Figure::P99, 0.5)),
@@ -35,27 +35,24 @@ const fn bar(
     Bar { what, workload, clients, figure, ratio }
 }
 
-/// How a run did at a bar.
+/// How a run performed against a goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Reached {
-    /// Troupe's figure.
     pub troupe: Spread,
-    /// etcd's.
     pub etcd: Spread,
-    /// The one by the other, of the medians.
+    /// Troupe's median divided by etcd's.
     pub ratio: f64,
-    /// Is that enough?
     pub met: bool,
 }
 
 impl Bar {
-    /// Was its workload measured at all?
+    /// Returns whether this goal's workload was measured at all.
     #[must_use]
     pub fn concerns(&self, groups: &Groups<'_>) -> bool {
         groups.keys().any(|subject| subject.workload == self.workload)
     }
 
-    /// Compares; `None` if the run did not measure it, or at etcd nothing.
+    /// Evaluates the goal. Returns `None` if a measurement is missing or etcd's value is zero.
     #[must_use]
     pub fn reached(&self, groups: &Groups<'_>) -> Option<Reached> {
         let Self { workload, clients, figure, .. } = *self;
@@ -71,13 +68,13 @@ impl Bar {
         Some(Reached { troupe, etcd, ratio, met })
     }
 
-    /// What it is about, with its unit.
+    /// Describes the load and the metric, with its unit.
     #[must_use]
     pub fn title(&self) -> String {
         format!("{} ({})", self.what, self.figure.title())
     }
 
-    /// Such as `at least 3.00 ×`.
+    /// Formats the threshold, such as `at least 3.00 ×`.
     #[must_use]
     pub fn wanted(&self) -> String {
         let word = if self.figure.more_is_better() { "at least" } else { "at most" };

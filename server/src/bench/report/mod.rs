@@ -1,10 +1,10 @@
-//! `troupe bench report`: a result as a page with tables and pictures.
+//! `troupe bench report`: renders a result as a page with tables and charts.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `bars.rs` | what was set out to be reached beside etcd, and whether it was |
+//! | `bars.rs` | performance goals relative to etcd, and whether they were met |
 //! | `page.rs` | the page, in Markdown |
-//! | `svg.rs` | pictures, readable on light and on dark pages |
+//! | `svg.rs` | charts that work on light and dark backgrounds |
 mod bars;
 mod page;
 mod svg;
@@ -16,18 +16,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use svg::{Bar, Chart, Row};
 
-/// What is drawn, with the name of its file and its title.
+/// The charts to draw: file name, metric and title.
 const PICTURES: [(&str, Figure, &str); 4] = [
-    ("throughput", Figure::Throughput, "Requests a second (more is better)"),
-    ("p50", Figure::P50, "Median latency, ms (less is better)"),
-    ("p99", Figure::P99, "99th percentile of latency, ms (less is better)"),
-    ("server-cpu", Figure::ServerCpu, "CPU of all servers, µs a request (less is better)"),
+    ("throughput", Figure::Throughput, "Requests per second (higher is better)"),
+    ("p50", Figure::P50, "Median latency, ms (lower is better)"),
+    ("p99", Figure::P99, "99th percentile latency, ms (lower is better)"),
+    ("server-cpu", Figure::ServerCpu, "Total server CPU, µs per request (lower is better)"),
 ];
 
-/// Writes `RESULTS.md`, `result.json` and the pictures into `folder`.
+/// Writes `RESULTS.md`, `result.json` and the charts to `folder`.
 ///
 /// # Errors
-/// The result cannot be read, or a file not written.
+/// Fails if the result cannot be read or a file cannot be written.
 pub fn run(result: &Path, folder: &Path) -> Result<(), CliError> {
     let result = RunResult::read(result)?;
     let groups = groups(&result);
@@ -45,7 +45,7 @@ pub fn run(result: &Path, folder: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Pictures of closed loops, one a figure and length of values, with their file names.
+/// Returns the closed-loop charts and their file names, one per metric and value size.
 fn pictures(groups: &Groups<'_>) -> Vec<(String, Chart)> {
     let sizes: BTreeSet<usize> = groups.keys().map(|subject| subject.value_bytes).collect();
     let mut pictures = Vec::new();
@@ -53,7 +53,7 @@ fn pictures(groups: &Groups<'_>) -> Vec<(String, Chart)> {
         for (name, figure, title) in PICTURES {
             let rows = rows(groups, value_bytes, figure);
             if !rows.is_empty() {
-                let title = format!("{title}, values of {value_bytes} B");
+                let title = format!("{title}, {value_bytes} B values");
                 pictures.push((format!("{name}-{value_bytes}.svg"), Chart { title, rows }));
             }
         }

@@ -1,18 +1,18 @@
-//! Bar charts as SVG, by hand: no more than rectangles, lines and text. Pure.
+//! Hand-written SVG bar charts, using only rectangles, lines and text. Pure.
 //!
-//! The ground is transparent and the colours of text follow the page, light or dark.
+//! The background is transparent, and colours follow the light or dark colour scheme.
 use crate::bench::groups::{Spread, number};
 use crate::bench::options::TargetName;
 use std::fmt::Write;
 
 const WIDTH: f64 = 750.0;
-/// Where bars begin: labels stand left of it.
+/// The x coordinate where bars start; labels go to its left.
 const LEFT: f64 = 180.0;
-/// The longest bar; figures stand right of it.
+/// Length of the longest bar; values go to its right.
 const LONGEST: f64 = 400.0;
 const TOP: f64 = 64.0;
 const BAR: f64 = 16.0;
-/// Between the rows.
+/// Space between rows.
 const GAP: f64 = 14.0;
 
 const STYLE: &str = "<style>
@@ -27,21 +27,21 @@ const STYLE: &str = "<style>
 </style>
 ";
 
-/// A figure of a system.
+/// One system's value for a metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bar {
     pub target: TargetName,
     pub spread: Spread,
 }
 
-/// Bars that are to be compared.
+/// A group of bars to compare.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Row {
     pub label: String,
     pub bars: Vec<Bar>,
 }
 
-/// A picture.
+/// A horizontal bar chart.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Chart {
     pub title: String,
@@ -49,7 +49,7 @@ pub(super) struct Chart {
 }
 
 impl Chart {
-    /// The file's text.
+    /// Renders the chart as an SVG document.
     #[must_use]
     pub fn svg(&self) -> String {
         let bars = || self.rows.iter().flat_map(|row| &row.bars);
@@ -96,7 +96,7 @@ impl Chart {
     }
 }
 
-/// A bar up to the median, a line over the spread, and the figure.
+/// Draws a bar up to the median, a line across the spread, and the value.
 fn draw(svg: &mut String, bar: &Bar, y: f64, scale: f64) {
     let Spread { median, min, max, count } = bar.spread;
     let (width, height) = ((median * scale).max(1.0), BAR - 3.0);

@@ -1,4 +1,4 @@
-//! Reading, writing and judging results.
+//! Tests for reading, writing and validating results.
 use super::*;
 
 fn cell(operations: u64, errors: u64) -> Cell {
@@ -53,7 +53,7 @@ fn a_lost_write_makes_a_repetition_void() {
 
 #[test]
 fn a_file_reads_back_equal_and_another_one_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("r.json");
     let mut result = RunResult {
         schema: SCHEMA.to_owned(),
@@ -68,10 +68,10 @@ fn a_file_reads_back_equal_and_another_one_is_refused() {
         ceilings: Vec::new(),
         repetitions: vec![repetition(vec![cell(10, 0)])],
     };
-    result.write(&path).expect("it can be written");
-    assert_eq!(RunResult::read(&path).expect("it is a result"), result);
+    result.write(&path).expect("the file is writable");
+    assert_eq!(RunResult::read(&path).expect("a valid result file"), result);
     result.schema = "something-else/9".to_owned();
-    result.write(&path).expect("it can be written");
+    result.write(&path).expect("the file is writable");
     let refused = RunResult::read(&path).map_err(|error| error.to_string());
     assert!(refused.is_err_and(|error| error.contains("something-else/9")));
 }

@@ -1,4 +1,4 @@
-//! Keys go to the server of the Region that holds them.
+//! Tests that keys are routed to the leader of their Region.
 use super::{Regions, Routes, Start, raw_key, start_bytes, txn_key};
 use crate::bench::data::Keys;
 use crate::bench::options::Space;

@@ -1,4 +1,4 @@
-//! Arrivals come at their rate, and none is due early or twice.
+//! Tests that arrivals follow the rate and are never due early or twice.
 use super::Schedule;
 
 #[test]

@@ -1,4 +1,4 @@
-//! A server that answers at once, in another process: what is measured with it is the load generator.
+//! Starts an echo server in a separate process, to measure the load generator itself.
 use super::{Life, Servers};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
@@ -7,7 +7,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// The process; killed when this is dropped.
+/// The server process, which is killed on drop.
 pub(super) struct Echo {
     _child: Child,
 }
@@ -35,7 +35,7 @@ pub(super) async fn start(
     BufReader::new(output).read_line(&mut address).await.map_err(failed)?;
     let address = address.trim().to_owned();
     if address.is_empty() {
-        return Err(CliError::Failed("the echo server ended".to_owned()));
+        return Err(CliError::Failed("the echo server exited".to_owned()));
     }
     Ok(Servers {
         name,

@@ -1,4 +1,4 @@
-//! Three nodes of etcd. How they are started stands in `tests/peers/etcd.sh`, for people too.
+//! A three-node etcd cluster, started by `tests/peers/etcd.sh`, which can also be run by hand.
 use super::{Life, Servers};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
@@ -10,13 +10,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 const SCRIPT: &str = include_str!("../../../../tests/peers/etcd.sh");
-/// Of the write-ahead log, and of commits of the database behind it.
+/// The metrics that count write-ahead log syncs and backend commits.
 const SYNCS: &[&str] = &[
     "etcd_disk_wal_fsync_duration_seconds_count",
     "etcd_disk_backend_commit_duration_seconds_count",
 ];
 
-/// What the script says about the nodes.
+/// The script's description of the nodes it started.
 #[derive(Deserialize)]
 struct Started {
     endpoints: Vec<String>,
@@ -24,14 +24,14 @@ struct Started {
     version: String,
 }
 
-/// Is there a program of that name to start?
+/// Returns whether `etcd` is on the `PATH`.
 #[must_use]
 pub fn is_installed() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join("etcd").is_file())
 }
 
-/// Nodes that are ended when this is dropped.
+/// Stops the nodes on drop.
 pub(super) struct Nodes {
     folder: PathBuf,
 }
@@ -45,14 +45,17 @@ impl Drop for Nodes {
             .stdout(Stdio::null())
             .status();
         if !script.is_ok_and(|status| status.success()) {
-            eprintln!("troupe: etcd may still run; its data is in {}", self.folder.display());
+            eprintln!(
+                "troupe: etcd may still be running; its data is in {}",
+                self.folder.display()
+            );
         }
     }
 }
 
 pub(super) async fn start(folder: &Path) -> Result<Servers, CliError> {
     let failed = |source| CliError::io("cannot run bash", source);
-    // Also for nodes that started although the script failed.
+    // Create the guard first, so that nodes are stopped even if the script fails.
     let nodes = Nodes { folder: folder.to_owned() };
     let mut script = Command::new("bash")
         .args(["-s", "start"])
@@ -66,7 +69,7 @@ pub(super) async fn start(folder: &Path) -> Result<Servers, CliError> {
     }
     let output = script.wait_with_output().await.map_err(failed)?;
     if !output.status.success() {
-        return Err(CliError::Failed("etcd does not start; see above".to_owned()));
+        return Err(CliError::Failed("etcd failed to start; see above".to_owned()));
     }
     let started: Started = serde_json::from_slice(&output.stdout)
         .map_err(|error| CliError::BadAnswer(format!("tests/peers/etcd.sh: {error}")))?;

@@ -1,11 +1,11 @@
-//! What is measured: starts servers, says where they are, and ends them.
+//! The systems under test: starts their servers, provides their addresses, and stops them.
 //!
 //! | file | servers |
 //! |---|---|
-//! | `troupe.rs` | three nodes of this program, as `troupe demo --processes` starts them |
-//! | `etcd.rs` | three nodes of etcd, started by `tests/peers/etcd.sh` |
-//! | `running.rs` | a cluster of Troupe that runs already |
-//! | `echo.rs` | a server that answers at once, in another process |
+//! | `troupe.rs` | three Troupe nodes, as started by `troupe demo --processes` |
+//! | `etcd.rs` | three etcd nodes, started by `tests/peers/etcd.sh` |
+//! | `running.rs` | a Troupe cluster that is already running |
+//! | `echo.rs` | an echo server in a separate process |
 mod echo;
 mod etcd;
 mod running;
@@ -21,23 +21,20 @@ use crate::error::CliError;
 use std::path::Path;
 use std::time::Duration;
 
-/// Servers that are measured.
+/// The servers under test.
 pub struct Servers {
-    /// Which.
     pub name: TargetName,
-    /// What they speak.
     pub protocol: Protocol,
-    /// `host:port` of each.
+    /// `host:port` of each server.
     pub addresses: Vec<String>,
-    /// Their processes; none if these are not known.
+    /// Empty if the process ids are unknown.
     pub pids: Vec<u32>,
-    /// Their version.
     pub version: String,
-    /// Names of counters of syncs in their metrics.
+    /// Names of the metrics that count syncs.
     syncs: &'static [&'static str],
-    /// Where they write.
+    /// The disk that the servers write to.
     disk: Option<Disk>,
-    /// Ends them when it is dropped.
+    /// Stops the servers on drop.
     life: Life,
 }
 
@@ -48,34 +45,30 @@ enum Life {
     NotOurs,
 }
 
-/// What servers have used since they started.
+/// The servers' cumulative resource usage.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
-    /// All processes together.
+    /// Summed over all processes.
     pub usage: Usage,
-    /// Syncs of all servers; `None` if they do not tell.
+    /// Summed over all servers; `None` if they do not report syncs.
     pub syncs: Option<u64>,
-    /// Bytes that went to the disk; `None` if the kernel does not tell.
+    /// Bytes written to disk; `None` if the kernel does not report them.
     pub written_bytes: Option<u64>,
 }
 
-/// What is needed to start servers.
+/// Parameters for starting servers.
 pub struct Start<'a> {
-    /// The command line.
     pub args: &'a BenchRunArgs,
-    /// Address of a cluster that runs already.
+    /// Address of an already running cluster.
     pub url: &'a str,
-    /// An empty folder for their data.
+    /// An empty directory for the servers' data.
     pub folder: &'a Path,
-    /// Bytes of the values that an echo server answers.
+    /// Size of the values that an echo server returns.
     pub value_bytes: usize,
 }
 
 impl Servers {
-    /// Starts them, and waits until they serve.
-    ///
-    /// # Errors
-    /// They do not start.
+    /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let servers = match name {
             TargetName::Troupe => troupe::start(start).await,
@@ -87,16 +80,16 @@ impl Servers {
         Ok(Self { disk: Disk::under(start.folder), ..servers })
     }
 
-    /// What they have used so far; `None` if their processes are not known.
+    /// Samples the usage so far. Returns `None` if the process ids are unknown.
     ///
     /// # Errors
-    /// A process is gone.
+    /// Fails if a process has exited.
     pub async fn sample(&self) -> Result<Option<Sample>, CliError> {
         if self.pids.is_empty() {
             return Ok(None);
         }
         let usage = Usage::of_all(&self.pids)
-            .map_err(|source| CliError::io("a server cannot be looked at", source))?;
+            .map_err(|source| CliError::io("cannot read a server's resource usage", source))?;
         let written_bytes = self.disk.as_ref().and_then(Disk::written_bytes);
         Ok(Some(Sample { usage, syncs: self.count_syncs().await, written_bytes }))
     }
@@ -115,7 +108,7 @@ impl Servers {
         Some(sum)
     }
 
-    /// Ends them in good order.
+    /// Stops the servers gracefully.
     pub async fn stop(self) {
         match self.life {
             Life::Cluster(cluster) => cluster.stop().await,
@@ -126,8 +119,8 @@ impl Servers {
     }
 }
 
-/// Sum of a counter over its labels, in Prometheus' text; `None` if it is not there.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counters of events")]
+/// Sums a counter over its labels in Prometheus text format. Returns `None` if it is absent.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "event counters")]
 pub fn counter(text: &str, name: &str) -> Option<u64> {
     let values = text.lines().filter_map(|line| {
         let rest = line.strip_prefix(name)?;

@@ -1,4 +1,4 @@
-//! A cluster of Troupe that runs already. Nothing is started or ended; what is written stays.
+//! An already running Troupe cluster. Nothing is started or stopped, and the written keys remain.
 use super::troupe::{SYNCS, address};
 use super::{Life, Servers, Start};
 use crate::bench::client::Protocol;

@@ -1,4 +1,4 @@
-//! Counters in the text that servers answer.
+//! Tests for parsing counters from the servers' metrics.
 use super::counter;
 
 #[test]

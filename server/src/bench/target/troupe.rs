@@ -1,4 +1,4 @@
-//! Three nodes of this program.
+//! A three-node Troupe cluster, run from the current executable.
 use super::{Life, Servers, Start};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
@@ -24,7 +24,7 @@ pub(super) async fn start(start: &Start<'_>) -> Result<Servers, CliError> {
     })
 }
 
-/// `host:port` of a URL.
+/// Returns the `host:port` of a URL.
 pub(super) fn address(url: &str) -> String {
     url.trim_start_matches("http://").trim_end_matches('/').to_owned()
 }

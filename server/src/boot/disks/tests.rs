@@ -1,7 +1,8 @@
-//! Data directories that miss a part.
+//! Tests for incomplete data directories.
 use super::*;
 
-/// A node whose Raft log had been removed came back without its votes, and could vote again in the same term.
+/// Regression: a node whose Raft log had been removed restarted without its votes, and could vote
+/// twice in the same term.
 #[test]
 fn a_member_that_lost_its_database_or_log_does_not_open() {
     let folder = tempfile::tempdir().unwrap();

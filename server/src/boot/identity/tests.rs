@@ -1,4 +1,4 @@
-//! First starts that are interrupted, and starts that go another way.
+//! Tests for interrupted first starts, and for restarts with different flags or directories.
 use super::*;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -20,7 +20,7 @@ impl Machine {
         Self((0..directories).map(|_| new()).collect())
     }
 
-    /// What a start finds.
+    /// Simulates a crash and returns the disks as the next start finds them.
     fn disks(&self) -> Vec<Disk> {
         let disk = |(folder, engine, log): &(TempDir, Arc<MemoryEngine>, Arc<MemoryRaftLog>)| {
             engine.crash();
@@ -42,11 +42,12 @@ fn env() -> Env {
     real_env(CellOptions::default(), 10)
 }
 
-/// A founder that was killed knew its cluster but had no Region 1, or refused its own directories.
+/// Regression: a node killed while creating a cluster had a cluster id but no Region 1, or rejected
+/// its own directories.
 #[test]
 fn an_interrupted_founding_is_done_again() {
     let machine = Machine::new(3);
-    // Writes in order: Region 1, then the ids of the directories, the first one last.
+    // Fail each write in turn: Region 1, then the directories' ids, the first directory last.
     for directory in [0, 2, 1, 0] {
         let disks = machine.disks();
         assert!(from_disks(&disks).unwrap().is_none());
@@ -99,8 +100,8 @@ fn a_new_directory_is_refused_in_any_place() {
     }
 }
 
-/// A damaged database was removed, or was not mounted. The node took that for its interrupted first start, and
-/// joined again with replicas that had lost their entries and votes.
+/// Regression: when its database was removed or not mounted, a node assumed an interrupted first
+/// start and rejoined with replicas that had lost their entries and votes.
 #[test]
 fn a_node_that_lost_a_database_does_not_join_again() {
     for (directories, lost, by_log) in

@@ -1,4 +1,4 @@
-//! How streams are cut into lines, and how their last line is read.
+//! Tests for splitting streams into lines and parsing the closing line.
 use super::{Closing, closing, lines, stopped};
 use crate::exit::Exit;
 use bytes::Bytes;

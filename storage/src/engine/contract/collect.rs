@@ -1,18 +1,18 @@
-//! The contract of garbage collection: nobody who may read can tell that it took place.
+//! The garbage collection contract: reads at or above the safe point are unaffected.
 use super::*;
 
-/// A history of one of few keys: a commit, and what happens behind it.
+/// One step of a history over a few keys: a commit and the actions that follow it.
 #[derive(Clone, Debug)]
 struct Moved {
     key: u8,
     kind: WriteKind,
     is_long: bool,
     expires_in: Option<u64>,
-    /// The record so far back gets a mark.
+    /// Sets `protects_rollback` on the record written this many steps earlier.
     mark: Option<usize>,
-    /// What the engine is made to do.
+    /// Random input for the [`Stir`] hook.
     stir: u64,
-    /// Garbage is collected, up to which of the moments so far.
+    /// Runs garbage collection with the safe point at this percentage of the history so far.
     collect_at: Option<u64>,
 }
 
@@ -40,7 +40,7 @@ fn moved_strategy() -> impl Strategy<Value = Moved> {
     )
 }
 
-/// Every record of a long value has it, whether anybody can see it or not.
+/// Asserts that every long value referenced by a record exists, even if the record is invisible.
 fn assert_no_value_is_missing(snapshot: &dyn KvSnapshot) {
     for (row, stored) in scan(snapshot, Cf::Write, &KeyRange::prefix(b"x"), false) {
         let record = WriteRecord::decode(&stored).unwrap();
@@ -58,7 +58,7 @@ fn versioned(key: u8, ts: Timestamp) -> Bytes {
     row.into()
 }
 
-/// The value of `key` at `ts`, by the shortest reader that can be written.
+/// A minimal MVCC reader. Returns the value of `key` at `ts`.
 fn read_at(snapshot: &dyn KvSnapshot, key: u8, ts: Timestamp) -> Option<Bytes> {
     let end = versioned(key, Timestamp::ZERO);
     let rows = scan(snapshot, Cf::Write, &KeyRange::new(versioned(key, ts), end), false);
@@ -72,11 +72,11 @@ fn read_at(snapshot: &dyn KvSnapshot, key: u8, ts: Timestamp) -> Option<Bytes> {
     }
     record.short_value.or_else(|| {
         let value = snapshot.get(Cf::Default, &versioned(key, record.start_ts)).unwrap();
-        Some(value.expect("a record that can be read has its value"))
+        Some(value.expect("the value of a readable record exists"))
     })
 }
 
-/// A replica that is behind may have collected a record before it applies a mark on it.
+/// A lagging replica may garbage-collect a record before applying a rollback mark to it.
 pub(crate) fn a_mark_never_brings_back_what_was_collected(engine: &dyn KvEngine) {
     let at = |ms| Timestamp::compose(ms, 0);
     let record = |kind, start: u64| WriteRecord {
@@ -97,7 +97,7 @@ pub(crate) fn a_mark_never_brings_back_what_was_collected(engine: &dyn KvEngine)
     buffered(engine, mark());
     let rows =
         |snapshot: &dyn KvSnapshot| scan(snapshot, Cf::Write, &KeyRange::prefix(b"x"), false);
-    assert_eq!(rows(&*engine.snapshot())[1].1, marked.encode(), "it is there");
+    assert_eq!(rows(&*engine.snapshot())[1].1, marked.encode(), "an existing record is marked");
     engine.make_durable().unwrap();
     engine.set_gc_safe_point(at(30));
     while engine.collect_garbage().unwrap().has_more {}
@@ -105,7 +105,7 @@ pub(crate) fn a_mark_never_brings_back_what_was_collected(engine: &dyn KvEngine)
     buffered(engine, mark());
     assert_eq!(rows(&*engine.snapshot()), []);
     assert_eq!(read_at(&*engine.snapshot(), 1, at(40)), None);
-    // Within a batch, what came before counts.
+    // Earlier changes in the same batch are taken into account.
     let row = versioned(1, at(10));
     let both = [vec![put(10, &old_put())], mark(), vec![Modify::Delete(Cf::Write, row)], mark()];
     buffered(engine, both.concat());
@@ -123,23 +123,23 @@ fn old_put() -> WriteRecord {
     }
 }
 
-/// Bug B21 of other systems: a filter that saw some records of a key dropped a value that was alive.
+/// Bug B21 in other systems: a filter that saw only some of a key's records dropped a live value.
 pub(crate) fn garbage_collection_never_drops_a_live_value(engine: &dyn KvEngine) {
     collects_like_a_twin_that_never_does(engine, 32, &|_, _| {});
 }
 
-/// Does something with the engine, as a random number says; finds rows by random numbers.
+/// Perturbs the engine. Takes a random number and a function that maps random numbers to row keys.
 pub(crate) type Stir<'a> = &'a dyn Fn(u64, &dyn Fn(u64) -> Bytes);
 
-/// Histories on an engine that collects, and on one that never does: what can be seen at or above the
-/// safe point is the same. `stir` is called behind each commit, with a random number and the keys.
+/// Runs random histories on `engine` and on a reference engine without garbage collection, and
+/// checks that reads at or above the safe point agree. Calls `stir` after each commit.
 pub(crate) fn collects_like_a_twin_that_never_does(
     engine: &dyn KvEngine,
     cases: u32,
     stir: Stir<'_>,
 ) {
     let config = ProptestConfig { cases, failure_persistence: None, ..Default::default() };
-    // Safe points only grow, so each case lives behind the last one.
+    // The safe point never moves back, so each case uses later timestamps than the previous one.
     let begin = Cell::new(1_u64);
     proptest!(config, |(moves in prop::collection::vec(moved_strategy(), 1..40))| {
         let base = begin.get();

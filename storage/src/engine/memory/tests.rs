@@ -1,4 +1,4 @@
-//! The twin keeps the contract, and loses in a crash exactly what was not durable.
+//! Tests that the in-memory engine meets the contract and loses only non-durable data in a crash.
 use super::super::contract::{
     self, apply_to_model, assert_like_model, buffered, put, step_strategy,
 };
@@ -42,7 +42,7 @@ fn an_injected_failure_happens_once() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// What a crash leaves is a prefix of the batches, not shorter than what was synced.
+    /// A crash keeps a prefix of the batches that includes every synced batch.
     #[test]
     fn a_crash_leaves_a_prefix(
         steps in prop::collection::vec(step_strategy(), 1..20),

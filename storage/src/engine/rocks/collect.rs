@@ -1,19 +1,19 @@
 //! Garbage collection in RocksDB.
 //!
 //! ```text
-//! compaction of `write` ─► filter ─ drops a record that stands for itself
-//!                            └─ notes keys with more to do ─► waiting ─► collect(): looks at the whole
-//!                                                                       key, removes by one batch
+//! compaction of `write` ─► filter ─ drops self-contained records
+//!                            └─ queues keys for cleanup ─► waiting ─► collect(): scans the whole
+//!                                                                     key, deletes in one batch
 //! ```
-//! The filter is called from C++: it never panics, and knows no more of a key than the files of its
-//! compaction hold. RocksDB asks it without regard to snapshots, which is why it drops nothing that
-//! a read at or above the safe point could want, in any snapshot.
+//! The filter is called from C++ and must never panic. It sees only the records in the files being
+//! compacted. RocksDB invokes it regardless of snapshots, so it must not drop anything that a read
+//! at or above the safe point could need in any snapshot.
 //!
-//! Compactions come by themselves where much is written. [`RocksEngine::collect`] asks for one of all
-//! records, piece by piece, when a good part of them was written since the last; that also turns up the
-//! keys that wait. On a nearly full disk the pieces are smaller, and wait until they fit. What waits is
-//! not remembered over a restart, and the files of a snapshot were not filtered here: in both cases all
-//! records are looked at once.
+//! Write-heavy ranges are compacted automatically. In addition, [`RocksEngine::collect`] compacts
+//! all records, in chunks, once a large enough fraction of them is new; this also finds the keys
+//! that need cleanup. On a nearly full disk, chunks are smaller and are deferred until they fit.
+//! The cleanup queue is lost on restart, and ingested snapshot files bypass the filter, so in both
+//! cases the records are scanned once.
 use super::RocksEngine;
 use crate::engine::{Cf, Collected, KvEngine, Modify, WriteBatch};
 use crate::error::StorageError;
@@ -28,40 +28,40 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::{KeyRange, Timestamp};
 
-/// Records looked at under one lock, and removed by one batch.
+/// Maximum number of records scanned while holding the lock and removed in one batch.
 const RECORDS_AT_ONCE: usize = 1000;
-/// It makes no sense to look at fewer.
+/// The smallest number of records worth scanning.
 const LEAST_RECORDS: usize = 3;
-/// Such looks in one call.
+/// Maximum number of cleanup batches per call.
 const LOOKS_AT_ONCE: usize = 200;
-/// Bytes of records that one call compacts, roughly.
+/// Approximate number of bytes compacted per call.
 const PIECE_BYTES: u64 = 256 << 20;
-/// All records are compacted once this part of them (one in so many) is new.
+/// A full compaction starts once one in this many records is new.
 const WORTH_A_COMPACTION: u64 = 4;
-/// They are compacted anyway when the safe point has moved so far, in milliseconds, and any are new.
+/// A full compaction also starts once the safe point has advanced this far, if any record is new.
 const LONGEST_WAIT_MS: u64 = 24 * 3600 * 1000;
-/// Below this, compacting all records costs next to nothing, and any new record is reason enough.
+/// Below this size a full compaction is so cheap that any new record triggers one.
 const SMALL_BYTES: u64 = 64 << 20;
 
-/// What engine and filters share.
+/// State shared between the engine and its compaction filters.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     safe_point: AtomicU64,
-    /// The first safe point that was heard.
+    /// The first safe point set since the engine was opened.
     first_safe_point: AtomicU64,
-    /// Records that may have become garbage since the last compaction of all.
+    /// Number of records that may have become garbage since the last full compaction.
     fresh: AtomicU64,
-    /// Safe point of that compaction.
+    /// Safe point of the last full compaction.
     compacted_at: AtomicU64,
-    /// Where that compaction goes on, if it is not through.
+    /// The key at which an unfinished full compaction resumes.
     compacted_to: Mutex<Option<Bytes>>,
-    /// Largest number of records that one compaction met and that may be garbage by and by.
+    /// Largest number of records seen by a single compaction that may become garbage later.
     young: AtomicU64,
     /// Records removed since the engine was opened.
     dropped: AtomicU64,
-    /// What of it was reported.
+    /// The value of `dropped` when it was last reported.
     reported: AtomicU64,
-    /// Where to look.
+    /// Ranges queued for cleanup.
     waiting: Mutex<Waiting>,
 }
 
@@ -77,7 +77,7 @@ impl Garbage {
         Timestamp(self.safe_point.load(Ordering::SeqCst))
     }
 
-    /// So many records were written.
+    /// Adds to the count of newly written records.
     pub(super) fn written(&self, records: u64) {
         if records > 0 {
             self.fresh.fetch_add(records, Ordering::Relaxed);
@@ -92,7 +92,7 @@ impl Garbage {
         self.keys().len() as u64
     }
 
-    /// Nobody has looked at the records of `range`, which has an end.
+    /// Queues a range that has not been scanned for garbage. `range` must be bounded.
     pub(super) fn unseen(&self, range: KeyRange) {
         self.keys().add(range);
     }
@@ -107,7 +107,7 @@ impl Garbage {
     }
 }
 
-/// Makes a filter for each compaction.
+/// Creates a filter for each compaction.
 pub(super) struct FilterFactory(Arc<Garbage>);
 
 impl FilterFactory {
@@ -129,7 +129,7 @@ impl CompactionFilterFactory for FilterFactory {
     }
 }
 
-/// The filter of one compaction.
+/// The filter for a single compaction.
 pub(super) struct Filter {
     core: WriteFilter,
     garbage: Arc<Garbage>,
@@ -166,8 +166,8 @@ impl Drop for Filter {
 }
 
 impl RocksEngine {
-    /// What was written before the engine was opened is not counted. All of a small family is taken for
-    /// new, and compacted soon; reading a large one costs less.
+    /// Accounts for records written before the engine was opened. A small column family is treated
+    /// as entirely new, so it is compacted soon. A large one is scanned instead, which is cheaper.
     pub(super) fn expect_garbage(&self) -> Result<(), StorageError> {
         let (records, bytes) = self.records()?;
         if bytes <= SMALL_BYTES {
@@ -178,7 +178,7 @@ impl RocksEngine {
         Ok(())
     }
 
-    /// Rough number and bytes of all records.
+    /// Estimates the number of records and their total size in bytes.
     fn records(&self) -> Result<(u64, u64), StorageError> {
         let figure = |name: &properties::PropName| -> Result<u64, StorageError> {
             let value = self.db.property_int_value_cf(self.cf(Cf::Write), name);
@@ -201,7 +201,7 @@ impl RocksEngine {
         Ok(Collected { records: dropped.saturating_sub(before), has_more })
     }
 
-    /// Compacts the next piece of the records, if that is worth it; answers whether more are to follow.
+    /// Compacts the next chunk of records, if worthwhile. Returns whether more chunks follow.
     fn compact(&self, safe_point: Timestamp, piece_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
         let all = KeyRange::prefix(&[TXN_PREFIX]);
@@ -241,10 +241,12 @@ impl RocksEngine {
             || waited >= LONGEST_WAIT_MS)
     }
 
-    /// Is there room for a compaction of the records from `start` to `end`? Until it ends it takes as much as the files
-    /// that it replaces. As much again is left for flushes and the Raft log, which would wait on a full disk, but no
-    /// more than [`RocksEngine::adapt_stalls`] keeps free for them: otherwise collecting would wait for room on a disk
-    /// that takes values.
+    /// Returns whether there is enough free space to compact the records from `start` to `end`.
+    ///
+    /// A compaction temporarily needs as much space as the files it replaces. The same amount again
+    /// is left for flushes and the Raft log, which would block on a full disk. That margin is
+    /// capped at what [`RocksEngine::adapt_stalls`] keeps free; otherwise garbage collection could
+    /// stall on a disk that still accepts new values.
     fn has_room_to_compact(&self, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
         let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
         let files = files.filter(|file| {
@@ -257,7 +259,7 @@ impl RocksEngine {
         Ok(self.free_bytes() >= bytes + bytes.min(self.options.memtable_bytes()))
     }
 
-    /// The key behind about `piece_bytes` of records from `start` on; `None` if there are fewer.
+    /// Returns the key about `piece_bytes` after `start`, or `None` if less data remains.
     fn piece_behind(&self, start: &[u8], piece_bytes: u64) -> Result<Option<Bytes>, StorageError> {
         let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
         let files = files.filter(|file| file.column_family_name == Cf::Write.name());
@@ -274,22 +276,21 @@ impl RocksEngine {
         Ok(None)
     }
 
-    /// Compacts the records from `start` to `end`, in the memtable too.
+    /// Compacts the records from `start` to `end`, including those in the memtable.
     fn compact_records(&self, start: &[u8], end: &[u8]) {
         let garbage = &self.garbage;
         garbage.young.store(0, Ordering::Relaxed);
         let mut options = CompactOptions::default();
-        // Others compact and flush meanwhile.
+        // Let other compactions and flushes run concurrently.
         options.set_exclusive_manual_compaction(false);
-        // Without this a file that lies in the last level already would not meet the filter.
+        // Otherwise files already in the bottommost level would skip the filter.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(self.cf(Cf::Write), Some(start), Some(end), &options);
-        // What was too young to be dropped may be garbage behind the next safe point.
+        // Records that were too recent to drop may become garbage at the next safe point.
         garbage.written(garbage.young.load(Ordering::Relaxed));
     }
 
-    /// Removes garbage where some waits, a limited number of records at a time; answers whether some is
-    /// left.
+    /// Removes a bounded amount of garbage from the queued ranges. Returns whether any remain.
     fn clean(&self, safe_point: Timestamp) -> Result<bool, StorageError> {
         for _ in 0..LOOKS_AT_ONCE {
             if !self.clean_some(safe_point)? {
@@ -299,16 +300,16 @@ impl RocksEngine {
         Ok(!self.garbage.keys().is_empty())
     }
 
-    /// Answers whether there is more to do now. Nobody may change a record between the look and the
-    /// removal: that would bring it back without what hides it.
+    /// Removes one batch of garbage and returns whether more can be done now. No record may change
+    /// between the scan and the removal, or it could reappear without the record that shadows it.
     fn clean_some(&self, safe_point: Timestamp) -> Result<bool, StorageError> {
         let replaced = self.look_at_records();
         let snapshot = self.snapshot();
         let (mut changes, mut left, mut later) = (Vec::new(), RECORDS_AT_ONCE, Vec::new());
         while left >= LEAST_RECORDS {
             let Some(range) = self.garbage.keys().pop_first() else { break };
-            // A delete whose key has older rows in a file that is still to come would seem to hide
-            // nothing.
+            // A delete would appear to shadow nothing if the key's older versions are in a file
+            // that has not been ingested yet.
             if replaced.iter().any(|other| other.intersect(&range).is_some()) {
                 later.push(range);
                 continue;

@@ -1,4 +1,4 @@
-//! Region snapshots of RocksDB: exporting a range into SST files, and replacing a range by them.
+//! Region snapshots in RocksDB: exports a range to SST files and replaces a range from them.
 use super::super::files::{self, SYNC_EVERY_BYTES, family};
 use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify};
 use super::{RocksEngine, end_of};
@@ -12,12 +12,12 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use troupe_types::KeyRange;
 
-/// Files in level 0 at which an installation stops to compact them. RocksDB slows writers down from 20 on.
+/// Level 0 file count at which an installation pauses to compact. RocksDB throttles writes at 20.
 const CROWDED: u64 = 8;
-/// Sequence number of the oldest view; 0 = there is none.
+/// Property holding the sequence number of the oldest engine snapshot, or 0 if there is none.
 const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
 
-/// SST files of one column family, of which the last is open.
+/// The SST files being exported from one column family. Only the last is open.
 struct Export<'a> {
     cf: Cf,
     dir: &'a Path,
@@ -60,7 +60,7 @@ pub(super) fn export_cf(
     let mut export =
         Export { cf, dir, options: &options, max_bytes, open: None, written: Vec::new() };
     let mut failure = None;
-    // Clients keep the blocks that they read in the cache.
+    // Avoid evicting the cached blocks that clients are reading.
     let uncached = snapshot.uncached();
     let rows = uncached.as_deref().unwrap_or(snapshot);
     rows.scan(cf, range, false, &mut |key, value| match export.put(key, value) {
@@ -111,13 +111,13 @@ impl<'a> Export<'a> {
     }
 }
 
-/// Replaces the rows of `range` by the content of `files`. Every step may be repeated, so the caller mends
-/// a crash by calling again.
+/// Replaces the rows of `range` with the contents of `files`. Every step is idempotent, so the
+/// caller recovers from a crash by calling this again.
 ///
-/// RocksDB puts an ingested file above every key and tombstone that it overlaps. Above a fresh tombstone
-/// there is only level 0, and once that is crowded, all writers of the Store are slowed down and then
-/// stopped. So old rows are compacted away first; what still lands in level 0 (a compaction or a view
-/// was in the way) is compacted before it becomes a crowd.
+/// RocksDB places an ingested file above every key and tombstone it overlaps, which for a fresh
+/// tombstone means level 0. Too many files there throttle, and then stop, all writes to the Store.
+/// So the old rows are compacted away first. Files that still land in level 0, because of a running
+/// compaction or an open snapshot, are compacted before they pile up.
 pub(super) fn replace(
     engine: &RocksEngine,
     range: &KeyRange,
@@ -139,7 +139,7 @@ pub(super) fn replace(
     Ok(())
 }
 
-/// Deletes all rows of `range` in one write with `changes`.
+/// Atomically deletes all rows of `range` and applies `changes`.
 pub(super) fn remove(
     engine: &RocksEngine,
     range: &KeyRange,
@@ -149,11 +149,12 @@ pub(super) fn remove(
     clear(engine, range, &Cf::DATA, changes)
 }
 
-/// Deletes the rows of `range` in the column families `cfs`, in one write with `changes`.
+/// Atomically deletes the rows of `range` in `cfs` and applies `changes`.
 ///
-/// Dropping a file may bring back what its tombstones hide in deeper files that reach beyond `range` and so
-/// stay. That is why only families with a fresh range tombstone lose files, and why rows are looked for
-/// again: a compaction may have moved that tombstone into one of them.
+/// Dropping a file also drops its tombstones, which can resurrect rows in deeper files that extend
+/// beyond `range` and are therefore kept. So files are dropped only from column families with a
+/// fresh range tombstone. The range is then checked again, because a compaction may have moved that
+/// tombstone into a dropped file.
 fn clear(
     engine: &RocksEngine,
     range: &KeyRange,
@@ -162,8 +163,8 @@ fn clear(
 ) -> Result<(), StorageError> {
     engine.delete_ranges(cfs, range, changes)?;
     let cleared_at = engine.db.latest_sequence_number();
-    // Makes the deletion and `changes` durable: there is no WAL. It also empties the memtables; ingesting over
-    // their keys would flush them while all writers wait.
+    // There is no WAL, so flush to make the deletion and `changes` durable. This also empties the
+    // memtables; otherwise an overlapping ingestion would flush them while blocking all writers.
     engine.flush()?;
     if has_older_views(engine, cleared_at)? {
         return Ok(());
@@ -177,7 +178,7 @@ fn clear(
     Ok(())
 }
 
-/// Keeps the collection of garbage away from a range while it lives.
+/// A guard that excludes a range from garbage collection.
 pub(super) struct Replacing<'a> {
     engine: &'a RocksEngine,
     range: &'a KeyRange,
@@ -199,7 +200,7 @@ impl Drop for Replacing<'_> {
     }
 }
 
-/// Column families with rows in `range`.
+/// Returns the column families that have rows in `range`.
 fn used_families(engine: &RocksEngine, range: &KeyRange) -> Result<Vec<Cf>, StorageError> {
     let mut used = Vec::new();
     for cf in Cf::DATA {
@@ -211,7 +212,7 @@ fn used_families(engine: &RocksEngine, range: &KeyRange) -> Result<Vec<Cf>, Stor
     Ok(used)
 }
 
-/// Is there a view from before `sequence`? Files that are dropped would be missing in it.
+/// Returns whether a snapshot older than `sequence` is open. Dropping files would remove its rows.
 fn has_older_views(engine: &RocksEngine, sequence: u64) -> Result<bool, StorageError> {
     let oldest = engine.db.property_int_value(OLDEST_VIEW).map_err(StorageError::engine)?;
     Ok(oldest.is_some_and(|oldest| oldest != 0 && oldest < sequence))
@@ -222,7 +223,7 @@ fn level0_files(engine: &RocksEngine, cf: Cf) -> Result<u64, StorageError> {
     Ok(files.map_err(StorageError::engine)?.unwrap_or_default())
 }
 
-/// Moves what lies in `range` as far down as it goes. Writers, flushes and other compactions go on.
+/// Compacts `range` as far down as possible, without blocking writes, flushes or other compactions.
 fn compact(engine: &RocksEngine, cf: Cf, range: &KeyRange) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(false);
@@ -232,7 +233,7 @@ fn compact(engine: &RocksEngine, cf: Cf, range: &KeyRange) {
 
 /// Ingests a file without copying it.
 fn ingest(engine: &RocksEngine, cf: Cf, path: &Path) -> Result<(), StorageError> {
-    // RocksDB removes the link that it is given. The original stays for a retry after a crash.
+    // RocksDB consumes the link it is given. Keep the original for a retry after a crash.
     let link = path.with_extension("link");
     let _ = std::fs::remove_file(&link);
     let is_linked = std::fs::hard_link(path, &link).is_ok();
@@ -242,25 +243,25 @@ fn ingest(engine: &RocksEngine, cf: Cf, path: &Path) -> Result<(), StorageError>
     let taken = engine.db.ingest_external_file_cf_opts(engine.cf(cf), &options, vec![path]);
     taken.map_err(|error| match error.kind() {
         ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotSupported => {
-            let detail = format!("{} cannot be taken in: {error}", path.display());
+            let detail = format!("{} cannot be ingested: {error}", path.display());
             StorageError::Inconsistent { detail }
         }
         _ => StorageError::engine(error),
     })
 }
 
-/// Frees the space of files of `cfs` that hold nothing but keys of `range`, one after the other. What it leaves,
-/// the tombstone of the range covers.
+/// Deletes, one at a time, the files of `cfs` that lie entirely within `range`. The range tombstone
+/// covers the remaining rows.
 fn drop_whole_files(
     engine: &RocksEngine,
     cfs: &[Cf],
     range: &KeyRange,
 ) -> Result<(), StorageError> {
-    // Listed once: RocksDB holds its mutex meanwhile.
+    // List the files only once, because listing holds RocksDB's mutex.
     for file in engine.db.live_files().map_err(StorageError::engine)? {
         let (Some(first), Some(last)) = (file.start_key, file.end_key) else { continue };
         let Some(cf) = cfs.iter().find(|cf| cf.name() == file.column_family_name) else { continue };
-        // RocksDB drops no files of level 0.
+        // RocksDB never drops level 0 files this way.
         if file.level > 0 && range.contains(&first) && range.contains(&last) {
             let dropped = engine.db.delete_file_in_range_cf(engine.cf(*cf), &first, &last);
             dropped.map_err(StorageError::engine)?;

@@ -1,4 +1,4 @@
-//! How RocksDB is set up.
+//! RocksDB configuration.
 use super::super::Cf;
 use super::collect::{FilterFactory, Garbage};
 use rocksdb::{
@@ -8,30 +8,30 @@ use rocksdb::{
 use std::sync::Arc;
 
 const MIB: u64 = 1024 * 1024;
-/// False positives about 1 %.
+/// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 16 * 1024;
 const TARGET_FILE_BYTES: u64 = 32 * MIB;
-/// Size of the level that level 0 is merged into, at most.
+/// Maximum size of the level that level 0 is merged into.
 pub(super) const LEVEL_BASE_BYTES: u64 = 256 * MIB;
-/// Memtables of a column family, at most.
+/// Maximum number of memtables per column family.
 const MAX_WRITE_BUFFERS: u8 = 4;
-/// RocksDB's own text log, which it rolls over.
+/// Size at which RocksDB rotates its info log.
 const INFO_LOG_BYTES: u64 = 8 * MIB;
 const INFO_LOG_FILES: usize = 4;
 
-/// Sizes that a deployment may want to change.
+/// Tunable RocksDB settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Cache of blocks read, shared by all column families, in bytes.
+    /// Size of the block cache, which all column families share.
     pub block_cache_bytes: u64,
-    /// Memtable of one column family, in bytes; a full one flushes all of them.
+    /// Size of one memtable. When any memtable fills up, all column families are flushed.
     pub write_buffer_bytes: u64,
-    /// All memtables together, in bytes.
+    /// Limit on the combined size of all memtables.
     pub total_write_buffer_bytes: u64,
-    /// Flushes and compactions at once, ≥ 2.
+    /// Maximum number of concurrent flushes and compactions; at least 2.
     pub max_background_jobs: u16,
-    /// A snapshot file is closed when it has grown beyond this, in bytes.
+    /// An export starts a new file once the current one reaches this size.
     pub export_file_bytes: u64,
 }
 
@@ -48,12 +48,12 @@ impl Default for RocksOptions {
 }
 
 impl RocksOptions {
-    /// What the memtables of one column family hold at most, in bytes.
+    /// Returns the maximum combined size of one column family's memtables.
     pub(super) const fn memtable_bytes(&self) -> u64 {
         MAX_WRITE_BUFFERS as u64 * self.write_buffer_bytes
     }
 
-    /// Options of the database as a whole.
+    /// Returns the database-wide options.
     pub(super) fn database(&self) -> Result<Options, rocksdb::Error> {
         let mut env = Env::new()?;
         // Compaction yields to requests; flushes keep their priority, as writes wait for them.
@@ -63,7 +63,7 @@ impl RocksOptions {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        // One thread applies: the memtable's insertion for several writers only costs more.
+        // Entries are applied by a single thread, so concurrent memtable writes only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         options.set_paranoid_checks(true);
         options.set_max_background_jobs(i32::from(self.max_background_jobs.max(2)));
@@ -78,7 +78,7 @@ impl RocksOptions {
         Ok(options)
     }
 
-    /// One descriptor a column family. `open_cf` would give each of them RocksDB's defaults.
+    /// Returns a descriptor for each column family. `open_cf` would use RocksDB's defaults.
     pub(super) fn column_families(&self, garbage: &Arc<Garbage>) -> Vec<ColumnFamilyDescriptor> {
         let cache = Cache::new_lru_cache(usize_of(self.block_cache_bytes));
         Cf::ALL
@@ -105,7 +105,7 @@ impl RocksOptions {
         options
     }
 
-    /// Options of files that will be ingested: the same blocks, filters and compression.
+    /// Returns the options for exported files. Blocks, filters and compression match the database.
     pub(super) fn sst_file(&self) -> Options {
         let mut table = table_format();
         table.disable_cache();

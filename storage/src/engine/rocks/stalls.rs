@@ -1,14 +1,14 @@
 //! Compactions and write stalls on a full disk.
 //!
-//! A compaction without room fails only when it has filled the disk, and begins again. Meanwhile nothing can be
-//! flushed, and the Raft log finds no room either. So there are no compactions while the next one would not fit.
+//! A compaction that does not fit fills the disk, fails and starts over, blocking flushes and the
+//! Raft log in the meantime. Compactions are therefore disabled while the next one would not fit.
 //!
-//! RocksDB slows writes down, and stops them in the end, when level 0 has many files or compactions are far
-//! behind. Without room for a compaction that would last until somebody frees space, and neither deletes nor the
-//! writes of Raft groups would be taken. So the limits are lifted then.
+//! RocksDB throttles and eventually stops writes when level 0 has too many files or compactions
+//! fall far behind. Without compactions, the stall would block even deletes and Raft's own writes
+//! until space is freed. The stall limits are therefore lifted at the same time.
 //!
-//! Only compactions free the space of what was deleted, so this must not last. The Store is told how much room they
-//! need. When less is free, it stores no more values and gives up its reserve.
+//! This state must not last, because only compactions reclaim deleted data. The engine reports how
+//! much free space they need. Below that, the Store rejects new values and releases its reserve.
 use super::options::LEVEL_BASE_BYTES;
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
@@ -37,11 +37,11 @@ const NO_LIMITS: [(&str, &str); 5] = [
 ];
 
 impl RocksEngine {
-    /// Lifts the limits, and stops compactions, while there is no room for the next one. To be called before any write
-    /// that has to get through on a full disk. Returns how many bytes should be free, as [`crate::engine::KvEngine`]
-    /// says.
+    /// Disables compactions and lifts the stall limits while the next compaction would not fit.
+    /// Call before any write that must succeed on a full disk. Returns the required free space in
+    /// bytes; see [`crate::engine::KvEngine::adapt_to_disk`].
     pub(super) fn adapt_stalls(&self) -> Result<u64, StorageError> {
-        // Several threads come here. Held until the options agree with it.
+        // Called from several threads. Hold the lock until the options match the flag.
         let mut is_lifted = self.stalls_lifted.lock().unwrap_or_else(PoisonError::into_inner);
         let (lifts, wanted) = self.room_to_compact()?;
         if *is_lifted == lifts {
@@ -50,7 +50,7 @@ impl RocksEngine {
         let limits = if lifts { &NO_LIMITS } else { &LIMITS };
         for cf in Cf::ALL {
             match self.db.set_options_cf(&self.cf(cf), limits).map_err(StorageError::engine) {
-                // They are in force. What found no room is the file in which RocksDB notes its options.
+                // On a full disk the options still take effect; only writing the options file fails.
                 Ok(()) | Err(StorageError::DiskFull) => {}
                 Err(error) => return Err(error),
             }
@@ -63,9 +63,9 @@ impl RocksEngine {
         space_of(self.db.path()).map_or(u64::MAX, |(_, free)| free)
     }
 
-    /// Is there too little room for the next compaction, and how many bytes should be free?
+    /// Returns whether the next compaction lacks space, and how many bytes should be free.
     fn room_to_compact(&self) -> Result<(bool, u64), StorageError> {
-        // Twice as much as level 0 usually has at most, and the level below. Only below that are the files looked at.
+        // Fast path: there is space for twice the usual maximum of level 0 plus the level below.
         if self.free_bytes() >= 2 * (36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES) {
             return Ok((false, 0));
         }
@@ -76,18 +76,18 @@ impl RocksEngine {
             passing.remove(file.name.trim_start_matches('/'));
             *levels.entry((file.column_family_name, file.level)).or_default() += file.size as u64;
         }
-        // A compaction under way has taken this. It gives as much back when it ends.
+        // Space used by a running compaction, which frees the same amount when it finishes.
         let taken: u64 = passing.into_values().sum();
         let memtables = self.figure_sum(SIZE_ALL_MEM_TABLES)?;
         let next = next_compaction(&levels);
         let lacks_room = next > 0 && free + taken < next + memtables;
-        // What is in memory takes room twice: when it is flushed, and when it is compacted.
+        // Memtable data needs space twice: once to be flushed and once to be compacted.
         let spare = 2 * memtables + self.options.memtable_bytes();
         Ok((lacks_room, (largest_compaction(&levels) + spare).saturating_sub(taken)))
     }
 }
 
-/// Table files in `folder`, and the bytes that they take up.
+/// Returns the table files in `folder` and their disk usage in bytes.
 fn table_files(folder: &Path) -> BTreeMap<String, u64> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
     let files = entries.filter_map(|entry| {
@@ -97,21 +97,23 @@ fn table_files(folder: &Path) -> BTreeMap<String, u64> {
     files.collect()
 }
 
-/// Bytes of each level of each column family.
+/// Size in bytes, by column family and level.
 pub(super) type Levels = BTreeMap<(String, i32), u64>;
 
-/// Most bytes that merging level 0 into the next level takes, in any column family; 0 if there is nothing to merge.
+/// Returns the bytes needed to merge level 0 into the next level, for the column family that needs
+/// the most. Returns 0 if there is nothing to merge.
 pub(super) fn next_compaction(levels: &Levels) -> u64 {
     let merged = levels.iter().filter(|((_, level), _)| *level == 0).map(|((cf, _), bytes)| {
         let below = levels.range((cf.clone(), 1)..=(cf.clone(), i32::MAX)).next();
-        // RocksDB merges level 0 into an empty level above one that is large.
+        // If the next non-empty level is large, RocksDB merges into an empty level above it.
         let below = below.filter(|((_, level), bytes)| *level == 1 || **bytes <= LEVEL_BASE_BYTES);
         bytes + below.map_or(0, |(_, bytes)| *bytes)
     });
     merged.max().unwrap_or_default()
 }
 
-/// Most bytes that a compaction may take before long, in any column family: level 0, and up to a full level below.
+/// Returns the bytes that the largest upcoming compaction in any column family may need: level 0
+/// plus up to one full level below it.
 pub(super) fn largest_compaction(levels: &Levels) -> u64 {
     let mut families: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for ((cf, level), bytes) in levels {

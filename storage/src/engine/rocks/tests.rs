@@ -1,4 +1,4 @@
-//! RocksDB keeps the contract, and its files hold a prefix of the batches at any moment.
+//! Tests that RocksDB meets the engine contract and always persists a prefix of the batches.
 use super::super::contract::{self, buffered, put, range, scan};
 use super::*;
 use crate::region_state::{ApplyState, apply_key, read_apply_state, read_durable_apply_state};
@@ -27,7 +27,7 @@ fn open() -> (RocksEngine, tempfile::TempDir) {
 
 contract::contract_tests!(open);
 
-/// What applying entry `index` writes: a row in two column families, and the applied index.
+/// Simulates applying entry `index`: writes a row to two column families, and the applied index.
 fn apply(engine: &RocksEngine, index: u64) {
     let key = format!("{index:06}");
     let state = ApplyState { applied: LogIndex(index), applied_term: Term(1), halted: None };
@@ -40,7 +40,7 @@ fn apply(engine: &RocksEngine, index: u64) {
     buffered(engine, changes);
 }
 
-/// Waits until RocksDB neither flushes nor compacts.
+/// Waits for all flushes and compactions to finish.
 fn settle(engine: &RocksEngine) {
     let busy = [
         properties::NUM_RUNNING_FLUSHES,
@@ -65,7 +65,7 @@ fn copy_files(from: &Path, to: &Path) {
     }
 }
 
-/// The files as they lie on the disk, without closing, are what a killed process leaves.
+/// Simulates a killed process by opening a copy of the live database's files.
 fn crash_image(engine: &RocksEngine, dir: &Path) -> RocksEngine {
     settle(engine);
     copy_files(&dir.join("kv"), &dir.join("image"));
@@ -137,7 +137,7 @@ fn a_large_range_becomes_several_files_and_leaves_its_neighbours() {
     let (from, dir) = open();
     let (to, _other) = open();
     let row = |i: u32, value: &str| put(Cf::Default, &format!("k{i:06}"), value);
-    // Values that do not compress, so that the size limit of a file is met.
+    // Use incompressible values to reach the file size limit.
     let noise = |i: u32| {
         (0..16)
             .map(|n| format!("{:08x}", crc32c::crc32c(&[n, i as u8, (i >> 8) as u8])))
@@ -148,7 +148,7 @@ fn a_large_range_becomes_several_files_and_leaves_its_neighbours() {
     let files = from.export(&*from.snapshot(), &part, dir.path()).unwrap();
     assert!(files.len() > 1, "{} files", files.len());
     assert_eq!(files.iter().map(|file| file.meta.keys).sum::<u64>(), 3800);
-    // In the target the rows lie in files of deeper levels, which are dropped whole.
+    // Move the target's rows to deeper levels, where whole files are dropped.
     buffered(&to, (0..=ROWS).map(|i| row(i, "old")).collect());
     to.make_durable().unwrap();
     to.db.compact_range_cf(to.cf(Cf::Default), None::<&[u8]>, None::<&[u8]>);
@@ -175,8 +175,8 @@ fn a_file_that_ends_at_the_bound_is_not_dropped() {
     assert_eq!(engine.get(Cf::Default, b"d").unwrap(), Some("neighbour".into()));
 }
 
-/// An engine with `rows` rows `k000000` to the end, in files of the last level, that compacts nothing by
-/// itself.
+/// Returns an engine with automatic compactions disabled and `rows` rows, starting at `k000000`,
+/// in the bottommost level.
 fn filled(rows: u32) -> (RocksEngine, tempfile::TempDir) {
     let (engine, dir) = open();
     let row = |i| put(Cf::Default, &format!("k{i:06}"), "old");
@@ -188,13 +188,13 @@ fn filled(rows: u32) -> (RocksEngine, tempfile::TempDir) {
     (engine, dir)
 }
 
-/// All rows of a Region had been deleted one by one. Files with the deletes were dropped, and a deeper file that
-/// reaches into the neighbours' ranges kept the rows, which came back.
+/// Regression test: after a Region's rows were deleted individually, dropping the files with the
+/// tombstones resurrected the rows from a deeper file that overlapped the neighbouring Regions.
 #[test]
 fn rows_that_were_deleted_one_by_one_stay_deleted() {
     let (engine, dir) = filled(20_000);
     let (default, key) = (engine.cf(Cf::Default), |i: u32| format!("k{i:06}"));
-    // Small levels, so that there is one above the last.
+    // Shrink the levels so that one above the bottommost is used.
     let levels = [("max_bytes_for_level_base", "1024"), ("max_bytes_for_level_multiplier", "1000")];
     engine.db.set_options_cf(default, &levels).unwrap();
     buffered(&engine, vec![put(Cf::Default, "a", "1")]);
@@ -205,14 +205,15 @@ fn rows_that_were_deleted_one_by_one_stay_deleted() {
     (5_000..15_000).for_each(|i| writer.delete(key(i)).unwrap());
     writer.finish().unwrap();
     engine.db.ingest_external_file_cf(default, vec![&deletes]).unwrap();
-    assert_eq!(level0(&engine), 1, "the deletes lie deeper");
+    assert_eq!(level0(&engine), 1, "the deletes are below level 0");
 
     engine.replace_range(&range("k005000", "k015000"), &[]).unwrap();
     let rows = scan(&*engine.snapshot(), Cf::Default, &range("k", "l"), false);
     assert_eq!(rows.len(), 10_000);
 }
 
-/// The disk stayed full after replicas had been moved away, until compactions came to their files.
+/// Regression test: after replicas moved away, the disk stayed full until their files were
+/// compacted.
 #[test]
 fn a_removed_range_frees_its_space_at_once() {
     let (engine, _dir) = filled(20_000);
@@ -222,7 +223,7 @@ fn a_removed_range_frees_its_space_at_once() {
     assert!(bytes() < before / 4, "{before} bytes before, {} after", bytes());
 }
 
-/// The rows `k000000` to the end as a snapshot of many files.
+/// Exports `rows` rows, starting at `k000000`, as a snapshot with many files.
 fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
     let (from, _dir) = open();
     let noise = |i: u32| (0..32).map(move |n| crc32c::crc32c(&[n, i as u8, (i >> 8) as u8]));
@@ -230,7 +231,7 @@ fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
     let row = |i| put(Cf::Default, &format!("k{i:06}"), &value(i));
     buffered(&from, (0..rows).map(row).collect());
     let files = from.export(&*from.snapshot(), &range("k", "l"), dir).unwrap();
-    assert!(files.len() > 36, "{} files: enough to stop all writers", files.len());
+    assert!(files.len() > 36, "{} files are too few to stop writes", files.len());
     files
 }
 
@@ -239,8 +240,8 @@ fn level0(engine: &RocksEngine) -> u64 {
     engine.db.property_int_value_cf(engine.cf(Cf::Default), name).unwrap().unwrap()
 }
 
-/// The files of a snapshot all landed in level 0, above the tombstone of the rows that they replace. From
-/// 20 files there RocksDB slows down every writer of the Store, at 36 it stops them.
+/// Regression test: all snapshot files landed in level 0, above the tombstone for the old rows.
+/// RocksDB throttles all writes to the Store at 20 level 0 files and stops them at 36.
 #[test]
 fn a_snapshot_over_old_rows_does_not_crowd_level_0() {
     const ROWS: u32 = 20_000;
@@ -253,7 +254,7 @@ fn a_snapshot_over_old_rows_does_not_crowd_level_0() {
     assert!(rows.iter().all(|(_, value)| value != "old"));
 }
 
-/// A read that had begun before the installation found rows missing: files were dropped under its view.
+/// Regression test: an installation dropped files that an earlier read still needed.
 #[test]
 fn a_view_from_before_a_snapshot_keeps_its_rows_and_does_not_crowd_level_0() {
     const ROWS: u32 = 20_000;
@@ -278,7 +279,7 @@ fn health_names_its_figures() {
     assert!(of("memtable_bytes") > Some(0));
 }
 
-/// For threads that must not wait for a disk.
+/// The in-memory view is for threads that must not block on I/O.
 #[test]
 fn a_view_of_memory_says_what_it_does_not_hold() {
     let (engine, dir) = open();
@@ -288,7 +289,7 @@ fn a_view_of_memory_says_what_it_does_not_hold() {
         let memory = snapshot.in_memory().unwrap();
         memory.get(Cf::Default, b"a")
     };
-    assert_eq!(row(&engine).unwrap().as_deref(), Some(&b"1"[..]), "it is in the memtable");
+    assert_eq!(row(&engine).unwrap().as_deref(), Some(&b"1"[..]), "the row is in the memtable");
     engine.make_durable().unwrap();
     drop(engine);
     let engine = RocksEngine::open(&dir.path().join("kv"), &small()).unwrap();
@@ -302,10 +303,10 @@ fn a_view_of_memory_says_what_it_does_not_hold() {
     );
     assert!(matches!(scanned, Err(StorageError::NotInMemory)), "{scanned:?}");
     assert!(engine.get(Cf::Default, b"a").unwrap().is_some());
-    assert_eq!(row(&engine).unwrap().as_deref(), Some(&b"1"[..]), "its block was read");
+    assert_eq!(row(&engine).unwrap().as_deref(), Some(&b"1"[..]), "the block is now cached");
 }
 
-/// A look for values that have ended drove the blocks that clients read out of the cache.
+/// Regression test: scanning for expired values evicted cached blocks that clients were reading.
 #[test]
 fn an_uncached_view_leaves_the_cache_to_others() {
     let (engine, dir) = open();

@@ -1,4 +1,4 @@
-//! Bytes of locks and commit records: they must not drift, and no bytes make the decoder panic.
+//! Tests that the encoding of locks and commit records is stable and that decoding never panics.
 use super::*;
 use proptest::prelude::*;
 
@@ -50,7 +50,7 @@ fn the_bytes_of_a_commit_record_stay() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// Any bytes, and good ones with one byte changed: an error or a value, never a panic.
+    /// Decoding never panics, either on random bytes or on a valid encoding with one byte changed.
     #[test]
     fn no_bytes_make_the_decoder_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..64), at in any::<usize>(), to in any::<u8>(),

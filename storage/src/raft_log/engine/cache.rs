@@ -1,21 +1,20 @@
-//! Keeps the block caches of several logs in one process apart.
+//! Isolates the block caches of multiple logs in one process.
 //!
-//! raft-engine 0.4.2 remembers, for each thread, the last block of entries that the thread read,
-//! under the block's file number and offset alone. Every log counts its files from 1. So a thread
-//! that reads two logs may get entries of the one for the other, and a purge on such a thread would
-//! even write them down. Here a thread belongs to the first log that it reads; for any other log it
-//! reads on a thread that has read nothing yet.
+//! raft-engine 0.4.2 caches the last block read by each thread, keyed only by file number and
+//! offset. Every log numbers its files from 1, so a thread that reads two logs may get entries from
+//! the wrong one, and a purge on that thread would even persist them. To avoid this, each thread is
+//! bound to the first log it reads, and its reads of any other log run on a fresh thread.
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 thread_local! {
-    /// The log whose blocks this thread's cache holds; 0 = none.
+    /// The log that this thread's cache belongs to, or 0 if none.
     static OWNER: Cell<u64> = const { Cell::new(0) };
 }
 
 static NEXT: AtomicU64 = AtomicU64::new(1);
 
-/// An open log. No two of a process are equal, not even before and after a log is opened again.
+/// A process-wide unique id for an open log. Reopening a log gives it a new id.
 #[derive(Debug)]
 pub(super) struct CacheOwner(u64);
 

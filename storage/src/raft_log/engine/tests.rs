@@ -1,4 +1,4 @@
-//! raft-engine keeps the contract, also over restarts, torn tails and full disks.
+//! Tests that raft-engine meets the contract, including across restarts, torn tails and full disks.
 use super::super::contract::{
     self, REGION, append, assert_same, batch, entries, read, state, step_strategy, take_step,
 };
@@ -30,7 +30,7 @@ fn reopen(log: EngineRaftLog, dir: &TempDir) -> EngineRaftLog {
     open_again(dir)
 }
 
-/// Another test may start a process just now, which holds the folder's lock until its `exec`.
+/// Retries, because a child forked by another test holds the directory lock until it calls `exec`.
 fn open_again(dir: &TempDir) -> EngineRaftLog {
     for _ in 0..500 {
         match EngineRaftLog::open(dir.path(), &small()) {
@@ -43,10 +43,10 @@ fn open_again(dir: &TempDir) -> EngineRaftLog {
             Err(error) => panic!("{error:?}"),
         }
     }
-    panic!("the folder is locked after five seconds");
+    panic!("the directory is still locked after five seconds");
 }
 
-/// The append files, oldest first.
+/// Returns the files of the append queue, oldest first.
 fn files(dir: &TempDir) -> Vec<PathBuf> {
     let all = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
     let mut files: Vec<_> =
@@ -71,8 +71,8 @@ fn a_reopened_log_knows_everything() {
     assert_eq!(log.regions(), [REGION]);
 }
 
-/// A killed process had written records and not synced them. Its successor found them, and acknowledged them without
-/// a sync: a power cut could still take them.
+/// Regression test: a restarted process acknowledged records that its killed predecessor had
+/// written but not synced, so a power failure could still lose them.
 #[test]
 fn what_a_killed_process_has_written_is_synced_before_it_counts() {
     let (log, dir) = open();
@@ -90,7 +90,7 @@ fn a_log_is_open_once() {
     assert!(EngineRaftLog::open(dir.path(), &small()).is_err());
 }
 
-/// Blocks of two logs lie at the same place of files with the same number.
+/// Both logs have blocks with the same file number and offset.
 #[test]
 fn one_thread_reads_two_logs() {
     let (a, _dir) = open();
@@ -104,7 +104,7 @@ fn one_thread_reads_two_logs() {
     }
 }
 
-/// A round was one block for all its Regions. To read one entry back, raft-engine read all of it.
+/// Regression test: all Regions of a batch shared one block, which was read in full for each entry.
 #[test]
 fn an_entry_is_read_without_those_of_all_other_regions() {
     let dir = tempfile::tempdir().unwrap();
@@ -120,13 +120,13 @@ fn an_entry_is_read_without_those_of_all_other_regions() {
     };
     let (syncs, written) = (watch.syncs(), watch.bytes_written());
     log.append(round(1)).unwrap();
-    assert_eq!(watch.syncs(), syncs + 1, "one sync a round");
+    assert_eq!(watch.syncs(), syncs + 1, "one sync per batch");
     assert!(watch.bytes_written() > written + 200_000);
     let read = watch.bytes_read();
     assert_eq!(log.term(RegionId(50), LogIndex(6)).unwrap(), Term(5));
     assert!(watch.bytes_read() < read + 20_000, "{} bytes", watch.bytes_read() - read);
 
-    // While a purge runs, nothing may be in memory that is not durable.
+    // During a purge, all in-memory state must be durable.
     log.lazy().purging = true;
     log.append(round(101)).unwrap();
     assert_eq!(watch.syncs(), syncs + 2);
@@ -166,7 +166,7 @@ proptest! {
         ..Default::default()
     })]
 
-    /// The twin and the real log tell the same after every step, restarts included.
+    /// The in-memory log and raft-engine agree after every step, including restarts.
     #[test]
     fn the_twin_is_one(steps in prop::collection::vec(step_strategy(), 1..25)) {
         let (mut log, dir) = open();
@@ -183,7 +183,7 @@ proptest! {
     }
 }
 
-/// The power goes while a write is on its way to the disk: nobody was told of it.
+/// Simulates a power failure during a write that has not been acknowledged.
 #[test]
 fn a_torn_tail_loses_the_torn_batch_alone() {
     let (log, dir) = open();
@@ -202,8 +202,8 @@ fn a_torn_tail_loses_the_torn_batch_alone() {
     assert_eq!(read(&log, 6, 10).unwrap(), [entries(6..=8, 5), entries(9..=9, 7)].concat());
 }
 
-/// One bad bit in the newest file was taken for a torn end: the log opened, and all synced entries and
-/// votes behind it were gone without a word.
+/// Regression test: a flipped bit in the newest file was mistaken for a torn tail, and opening the
+/// log silently dropped all synced entries and votes after it.
 #[test]
 fn damage_in_front_of_synced_records_is_refused() {
     let (log, dir) = open();
@@ -219,15 +219,15 @@ fn damage_in_front_of_synced_records_is_refused() {
         content[at] ^= 0x10;
         std::fs::write(&last, content).unwrap();
         match EngineRaftLog::open(dir.path(), &small()) {
-            // Damage in an entry's data shows when it is read.
+            // Corruption in an entry's data is only detected when the entry is read.
             Ok(log) => assert_eq!(state(&log).last_index, LogIndex(14), "byte {at}"),
             Err(error) => refused += u64::from(format!("{error:?}").contains("had been synced")),
         }
     }
     assert!(refused > 5, "{refused} times");
     std::fs::write(&last, &whole[..whole.len() - 1]).unwrap();
-    assert!(EngineRaftLog::open(dir.path(), &small()).is_err(), "the file lost its end");
-    // A start that is refused changes nothing.
+    assert!(EngineRaftLog::open(dir.path(), &small()).is_err(), "the file was truncated");
+    // The failed attempts to open the log changed nothing.
     std::fs::write(&last, &whole).unwrap();
     let log = open_again(&dir);
     assert_eq!(read(&log, 6, 15).unwrap(), [entries(6..=8, 5), entries(9..=14, 6)].concat());
@@ -273,17 +273,17 @@ fn a_purge_frees_files_and_keeps_what_is_live() {
     contract::cut(&log, 390).unwrap();
     let syncs = log.figures().syncs;
     log.purge().unwrap();
-    assert!(log.figures().syncs > syncs, "the compaction is durable before files go");
+    assert!(log.figures().syncs > syncs, "the compaction is durable before files are freed");
     assert!(log.used_bytes() < full / 2, "{} of {full}", log.used_bytes());
     let log = reopen(log, &dir);
     assert_eq!(state(&log).truncated, (LogIndex(390), Term(5)));
     assert_eq!(read(&log, 391, 400).unwrap(), entries(391..=399, 5));
     assert_eq!(log.state(RegionId(3)).unwrap().unwrap().hard_state, write);
-    assert_eq!(log.regions().len(), 2, "the marker's group is no Region");
+    assert_eq!(log.regions().len(), 2, "the marker group is not a Region");
 }
 
-/// Each cut read a block of the log for a term, and was synced by itself while a purge ran. With many Regions
-/// nothing else was written for seconds.
+/// Regression test: each truncation read a block to look up a term, and was synced separately
+/// during a purge. With many Regions, this blocked all other writes for seconds.
 #[test]
 fn logs_are_cut_together() {
     let dir = tempfile::tempdir().unwrap();
@@ -342,8 +342,8 @@ fn a_full_disk_refuses_without_effect() {
     assert_eq!(read(&log, 6, 11).unwrap(), [entries(6..=8, 5), entries(9..=10, 6)].concat());
 }
 
-/// A node was killed some time after its disk had been full, and did not start again: the file that
-/// raft-engine had prepared while there was no room lay behind the one that it went on with.
+/// Regression test: a node killed after recovering from a full disk failed to restart. A file that
+/// raft-engine had created and abandoned on the full disk sorted after the active file.
 #[test]
 fn a_log_whose_disk_was_full_survives_a_kill() {
     let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -1,5 +1,5 @@
-//! A failed sync or write ends the process before anything is acknowledged. Each test runs itself
-//! again as a child and looks at how the child died.
+//! Tests that a failed sync or write aborts the process before anything is acknowledged. The tests
+//! rerun themselves in a child process and check how it exited.
 use super::super::contract::{append, batch, entries, hard_state};
 use super::super::engine::{EngineRaftLog, RaftLogOptions};
 use super::super::{RaftLog, RegionLogWrite};
@@ -13,7 +13,7 @@ fn open(dir: &Path, watch: &Arc<DiskWatch>) -> EngineRaftLog {
     EngineRaftLog::open_watched(&dir.join("log"), &options, Arc::clone(watch)).unwrap()
 }
 
-/// Several writers append at once, so that the one that syncs does it for others too.
+/// Appends from several threads concurrently, so that one writer syncs on behalf of the others.
 fn append_until_death(dir: PathBuf, fail: fn(&DiskWatch)) {
     failure::set_mark_folder(dir.clone());
     let watch = Arc::new(DiskWatch::default());
@@ -75,6 +75,6 @@ fn syncs_and_bytes_are_counted() {
     let (syncs, bytes) = (watch.syncs(), watch.bytes_written());
     append(&log, 6..=6, 5);
     append(&log, 7..=9, 5);
-    assert_eq!(watch.syncs(), syncs + 2, "one sync a batch");
+    assert_eq!(watch.syncs(), syncs + 2, "one sync per batch");
     assert!(watch.bytes_written() > bytes + 400, "four entries of 100 bytes");
 }

@@ -1,4 +1,4 @@
-//! The twin keeps the contract, and loses in a crash exactly what was lazy.
+//! Tests that the in-memory log meets the contract and loses only lazy changes in a crash.
 use super::super::contract::{self, REGION, append, read, state};
 use super::*;
 

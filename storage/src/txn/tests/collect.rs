@@ -1,4 +1,4 @@
-//! Commands beside garbage collection.
+//! Tests how commands interact with garbage collection.
 use super::*;
 use crate::apply::ApplyBatch;
 use crate::mvcc::WriteRecord;
@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use troupe_types::txn::ReadView;
 use troupe_types::{ReadCommand, UnixMillis, WriteCommand};
 
-/// Records of `key` in the engine, newest first.
+/// Returns the stored records of `key`, newest first.
 fn records(world: &World, key: &Key) -> Vec<(Timestamp, WriteRecord)> {
     let ordered = Ordered::of(key);
     let (snapshot, mut found) = (world.engine.snapshot(), Vec::new());
@@ -23,8 +23,8 @@ fn records(world: &World, key: &Key) -> Vec<(Timestamp, WriteRecord)> {
     found
 }
 
-/// The rollback of a transaction that began exactly when another one committed is a mark on that one's
-/// record. A replica that is behind has collected the record, and applies the mark after that.
+/// A rollback at another transaction's commit timestamp is stored as a mark on that commit record.
+/// Here a lagging replica garbage-collects the record before it applies the mark.
 #[test]
 fn a_late_mark_brings_no_collected_record_back() {
     let k = key("a");
@@ -58,12 +58,12 @@ fn a_late_mark_brings_no_collected_record_back() {
         batch.apply(&command).unwrap();
         world.engine.write(batch.finish(), Durability::Buffered).unwrap();
     }
-    assert_eq!(records(&behind, &k), [], "the value would be read again");
+    assert_eq!(records(&behind, &k), [], "the deleted value must not reappear");
     assert!(records(&leader, &k)[1].1.protects_rollback);
 }
 
-/// Nothing of a settled transaction can come any more. A record of its rollback would take the place of
-/// one that is collected here and not yet elsewhere, and leave that one's long value behind there.
+/// No request can still arrive for a transaction below the safe point. Its rollback record could
+/// overwrite a record that another replica has not collected yet, leaking that record's long value.
 #[test]
 fn the_rollback_of_a_settled_transaction_leaves_no_record() {
     let k = key("a");
@@ -74,8 +74,8 @@ fn the_rollback_of_a_settled_transaction_leaves_no_record() {
     assert_eq!(records(&world, &k).len(), 1);
 }
 
-/// A run of records that change nothing points to the change below, so that readers need not walk.
-/// Collection may take that change away, together with everything below: then there is no value.
+/// Lock records point to the preceding change so that readers can seek to it. Garbage collection
+/// may remove that change and everything older, in which case the key has no value.
 #[test]
 fn a_hint_to_a_collected_change_leads_to_no_value() {
     let k = key("a");
@@ -93,7 +93,7 @@ fn a_hint_to_a_collected_change_leads_to_no_value() {
     }
     let hint = |world: &World| records(world, &k)[0].1.last_change.unwrap();
     assert_eq!(hint(&world).commit_ts, Timestamp(21));
-    assert!(hint(&world).distance > WALK_AT_MOST, "readers jump");
+    assert!(hint(&world).distance > WALK_AT_MOST, "readers follow the hint");
     let get = |world: &World, at: u64| {
         let view = ReadView::at(Timestamp(at));
         let command = ReadCommand::TxnGet {
@@ -110,7 +110,7 @@ fn a_hint_to_a_collected_change_leads_to_no_value() {
     world.engine.set_gc_safe_point(Timestamp(25));
     assert_eq!(world.engine.collect_garbage().unwrap().records, 2);
     assert_eq!(get(&world, end), before);
-    // What is written on top copies the hint, and a new value is found above all.
+    // A later lock record inherits the hint, and a newer value is still found.
     let lock = Mutation { op: MutationOp::Lock, ..put(&k) };
     world.run(&TxnCommand::Prewrite(prewrite(vec![lock], end + 1))).unwrap();
     world.run(&commit(&k, end + 1, end + 2)).unwrap();

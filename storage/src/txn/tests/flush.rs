@@ -1,4 +1,4 @@
-//! Transactions larger than memory: parts that are flushed, and reads of what was.
+//! Tests larger-than-memory transactions: flushing writes and reading them back.
 use super::*;
 use crate::mvcc::record::SHORT_VALUE_BYTES;
 
@@ -12,7 +12,7 @@ fn flush(mutations: Vec<Mutation>, start_ts: u64, generation: u64) -> TxnCommand
     }
 }
 
-/// What the transaction that began at 10 finds of its own; `Err`: the lock that removes the key.
+/// Returns the value that the transaction flushed for `key`, or its lock if it deleted the key.
 fn buffered(world: &World, key: &Key, start_ts: u64) -> Result<Option<Bytes>, Box<LockInfo>> {
     let (snapshot, keys) = (world.engine.snapshot(), [key.clone()]);
     let found = crate::mvcc::view::buffer_get(&*snapshot, &keys, Timestamp(start_ts)).unwrap();
@@ -31,13 +31,13 @@ fn only_the_transaction_itself_reads_what_it_has_flushed() {
     assert_eq!(world.run(&flush(vec![put_value(&a, "1")], 10, 1)), DONE);
     assert_eq!(buffered(&world, &a, 10), Ok(Some("1".into())));
     assert_eq!(buffered(&world, &a, 11), Ok(None), "another transaction");
-    assert_eq!(buffered(&world, &key("b"), 10), Ok(None), "a key that it did not flush");
+    assert_eq!(buffered(&world, &key("b"), 10), Ok(None), "a key that was not flushed");
     let other = world.get(&a, &ReadView::at(Timestamp(20)));
     assert!(matches!(other, TxnValue::Locked(_)), "{other:?}");
-    assert_eq!(world.value(&a, 9), None, "a snapshot before it began");
+    assert_eq!(world.value(&a, 9), None, "a snapshot from before the transaction");
     world.run(&commit(&a, 10, 15)).unwrap();
     assert_eq!(world.value(&a, 20), Some("1".into()));
-    assert_eq!(buffered(&world, &a, 10), Ok(None), "it is committed");
+    assert_eq!(buffered(&world, &a, 10), Ok(None), "already committed");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_later_part_replaces_an_earlier_one_that_comes_late_or_twice_changes_nothing
     assert!(matches!(late, Err(TxnError::GenerationPassed { generation: 1, .. })), "{late:?}");
     assert_eq!(world.run(&second), DONE);
     assert_eq!(buffered(&world, &a, 10), Ok(Some("2".into())));
-    // From short to long again: each part has its own value.
+    // Replace the short value with a long one again.
     assert_eq!(world.run(&flush(vec![put_value(&a, &long)], 10, 3)), DONE);
     assert_eq!(buffered(&world, &a, 10), Ok(Some(long.clone().into())));
     world.run(&commit(&a, 10, 15)).unwrap();
@@ -99,7 +99,7 @@ fn inserts_are_checked_by_the_flush_against_others_and_against_its_own_puts() {
     assert!(exists(world.run(&flush(vec![insert(&a)], 10, 1))));
     assert_eq!(world.locked(&a), None);
     assert_eq!(world.run(&flush(vec![put(&b)], 10, 1)), DONE);
-    assert!(exists(world.run(&flush(vec![insert(&b)], 10, 2))), "it has put it itself");
+    assert!(exists(world.run(&flush(vec![insert(&b)], 10, 2))), "conflicts with its own put");
     let removed = mutation(&b, MutationOp::Delete);
     assert_eq!(world.run(&flush(vec![removed], 10, 2)), DONE);
     assert_eq!(world.run(&flush(vec![insert(&b)], 10, 3)), DONE);
@@ -112,7 +112,7 @@ fn a_part_that_comes_behind_the_end_of_its_transaction_takes_no_lock() {
     let part = flush(vec![put(&a)], 10, 1);
     world.run(&part).unwrap();
     world.run(&commit(&a, 10, 15)).unwrap();
-    assert_eq!(world.run(&part), DONE, "it was answered so before");
+    assert_eq!(world.run(&part), DONE, "a retry gets the original reply");
     assert_eq!(world.locked(&a), None);
     let (mut world, a) = (World::default(), key("a"));
     world.run(&rollback(&a, 10)).unwrap();

@@ -1,4 +1,4 @@
-//! The first free keys of a list.
+//! Tests locking the first available keys in a list.
 use super::*;
 
 fn first(keys: &[&str], start_ts: u64, rows: u32) -> TxnCommand {
@@ -13,7 +13,7 @@ fn first(keys: &[&str], start_ts: u64, rows: u32) -> TxnCommand {
     TxnCommand::LockFirst { lock, rows, bytes: 1 << 20 }
 }
 
-/// Which of the keys were locked, and which were passed over.
+/// Returns which keys were locked and which were reported as held by other transactions.
 fn outcome(result: TxnResult) -> (Vec<bool>, Vec<bool>) {
     let Ok(TxnReply::Locked(keys)) = result else { panic!("{result:?}") };
     let locked = keys.iter().map(|key| !key.skipped).collect();
@@ -35,8 +35,8 @@ fn held_changed_and_absent_keys_are_passed_over() {
     assert_eq!(world.locked(&key("d")).unwrap().primary, key("d"));
 }
 
-/// The answer was lost, and a lock in front of the first choice has gone. A second choice would leave a lock that
-/// nobody knows of.
+/// The reply is lost, and an earlier key is unlocked before the retry. Choosing again would leave
+/// behind a lock that the client does not know about.
 #[test]
 fn a_repeated_delivery_answers_what_the_first_one_locked() {
     for may_remember in [false, true] {
@@ -50,6 +50,6 @@ fn a_repeated_delivery_answers_what_the_first_one_locked() {
         world.run(&rollback(&key("a"), 10)).unwrap();
         let (locked, held) = outcome(world.run(&command));
         assert_eq!(locked, [false, true, false]);
-        assert_eq!(held, [true, false, false], "what was passed over is not gone");
+        assert_eq!(held, [true, false, false], "a skipped key is not reported as deleted");
     }
 }

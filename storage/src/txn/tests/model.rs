@@ -1,5 +1,5 @@
-//! Random commands and reads over a few keys, against a model that is a map: 30,000 steps, or as many
-//! as asked for: `MVCC_STEPS=1000000 cargo test --workspace --lib -- like_the_model`.
+//! Checks random commands and reads on a few keys against a map-based model. Runs 30,000 steps by
+//! default; for more, use `MVCC_STEPS=1000000 cargo test --workspace --lib -- like_the_model`.
 use super::*;
 use bytes::Bytes;
 use troupe_types::txn::{ReadView, TxnRow, TxnValue};
@@ -20,15 +20,15 @@ struct ModelLock {
     start: u64,
     does: Does,
     value: Bytes,
-    /// May not commit below.
+    /// The earliest allowed commit timestamp.
     least: u64,
-    /// Readers below pass by.
+    /// Reads below this timestamp ignore the lock.
     min_commit: u64,
     is_async: bool,
     for_update: u64,
 }
 
-/// One key: its lock, its commits by time (who, what, value), who was rolled back.
+/// The model of one key. `commits` maps a commit timestamp to (start timestamp, kind, value).
 #[derive(Clone, Debug, Default)]
 struct ModelKey {
     lock: Option<ModelLock>,
@@ -155,7 +155,7 @@ impl ModelKey {
         if self.rolled_back.contains(&start) {
             return Answer::RolledBack;
         }
-        // Commits up to the start are always seen.
+        // Commits up to the start timestamp never conflict.
         if self.newest_after(for_update.max(start)) {
             return Answer::Conflict;
         }
@@ -172,7 +172,7 @@ impl ModelKey {
         Answer::Done
     }
 
-    /// Who is in the way, or the value.
+    /// Returns the commit timestamp and value, or the start timestamp of the blocking lock.
     fn read(&self, ts: u64) -> Result<Option<(u64, Bytes)>, u64> {
         if let Some(lock) = &self.lock {
             let changes = matches!(lock.does, Does::Put | Does::Delete);
@@ -189,7 +189,7 @@ impl ModelKey {
     }
 }
 
-/// A small generator (xorshift), so that a failing step is found again.
+/// A small deterministic generator (xorshift), so that failures are reproducible.
 struct Dice(u64);
 
 impl Dice {
@@ -223,7 +223,7 @@ fn compare_gets(world: &World, model: &BTreeMap<Key, ModelKey>, ts: u64) {
     }
 }
 
-/// Pages add up to what the model holds before the first lock.
+/// Checks that a paginated scan returns the model's rows up to the first blocking lock.
 fn compare_scan(world: &World, model: &BTreeMap<Key, ModelKey>, ts: u64, reverse: bool) {
     let (mut expected, mut blocked) = (Vec::new(), None);
     let mut keys: Vec<_> = model.iter().collect();
@@ -266,7 +266,6 @@ fn step(world: &mut World, model: &mut BTreeMap<Key, ModelKey>, dice: &mut Dice,
     let start = now.saturating_sub(dice.below(24)) + 1;
     let at = start + dice.below(12);
     let key_model = model.get_mut(&k).unwrap();
-    // Timestamps of the oracle are given once: nobody else commits at a transaction's start.
     let (command, expected) = match dice.below(8) {
         0..3 => {
             let way = dice.below(3);
@@ -285,7 +284,7 @@ fn step(world: &mut World, model: &mut BTreeMap<Key, ModelKey>, dice: &mut Dice,
             (TxnCommand::Prewrite(request), expected)
         }
         3 | 4 => {
-            // Mostly of the transaction that holds the key.
+            // Commit the transaction that holds the lock, if any.
             let start = key_model.lock.as_ref().map_or(start, |lock| lock.start);
             (commit(&k, start, at), key_model.commit(start, at))
         }
@@ -307,7 +306,7 @@ fn step(world: &mut World, model: &mut BTreeMap<Key, ModelKey>, dice: &mut Dice,
     };
     let before = format!("{:?}", model[&k]);
     let result = world.run(&command);
-    assert_eq!(answer(&result), expected, "{command:?} -> {result:?}; model behind it: {before}");
+    assert_eq!(answer(&result), expected, "{command:?} -> {result:?}; model afterwards: {before}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! A prewrite that comes again, because its reply was lost, after the transaction has ended and others
-//! use its keys.
+//! Tests prewrites that are retried after a lost reply, when the transaction has already finished
+//! and other transactions are using its keys.
 use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,7 +9,7 @@ enum Way {
     OnePhase,
 }
 
-/// What others do to the key before the prewrite comes again.
+/// What another transaction does to the key before the retry.
 #[derive(Clone, Copy, Debug)]
 enum Others {
     Nothing,
@@ -45,7 +45,7 @@ fn interfere(world: &mut World, key: &Key, others: Others) {
     }
 }
 
-/// Each combination of protocol, kind of transaction, and what others did meanwhile.
+/// Runs `check` for every combination of commit mode, transaction mode and interference.
 fn each_case(check: impl Fn(&mut World, Way, bool, Others)) {
     for way in WAYS {
         for is_pessimistic in [false, true] {
@@ -56,8 +56,8 @@ fn each_case(check: impl Fn(&mut World, Way, bool, Others)) {
     }
 }
 
-/// The transaction committed, its coordinator missed the reply, and another transaction holds the key:
-/// the coordinator must not hear that the key is locked, or it reports a failure and tries again.
+/// The transaction committed, the reply was lost, and another transaction now holds the key. If the
+/// retry reported that lock, the coordinator would assume failure and run the transaction again.
 #[test]
 fn a_repeated_prewrite_of_a_committed_transaction_names_its_commit() {
     each_case(|world, way, is_pessimistic, others| {
@@ -92,7 +92,7 @@ fn a_repeated_prewrite_of_a_rolled_back_transaction_says_so() {
     });
 }
 
-/// A key that is only checked has no commit record of the transaction: the other keys tell.
+/// A check-only key has no commit record, so the outcome must come from the other keys.
 #[test]
 fn a_check_that_fails_after_the_commit_does_not_hide_it() {
     for others in [Others::Prewrite, Others::Commit] {

@@ -1,4 +1,4 @@
-//! Are all keys of an asynchronous commit locked? Whoever asks, and whenever, comes to the same end.
+//! Tests that every check of an async commit's secondaries reaches the same outcome.
 use super::*;
 
 fn check(keys: &[&Key]) -> TxnCommand {
@@ -13,7 +13,7 @@ fn async_part(key: &Key) -> TxnCommand {
     TxnCommand::Prewrite(request)
 }
 
-/// Locks at these keys; what the check answers as locked keys and commit timestamp.
+/// Extracts the locked keys and the commit timestamp from the reply.
 fn seen(result: TxnResult) -> (Vec<Key>, u64) {
     match result {
         Ok(TxnReply::Secondaries { locks, commit_ts }) => {
@@ -48,9 +48,9 @@ fn a_missing_key_is_rolled_back_and_its_late_prewrite_refused() {
     assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 0));
     let late = world.run(&async_part(&b));
     assert!(is_refused_as_rolled_back(&late), "{late:?}");
-    assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 0), "the second to ask hears the same");
+    assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 0), "a second check agrees");
     let records = world.stored(&b).unwrap().versions;
-    assert!(records[0].protects_rollback, "a later rollback does not take its place");
+    assert!(records[0].protects_rollback, "a later rollback must not collapse the record");
     world.run(&rollback(&b, 30)).unwrap();
     assert!(is_refused_as_rolled_back(&world.run(&async_part(&b))));
 }
@@ -62,7 +62,7 @@ fn one_committed_key_tells_the_commit_of_all() {
     world.run(&async_part(&b)).unwrap();
     world.run(&commit(&b, 10, 15)).unwrap();
     assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 15));
-    assert!(world.locked(&a).is_some(), "it is for the one who asks to commit it");
+    assert!(world.locked(&a).is_some(), "committing the lock is left to the caller");
     world.run(&commit(&a, 10, 15)).unwrap();
     assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 15));
 }

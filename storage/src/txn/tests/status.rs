@@ -1,4 +1,4 @@
-//! Heartbeats and cleanup: each rule once, also when deliveries repeat, come late, or change places.
+//! Tests heartbeats and cleanup, including duplicated, delayed and reordered requests.
 use super::*;
 use troupe_types::txn::command::StatusAction;
 use troupe_types::txn::{HeartBeat, LockKind, WriteKind};
@@ -27,7 +27,7 @@ fn ask(primary: &Key, start_ts: u64, current_ts: u64) -> TxnCommand {
     })
 }
 
-/// A key locked at 100 ms for 50 ms.
+/// Returns a key locked at 100 ms with a TTL of 50 ms.
 fn one_locked() -> (World, Key) {
     let (mut world, a) = (World::default(), key("a"));
     let mut request = prewrite(vec![put(&a)], at(100));
@@ -40,7 +40,7 @@ fn one_locked() -> (World, Key) {
 fn a_heartbeat_makes_a_lock_live_longer_and_never_shorter() {
     let (mut world, a) = one_locked();
     assert_eq!(world.run(&beat(&a, at(100), 500)), Ok(TxnReply::Alive { ttl_ms: 500 }));
-    // The one before it comes late, and the newest once more.
+    // An older heartbeat arrives late, then the newest is duplicated.
     assert_eq!(world.run(&beat(&a, at(100), 200)), Ok(TxnReply::Alive { ttl_ms: 500 }));
     assert_eq!(world.run(&beat(&a, at(100), 500)), Ok(TxnReply::Alive { ttl_ms: 500 }));
     assert_eq!(world.locked(&a).unwrap().ttl_ms, 500);
@@ -50,7 +50,7 @@ fn a_heartbeat_makes_a_lock_live_longer_and_never_shorter() {
     assert!(matches!(over, TxnReply::Status(TxnStatus::RolledBack { .. })), "{over:?}");
 }
 
-/// A reader at `ms` met a lock of the transaction. Answers what was done for it, and the least commit timestamp.
+/// Runs a status check for a reader at `ms`. Returns the action and the lock's `min_commit_ts`.
 fn read_at(world: &mut World, primary: &Key, ms: u64) -> (StatusAction, u64) {
     let TxnCommand::CheckTxnStatus(check) = ask(primary, at(100), at(ms)) else { unreachable!() };
     let check = CheckTxnStatus { caller_start_ts: Timestamp(at(ms)), ..check };
@@ -97,15 +97,15 @@ fn a_heartbeat_finds_only_a_lock_of_its_own_transaction_and_leaves_nothing() {
     assert!(refused(world.run(&beat(&key("b"), at(100), 500))));
     assert_eq!((world.stored(&a), world.stored(&key("b"))), (before, None));
     world.run(&commit(&a, at(100), at(101))).unwrap();
-    assert!(refused(world.run(&beat(&a, at(100), 500))), "it is committed");
+    assert!(refused(world.run(&beat(&a, at(100), 500))), "already committed");
     let (mut world, a) = one_locked();
     world.run(&rollback(&a, at(100))).unwrap();
-    assert!(refused(world.run(&beat(&a, at(100), 500))), "it is rolled back");
+    assert!(refused(world.run(&beat(&a, at(100), 500))), "already rolled back");
     assert_eq!(world.locked(&a), None);
 }
 
-/// A client locked a key under one primary and made that key the primary of its prewrites later. It died
-/// before it prewrote that key: whoever meets another one must get to an end.
+/// A client locks a key under one primary, later makes that key the primary of its prewrites, and
+/// dies before prewriting it. The transaction's other locks must still be resolvable.
 #[test]
 fn a_pessimistic_lock_under_an_older_primary_does_not_decide() {
     for may_remember in [false, true] {
@@ -125,7 +125,7 @@ fn a_pessimistic_lock_under_an_older_primary_does_not_decide() {
         assert!(matches!(open, Err(TxnError::TxnNotFound { .. })), "{open:?}");
         let is_locked =
             |world: &World| world.memory.contains_key(&primary) || world.locked(&primary).is_some();
-        assert!(is_locked(&world), "a refusal changes nothing");
+        assert!(is_locked(&world), "a rejected check changes nothing");
         check.rollback_if_not_exist = true;
         let over = world.run(&TxnCommand::CheckTxnStatus(check));
         assert!(matches!(over, Ok(TxnReply::Status(TxnStatus::RolledBack { .. }))), "{over:?}");
@@ -138,8 +138,8 @@ fn a_pessimistic_lock_under_an_older_primary_does_not_decide() {
     }
 }
 
-/// The leader crashes, and its memory is gone: the primary of a long transaction must not be, or whoever
-/// meets another lock of it takes the transaction for dead.
+/// A long transaction's primary lock must survive a leader crash. Otherwise a request that runs
+/// into one of its other locks would conclude that the transaction is dead.
 #[test]
 fn a_heartbeat_replicates_a_lock_that_is_held_in_memory() {
     let (mut world, a) = (World { may_remember: true, ..World::default() }, key("a"));
@@ -167,7 +167,7 @@ fn cleanup_leaves_a_living_transaction_alone_and_names_its_lock() {
 fn cleanup_of_an_expired_lock_keeps_a_late_prewrite_out() {
     let (mut world, a) = one_locked();
     assert_eq!(world.run(&cleanup(&a, at(100), at(151))), Ok(TxnReply::Done));
-    assert_eq!(world.run(&cleanup(&a, at(100), at(151))), Ok(TxnReply::Done), "once more");
+    assert_eq!(world.run(&cleanup(&a, at(100), at(151))), Ok(TxnReply::Done), "idempotent");
     assert_eq!(world.locked(&a), None);
     let records = world.stored(&a).unwrap().versions;
     assert_eq!((records.len(), records[0].kind), (1, WriteKind::Rollback));

@@ -1,4 +1,4 @@
-//! Assertions about values, and values that end.
+//! Tests existence assertions and value expiry.
 use super::*;
 use troupe_types::txn::LockKind;
 use troupe_types::{Code, KeyRange, ReadCommand, ReadReply, UnixMillis};
@@ -15,7 +15,7 @@ fn run_prewrite(world: &mut World, mutations: Vec<Mutation>, start_ts: u64) -> T
     world.run(&TxnCommand::Prewrite(prewrite(mutations, start_ts)))
 }
 
-/// Whether the key has a value, as a failed assertion tells, and the commit that it names.
+/// Extracts `exists` and the existing commit timestamp from a failed assertion.
 fn failed(result: TxnResult) -> (bool, u64) {
     match result {
         Err(TxnError::AssertionFailed { exists, existing_commit_ts, .. }) => {
@@ -25,7 +25,7 @@ fn failed(result: TxnResult) -> (bool, u64) {
     }
 }
 
-/// Nothing of the API asserts anything: only commands of another coordinator can raise
+/// The API never sets assertions, so only commands from another coordinator can raise
 /// `ASSERTION_FAILED`.
 #[test]
 fn an_assertion_that_does_not_hold_is_refused_and_nothing_is_locked() {
@@ -50,7 +50,7 @@ fn an_assertion_that_holds_changes_nothing_else_also_when_it_is_repeated() {
         assert_eq!(run_prewrite(&mut world, both.clone(), 10), prewritten(0, 0));
     }
     world.run(&commit(&b, 10, 15)).unwrap();
-    // Its own value is there by now: that is no reason to refuse the repeated delivery.
+    // The transaction's own committed value must not make the retry fail.
     assert_eq!(run_prewrite(&mut world, both, 10), prewritten(0, 0));
 }
 
@@ -86,11 +86,11 @@ fn every_reader_of_a_moment_agrees_whether_a_value_has_ended() {
     world.store(ending(&a, 100), at(10), at(11));
     assert_eq!(world.value(&a, at(100) - 1), Some("v".into()));
     assert_eq!(world.value(&a, at(100)), None);
-    // The newest has no time by which it could end: its reader judges.
+    // A read of the latest value has no clock, so the caller checks expiry.
     let newest = world.get(&a, &ReadView::at(Timestamp::MAX));
     let TxnValue::Row(Some(row)) = newest else { panic!("{newest:?}") };
     assert_eq!(row.expires_at, Some(UnixMillis(100)));
-    // An older version does not come back.
+    // Expiry does not expose an older version.
     world.store(put(&a), at(200), at(201));
     world.store(ending(&a, 300), at(210), at(211));
     assert_eq!(world.value(&a, at(300)), None);

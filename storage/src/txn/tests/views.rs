@@ -1,10 +1,10 @@
-//! How reads look at locks: read committed, locks passed by, and locks that count as committed. Each
-//! rule holds for point reads and for scans.
+//! Tests how point reads and scans treat locks: read committed, bypassed locks, and locks known to
+//! be committed.
 use super::*;
 use troupe_types::txn::{ReadIsolation, TxnRow};
 use troupe_types::{KeyRange, ReadCommand, ReadReply, UnixMillis};
 
-/// What a read sees of the one key there is; `Err`: blocked by the lock of who began then.
+/// The result of reading the only key. `Err` holds the start timestamp of the blocking lock.
 type Seen = Result<Option<(Bytes, u64)>, u64>;
 
 fn row(row: Option<TxnRow>) -> Option<(Bytes, u64)> {
@@ -20,7 +20,7 @@ fn seen(world: &World, view: &ReadView) -> Seen {
         return point;
     }
     for reverse in [false, true] {
-        assert_eq!(scanned(world, view, reverse), point, "a scan sees the same ({reverse})");
+        assert_eq!(scanned(world, view, reverse), point, "a scan agrees (reverse: {reverse})");
     }
     point
 }
@@ -69,7 +69,7 @@ fn accessing(ts: u64, start_ts: u64) -> ReadView {
 #[test]
 fn a_snapshot_is_blocked_by_a_lock_that_may_commit_below_it_and_by_no_other() {
     let world = world(put_new());
-    assert_eq!(seen(&world, &view(9)), old(), "it began later");
+    assert_eq!(seen(&world, &view(9)), old(), "the lock is newer than the read");
     assert_eq!(seen(&world, &view(10)), Err(10));
     assert_eq!(seen(&world, &view(u64::MAX)), Err(10));
 }
@@ -81,14 +81,14 @@ fn read_committed_looks_at_no_lock() {
         let committed = |ts| ReadView { isolation: ReadIsolation::ReadCommitted, ..view(ts) };
         assert_eq!(seen(&world, &committed(50)), old());
         assert_eq!(seen(&world, &committed(u64::MAX)), old());
-        assert_eq!(seen(&world, &committed(1)), Ok(None), "and at nothing newer than it asks for");
+        assert_eq!(seen(&world, &committed(1)), Ok(None), "newer commits stay invisible");
         world.run(&commit(&key("a"), 10, 20)).unwrap();
         assert_eq!(seen(&world, &committed(19)), old());
         assert!(seen(&world, &committed(20)).is_ok());
     }
 }
 
-/// Who looks past locks must know that a commit may be hidden.
+/// A reader that ignores locks needs to know that it may have missed a commit.
 #[test]
 fn a_read_committed_scan_returns_a_lock_that_it_has_passed() {
     for (op, ts, expected) in [
@@ -119,7 +119,7 @@ fn a_lock_of_a_transaction_that_is_passed_by_is_not_there() {
     for op in [put_new(), MutationOp::Delete] {
         let world = world(op);
         assert_eq!(seen(&world, &bypassing(50, 10)), old());
-        assert_eq!(seen(&world, &bypassing(50, 11)), Err(10), "another one is passed by");
+        assert_eq!(seen(&world, &bypassing(50, 11)), Err(10), "a different lock is bypassed");
     }
 }
 
@@ -127,7 +127,7 @@ fn a_lock_of_a_transaction_that_is_passed_by_is_not_there() {
 fn a_lock_of_a_transaction_that_counts_as_committed_shows_what_it_holds_back() {
     let put = world(put_new());
     assert_eq!(seen(&put, &accessing(50, 10)), Ok(Some(("new".into(), 11))));
-    assert_eq!(seen(&put, &accessing(50, 11)), Err(10), "another one counts as committed");
+    assert_eq!(seen(&put, &accessing(50, 11)), Err(10), "a different lock counts as committed");
     let delete = world(MutationOp::Delete);
     assert_eq!(seen(&delete, &accessing(50, 10)), Ok(None));
     let long = "x".repeat(crate::mvcc::record::SHORT_VALUE_BYTES + 1);

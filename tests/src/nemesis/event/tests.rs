@@ -1,4 +1,4 @@
-//! Events follow from the seed, and every kind comes.
+//! Tests that events are determined by the seed and cover every kind.
 use super::{Event, Events, Kind};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 use super::fate;
 use crate::workload::{History, Op, Outcome, Record};
 
-/// Operations one after the other.
+/// Builds a sequential history.
 fn history(operations: &[(Op, Outcome)]) -> Vec<Record> {
     let mut history = History::default();
     for (op, outcome) in operations {

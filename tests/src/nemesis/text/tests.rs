@@ -1,4 +1,4 @@
-//! Small values are their number; large ones carry a filler that is checked.
+//! Tests value encoding and validation of the filler in large values.
 use super::{is_large, large, number, text};
 
 #[test]
@@ -12,7 +12,7 @@ fn a_value_is_read_as_it_was_written() {
 }
 
 #[test]
-#[should_panic(expected = "is no value of a client")]
+#[should_panic(expected = "is not a valid value")]
 fn a_value_that_lacks_a_piece_is_noticed() {
     let whole = text(large(7, 2));
     let _ = number(&whole[..whole.len() - 1]);

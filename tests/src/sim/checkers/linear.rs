@@ -1,47 +1,46 @@
 //! Linearizability of operations on single keys.
 //!
-//! Wing and Gong, "Testing and Verifying Concurrent Objects" (1993), with Lowe's memory of visited
-//! configurations ("Testing for linearizability", 2017). A key is checked by itself (Herlihy and Wing:
-//! linearizability is local).
+//! Follows Wing and Gong, "Testing and Verifying Concurrent Objects" (1993), with Lowe's
+//! memoisation of visited configurations ("Testing for linearizability", 2017). Keys are checked
+//! independently, because linearizability is local (Herlihy and Wing).
 //!
-//! An operation of unknown outcome may take effect at any time after it was asked for, or never. Three
-//! things keep the search small, most of them because values are unique:
-//! * A write of unknown outcome whose value nobody saw is left out: it can always be put at the end.
-//!   One whose value was seen took effect, and before whoever saw it returned.
-//! * A value is gone for good once it is overwritten: nothing overwrites it before all have seen it
-//!   who say that they did (`search.rs`).
-//! * Values that nobody saw are all alike, and so are deletes of unknown outcome: of those that may
-//!   happen, the first asked for does.
+//! An operation with an unknown outcome may take effect at any time after its invocation, or
+//! never. Three rules prune the search, mostly by relying on values being unique:
+//! * An unknown write whose value was never observed is omitted, since it can always be ordered
+//!   last. If its value was observed, it took effect before the observer returned.
+//! * An overwritten value never comes back, so it cannot be overwritten until all operations that
+//!   observed it have been linearized (`search.rs`).
+//! * Unobserved values are interchangeable, as are unknown deletes. Only the earliest eligible
+//!   delete is tried.
 //!
-//! Measured in the profile of the tests, 10,000 operations of 8 clients on one key: 6 ms; with 2 % of
-//! unknown outcome and a stale read, 9 to 21 ms.
+//! In the test profile, 10,000 operations by 8 clients on one key take 6 ms, or 9 to 21 ms with
+//! 2 % unknown outcomes and a stale read.
 mod search;
 
 use crate::workload::{Op, Outcome, Record, Value};
 use search::Search;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most steps of the search for one key.
+/// Maximum number of search steps per key.
 const LIMIT: u64 = 20_000_000;
 
-/// Stands for every value that nobody saw.
+/// Represents any value that was never observed.
 const UNSEEN: Value = Value::MAX;
 
-/// What the check of one key came to.
+/// Result of checking one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order that explains everything.
     Linearizable,
-    /// There is none. The operations around the first one that nothing explains.
+    /// No valid order exists. Lists the operations around the first that cannot be linearized.
     Violation(String),
-    /// Too many possibilities. Never counts as passed.
+    /// The search hit its step limit. Never counted as passing.
     Undecided,
 }
 
-/// Checks each key; answers the first one that is not found linearizable.
+/// Checks every key and returns the first that is not proven linearizable.
 ///
 /// # Panics
-/// Two writes of one key write the same value.
+/// Panics if the same value is written to a key twice.
 #[must_use]
 pub fn check(records: &[Record]) -> Option<(u32, Verdict)> {
     let mut keys: BTreeMap<u32, Vec<Record>> = BTreeMap::new();
@@ -55,7 +54,7 @@ pub fn check(records: &[Record]) -> Option<(u32, Verdict)> {
 /// Checks the operations of one key.
 ///
 /// # Panics
-/// As [`check`].
+/// Panics if the same value is written twice.
 #[must_use]
 pub fn check_key(records: &[Record]) -> Verdict {
     check_key_within(records, LIMIT)
@@ -84,18 +83,18 @@ fn written_by(op: Op) -> Option<Value> {
     }
 }
 
-/// An operation that says something.
+/// An operation that constrains the search.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     record: Record,
-    /// It took effect before this point in time, if at all.
+    /// The latest time at which the operation can take effect.
     end: u64,
-    /// What a write leaves.
+    /// The value written, if this is a write.
     writes: Value,
 }
 
 impl Step {
-    /// The value that was there when it took effect.
+    /// Returns the value that the operation observed.
     fn saw(&self) -> Option<Value> {
         match (self.record.op, self.record.outcome) {
             (_, Outcome::Read(value) | Outcome::Swapped { previous: value, .. }) => value,
@@ -104,14 +103,13 @@ impl Step {
         }
     }
 
-    /// It may also have had no effect at all.
+    /// Returns whether the operation may be left out of the order.
     fn is_optional(&self) -> bool {
         self.record.outcome == Outcome::Unknown && self.record.op == Op::Delete
     }
 }
 
-/// Operations without those that had no effect, that read and never came back, and that wrote with
-/// unknown outcome what nobody saw.
+/// Filters out failed operations, unanswered reads, and unknown writes that were never observed.
 fn relevant(records: &[Record]) -> Vec<Step> {
     let seen = seen(records);
     let step = |record: &Record| {
@@ -134,7 +132,7 @@ fn relevant(records: &[Record]) -> Vec<Step> {
     records.iter().filter_map(step).collect()
 }
 
-/// Each value that was surely there, and a point in time before which it was.
+/// Maps each observed value to the time by which it must have been written.
 fn seen(records: &[Record]) -> BTreeMap<Value, u64> {
     let mut seen = BTreeMap::new();
     let mut expected = BTreeMap::new();
@@ -149,7 +147,7 @@ fn seen(records: &[Record]) -> BTreeMap<Value, u64> {
             (Op::Get | Op::Put(_) | Op::Delete | Op::Cas { .. }, _) => {}
         }
     }
-    // A swap whose new value was seen found the value that it expected, even if nobody said so.
+    // If a swap's new value was observed, the swap implicitly observed its expected value.
     let mut news: Vec<(Value, u64)> = seen.iter().map(|(value, by)| (*value, *by)).collect();
     while let Some((new, by)) = news.pop() {
         if let Some(value) = expected.get(&new)
@@ -161,7 +159,7 @@ fn seen(records: &[Record]) -> BTreeMap<Value, u64> {
     seen
 }
 
-/// Is it news that `value` was there before `by`?
+/// Lowers the time bound for `value` to `by`. Returns whether the bound changed.
 fn lower(seen: &mut BTreeMap<Value, u64>, value: Value, by: u64) -> bool {
     let is_news = seen.get(&value).is_none_or(|known| by < *known);
     if is_news {

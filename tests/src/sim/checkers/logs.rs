@@ -1,10 +1,10 @@
-//! What the replicas' Raft logs and applied indexes must agree on, now and over time:
+//! Invariants of Raft logs and applied indexes, across replicas and over time:
 //!
-//! * An index and a term name one entry, and all that is before it: on every replica, for ever.
-//! * What is committed stays: no replica has, or had, another entry at a committed index.
-//! * What is committed or applied anywhere is on the disks of a majority.
-//! * Of one replica: its term never goes back, and in one term it votes once; while its node is up, its
-//!   applied and its committed index and the beginning of its log never go back.
+//! * An index and term identify one entry and all entries before it, on every replica, for ever.
+//! * Committed entries never change: no replica commits a different entry at the same index.
+//! * An entry that is committed or applied anywhere is on disk on a majority of replicas.
+//! * A replica's term never decreases, and it votes at most once per term. While its node is up,
+//!   its applied, commit and first log indexes never decrease.
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_storage::engine::KvEngine;
 use troupe_storage::raft_log::{LogState, RaftLog};
@@ -12,43 +12,39 @@ use troupe_storage::region_state::{ReplicaState, read_apply_state, read_replica_
 use troupe_types::{LogIndex, PeerId, PeerRole, Region, RegionId, StoreId, Term};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Faults that are told; more would say no more.
+/// Maximum number of violations to report.
 const TOLD: usize = 20;
 
 /// One log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryView {
-    /// Its term.
     pub term: Term,
     /// Hash of its kind and payload.
     pub hash: u64,
-    /// It changes the members.
+    /// Whether the entry is a membership change.
     pub is_conf: bool,
 }
 
-/// One replica as its disks have it at one moment.
+/// A replica's on-disk state at one point in time.
 #[derive(Clone, Debug)]
 pub struct LogView {
-    /// On which Store.
     pub store: StoreId,
-    /// Changes when its node starts and when it crashes.
+    /// Changes whenever the node starts or crashes.
     pub life: u64,
-    /// Which replica.
     pub peer: PeerId,
-    /// Shape as applied.
+    /// The descriptor as of the applied index.
     pub region: Region,
     /// Last applied entry.
     pub applied: LogIndex,
-    /// Its term.
     pub applied_term: Term,
-    /// Term, vote and commit index, the entry in front of the first, the last.
+    /// Hard state, truncation point and last index.
     pub log: LogState,
-    /// Entries behind the truncation point.
+    /// Entries after the truncation point.
     pub entries: Vec<EntryView>,
 }
 
 impl LogView {
-    /// Term of the entry at `index`, if this log has it.
+    /// Returns the term of the entry at `index`, if this log has it.
     fn term_at(&self, index: LogIndex) -> Option<Term> {
         let (truncated, term) = self.log.truncated;
         let offset = index.get().checked_sub(truncated.get())?;
@@ -58,8 +54,8 @@ impl LogView {
         }
     }
 
-    /// Last entry of this log that is known here to be committed. What is applied belongs to another
-    /// log while a snapshot is installed already and the log is not yet begun anew behind it.
+    /// Returns the last index of this log known to be committed. Between installing a snapshot and
+    /// resetting the log, the applied index refers to a different log and is ignored.
     fn committed(&self) -> LogIndex {
         let is_in_log = self.term_at(self.applied) == Some(self.applied_term);
         let applied = if is_in_log { self.applied } else { LogIndex(0) };
@@ -77,15 +73,15 @@ impl LogView {
     }
 }
 
-/// All replicas with data on the disks of one Store, in the life `life` of its node.
+/// Reads all replicas that have data on a Store. `life` identifies the node's incarnation.
 ///
 /// # Panics
-/// The disks do not read.
+/// Panics if a read fails.
 #[must_use]
 pub fn views(store: StoreId, life: u64, engine: &dyn KvEngine, log: &dyn RaftLog) -> Vec<LogView> {
     let view = |id| {
         let state = read_replica_state(engine, id).expect("the row decodes")?;
-        // A quarantined replica takes part in nothing, but what it holds is still on its disk.
+        // A quarantined replica is inactive, but its data is still on disk.
         let (ReplicaState::Normal { peer, region }
         | ReplicaState::Quarantined { peer, region, .. }) = state
         else {
@@ -93,9 +89,9 @@ pub fn views(store: StoreId, life: u64, engine: &dyn KvEngine, log: &dyn RaftLog
         };
         let apply = read_apply_state(engine, id).expect("the row decodes")?;
         let (applied, applied_term) = (apply.applied, apply.applied_term);
-        let state = log.state(id).expect("the memory twin reads")?;
+        let state = log.state(id).expect("in-memory reads succeed")?;
         let (low, high) = (state.truncated.0.next(), state.last_index.next());
-        let entries = log.entries(id, low, high, u64::MAX).expect("the memory twin reads");
+        let entries = log.entries(id, low, high, u64::MAX).expect("in-memory reads succeed");
         let entries = entries.iter().map(entry_view).collect();
         Some(LogView { store, life, peer, region, applied, applied_term, log: state, entries })
     };
@@ -110,7 +106,7 @@ fn entry_view(entry: &raft::eraftpb::Entry) -> EntryView {
     EntryView { term: Term(entry.term), hash: hash.digest(), is_conf }
 }
 
-/// What was seen of one replica before.
+/// A replica's state at the previous check.
 #[derive(Clone, Copy)]
 struct Past {
     life: u64,
@@ -124,17 +120,17 @@ struct Past {
 /// Watches the logs of all replicas.
 #[derive(Default)]
 pub struct LogWatch {
-    /// Entry and term of the one before, for each place in the log.
+    /// For each log position, the entry and the term of its predecessor.
     entries: BTreeMap<(RegionId, LogIndex, Term), (EntryView, Term)>,
     committed: BTreeMap<(RegionId, LogIndex), Term>,
     pasts: BTreeMap<(RegionId, PeerId), Past>,
-    /// Members that all replicas agree on, and behind which entry that is so.
+    /// The `conf_ver` that all replicas agree on, and the index after which it holds.
     settled: BTreeMap<RegionId, (u64, LogIndex)>,
     wrong: Vec<String>,
 }
 
 impl LogWatch {
-    /// All replicas at one moment of true time, also those of nodes that are down.
+    /// Checks a simultaneous view of all replicas, including those on nodes that are down.
     pub fn look(&mut self, views: &[LogView]) {
         let mut regions: BTreeMap<RegionId, Vec<&LogView>> = BTreeMap::new();
         for view in views {
@@ -150,13 +146,13 @@ impl LogWatch {
         }
     }
 
-    /// What was wrong.
+    /// Returns the violations found.
     #[must_use]
     pub fn wrong(&self) -> &[String] {
         &self.wrong
     }
 
-    /// Places in logs that were compared.
+    /// Returns the number of log positions compared.
     #[must_use]
     pub fn places(&self) -> usize {
         self.entries.len()
@@ -190,7 +186,7 @@ impl LogWatch {
             let Some(term) = view.term_at(index) else { continue };
             let known = *self.committed.entry((view.region.id, index)).or_insert(term);
             if known != term {
-                let what = format!("entry {index} of term {known} was committed, here is {term}");
+                let what = format!("entry {index} was committed in term {known}, not {term}");
                 self.tell(view, &what);
             }
         }
@@ -210,19 +206,19 @@ impl LogWatch {
         let changed_vote = now.term == past.term && past.vote != 0 && now.vote != past.vote;
         let is_same_life = now.life == past.life;
         let faults = [
-            (now.term < past.term, "the term went back"),
-            (changed_vote, "another vote in one term"),
-            (is_same_life && now.applied < past.applied, "the applied index went back"),
-            (is_same_life && now.committed < past.committed, "the commit index went back"),
-            (is_same_life && now.truncated < past.truncated, "the log's beginning went back"),
+            (now.term < past.term, "the term regressed"),
+            (changed_vote, "another vote in the same term"),
+            (is_same_life && now.applied < past.applied, "the applied index regressed"),
+            (is_same_life && now.committed < past.committed, "the commit index regressed"),
+            (is_same_life && now.truncated < past.truncated, "the truncated index regressed"),
         ];
         for (_, what) in faults.into_iter().filter(|(is_wrong, _)| *is_wrong) {
             self.tell(view, what);
         }
     }
 
-    /// A member change moves the majority while it is under way: such Regions are looked at again from
-    /// the entries on that come when it is over.
+    /// Checks that committed entries are on a majority. The quorum shifts during a membership
+    /// change, so checking resumes with the entries appended after the change completes.
     fn look_at_majority(&mut self, region: RegionId, views: &[&LogView]) {
         let versions: BTreeSet<u64> = views.iter().map(|v| v.region.epoch.conf_ver).collect();
         let is_settled = versions.len() == 1 && views.iter().all(|view| !view.is_changing());
@@ -247,7 +243,7 @@ impl LogWatch {
         let holders = views.iter().filter(is_held).filter(|view| voters.contains(&view.peer));
         let holders = holders.count();
         if index > behind && holders * 2 <= voters.len() {
-            self.tell(first, &format!("{index} is committed and on {holders} disks only"));
+            self.tell(first, &format!("entry {index} is committed but on only {holders} disks"));
         }
     }
 }

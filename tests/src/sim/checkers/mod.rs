@@ -1,12 +1,12 @@
-//! What must be true of every run.
+//! Checkers for the invariants that every run must satisfy.
 //!
-//! | file | claim |
+//! | file | invariant |
 //! |---|---|
-//! | [`linear`] | operations on one key look as if each took effect at one point in time |
+//! | [`linear`] | operations on each key are linearizable |
 //! | [`state`] | replicas that applied the same entries hold the same data |
-//! | [`logs`] | Raft logs match; what is committed stays, on a majority of disks |
-//! | [`order`] | timestamps grow with real time; one leader a term, one vote a term, one lease at a time |
-//! | [`txn`] | transactions: isolation, order, money, one outcome |
+//! | [`logs`] | Raft logs match; committed entries persist on a majority |
+//! | [`order`] | timestamps follow real time; one leader and vote per term; one lease at a time |
+//! | [`txn`] | transaction isolation, ordering, bank balances and idempotency |
 pub mod linear;
 pub mod logs;
 pub mod order;

@@ -1,21 +1,17 @@
-//! Claims about order: timestamps, leaders, votes, leases.
+//! Ordering invariants for timestamps, leaders, votes and leases.
 use std::collections::BTreeMap;
 use troupe_types::{PeerId, RegionId, StoreId, Term, Timestamp};
 
-/// One request for timestamps that was answered. Points in time as in a history.
+/// A successful request for a range of timestamps. Times use the history's logical clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Given {
-    /// When it was asked for.
     pub invoked: u64,
-    /// When the answer came.
     pub returned: u64,
-    /// The first of those given.
     pub first: Timestamp,
-    /// The last of those given.
     pub last: Timestamp,
 }
 
-/// Timestamps asked for after others were answered are larger. Answers what is not so.
+/// Checks that timestamps increase in real-time order. Returns the first violation.
 #[must_use]
 pub fn timestamps(given: &[Given]) -> Option<String> {
     let mut by_return: Vec<&Given> = given.iter().collect();
@@ -31,30 +27,26 @@ pub fn timestamps(given: &[Given]) -> Option<String> {
             }
         }
         if let Some(earlier) = largest.filter(|earlier| earlier.last >= later.first) {
-            return Some(format!("timestamps went back: {earlier:?}, then {later:?}"));
+            return Some(format!("timestamps regressed: {earlier:?}, then {later:?}"));
         }
     }
     None
 }
 
-/// What one replica said about itself at one moment.
+/// A replica's view of its own role at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Which Region.
     pub region: RegionId,
-    /// Which replica.
     pub peer: PeerId,
-    /// On which Store.
     pub store: StoreId,
-    /// Its term.
     pub term: Term,
-    /// Does it say that it leads?
+    /// Whether the replica considers itself the leader.
     pub leads: bool,
-    /// Would it serve a read by its lease, by its own clock?
+    /// Whether its lease is valid according to its own clock.
     pub has_lease: bool,
 }
 
-/// Watches what replicas say about themselves.
+/// Checks that each Region has at most one leader per term and one lease at a time.
 #[derive(Debug, Default)]
 pub struct LeaderWatch {
     leaders: BTreeMap<(RegionId, Term), PeerId>,
@@ -62,7 +54,7 @@ pub struct LeaderWatch {
 }
 
 impl LeaderWatch {
-    /// All replicas' claims at one moment of true time.
+    /// Checks the simultaneous claims of all replicas.
     pub fn look(&mut self, claims: &[Claim]) {
         let mut leases: BTreeMap<RegionId, Claim> = BTreeMap::new();
         for claim in claims {
@@ -75,25 +67,25 @@ impl LeaderWatch {
             if claim.has_lease
                 && let Some(other) = leases.insert(claim.region, *claim)
             {
-                self.wrong.push(format!("two leases at one time: {other:?} and {claim:?}"));
+                self.wrong.push(format!("two leases at the same time: {other:?} and {claim:?}"));
             }
         }
     }
 
-    /// What was wrong.
+    /// Returns the violations found.
     #[must_use]
     pub fn wrong(&self) -> &[String] {
         &self.wrong
     }
 
-    /// Terms with a leader that were seen.
+    /// Returns the number of terms in which a leader was observed.
     #[must_use]
     pub fn terms(&self) -> usize {
         self.leaders.len()
     }
 }
 
-/// Watches whom replicas vote for.
+/// Checks that each replica votes for at most one candidate per term.
 #[derive(Debug, Default)]
 pub struct VoteWatch {
     votes: BTreeMap<(RegionId, PeerId, Term), PeerId>,
@@ -101,7 +93,7 @@ pub struct VoteWatch {
 }
 
 impl VoteWatch {
-    /// `voter` told `candidate` that it has its vote in `term`. It may say so twice.
+    /// Records a vote. Granting the same vote again is allowed.
     pub fn granted(&mut self, region: RegionId, term: Term, (voter, candidate): (PeerId, PeerId)) {
         let known = *self.votes.entry((region, voter, term)).or_insert(candidate);
         if known != candidate {
@@ -111,13 +103,13 @@ impl VoteWatch {
         }
     }
 
-    /// What was wrong.
+    /// Returns the violations found.
     #[must_use]
     pub fn wrong(&self) -> &[String] {
         &self.wrong
     }
 
-    /// Votes that were seen.
+    /// Returns the number of distinct votes observed.
     #[must_use]
     pub fn votes(&self) -> usize {
         self.votes.len()

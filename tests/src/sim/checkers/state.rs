@@ -9,25 +9,24 @@ use troupe_types::txn::gc::GcState;
 use troupe_types::{KeyRange, LogIndex, RegionId, StoreId, Timestamp, codec};
 use xxhash_rust::xxh3::Xxh3;
 
-/// How one replica stands.
+/// Summary of a replica's applied state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// On which Store.
     pub store: StoreId,
     /// Last applied entry.
     pub applied: LogIndex,
-    /// Hash over its shape and all rows of its range that can be seen.
+    /// Hash of the descriptor and all visible rows in its range.
     pub data: u64,
-    /// The same without locks. A leader that hands over writes down those that it only remembered.
+    /// The hash excluding locks, since a leader transfer persists in-memory locks.
     pub without_locks: u64,
-    /// Such rows.
+    /// Number of visible rows.
     pub rows: u64,
 }
 
-/// All replicas with data on the Stores `engines`, by Region.
+/// Summarises all replicas that have data in `engines`, grouped by Region.
 ///
-/// Stores collect garbage at their own pace: what counts is what can still be seen behind the newest GC
-/// safe point.
+/// Stores garbage-collect at their own pace, so only rows still visible after the latest GC safe
+/// point are included.
 #[must_use]
 pub fn replicas(engines: &[(StoreId, &dyn KvEngine)]) -> BTreeMap<RegionId, Vec<Replica>> {
     let collected = engines.iter().map(|(_, engine)| gc_safe_point(*engine)).max();
@@ -43,22 +42,22 @@ pub fn replicas(engines: &[(StoreId, &dyn KvEngine)]) -> BTreeMap<RegionId, Vec<
     all
 }
 
-/// All Regions that the Store knows of, in order.
+/// Returns the Store's Region ids in order.
 pub(crate) fn regions(engine: &dyn KvEngine) -> Vec<RegionId> {
     let mut found = Vec::new();
     let scanned =
         engine.snapshot().scan(Cf::Raft, &KeyRange::prefix(b"R"), false, &mut |key, _| {
-            let id: [u8; 8] = key[1..].try_into().expect("a Region's row ends with its number");
+            let id: [u8; 8] = key[1..].try_into().expect("key ends with the Region id");
             found.push(RegionId(u64::from_be_bytes(id)));
             ControlFlow::Continue(())
         });
-    scanned.expect("the memory twin reads");
+    scanned.expect("in-memory reads succeed");
     found
 }
 
-/// The GC safe point by PD's rows, if the Store has a replica of them.
+/// Reads the GC safe point from PD's rows. Returns zero if this Store does not have them.
 fn gc_safe_point(engine: &dyn KvEngine) -> Timestamp {
-    let row = engine.get(Cf::Default, GC).expect("the engine reads");
+    let row = engine.get(Cf::Default, GC).expect("read GC state");
     row.map_or(Timestamp::ZERO, |row| {
         codec::decode::<GcState>(&row).expect("the row decodes").gc_safe_point
     })
@@ -76,10 +75,10 @@ fn replica(
     let mut hash = Xxh3::new();
     hash.update(&codec::encode(&shape));
     let mut without_locks = hash.clone();
-    // Transactional rows lie under encoded keys.
+    // Transactional rows are stored under encoded keys.
     let range = shape.range.data_range();
     let rows = visible_rows(&*engine.snapshot(), &range, collected);
-    let rows = rows.expect("the memory twin reads");
+    let rows = rows.expect("in-memory reads succeed");
     for (cf, key, value) in &rows {
         for part in [cf.name().as_bytes(), key, value] {
             hash.update(&(part.len() as u64).to_be_bytes());
@@ -94,7 +93,7 @@ fn replica(
     Some(Replica { store, applied, data, without_locks, rows: rows.len() as u64 })
 }
 
-/// Pairs of replicas that applied equally much and differ.
+/// Describes each pair of replicas with the same applied index but different data.
 #[must_use]
 pub fn differences(all: &BTreeMap<RegionId, Vec<Replica>>) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -108,7 +107,7 @@ pub fn differences(all: &BTreeMap<RegionId, Vec<Replica>>) -> Vec<String> {
     wrong
 }
 
-/// Do all replicas of each Region stand at the same entry?
+/// Returns whether all replicas of each Region have the same applied index.
 #[must_use]
 pub fn are_level(all: &BTreeMap<RegionId, Vec<Replica>>) -> bool {
     all.values().all(|replicas| replicas.windows(2).all(|pair| pair[0].applied == pair[1].applied))

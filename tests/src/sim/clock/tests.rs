@@ -1,4 +1,4 @@
-//! What a node's clocks show while they run wrong.
+//! Tests for clock drift, freezes and jumps.
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ async fn a_clock_that_stood_still_goes_on_from_there() {
     let clock = SimClock::new(Instant::now());
     clock.freeze(SECOND * 3);
     assert_eq!(shown(&clock, SECOND * 2).await, Duration::ZERO);
-    // A new pace meanwhile does not wake it.
+    // Changing the drift does not unfreeze the clock.
     clock.set_drift(100_000);
     assert_eq!(shown(&clock, SECOND).await, Duration::ZERO);
     assert_eq!(shown(&clock, SECOND).await, Duration::from_millis(1100));

@@ -1,4 +1,4 @@
-//! What each mishap leaves on the disk, and what the process hears of it.
+//! Tests what each disk fault leaves on disk and what the process observes.
 use super::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::time::Instant;
@@ -18,8 +18,8 @@ fn append(index: u64) -> LogBatch {
     }
 }
 
-/// Appends an entry, then another one that meets `mishap`. Answers what the process heard (`None`: it
-/// ended), and the last entry after a restart.
+/// Appends two entries, injecting `mishap` into the second. Returns whether that append succeeded
+/// (`None` if the process died), the last index after a restart, and any violations.
 fn meet(mishap: Mishap) -> (Option<bool>, u64, Vec<String>) {
     failure::stand_in_for_end(|_| {});
     let disk = Disk::new(NodeId(1), Arc::new(EventLog::new(Instant::now(), false)));
@@ -54,7 +54,7 @@ async fn whoever_goes_on_after_a_failed_sync_is_told_on() {
     for (mishap, last) in [(Mishap::Fails, 1), (Mishap::FailsAfterAll, 2)] {
         let (heard, found, wrong) = meet(mishap);
         assert_eq!((heard, found), (Some(false), last));
-        assert_eq!(wrong, ["node 1 writes (flush of the engine) although its disk has failed"]);
+        assert_eq!(wrong, ["node 1 wrote (engine flush) after its disk failed"]);
     }
 }
 

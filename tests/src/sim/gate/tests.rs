@@ -1,4 +1,4 @@
-//! A life that is held, and a life that ends from within.
+//! Tests for pausing and aborting an incarnation.
 use super::*;
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,5 +38,5 @@ fn the_end_of_a_process_is_the_end_of_the_life_that_runs() {
     assert!(!one.power().is_on() && other.power().is_on());
     assert_eq!(told.try_recv(), Ok((NODE, "its disk is gone".to_owned())));
     one.within(|| end_current("again"));
-    assert!(told.try_recv().is_err(), "a life ends once");
+    assert!(told.try_recv().is_err(), "an abort is reported only once");
 }

@@ -1,6 +1,6 @@
-//! Auditors: interactive transactions that change nothing and ask to be serializable. They read one list
-//! without a lock, think, and then lock and read others, so that only a check at the commit can tell
-//! whether all they saw was ever true at the same time.
+//! Auditors: read-only serializable interactive transactions. They read one list without a lock,
+//! pause, then lock and read others. Only commit-time validation can tell whether those reads are
+//! consistent with each other.
 use super::draw::Draw;
 use super::lists::list_key;
 use super::session::value;

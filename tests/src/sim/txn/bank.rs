@@ -1,4 +1,4 @@
-//! Transfers between accounts. All accounts together always hold the same.
+//! Transfers between accounts, which must preserve the total balance.
 use super::draw::Draw;
 use super::{Heard, TxnClients, fate_of, key};
 use crate::sim::checkers::txn::bank::Balances;
@@ -14,7 +14,7 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Key, NodeId, Timestamp};
 
-/// What each account holds at first.
+/// Initial balance of each account.
 const EACH: i64 = 100;
 
 fn account(number: u32) -> Key {
@@ -34,12 +34,12 @@ impl TxnClients {
         i64::from(self.mix.accounts) * EACH
     }
 
-    /// Are all notes as promised?
+    /// Checks the recorded history against the transaction guarantees.
     pub(super) fn verdict(&self) -> Verdict {
         self.book.borrow().verdict(self.total())
     }
 
-    /// All accounts get their money at once. Before any fault.
+    /// Funds all accounts in one transaction. Call before injecting faults.
     pub(super) async fn open_accounts(&self, draw: &mut Draw) {
         let request = OneShot {
             then: (0..self.mix.accounts).map(|number| put(number, EACH)).collect(),
@@ -82,7 +82,7 @@ impl TxnClients {
         book.count(Fate::Committed);
     }
 
-    /// Moves money if there is enough.
+    /// Transfers money if the source balance is sufficient.
     async fn transfer_by_add(&self, client: u32, draw: &mut Draw) {
         let (pair, amount) = (draw.some(2, self.mix.accounts), 1 + draw.below(30));
         let amount = i64::try_from(amount).unwrap();
@@ -98,7 +98,7 @@ impl TxnClients {
         self.transfer(client, draw, request).await;
     }
 
-    /// Reads two accounts, and replaces both if they are still as they were read.
+    /// Reads two accounts and updates both if neither has changed since.
     async fn transfer_by_version(&self, client: u32, draw: &mut Draw) {
         let (pair, amount) = (draw.some(2, self.mix.accounts), 1 + draw.below(30));
         let keys: Vec<Key> = pair.iter().map(|number| account(*number)).collect();
@@ -142,7 +142,7 @@ impl TxnClients {
         self.stamp(&format!("transfer by client {client}"), invoked, times);
     }
 
-    /// All accounts through `node`, without a fault any more; answers whether it served.
+    /// Reads all accounts through `node` after faults are healed. Returns whether it succeeded.
     pub(super) async fn count_money_at_last(&self, node: NodeId, patience: Duration) -> bool {
         let keys: Vec<Key> = (0..self.mix.accounts).map(account).collect();
         let asked = keys.clone();
@@ -153,7 +153,7 @@ impl TxnClients {
             Heard::Answer((rows, read_ts)) => {
                 let accounts =
                     rows.iter().map(|row| row.as_ref().map(|row| balance(&row.value))).collect();
-                let how = format!("the end at {read_ts} by node {node}");
+                let how = format!("final read at {read_ts} by node {node}");
                 self.book.borrow_mut().saw_accounts(Balances { how, accounts });
                 true
             }

@@ -1,4 +1,4 @@
-//! What a client draws: all of it from one source of numbers.
+//! A client's random choices, all drawn from one RNG.
 use crate::sim::net::millis;
 use std::time::Duration;
 use troupe_actors::env::{Rng, Rngs};
@@ -13,17 +13,17 @@ impl Draw {
         Self(rng)
     }
 
-    /// A number below `high`.
+    /// Returns a number below `high`.
     pub(super) fn below(&mut self, high: u64) -> u64 {
         self.0.between(0, high)
     }
 
-    /// A time between so many milliseconds.
+    /// Returns a duration of `low` to `high` milliseconds.
     pub(super) fn ms(&mut self, low: u64, high: u64) -> Duration {
         millis(self.0.between(low, high))
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `chance` per cent.
     pub(super) fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
@@ -32,20 +32,20 @@ impl Draw {
         choices[usize::try_from(self.below(choices.len() as u64)).unwrap()]
     }
 
-    /// `count` different numbers below `high`, in any order.
+    /// Returns `count` distinct numbers below `high`, in random order.
     pub(super) fn some(&mut self, count: u32, high: u32) -> Vec<u32> {
         let mut rest: Vec<u32> = (0..high).collect();
         let take = |_| rest.swap_remove(usize::try_from(self.below(rest.len() as u64)).unwrap());
         (0..count.min(high)).map(take).collect()
     }
 
-    /// Another source, whose numbers follow from this one's.
+    /// Returns a new source seeded from this one.
     pub(super) fn fork(&mut self) -> Self {
         let seed = self.below(u64::MAX);
         Self::new(SeededRngs::new(seed).rng("fork"))
     }
 
-    /// How a transaction runs.
+    /// Returns random transaction settings.
     pub(super) fn settings(&mut self) -> TxnSettings {
         TxnSettings {
             mode: self.one_of(&[TxnMode::Optimistic, TxnMode::Optimistic, TxnMode::Pessimistic]),

@@ -1,5 +1,5 @@
-//! The last look: all faults are over, so everything is served, no lock is left, and all that the
-//! clients saw was as promised.
+//! Final checks after all faults are healed: all data is available, no locks remain, and the
+//! history satisfies the transaction guarantees.
 use super::lists::{list_key, list_of};
 use super::{Heard, TxnClients, fate_of};
 use crate::sim::checkers::txn::book::{ListEnd, Verdict};
@@ -14,43 +14,47 @@ use troupe_types::request::Consistency;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Key, KeyRange, NodeId, Timestamp};
 
-/// Longest virtual time until everything serves.
+/// Virtual time allowed for the cluster to become available.
 const LIVENESS: Duration = Duration::from_secs(30);
-/// Longest virtual time until no lock is left: one lives for twenty seconds, and an interactive
-/// transaction whose client is gone keeps its locks until it has idled for long enough.
+/// Virtual time allowed for all locks to clear. A lock lives for twenty seconds, and an abandoned
+/// interactive transaction keeps its locks until its idle timeout.
 const NO_LOCKS: Duration = Duration::from_secs(90);
-/// A run with fewer committed transactions shows little.
+/// A meaningful run must commit more than this many transactions.
 const LEAST: usize = 40;
-/// The client of the last look.
+/// Client number for the final checks.
 const LAST: u32 = 1_000;
 
 impl TxnClients {
-    /// Lets the clients end after what they do now, once enough has been done: many are refused under
-    /// faults, and all work when those are over.
+    /// Waits until enough transactions have committed, then signals the clients to stop. Many
+    /// transactions fail under faults, so some may have to run after healing.
     ///
     /// # Panics
-    /// Transactions do not work.
+    /// Panics if too few transactions commit in time.
     pub async fn stop(&self) {
         let has_enough = || ready(self.counts().committed > LEAST);
         self.world.until("transactions to commit", LIVENESS, has_enough).await;
         self.is_over.set(true);
     }
 
-    /// Waits until all clients have ended, then looks at everything through every node.
+    /// Waits for all clients to stop, then checks all data through every node.
     ///
     /// # Panics
-    /// A promise was broken.
+    /// Panics on a violation.
     pub async fn finish(&self) -> Verdict {
         let is_idle = || ready(self.running.get() == 0);
-        self.world.until("clients of transactions to end", LIVENESS, is_idle).await;
-        assert_eq!(*self.broken.borrow(), Vec::<String>::new(), "clients expect what they hear");
+        self.world.until("transaction clients to stop", LIVENESS, is_idle).await;
+        assert_eq!(
+            *self.broken.borrow(),
+            Vec::<String>::new(),
+            "clients see no unexpected replies"
+        );
         for node in self.world.ids() {
             self.serve_everything(node).await;
         }
         self.until_leases_have_ended().await;
         self.until_no_lock_is_left().await;
         let verdict = self.verdict();
-        assert_eq!(verdict.wrong, Vec::<String>::new(), "transactions are as promised");
+        assert_eq!(verdict.wrong, Vec::<String>::new(), "transaction guarantees hold");
         verdict
     }
 
@@ -79,10 +83,10 @@ impl TxnClients {
         match self.call(node, patience, Consistency::Leader, call).await {
             Heard::Answer(answer) => Some(answer),
             Heard::Refused(error) => {
-                assert_eq!(fate_of(&error), Fate::Failed, "no fault is left: {error}");
+                assert_eq!(fate_of(&error), Fate::Failed, "unknown outcome after healing: {error}");
                 None
             }
-            Heard::Lost => panic!("no fault is left that would lose an answer of node {node}"),
+            Heard::Lost => panic!("reply from node {node} lost after all faults were healed"),
         }
     }
 
@@ -137,7 +141,7 @@ impl TxnClients {
         true
     }
 
-    /// Everybody may remove what dead transactions left.
+    /// Resolves the locks left by dead transactions until none remain.
     async fn until_no_lock_is_left(&self) {
         let is_clean = || async {
             let node = self.world.ids()[0];
@@ -157,7 +161,7 @@ impl TxnClients {
     }
 }
 
-/// Rows of locks on the disks of all nodes.
+/// Counts the lock rows on all nodes.
 fn locks_on_disk(world: &World) -> u64 {
     let range = KeyRange::txn_space().data_range();
     let count = |node: NodeId| {
@@ -167,7 +171,7 @@ fn locks_on_disk(world: &World) -> u64 {
             rows += 1;
             ControlFlow::Continue(())
         });
-        scanned.expect("the memory twin reads");
+        scanned.expect("in-memory reads succeed");
         rows
     };
     world.ids().into_iter().map(count).sum()

@@ -1,5 +1,5 @@
-//! Keys that are written once, each by a transaction of its own that knows nothing of the others; and
-//! readers of whole groups of them.
+//! The long fork workload: independent transactions write each key once, while readers read whole
+//! groups of keys.
 use super::draw::Draw;
 use super::{TxnClients, key};
 use crate::sim::checkers::txn::fork::Sight;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use troupe_types::Key;
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp};
 
-/// Keys of a group: one in each Region.
+/// Keys per group, one in each Region.
 const GROUP: u32 = 4;
 
 fn group_keys(group: u32) -> Vec<(u32, Key)> {

@@ -1,5 +1,5 @@
-//! Leases: keys that live as long as a client keeps them alive. No lease may end early, and in the end all keys of
-//! leases that nobody keeps alive must go.
+//! The lease workload. No lease may expire early, and the keys of an abandoned lease must
+//! eventually be deleted.
 use super::draw::Draw;
 use super::{Heard, TxnClients, key};
 use crate::sim::net::millis;
@@ -11,19 +11,19 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::{Code, Key, Timestamp};
 
-/// Longest virtual time until the keys of all leases are gone. Keys that could not be deleted are tried again after
-/// pauses that double.
+/// Virtual time allowed for all leased keys to be deleted. Failed deletions are retried with
+/// exponential backoff.
 const ALL_ENDED: Duration = Duration::from_secs(120);
 
 async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, ServiceError> {
     match service.pd(PdRequest::Timestamps { count: 1 }, o.deadline).await? {
         PdReply::Timestamps { last, .. } => Ok(last),
-        other => panic!("PD answers {other:?}"),
+        other => panic!("unexpected PD reply: {other:?}"),
     }
 }
 
 impl TxnClients {
-    /// Binds a key to a lease, keeps it alive for a while, and then forgets or revokes it.
+    /// Attaches a key to a lease, renews the lease for a while, then abandons or revokes it.
     pub(super) async fn lease_step(&self, draw: &mut Draw) {
         let ttl_ms = draw.one_of(&[500, 2_000, 6_000]);
         let grant = |service: KvService, o: CallOptions| async move {
@@ -53,7 +53,7 @@ impl TxnClients {
         }
     }
 
-    /// Returns whether the lease may still be alive. It was at `alive_at`.
+    /// Renews a lease last known to be alive at `alive_at`. Returns whether it may still be alive.
     async fn keep_alive(
         &self,
         (id, ttl_ms): (Timestamp, u64),
@@ -77,12 +77,12 @@ impl TxnClients {
             *alive_at = at;
         } else {
             let lived_ms = at.physical_ms() - alive_at.physical_ms();
-            assert!(lived_ms >= ttl_ms, "lease {id} of {ttl_ms} ms ended after {lived_ms} ms");
+            assert!(lived_ms >= ttl_ms, "lease {id} of {ttl_ms} ms expired after {lived_ms} ms");
         }
         is_alive
     }
 
-    /// Nobody keeps them alive any more.
+    /// Waits until all leased keys are deleted. The clients must have stopped renewing.
     pub(super) async fn until_leases_have_ended(&self) {
         self.set_clocks().await;
         let keys: Vec<Key> = (0..self.leased.get()).map(|number| key("leased", number)).collect();
@@ -98,14 +98,14 @@ impl TxnClients {
             }
             is_over
         };
-        self.world.until("keys of leases to go", ALL_ENDED, is_over).await;
+        self.world.until("leased keys to be deleted", ALL_ENDED, is_over).await;
     }
 
-    /// Wall clocks that were ahead for a while and are right now keep the oracle's time from going on.
+    /// Advances all wall clocks to the oracle's time, which stalls while it is ahead of them.
     async fn set_clocks(&self) {
         let node = self.world.ids()[0];
         let now = |service: KvService, o: CallOptions| async move { time(&service, &o).await };
-        let now = self.at_last(node, now).await.expect("no fault is left");
+        let now = self.at_last(node, now).await.expect("all faults are healed");
         for node in self.world.ids() {
             self.world.with_node(node, |node| {
                 let behind_ms = now.physical_ms().saturating_sub(node.clock.unix().get());

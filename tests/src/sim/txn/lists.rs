@@ -1,4 +1,4 @@
-//! Lists that are read and appended to, by transactions of one request.
+//! The list-append workload, using one-shot transactions.
 use super::draw::Draw;
 use super::reads::Seen;
 use super::{Heard, TxnClients, Values, fate_of, key};
@@ -13,7 +13,7 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{Key, NodeId, Timestamp};
 
-/// What a list is under its key. Zeros in front make it as long as `least`.
+/// Encodes a list, padded with leading zeros to `least` bytes.
 fn to_bytes(list: &[u64], least: usize) -> Bytes {
     let numbers: Vec<String> = list.iter().map(ToString::to_string).collect();
     let numbers = numbers.join(",");
@@ -26,7 +26,7 @@ pub(super) fn from_bytes(value: &[u8]) -> Vec<u64> {
     text.split(',').map(|number| number.parse().expect("a client's number")).collect()
 }
 
-/// A list that is not there is empty.
+/// Decodes a list. A missing row is an empty list.
 pub(super) fn list_of(row: Option<&TxnRow>) -> Vec<u64> {
     row.map(|row| from_bytes(&row.value)).unwrap_or_default()
 }
@@ -35,20 +35,20 @@ pub(super) fn list_key(number: u32) -> Key {
     key("list", number)
 }
 
-/// What a transaction of one request does: numbers of lists.
+/// The plan for a one-shot transaction. Lists are identified by number.
 struct Order {
-    /// Read, and appended to.
+    /// Lists to read and append to, with the values to append.
     appends: Vec<(u32, u64)>,
-    /// Only read.
+    /// Lists that are only read.
     reads: Vec<u32>,
-    /// The lists as they were before.
+    /// Previous contents of the lists being appended to.
     before: BTreeMap<u32, Vec<u64>>,
     request: OneShot,
     level: Level,
 }
 
 impl TxnClients {
-    /// `list` as a value of this world.
+    /// Encodes `list` with this world's padding.
     pub(super) fn list_value(&self, list: &[u64]) -> Bytes {
         to_bytes(list, self.world.plan.list_bytes())
     }
@@ -75,7 +75,7 @@ impl TxnClients {
         self.world.log.note(node, format_args!("{txn}"));
     }
 
-    /// The newest version of one list, without a timestamp.
+    /// Reads the latest version of one list, without a timestamp.
     async fn read_newest(&self, draw: &mut Draw, client: u32) {
         let list = draw.some(1, self.mix.lists)[0];
         let node = self.node(draw);
@@ -93,7 +93,7 @@ impl TxnClients {
         }
     }
 
-    /// A snapshot of some lists.
+    /// Reads several lists from one snapshot.
     async fn read_lists(&self, draw: &mut Draw, client: u32) {
         let count = draw.one_of(&[1, 2, self.mix.lists]);
         let lists = draw.some(count, self.mix.lists);
@@ -125,7 +125,7 @@ impl TxnClients {
         self.end_list(node, id, Fate::Committed, end);
     }
 
-    /// Appends to lists, on the condition that they are as they were a moment ago; otherwise reads them.
+    /// Appends to lists if they are unchanged since a preceding read; otherwise reads them.
     async fn append_once(&self, draw: &mut Draw, values: &mut Values) {
         let count = draw.one_of(&[1, 2, 2, 3]);
         let lists = draw.some(count, self.mix.lists);
@@ -145,7 +145,7 @@ impl TxnClients {
         let appends: Vec<(u32, u64)> = written.iter().map(|l| (*l, values.next())).collect();
         let settings = self.settings(draw);
         let pessimistic = settings.mode == TxnMode::Pessimistic;
-        // A pessimistic transaction does not mix reads under locks with others.
+        // A pessimistic transaction does not mix locking and non-locking reads.
         let for_update = pessimistic || draw.percent(30);
         let is_serializable = settings.isolation == TxnIsolation::Serializable || for_update;
         let row = |list: u32| seen.rows.get(&list_key(list));
@@ -187,7 +187,7 @@ impl TxnClients {
 fn read_by(list: u32, result: &TxnOpResult) -> ListStep {
     match result {
         TxnOpResult::Value(row) => ListStep::Read(list, list_of(row.as_ref())),
-        other => panic!("a read answers {other:?}"),
+        other => panic!("unexpected read result: {other:?}"),
     }
 }
 
@@ -196,7 +196,7 @@ impl Order {
         let commit_ts = outcome.commit_ts;
         let results = &outcome.results;
         if outcome.succeeded {
-            // The conditions held: so the lists were as before.
+            // The conditions held, so the lists were unchanged.
             let known = self.before.iter().map(|(list, old)| ListStep::Read(*list, old.clone()));
             let read = self.reads.iter().zip(results).map(|(list, result)| read_by(*list, result));
             let appended = self.appends.iter().map(|(list, v)| ListStep::Append(*list, *v));
@@ -208,8 +208,8 @@ impl Order {
         let lists = self.appends.iter().map(|(list, _)| *list);
         let steps = lists.zip(results).map(|(list, result)| read_by(list, result)).collect();
         let OneShot { idempotency, settings: TxnSettings { mode, .. }, .. } = &self.request;
-        // It had nothing to commit but a record of the request; without that, what it tells is its
-        // snapshot, unless it read under locks.
+        // The only possible write was the idempotency record. Without one, the returned timestamp
+        // is that of the snapshot, unless the reads took locks.
         let (read_ts, commit_ts) = match (idempotency, mode) {
             (Some(_), _) => (None, Some(commit_ts)),
             (None, TxnMode::Optimistic) => (Some(commit_ts), None),

@@ -1,20 +1,20 @@
-//! Clients that run transactions over many Regions, and what they saw.
+//! Clients that run cross-Region transactions and record the history.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`mod@self`] | how a client calls through a node, and loses its patience or its interest |
-//! | `draw` | what a client draws |
-//! | `reads` | snapshots: of the present and the past, at leaders and followers, by keys and by scans |
+//! | [`mod@self`] | sending requests through a node; timeouts and abandoned requests |
+//! | `draw` | a client's random choices |
+//! | `reads` | snapshot reads: current or historical, leader or follower, by key or by scan |
 //! | `leased` | keys that live as long as their lease is kept alive |
-//! | `once` | requests that are sent again under an idempotency key; keys that are taken and left |
-//! | `lists` | lists that are read and appended to |
-//! | `session` | the same by interactive transactions |
-//! | `audit` | interactive transactions that only read |
+//! | `once` | retries with an idempotency key; contended inserts and deletes |
+//! | `lists` | list appends in one-shot transactions |
+//! | `session` | list appends in interactive transactions |
+//! | `audit` | read-only interactive transactions |
 //! | `bank` | transfers between accounts |
-//! | `fork` | keys that are written once |
-//! | `slow` | coordinators that take their time, come late, or go away |
-//! | `tell` | commands straight to the leader of a key |
-//! | `end` | the last look: everything is served, no lock is left, all was as promised |
+//! | `fork` | write-once keys |
+//! | `slow` | coordinators that stall, send late commands or disappear |
+//! | `tell` | sending commands directly to a key's leader |
+//! | `end` | final checks: availability, leftover locks and the history |
 mod audit;
 mod bank;
 mod draw;
@@ -49,19 +49,19 @@ use troupe_types::request::Consistency;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
 use troupe_types::{Class, Key, NodeId, Timestamp};
 
-/// First bytes of keys: neighbours lie in different Regions.
+/// Key prefixes that place consecutive key numbers in different Regions.
 const FIRST_BYTES: [u8; 4] = [0x30, 0x41, 0x7a, 0xc3];
 
-/// Clients that take keys from each other.
+/// Number of clients that compete to insert the same keys.
 const SEAT_CLIENTS: u32 = 2;
 
-/// Key number `number` of a kind of data, in the Region that the number decides.
+/// Returns key `number` for a kind of data. The number determines the Region.
 fn key(kind: &str, number: u32) -> Key {
     let first = FIRST_BYTES[number as usize % FIRST_BYTES.len()];
     txn_key(0, &[&[first][..], format!("-{kind}-{number:03}").as_bytes()].concat())
 }
 
-/// How many clients of each kind a seed has, and how many lists and accounts.
+/// A seed's workload mix: the numbers of lists, accounts and clients of each kind.
 #[derive(Clone, Copy, Debug)]
 struct Mix {
     lists: u32,
@@ -85,37 +85,37 @@ impl Mix {
     }
 }
 
-/// What the clients of a world share.
+/// State shared by a world's transactional clients.
 pub struct TxnClients {
     world: Rc<World>,
     book: RefCell<Book>,
     mix: Mix,
-    /// All transactions are of this mode.
+    /// If set, all transactions use this mode.
     mode: Option<TxnMode>,
-    /// Keys written once so far, by the clients for long forks.
+    /// Number of write-once keys used by the long fork workload.
     forked: Cell<u32>,
-    /// Keys bound to leases so far.
+    /// Number of keys attached to leases.
     leased: Cell<u32>,
     is_over: Cell<bool>,
     running: Cell<u32>,
-    /// Panics of clients: what they did not expect.
+    /// Panic messages from clients that got an unexpected result.
     broken: RefCell<Vec<String>>,
 }
 
-/// What came of a call through a node.
+/// Outcome of a request sent through a node.
 enum Heard<T> {
     Answer(T),
     Refused(ServiceError),
-    /// The node crashed, or the client did not wait.
+    /// The node crashed or the client gave up.
     Lost,
 }
 
-/// Only an unknown outcome leaves open what a transaction did.
+/// Classifies an error. Only the `Unknown` class means that the transaction may have committed.
 fn fate_of(error: &ServiceError) -> Fate {
     match error.code.class() {
         Class::Unknown => Fate::Unknown,
         Class::Retry | Class::Conflict | Class::BadInput => Fate::Failed,
-        Class::Fatal => panic!("a healthy cluster answers {error}"),
+        Class::Fatal => panic!("a healthy cluster returned {error}"),
     }
 }
 
@@ -123,7 +123,7 @@ impl<T> Heard<T> {
     fn answer(self) -> Option<T> {
         match self {
             Self::Answer(answer) => Some(answer),
-            // Says whether the refusal is one that a healthy cluster gives.
+            // Panics if a healthy cluster should never return this error.
             Self::Refused(error) => {
                 let _ = fate_of(&error);
                 None
@@ -134,7 +134,7 @@ impl<T> Heard<T> {
 }
 
 impl TxnClients {
-    /// Opens the accounts, then starts the clients. All transactions are of `mode`, if there is one.
+    /// Opens the accounts and starts the clients. If `mode` is set, all transactions use it.
     pub async fn start(world: &Rc<World>, mode: Option<TxnMode>) -> Rc<Self> {
         let mut draw = Draw::new(world.rngs.rng("mix of transactions"));
         let clients = Rc::new(Self {
@@ -167,7 +167,7 @@ impl TxnClients {
         clients
     }
 
-    /// How many transactions ended how.
+    /// Returns transaction counts by outcome.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.book.borrow().counts()
@@ -188,7 +188,7 @@ impl TxnClients {
         }
     }
 
-    /// Runs `work` beside the others; what is wrong with it is said in the end.
+    /// Spawns `work`. Any panic is recorded and reported at the end of the run.
     fn spawn(self: &Rc<Self>, work: impl Future<Output = ()> + 'static) {
         let clients = self.clone();
         clients.running.set(clients.running.get() + 1);
@@ -200,19 +200,18 @@ impl TxnClients {
         });
     }
 
-    /// How a transaction runs.
+    /// Returns random transaction settings, respecting a forced mode.
     fn settings(&self, draw: &mut Draw) -> TxnSettings {
         let drawn = draw.settings();
         TxnSettings { mode: self.mode.unwrap_or(drawn.mode), ..drawn }
     }
 
-    /// Any node.
+    /// Returns a random node.
     fn node(&self, draw: &mut Draw) -> NodeId {
         draw.one_of(&self.world.ids())
     }
 
-    /// Calls through `node`, which has some time for the answer. Now and then the client goes away
-    /// before that.
+    /// Sends a request through `node` with a random timeout, occasionally abandoning it early.
     async fn through<T, F: Future<Output = Result<T, ServiceError>>>(
         &self,
         node: NodeId,
@@ -222,7 +221,7 @@ impl TxnClients {
         let patience = draw.ms(300, 3_000);
         let leaves = match draw.percent(4) {
             true => draw.ms(1, 200),
-            // Of a node that is held, or whose clock is slow.
+            // A paused node, or one with a slow clock, may overrun its deadline.
             false => patience * 2 + millis(500),
         };
         let consistency = match draw.below(10) {
@@ -258,7 +257,7 @@ impl TxnClients {
         self.world.log.note(node, what);
     }
 
-    /// Notes timestamps of something that was asked for at `invoked` and has just ended.
+    /// Records the timestamps of an operation that started at `invoked` and has just finished.
     fn stamp(&self, who: &str, invoked: u64, times: (Option<Timestamp>, Option<Timestamp>)) {
         let mut book = self.book.borrow_mut();
         let returned = book.tick();
@@ -277,7 +276,7 @@ enum Kind {
     Leases,
 }
 
-/// Numbers that no other client appends.
+/// Generates values unique to one client.
 struct Values {
     client: u32,
     written: u64,

@@ -1,6 +1,6 @@
-//! Whole transactions in one request; with an idempotency key, sent again through other nodes until
-//! somebody says that it is done or refused for good, and sometimes once more, or through two nodes at the
-//! same time.
+//! One-shot transactions. A request with an idempotency key is retried through other nodes until
+//! it commits or is permanently rejected. It is sometimes resent even then, or sent through two
+//! nodes concurrently.
 use super::draw::Draw;
 use super::{Heard, TxnClients, fate_of, key};
 use crate::sim::checkers::txn::once::Attempt;
@@ -10,16 +10,16 @@ use troupe_actors::kv_service::{CallOptions, KvService};
 use troupe_types::txn::session::{Idempotency, OneShot, OneShotOutcome, TxnOp};
 use troupe_types::{Code, NodeId};
 
-/// Sendings of one request.
+/// Maximum attempts per request.
 const ATTEMPTS: u32 = 4;
-/// Keys that clients take and leave.
+/// Number of *seats*: keys that clients compete to insert and delete.
 const SEATS: u64 = 2;
 
-/// What came of one sending.
+/// Outcome of one attempt.
 struct Sent {
     fate: Fate,
     outcome: Option<OneShotOutcome>,
-    /// Refused because of what is stored. With an idempotency key that holds for all sendings.
+    /// Rejected because of the stored data. With an idempotency key, this binds all attempts.
     is_refused: bool,
 }
 
@@ -30,8 +30,8 @@ impl Sent {
 }
 
 impl TxnClients {
-    /// Takes a seat that may be taken, or leaves one. A seat that was refused for good and taken all the
-    /// same would be found by the checker of idempotency.
+    /// Claims a possibly occupied seat, or vacates one. The idempotency checker catches a claim
+    /// that commits despite being permanently rejected.
     pub(super) async fn seat_step(&self, client: u32, draw: &mut Draw) {
         let seat = key("seat", u32::try_from(draw.below(SEATS)).unwrap());
         let invoked = self.book.borrow_mut().tick();
@@ -48,7 +48,7 @@ impl TxnClients {
         self.book.borrow_mut().count(fate);
     }
 
-    /// Sends `request`, under an idempotency key as often as is needed.
+    /// Sends `request`, with retries if it has an idempotency key.
     pub(super) async fn send(
         &self,
         draw: &mut Draw,
@@ -74,7 +74,7 @@ impl TxnClients {
             is_refused |= sent.is_refused;
             fate = match (fate, sent.fate) {
                 (Fate::Committed, _) | (_, Fate::Committed) => Fate::Committed,
-                // Whatever became of the sendings before: none of them commits.
+                // After a permanent rejection, no earlier attempt can commit.
                 _ if is_refused => Fate::Failed,
                 (Fate::Unknown, _) | (_, Fate::Unknown) => Fate::Unknown,
                 (Fate::Failed, Fate::Failed) => Fate::Failed,
@@ -88,7 +88,7 @@ impl TxnClients {
         (fate, known)
     }
 
-    /// Through two nodes at the same time: at most one of them does it.
+    /// Sends `request` through two nodes concurrently. At most one may execute it.
     async fn send_twice(&self, node: NodeId, draw: &mut Draw, request: &OneShot) -> Sent {
         let other = self.node(draw);
         let mut fork = draw.fork();
@@ -97,10 +97,10 @@ impl TxnClients {
             self.send_through(other, &mut fork, request)
         );
         let repeated = |sent: &Sent| sent.outcome.as_ref().is_some_and(|outcome| outcome.repeated);
-        // Which of them was first is not known, but the one that did it is not the one that came late.
+        // The real order is unknown, but the attempt marked as repeated must have come second.
         let in_order = if repeated(&one) { [two, one] } else { [one, two] };
         if in_order.iter().any(|sent| sent.fate != Fate::Committed) {
-            // The one without an answer may have been the first.
+            // An attempt that got no reply may have been the first.
             self.note_attempt(request, &Sent::lost(Fate::Unknown));
         }
         in_order.iter().for_each(|sent| self.note_attempt(request, sent));
@@ -137,7 +137,7 @@ impl TxnClients {
                 Sent { fate: Fate::Committed, outcome: Some(outcome), is_refused: false }
             }
             Heard::Refused(error) => {
-                self.note(node, format_args!("transaction refused: {error}"));
+                self.note(node, format_args!("transaction rejected: {error}"));
                 let is_refused = matches!(
                     error.code,
                     Code::AlreadyExists

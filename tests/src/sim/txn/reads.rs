@@ -1,5 +1,5 @@
-//! Snapshots of some keys: of the present and the past, at leaders and followers, by keys, by scans, and
-//! inside of transactions.
+//! Snapshot reads: current or historical, from leaders or followers, and by key, by scan or inside
+//! a transaction.
 use super::draw::Draw;
 use super::{Heard, TxnClients};
 use crate::workload::txn::Level;
@@ -9,7 +9,7 @@ use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, TxnOp, TxnOpResult, TxnSettings};
 use troupe_types::{Key, KeyRange, NodeId, Timestamp};
 
-/// Rows that there were, as of when, and what was promised of them.
+/// The rows of a snapshot, with its timestamp and isolation level.
 pub(super) struct Seen {
     pub(super) rows: BTreeMap<Key, TxnRow>,
     pub(super) read_ts: Timestamp,
@@ -17,7 +17,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// The snapshot's timestamp, if it was of the present.
+    /// Returns the snapshot's timestamp, unless the read was historical.
     pub(super) fn newest_ts(&self) -> Option<Timestamp> {
         (self.level != Level::Past).then_some(self.read_ts)
     }
@@ -26,16 +26,16 @@ impl Seen {
 /// How a snapshot is read.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Way {
-    /// Key by key.
+    /// A batch get.
     Keys,
-    /// All rows from the first key to the last, in pages.
+    /// A paginated scan from the first key to the last.
     Scan { limit: u32, reverse: bool },
-    /// By a transaction without changes.
+    /// A read-only transaction.
     Once,
 }
 
 impl TxnClients {
-    /// A snapshot of `keys` through any node, in any way.
+    /// Reads a snapshot of `keys` using a random node and method.
     pub(super) async fn snapshot(&self, draw: &mut Draw, keys: &[Key]) -> (NodeId, Option<Seen>) {
         let way = match draw.below(10) {
             0..5 => Way::Keys,
@@ -50,7 +50,7 @@ impl TxnClients {
         (node, self.snapshot_by(node, draw, keys, (way, at)).await)
     }
 
-    /// A timestamp that somebody has read or committed at.
+    /// Returns the timestamp of a random recent read.
     fn past(&self, draw: &mut Draw) -> Option<Timestamp> {
         const RECENT: usize = 60;
         let book = self.book.borrow();
@@ -87,7 +87,7 @@ impl TxnClients {
         heard.answer().map(seen)
     }
 
-    /// The newest value of one key, without a timestamp.
+    /// Reads the latest value of one key, without a timestamp.
     pub(super) async fn newest(
         &self,
         node: NodeId,
@@ -150,7 +150,7 @@ async fn by_once(
         service.txn_once(OneShot { then, settings, ..OneShot::default() }, &options).await?;
     let rows = outcome.results.into_iter().filter_map(|result| match result {
         TxnOpResult::Value(row) => row,
-        other => panic!("a read answers {other:?}"),
+        other => panic!("unexpected read result: {other:?}"),
     });
     Ok((by_key(rows), outcome.commit_ts))
 }

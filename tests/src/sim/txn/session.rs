@@ -1,4 +1,4 @@
-//! Interactive transactions on lists. Their clients think now and then, and some never come back.
+//! Interactive list transactions. Clients pause between steps, and some never come back.
 use super::draw::Draw;
 use super::lists::{list_key, list_of};
 use super::{Heard, TxnClients, Values, fate_of};
@@ -11,18 +11,18 @@ use troupe_types::txn::session::{
 };
 use troupe_types::{NodeId, Timestamp};
 
-/// What an interactive transaction does.
+/// The plan for an interactive transaction.
 struct Talk {
     id: TxnId,
     lists: Vec<u32>,
-    /// Lists that it locks when it reads them.
+    /// Lists that are read with a lock.
     locked: Vec<u32>,
     appends: Vec<(u32, u64)>,
-    /// All its reads are of the moment of its begin.
+    /// Whether all reads use the snapshot at the start timestamp.
     is_snapshot: bool,
 }
 
-/// How often a commit is asked for.
+/// Maximum commit attempts.
 const COMMITS: u32 = 3;
 
 impl TxnClients {
@@ -33,7 +33,7 @@ impl TxnClients {
         let count = draw.one_of(&[1, 2, 3]);
         let lists = draw.some(count, self.mix.lists);
         let locked = match (is_pessimistic, asks_serializable) {
-            // Only validation at the commit makes reads with and without locks fit together.
+            // Locking and non-locking reads are consistent only with commit-time validation.
             (true, true) => lists.iter().copied().filter(|_| draw.percent(50)).collect(),
             (true, false) if draw.percent(60) => lists.clone(),
             (false, _) if draw.percent(30) => lists.clone(),
@@ -49,7 +49,7 @@ impl TxnClients {
         let idle_ms = 1_000 + draw.below(4_000);
         let begun = self.talk(node, draw, SessionRequest::Begin { settings, idle_ms }).await;
         let Heard::Answer(SessionReply::State(state)) = begun else {
-            // Whatever was begun has no steps.
+            // Even if the transaction began, it has executed no steps.
             self.end_list(node, record, Fate::Failed, ListEnd::default());
             return;
         };
@@ -74,7 +74,7 @@ impl TxnClients {
         let appends = talk.appends.iter().map(|(list, value)| ListStep::Append(*list, *value));
         let steps = Some(reads.chain(appends).chain(own).collect());
         let read_ts = talk.is_snapshot.then_some(talk.id.start_ts);
-        // What it saw counts only if it committed; else nothing vouches for reads under a lock.
+        // Record reads only on commit. Otherwise, locking reads carry no guarantee.
         let end = match fate {
             Fate::Committed => ListEnd { steps, read_ts, commit_ts },
             Fate::Failed | Fate::Unknown => ListEnd::default(),
@@ -98,7 +98,7 @@ impl TxnClients {
         Some(talk.lists.iter().copied().zip(results.iter().map(value)).collect())
     }
 
-    /// Appends, and reads what it has appended to. Answers these reads.
+    /// Appends to the lists, reads them back, and returns those reads.
     async fn write_in_session(
         &self,
         node: NodeId,
@@ -131,17 +131,17 @@ impl TxnClients {
     ) -> Option<Vec<TxnOpResult>> {
         match self.talk(node, draw, SessionRequest::Ops { id, ops }).await {
             Heard::Answer(SessionReply::Results(results)) => Some(results),
-            Heard::Answer(other) => panic!("steps are answered {other:?}"),
+            Heard::Answer(other) => panic!("unexpected reply to steps: {other:?}"),
             Heard::Refused(error) => {
                 let _ = fate_of(&error);
-                self.note(node, format_args!("step of {} refused: {error}", id.start_ts));
+                self.note(node, format_args!("step of {} rejected: {error}", id.start_ts));
                 None
             }
             Heard::Lost => None,
         }
     }
 
-    /// Its commit is never asked for. Some say so, others are just gone.
+    /// Abandons the transaction, with or without an explicit rollback.
     async fn give_up(&self, node: NodeId, draw: &mut Draw, record: ListId, talk: &Talk) {
         if draw.percent(50) {
             let (other, id) = (self.node(draw), talk.id);
@@ -150,7 +150,7 @@ impl TxnClients {
         self.end_list(node, record, Fate::Failed, ListEnd::default());
     }
 
-    /// Through any nodes, until it is clear.
+    /// Commits through random nodes, retrying while the outcome is unknown.
     pub(super) async fn commit_session(
         &self,
         draw: &mut Draw,
@@ -167,9 +167,9 @@ impl TxnClients {
                     SessionPhase::RolledBack => return (Fate::Failed, None),
                     _ => {}
                 },
-                Heard::Answer(other) => panic!("a commit is answered {other:?}"),
+                Heard::Answer(other) => panic!("unexpected commit reply: {other:?}"),
                 Heard::Refused(error) => {
-                    self.note(node, format_args!("commit of {} refused: {error}", id.start_ts));
+                    self.note(node, format_args!("commit of {} rejected: {error}", id.start_ts));
                     if fate_of(&error) == Fate::Failed {
                         return (Fate::Failed, None);
                     }
@@ -197,6 +197,6 @@ impl TxnClients {
 pub(super) fn value(result: &TxnOpResult) -> Vec<u64> {
     match result {
         TxnOpResult::Value(row) => list_of(row.as_ref()),
-        other => panic!("a read answers {other:?}"),
+        other => panic!("unexpected read result: {other:?}"),
     }
 }

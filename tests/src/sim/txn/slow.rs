@@ -1,6 +1,6 @@
-//! Coordinators that take their time. They speak to Regions themselves, one after the other, with pauses
-//! in which locks expire, readers push, leaders change and resolvers come; some go away in the middle; and
-//! copies of what they sent arrive seconds later. What they promise is the same as ever.
+//! Slow coordinators that send commands directly to one Region at a time. Between commands, locks
+//! expire, readers push commit timestamps, leaders change and resolvers intervene. Some
+//! coordinators disappear midway, and duplicates arrive seconds late. All guarantees must still hold.
 use super::draw::Draw;
 use super::lists::{from_bytes, list_key, list_of};
 use super::reads::Way;
@@ -21,48 +21,48 @@ use troupe_types::txn::{
 };
 use troupe_types::{Code, Key, NodeId, Timestamp};
 
-/// Times that a command is sent.
+/// Maximum attempts per command.
 const TRIES: u32 = 8;
-/// The same by one who waits for a new leader: so many for each.
+/// Multiplier on the number of attempts while waiting for a new leader.
 const EAGER: u32 = 10;
 
-/// A transaction of such a coordinator.
+/// The plan for a slow coordinator's transaction.
 struct Plan {
     start_ts: Timestamp,
     client: u32,
     lists: Vec<u32>,
-    /// The first decides.
+    /// The first key is the primary.
     keys: Vec<Key>,
     steps: Vec<ListStep>,
     mutations: Vec<Mutation>,
     protocol: CommitProtocol,
-    /// 0 of an optimistic transaction.
+    /// Zero for an optimistic transaction.
     for_update_ts: Timestamp,
     lock_ttl_ms: u64,
     pace: Pace,
-    /// Keys whose commit was answered.
+    /// Keys whose commit was acknowledged.
     committed: Rc<RefCell<BTreeSet<Key>>>,
 }
 
 /// What a coordinator waits for between its steps.
 #[derive(Clone, Copy, Debug)]
 enum Pace {
-    /// Nothing.
+    /// A minimal delay.
     Brisk,
-    /// Some time.
+    /// A random delay, possibly of seconds.
     Slow,
-    /// For a read of what will be written, and then until another replica leads: what is sent then is
-    /// the first that the new leader hears.
+    /// A read of the keys to be written, then a leader change. The next command is the first that
+    /// the new leader receives.
     Transfer,
 }
 
-/// How far it came.
+/// Outcome of the prewrite phase.
 enum Prewritten {
     All {
         min_commit_ts: Timestamp,
         one_pc: Timestamp,
     },
-    /// It will never commit.
+    /// The transaction can never commit.
     Never,
     Unsure,
 }
@@ -84,7 +84,7 @@ impl TxnClients {
         self.end_list(node, id, fate, end);
     }
 
-    /// Reads lists at a timestamp of its own, and decides what to do with them.
+    /// Reads lists at a fresh timestamp and plans the appends.
     async fn slow_plan(&self, node: NodeId, draw: &mut Draw, values: &mut Values) -> Option<Plan> {
         let call = |service: KvService, options: CallOptions| async move {
             service.timestamp(&options).await
@@ -95,7 +95,7 @@ impl TxnClients {
         let count = draw.one_of(&[1, 2, 3]);
         let mut lists = draw.some(count, self.mix.lists);
         if protocol == CommitProtocol::Auto {
-            // One Region must hold all.
+            // One-phase commit requires all keys to be in one Region.
             lists.truncate(1);
         }
         let keys: Vec<Key> = lists.iter().map(|list| list_key(*list)).collect();
@@ -140,7 +140,7 @@ impl TxnClients {
         })
     }
 
-    /// Locks lists and reads them by the same commands, as TiDB does.
+    /// Locks and reads each list in a single command, as TiDB does.
     async fn lock_and_read(
         &self,
         keys: &[Key],
@@ -184,7 +184,7 @@ impl TxnClients {
             return (Fate::Committed, Some(one_pc));
         }
         if min_commit_ts > Timestamp::ZERO {
-            // Committed by its locks alone; others may find that out.
+            // Async commit: the locks alone commit the transaction, so resolvers can finish it.
             if draw.percent(50) {
                 let _ = self.commit_at(plan, plan.keys.clone(), min_commit_ts).await;
             }
@@ -196,7 +196,7 @@ impl TxnClients {
         self.commit_slowly(draw, plan).await
     }
 
-    /// Key by key, the one that decides first or last.
+    /// Prewrites one key at a time, with the primary either first or last.
     async fn prewrite_slowly(self: &Rc<Self>, draw: &mut Draw, plan: &Plan) -> Prewritten {
         let mut order: Vec<usize> = (0..plan.keys.len()).collect();
         if draw.percent(40) {
@@ -224,7 +224,7 @@ impl TxnClients {
                     is_async &= min_commit_ts > Timestamp::ZERO;
                     largest = largest.max(min_commit_ts);
                 }
-                // Refused, or blocked: what is missing will never be sent again.
+                // Rejected or blocked: the missing prewrites will never be sent.
                 Told::Answer(_) | Told::NotDone => return Prewritten::Never,
                 Told::Unsure => return Prewritten::Unsure,
             }
@@ -233,7 +233,7 @@ impl TxnClients {
         Prewritten::All { min_commit_ts, one_pc: Timestamp::ZERO }
     }
 
-    /// Takes a timestamp, and some time before it is used.
+    /// Gets a commit timestamp and waits before using it.
     async fn commit_slowly(&self, draw: &mut Draw, plan: &Plan) -> (Fate, Option<Timestamp>) {
         let node = self.node(draw);
         let call = |service: KvService, options: CallOptions| async move {
@@ -245,13 +245,13 @@ impl TxnClients {
         self.wait(draw, plan, &plan.keys[0]).await;
         match self.commit_at(plan, vec![plan.keys[0].clone()], commit_ts).await {
             Told::Answer(Ok(TxnReply::Done)) => (Fate::Committed, Some(commit_ts)),
-            Told::Answer(Ok(other)) => panic!("a commit is answered {other:?}"),
-            // Nobody else commits it.
+            Told::Answer(Ok(other)) => panic!("unexpected commit reply: {other:?}"),
+            // Only this coordinator could have committed the transaction.
             Told::Answer(Err(TxnError::CommitTsExpired { .. } | TxnError::LockNotFound { .. }))
             | Told::NotDone => (Fate::Failed, None),
-            // Whatever was there may be collected: nobody can tell any more.
+            // The records may have been garbage-collected, so the outcome cannot be determined.
             Told::Answer(Err(error)) if error.code() == Code::SnapshotGone => (Fate::Unknown, None),
-            Told::Answer(Err(error)) => panic!("a commit is refused: {error}"),
+            Told::Answer(Err(error)) => panic!("commit rejected: {error}"),
             Told::Unsure => (Fate::Unknown, None),
         }
     }
@@ -279,7 +279,7 @@ impl TxnClients {
         }
     }
 
-    /// Has somebody read the lists, and leadership go to another replica.
+    /// Reads the lists, usually requests a leader transfer, and waits briefly for a new leader.
     async fn hand_over(&self, draw: &mut Draw, plan: &Plan, key: &Key) {
         let Some(led) = self.leader(key) else { return };
         let _ = self.look_at_lists(draw, plan.client, &plan.lists).await;
@@ -293,9 +293,9 @@ impl TxnClients {
         }
     }
 
-    /// Sends a prewrite once more, seconds later. If its key was committed by then, the answer must be
-    /// that of a prewrite that succeeded: a coordinator that missed the first answer would otherwise take
-    /// its transaction for failed.
+    /// Resends a prewrite seconds later. If the key has committed by then, the prewrite must report
+    /// success. Otherwise, a coordinator that missed the first reply would wrongly conclude that
+    /// its transaction failed.
     fn repeat_later(
         self: &Rc<Self>,
         draw: &mut Draw,
@@ -310,12 +310,12 @@ impl TxnClients {
             let is_committed = committed.borrow().contains(&key);
             let told = clients.tell_patiently(&key, &command, 1).await;
             if is_committed && let Told::Answer(answer) = told {
-                assert!(confirms(&answer), "a prewrite repeated after its commit hears {answer:?}");
+                assert!(confirms(&answer), "a prewrite repeated after commit returned {answer:?}");
             }
         });
     }
 
-    /// As is the coordinator's pace.
+    /// Sends `command`, retrying at the coordinator's pace.
     async fn tell(&self, draw: &mut Draw, plan: &Plan, key: &Key, command: &TxnCommand) -> Told {
         let tries = draw.one_of(&[1, TRIES]);
         if let Pace::Transfer = plan.pace {
@@ -325,11 +325,11 @@ impl TxnClients {
     }
 }
 
-/// Does this answer to a repeated prewrite agree with a commit?
+/// Returns whether the reply to a repeated prewrite is consistent with a commit.
 fn confirms(answer: &TxnResult) -> bool {
     match answer {
         Ok(reply) => matches!(reply, TxnReply::Prewritten { .. }),
-        // The commit record may be collected: nobody can tell any more.
+        // The commit record may have been garbage-collected.
         Err(error) => error.code() == Code::SnapshotGone,
     }
 }

@@ -1,5 +1,5 @@
-//! Commands straight to the leader of a key, without the service layer: whoever sends them takes the time
-//! that he likes between them.
+//! Sends commands directly to a key's leader. Bypassing the service layer lets the caller control
+//! the timing between commands.
 use super::TxnClients;
 use super::draw::Draw;
 use crate::sim::checkers::order::Claim;
@@ -15,18 +15,18 @@ use troupe_types::{Class, Key, NodeId, Peer, Region, StoreId, Term};
 /// How a command ended.
 pub(super) enum Told {
     Answer(TxnResult),
-    /// It had no effect.
+    /// The command had no effect.
     NotDone,
     Unsure,
 }
 
 impl TxnClients {
-    /// At the pace of a patient client.
+    /// Sends `command` with a long backoff between attempts.
     pub(super) async fn tell_patiently(&self, key: &Key, command: &TxnCommand, tries: u32) -> Told {
         self.tell_again(key, command, (tries, millis(150))).await
     }
 
-    /// Sends `command` to whoever leads the Region of `key`, until there is an answer.
+    /// Sends `command` to the leader for `key`, up to `tries` times until it gets a reply.
     pub(super) async fn tell_again(
         &self,
         key: &Key,
@@ -40,7 +40,7 @@ impl TxnClients {
                     let (name, at) = (command.name(), command.start_ts().unwrap_or_default());
                     let line = format_args!("{name} of {at} at {key:?}: {answer:?}");
                     self.world.log.note(Place::World, line);
-                    // An earlier sending may still be waiting, and find another state.
+                    // An earlier attempt may still be queued, and could run against a different state.
                     let is_open = may_have_arrived && matches!(command, TxnCommand::Prewrite(_));
                     return match answer {
                         Ok(TxnReply::Prewritten { .. }) => Told::Answer(answer),
@@ -56,7 +56,7 @@ impl TxnClients {
         if may_have_arrived { Told::Unsure } else { Told::NotDone }
     }
 
-    /// `None`: its node crashed, or does not answer.
+    /// Sends `command` once. Returns `None` if the node crashes or times out.
     async fn tell_leader(
         &self,
         key: &Key,
@@ -77,14 +77,14 @@ impl TxnClients {
             answer = gate.gated(async move { stores.serve(request, deadline).await }) => {
                 Some(answer.map(|reply| match reply {
                     RegionReply::Txn(answer) => *answer,
-                    other => panic!("a command is answered {other:?}"),
+                    other => panic!("unexpected command reply: {other:?}"),
                 }))
             }
             () = tokio::time::sleep(PATIENCE * 2) => None,
         }
     }
 
-    /// Has leadership go to another replica. Whether that happens will show.
+    /// Requests a leader transfer without waiting for the result.
     pub(super) fn order_transfer(&self, draw: &mut Draw, led: &Led) {
         let voters = led.shape.peers.iter().copied();
         let others: Vec<Peer> =
@@ -103,12 +103,12 @@ impl TxnClients {
         });
     }
 
-    /// Who leads the Region of `key` under a lease.
+    /// Returns the leaseholder of the Region that contains `key`.
     pub(super) fn leader(&self, key: &Key) -> Option<Led> {
         self.led_by(key, |claim| claim.has_lease)
     }
 
-    /// Who says that it leads in the newest term, lease or not.
+    /// Returns the leader with the highest term, with or without a lease.
     pub(super) fn heir(&self, key: &Key) -> Option<Led> {
         self.led_by(key, |claim| claim.leads)
     }
@@ -122,7 +122,7 @@ impl TxnClients {
     }
 }
 
-/// Where a Region is led.
+/// A Region's leader.
 pub(super) struct Led {
     pub(super) node: NodeId,
     shape: Region,

@@ -1,4 +1,4 @@
-//! Which commands a Store without room takes.
+//! Tests which commands a Store accepts when low on disk space.
 use super::*;
 use crate::txn::{Assertion, PessimisticAction};
 
@@ -18,7 +18,7 @@ fn flush_at(key: Key, op: MutationOp) -> TxnCommand {
     }
 }
 
-/// Puts of empty values went on filling a disk that was short of space, with keys of up to 8 KiB.
+/// Regression test: puts with empty values and keys of up to 8 KiB kept filling a nearly full disk.
 #[test]
 fn an_empty_value_is_stored_too() {
     let value = Bytes::new;
@@ -36,7 +36,8 @@ fn an_empty_value_is_stored_too() {
     assert!(!rollback.stores_values());
 }
 
-/// While all disks were short of space no lease could be kept alive, so all keys with a lease were deleted.
+/// Regression test: with all disks nearly full, leases could not be kept alive, so every leased key
+/// was deleted.
 #[test]
 fn leases_can_be_kept_alive_without_room() {
     let put = MutationOp::Put { value: "ttl".into(), expires_at: None };

@@ -1,4 +1,4 @@
-//! Texts of refusals.
+//! Tests error messages.
 use super::TxnError;
 use crate::ids::Timestamp;
 use crate::key::txn_key;

@@ -1,4 +1,4 @@
-//! Rounds over Regions that answer as a Store does.
+//! Tests of read rounds against Regions that reply as a Store does.
 use super::{COMMANDS_AT_ONCE, Group, Quota, Round, Rounds};
 use std::collections::VecDeque;
 use troupe_types::command::SMALL_READ;
@@ -6,7 +6,7 @@ use troupe_types::command::SMALL_READ;
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// The first of `keys` whose values fit into `quota`.
+/// Reads the longest prefix of `keys` whose values fit in `quota`.
 fn answer(values: &[u64], mut keys: Vec<usize>, quota: Quota) -> Group<u64> {
     let mut left = quota.bytes;
     let fits = |key: &&usize| {
@@ -24,7 +24,7 @@ fn answer(values: &[u64], mut keys: Vec<usize>, quota: Quota) -> Group<u64> {
     read
 }
 
-/// Reads all of `values`, which lie in Regions of `region` keys each. Returns the bytes of each large round.
+/// Reads all `values` from Regions of `region` keys each. Returns the size of each large round.
 fn run(values: &[u64], region: usize, room: u64) -> Option<Vec<u64>> {
     let (mut rounds, mut large) = (Rounds::new(values.len(), room), Vec::new());
     while let Some((keys, is_large)) = rounds.next_keys() {
@@ -54,7 +54,7 @@ fn small_values_need_no_large_round() {
     assert_eq!(run(&[], 1, 32 * MIB), Some(vec![]));
 }
 
-/// Each of them took memory for the largest one that there may be.
+/// Regression: every large round reserved memory for the largest possible read.
 #[test]
 fn a_large_round_asks_for_as_much_as_the_values_probably_have() {
     assert_eq!(run(&[300 * KIB], 1, 32 * MIB), Some(vec![300 * KIB]));

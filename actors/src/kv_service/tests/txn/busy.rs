@@ -1,4 +1,4 @@
-//! Keys that many want at the same time.
+//! Contended keys.
 use super::world::{begin, everything_runs};
 use super::*;
 use crate::kv_service::txn::turns::Turns;
@@ -6,7 +6,7 @@ use futures::FutureExt;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
 use troupe_types::txn::{Mutation, MutationOp, TxnCommand, TxnError};
 
-/// Whoever held the lock had always committed when it was asked about, and somebody else had the lock by then.
+/// Each time the lock is checked, its holder has committed and another transaction has taken it.
 #[actix::test]
 async fn who_is_never_fast_enough_waits_no_longer_than_it_wants_to() {
     let world = World::new();
@@ -30,7 +30,7 @@ async fn who_is_never_fast_enough_waits_no_longer_than_it_wants_to() {
     assert!(took < Duration::from_secs(10), "{took:?}");
 }
 
-/// It was refused, and had to join the queue again: after each commit, all who waited for the key did.
+/// Regression: after each commit, every waiter for the key was rejected and had to rejoin the queue.
 #[actix::test]
 async fn a_lock_is_had_at_once_although_others_have_just_committed() {
     let world = World::new();
@@ -46,7 +46,7 @@ async fn a_lock_is_had_at_once_although_others_have_just_committed() {
     assert_eq!(world.sent(), ["pessimistic_lock", "prewrite"]);
 }
 
-/// The lock is newer than what the transaction knew when it asked for it, and the oracle does not answer any more.
+/// The lock is granted at a newer timestamp than the one requested, and the oracle is then down.
 #[actix::test]
 async fn a_lock_behind_newer_commits_is_released_without_the_oracle() {
     let world = World::new();
@@ -75,14 +75,14 @@ async fn turns_at_a_key_follow_each_other_and_leave_nothing() {
     assert!((&mut second).now_or_never().is_none());
     assert!((&mut third).now_or_never().is_none());
     drop(first);
-    assert!((&mut third).now_or_never().is_none(), "the second one comes first");
-    // It gives up at the moment at which its turn has come.
+    assert!((&mut third).now_or_never().is_none(), "the second waiter goes first");
+    // The second waiter gives up just as its turn comes.
     drop(second);
     drop(third.now_or_never().unwrap());
     assert_eq!(turns.len(), 0);
 }
 
-/// Whoever had the turn kept it while it gave up locks in a Region that did not answer.
+/// Regression: a transaction kept its turn while releasing locks in an unresponsive Region.
 #[test]
 fn a_dead_region_does_not_keep_others_from_their_turn_at_a_healthy_key() {
     crate::cell::tests::run(|env| async move {
@@ -92,7 +92,7 @@ fn a_dead_region_does_not_keep_others_from_their_turn_at_a_healthy_key() {
         world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
             let mut conflicts = seen.lock().unwrap();
             let is_hot = command.keys().into_iter().any(|key| *key == k("z"));
-            // The first one meets two conflicts at the hot key, and the second one meets one.
+            // The first transaction conflicts twice on the hot key, the second once.
             if is_hot && command.name() == "prewrite" && *conflicts < 3 {
                 *conflicts += 1;
                 engine.put_alone(&[k("z")], true);
@@ -116,7 +116,8 @@ fn a_dead_region_does_not_keep_others_from_their_turn_at_a_healthy_key() {
     });
 }
 
-/// Its attempts were short, and always lost against those of other nodes. It kept its turn until its deadline.
+/// Regression: a transaction whose short attempts always lost to other nodes kept its turn until
+/// its deadline.
 #[test]
 fn who_always_loses_passes_its_turn_on() {
     crate::cell::tests::run(|env| async move {

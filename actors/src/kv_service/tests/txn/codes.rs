@@ -1,5 +1,5 @@
-//! Faults that decide which code a client hears: answers that never come, readers that push, and locks
-//! that others took away.
+//! The error codes that clients get for lost replies, commits pushed by readers, and locks removed
+//! by other transactions.
 use super::world::{Engine, all_settings, begin, everything_runs, values};
 use super::*;
 use troupe_types::txn::{CheckTxnStatus, TxnCommand, TxnError};
@@ -21,7 +21,7 @@ async fn code_of(world: &World, request: OneShot, ms: u64) -> Code {
     refused.code
 }
 
-/// Commands with this name take effect or not, and nobody hears of it before it is mended.
+/// Drops the replies to commands called `name`, after executing them if `takes_effect` is set.
 fn loses_answers(world: &World, name: &'static str, takes_effect: bool) {
     world.engine.lock().unwrap().instead = Some(Box::new(move |engine: &mut Engine, command| {
         if command.name() != name {
@@ -46,7 +46,7 @@ async fn txn_outcome_unknown_is_for_a_commit_that_is_never_answered_and_it_is_se
         let world = World::new();
         loses_answers(&world, name, takes_effect);
         if commit != CommitProtocol::TwoPhase {
-            // Nor can it be found out.
+            // Drop all other replies too, so that the outcome cannot be determined.
             world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
                 if command.name() == name {
                     let _nobody_hears_it = engine.execute(command);
@@ -60,7 +60,7 @@ async fn txn_outcome_unknown_is_for_a_commit_that_is_never_answered_and_it_is_se
         let seen = values(&world.of_node(1).service(), &["a", "z"]).await;
         assert_eq!(seen[0], seen[1], "all or nothing");
         if takes_effect {
-            assert_eq!(seen[0].as_deref(), Some("1"), "{commit:?}: the commit was there");
+            assert_eq!(seen[0].as_deref(), Some("1"), "{commit:?}: the commit took effect");
         }
     }
 }
@@ -70,13 +70,13 @@ async fn a_prewrite_of_two_phases_that_is_never_answered_has_no_effect() {
     let world = World::new();
     loses_answers(&world, "prewrite", true);
     let code = code_of(&world, both(CommitProtocol::TwoPhase), 200).await;
-    assert_ne!(code, Code::TxnOutcomeUnknown, "nothing was to be committed yet");
+    assert_ne!(code, Code::TxnOutcomeUnknown, "no commit was attempted");
     world.engine.lock().unwrap().instead = None;
     world.pass(120_000);
     assert_eq!(values(&world.of_node(1).service(), &["a", "z"]).await, [None, None]);
 }
 
-/// A reader with a timestamp far ahead pushes the transaction before each of its commits.
+/// A reader with a far-future timestamp pushes the transaction before each commit attempt.
 #[actix::test]
 async fn commit_ts_expired_is_for_one_that_readers_push_again_and_again() {
     let world = World::new();
@@ -119,10 +119,10 @@ async fn txn_rolled_back_is_for_one_whose_locks_somebody_took_away() {
     assert_eq!(values(&world.service(), &["a", "z"]).await, [None, None]);
     world.engine.lock().unwrap().instead = None;
     let running = begin(&world.service(), both(CommitProtocol::TwoPhase), 5000);
-    assert!(running.await.unwrap().is_ok(), "sent again, it commits");
+    assert!(running.await.unwrap().is_ok(), "a retry commits");
 }
 
-/// The lock of a living transaction, which no reader can push.
+/// Locks key `a` for a live transaction that readers cannot push.
 fn held_by_another(world: &World) {
     let lock = troupe_types::txn::Prewrite {
         mutations: vec![troupe_types::txn::Mutation {
@@ -145,7 +145,8 @@ fn held_by_another(world: &World) {
     world.engine.lock().unwrap().execute(&TxnCommand::Prewrite(lock)).unwrap();
 }
 
-/// Seen at a real cluster: with less time than its patience, a write heard only that time was over.
+/// Seen on a real cluster: a write whose deadline came before its lock wait timeout got only a
+/// generic deadline error.
 #[actix::test]
 async fn a_lock_that_is_in_the_way_until_the_deadline_is_named_to_writers_and_readers() {
     let world = World::new();

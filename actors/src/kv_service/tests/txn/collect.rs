@@ -1,4 +1,4 @@
-//! The end of what began below a safe point, and the removal of values that have ended.
+//! Resolving transactions that started below a safe point, and removing expired values.
 use super::world::{World, k, store};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
@@ -11,7 +11,7 @@ fn expiring(key: &str) -> TxnOp {
     TxnOp::Put { key: k(key), value: Bytes::from("v"), ttl_ms: Some(1) }
 }
 
-/// Kinds of the records of a key, newest first.
+/// Returns the kinds of a key's write records, newest first.
 async fn kinds(service: &KvService, key: &str, o: &CallOptions) -> Vec<WriteKind> {
     let history = service.txn_history(k(key), Timestamp::MAX, o).await.unwrap();
     let history = history.map(|history| history.versions).unwrap_or_default();
@@ -36,7 +36,7 @@ async fn what_began_below_a_safe_point_is_ended_whether_it_lives_or_not() {
     assert_eq!(done, 2);
     let (locks, _) = service.txn_locks(KeyRange::txn_space(), None, 10, &o).await.unwrap();
     let keys: Vec<_> = locks.into_iter().map(|lock| lock.key).collect();
-    assert_eq!(keys, [k("c")], "what began above is left alone");
+    assert_eq!(keys, [k("c")], "locks above the safe point are left alone");
     assert_eq!(kinds(&service, "b", &o).await, [WriteKind::Rollback]);
     let two = OneShot {
         then: vec![store("b", "1"), store("y", "1")],
@@ -46,8 +46,8 @@ async fn what_began_below_a_safe_point_is_ended_whether_it_lives_or_not() {
     service.txn_once(two, &o).await.unwrap();
 }
 
-/// A client may use the protocol in ways that our coordinator never does. One lock that cannot be resolved
-/// would keep all versions of the cluster for ever.
+/// A client may use the protocol in ways that our coordinator never does. A single unresolvable
+/// lock would block garbage collection for the whole cluster, permanently.
 #[actix::test]
 async fn no_lock_of_a_dead_client_stops_collection() {
     let world = World::new();
@@ -92,10 +92,10 @@ async fn no_lock_of_a_dead_client_stops_collection() {
     let first = service.timestamp(&o).await.unwrap();
     let second = service.timestamp(&o).await.unwrap();
     let commands = [
-        // They never expire.
+        // These locks never expire.
         lock("a", "a", first),
         prewrite("b", "b", second),
-        // The primary of a prewritten lock is locked for an older primary, and comes behind it.
+        // The primary of a prewrite lock sorts after it, and its own lock names an older primary.
         prewrite("c", "d", first),
         lock("d", "e", first),
     ];
@@ -117,7 +117,7 @@ async fn only_values_that_have_ended_are_removed() {
     let o = options(&service, 5000);
     let ops = vec![expiring("a"), store("b", "stays"), expiring("z")];
     service.txn_once(OneShot { then: ops, ..OneShot::default() }, &o).await.unwrap();
-    // Two milliseconds of the oracle later.
+    // Advance the oracle past the TTL.
     world.pass(3);
     let rewritten = OneShot { then: vec![store("z", "new")], ..OneShot::default() };
     service.txn_once(rewritten, &o).await.unwrap();
@@ -132,10 +132,10 @@ async fn only_values_that_have_ended_are_removed() {
     assert_eq!(kinds(&service, "b", &o).await, [WriteKind::Put]);
     assert_eq!(kinds(&service, "z", &o).await, [WriteKind::Put, WriteKind::Put]);
     let again = service.txn_remove_ended(KeyRange::txn_space(), &o).await.unwrap();
-    assert_eq!(again.done, 0, "a deleted key has no value that could end");
+    assert_eq!(again.done, 0, "a deleted key cannot expire");
 }
 
-/// Values are found to have ended, and one is stored anew before they are removed.
+/// The scan finds expired values, and one of them is rewritten before they are removed.
 #[actix::test]
 async fn a_value_stored_between_look_and_removal_stays() {
     let world = World::new();

@@ -1,12 +1,12 @@
-//! Commits that take long, and commits that readers delay.
+//! Slow commits, and commits delayed by readers.
 use super::talk::{Talk, scan};
 use super::world::{Engine, all_settings, begin, everything_runs, get, values};
 use super::*;
 use troupe_types::txn::session::{TxnIsolation, TxnSettings};
 use troupe_types::txn::{CheckTxnStatus, TxnCommand};
 
-/// A small commit's locks live for three seconds, and its first heartbeat came after almost seven. When it came
-/// after one second, it could be too early, and the next one was as late as before.
+/// Regression: a small commit's locks live for three seconds, but its first heartbeat came after
+/// almost seven. A heartbeat after one second could be too early, and the next was still too late.
 #[actix::test]
 async fn a_small_commit_that_takes_long_is_kept_alive() {
     for beats_too_early in [0, 1] {
@@ -31,11 +31,11 @@ async fn a_small_commit_that_takes_long_is_kept_alive() {
         world.pass(5_000);
         assert_eq!(values(&world.service(), &["a"]).await, [None]);
         second.open.notify_one();
-        assert_eq!(running.await.unwrap().unwrap().attempts, 1, "nobody took it for dead");
+        assert_eq!(running.await.unwrap().unwrap().attempts, 1, "it was not presumed dead");
     }
 }
 
-/// Somebody reads what it writes between its validation and its commit, again and again.
+/// On every attempt, a reader hits the transaction's locks between validation and commit.
 #[actix::test]
 async fn readers_do_not_starve_a_serializable_transaction() {
     for (name, settings) in all_settings() {

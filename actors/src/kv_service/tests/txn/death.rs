@@ -1,5 +1,5 @@
-//! A coordinator that dies at each of its commands: another client sees all of it or nothing, what was
-//! acknowledged stays, and no lock does.
+//! Kills the coordinator at each of its commands. Another client must see all of the transaction or
+//! none of it, acknowledged writes must survive, and no locks may remain.
 use super::world::{all_settings, begin, everything_runs, values};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
@@ -12,7 +12,8 @@ fn add_to_both(keys: [&str; 2], settings: TxnSettings) -> OneShot {
     OneShot { then, settings, ..OneShot::default() }
 }
 
-/// Runs a transaction whose node dies after `commands`; `false` if it ended before.
+/// Runs a transaction whose node dies after `commands` commands. Returns `false` if the
+/// transaction finished first.
 async fn dies_after(
     commands: usize,
     takes_effect: bool,
@@ -33,22 +34,22 @@ async fn dies_after(
     everything_runs().await;
     let has_died = dying.has_died();
     let answer = if running.is_finished() { Some(running.await.unwrap().unwrap()) } else { None };
-    assert!(has_died || answer.is_some(), "it waits for something");
+    assert!(has_died || answer.is_some(), "the transaction is stuck");
 
     world.pass(LONG_MS);
     let seen = values(&other, &keys).await;
-    assert_eq!(seen[0], seen[1], "half of it is seen");
+    assert_eq!(seen[0], seen[1], "the transaction is partially visible");
     let known = answer.is_none() || seen[0].as_deref() == Some("2");
-    assert!(known, "what was acknowledged is gone");
-    // What the dead node has sent arrives after all.
+    assert!(known, "an acknowledged write was lost");
+    // The dead node's in-flight commands arrive late.
     world.deliver_late();
     world.pass(LONG_MS);
     let o = options(&other, 5000);
     other.txn_resolve_locks(KeyRange::txn_space(), None, &o).await.unwrap();
-    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks stay");
+    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
     assert_eq!(values(&world.of_node(2).service(), &keys).await, seen, "the outcome changed");
     if is_keyed {
-        // The client asks again elsewhere: it happens once in all.
+        // The client retries on another node, and the transaction takes effect exactly once.
         let again = other.txn_once(request, &o).await.unwrap();
         assert_eq!(again.repeated, seen[0].as_deref() == Some("2"));
         assert_eq!(values(&other, &keys).await, [Some("2".to_owned()), Some("2".to_owned())]);
@@ -63,9 +64,9 @@ async fn dies_everywhere(is_keyed: bool) {
                 let mut commands = 0;
                 while dies_after(commands, takes_effect, (keys, settings, is_keyed)).await {
                     commands += 1;
-                    assert!(commands < 50, "{name}: it never ends");
+                    assert!(commands < 50, "{name}: the transaction never finishes");
                 }
-                assert!(commands > 0, "{name}: it sent nothing");
+                assert!(commands > 0, "{name}: no commands were sent");
             }
         }
     }
@@ -81,7 +82,7 @@ async fn a_keyed_request_whose_coordinator_died_takes_effect_once_when_it_is_sen
     dies_everywhere(true).await;
 }
 
-/// The steps by name, for the reader: which command was the last that was executed.
+/// Documents the commands of each protocol, which are the crash points of the tests above.
 #[actix::test]
 async fn the_steps_at_which_a_coordinator_dies_are_those_of_its_protocol() {
     let mut seen = Vec::new();

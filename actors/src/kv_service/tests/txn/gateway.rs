@@ -5,7 +5,7 @@ use crate::txn_session::Sessions;
 use troupe_types::pd::NodeInfo;
 use troupe_types::txn::session::{SessionReply, SessionRequest, TxnId, TxnOpResult, TxnSettings};
 
-/// A service on another node than `owner`.
+/// Creates a service on a different node from `owner`.
 fn gateway(owner: Arc<Sessions>) -> KvService {
     let fake = Fake::one_region();
     fake.0.lock().unwrap().owner = Some(owner);
@@ -20,7 +20,8 @@ fn gateway(owner: Arc<Sessions>) -> KvService {
 /// A Store that is not on the gateway's node.
 const OWNER: StoreId = StoreId(2);
 
-/// The gateway held the rows whether there was room or not, since steps that are done must be answered.
+/// Regression: the gateway held rows beyond its memory limit, because the results of completed steps
+/// must be returned.
 #[actix::test]
 async fn rows_of_steps_need_room_at_the_gateway_too() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! Anomalies: which isolation allows write skew, and which refuses it.
+//! Anomalies: which isolation levels allow write skew and which prevent it.
 use super::talk::meanwhile;
 use super::world::{Running, all_settings, begin, everything_runs, get, values};
 use super::*;
@@ -7,19 +7,19 @@ use troupe_types::txn::session::{OneShotOutcome, TxnIsolation, TxnOpResult, TxnS
 const APART: [&str; 2] = ["ada", "zoe"];
 const TOGETHER: [&str; 2] = ["ada", "bob"];
 
-/// Looks whether the other one is on duty, and goes off duty.
+/// Checks whether `other` is on duty, and takes `mine` off duty.
 fn goes(mine: &str, other: &str, settings: TxnSettings) -> OneShot {
     OneShot { then: vec![get(other, false), store(mine, "off")], settings, ..OneShot::default() }
 }
 
-/// Goes off duty only if the other one is on duty.
+/// Takes `mine` off duty only if `other` is on duty.
 fn goes_if_other_stays(mine: &str, other: &str, settings: TxnSettings) -> OneShot {
     let is_on = Condition::Value(Comparison::Eq, Bytes::from("on"));
     let conditions = vec![TxnCompare { key: k(other), condition: is_on }];
     OneShot { conditions, then: vec![store(mine, "off")], settings, ..OneShot::default() }
 }
 
-/// Has its first step seen the other one on duty?
+/// Returns whether the first step saw the other person on duty.
 fn saw_on(outcome: &OneShotOutcome) -> bool {
     match &outcome.results[0] {
         TxnOpResult::Value(Some(row)) => row.value == "on",
@@ -27,11 +27,11 @@ fn saw_on(outcome: &OneShotOutcome) -> bool {
     }
 }
 
-/// What came of two transactions of which the first is held at a command while the second runs.
+/// The outcomes of two transactions, the first of which is paused at a command while the second runs.
 struct Both {
     first: OneShotOutcome,
     second: OneShotOutcome,
-    /// The first had not ended when the second began.
+    /// The first transaction was still running when the second began.
     at_once: bool,
     after: Vec<Option<String>>,
 }
@@ -51,7 +51,7 @@ async fn both(names: [&str; 2], held_at: &'static str, requests: [OneShot; 2]) -
         ended = &mut first => Some(ended.unwrap().unwrap()),
     };
     let mut second = begin(&world.of_node(2).service(), two, 20_000);
-    // Some must wait for the one that is held.
+    // With some settings, the second transaction blocks on the first.
     let early = tokio::time::timeout(Duration::from_millis(100), &mut second).await;
     gate.open.notify_one();
     let at_once = ended.is_none();
@@ -65,7 +65,7 @@ async fn both(names: [&str; 2], held_at: &'static str, requests: [OneShot; 2]) -
     };
     everything_runs().await;
     let after = values(&watcher, &names).await;
-    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks stay");
+    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
     Both { first, second, at_once, after }
 }
 
@@ -102,7 +102,7 @@ async fn serializable_transactions_refuse_write_skew_wherever_the_first_is_held(
             }
         }
     }
-    assert!(at_once > 12, "only {at_once} were held at all");
+    assert!(at_once > 12, "only {at_once} runs overlapped");
 }
 
 #[actix::test]
@@ -136,15 +136,15 @@ async fn conditions_are_safe_from_write_skew_in_every_isolation() {
     }
 }
 
-/// Finds out that another key is absent by inserting and deleting it, and stores its own.
+/// Checks that `other` is absent by inserting and deleting it, then writes `mine`.
 fn claims(mine: &str, other: &str, settings: TxnSettings) -> OneShot {
     let insert = TxnOp::Insert { key: k(other), value: "mine".into(), ttl_ms: None };
     let then = vec![insert, TxnOp::Delete { key: k(other) }, store(mine, "mine")];
     OneShot { then, settings, ..OneShot::default() }
 }
 
-/// Issue 10, 2.7: what was inserted and deleted again was only checked at the prewrite, without a lock. Two
-/// transactions over two Regions could each find the other one's key absent.
+/// Regression (issue 10, 2.7): a key that was inserted and then deleted was checked at prewrite but
+/// not locked. Two transactions spanning two Regions could each find the other's key absent.
 #[actix::test]
 async fn a_key_that_was_inserted_and_deleted_again_stays_absent_until_the_commit() {
     for (name, settings) in isolated(TxnIsolation::Serializable) {
@@ -155,7 +155,7 @@ async fn a_key_that_was_inserted_and_deleted_again_stays_absent_until_the_commit
                 let first = begin(&world.of_node(1).service(), claims(a, b, settings), 20_000);
                 everything_runs().await;
                 let mut second = begin(&world.of_node(2).service(), claims(b, a, settings), 20_000);
-                // It may have to wait for the one that is held.
+                // The second transaction may block on the first.
                 let early = tokio::time::timeout(Duration::from_millis(50), &mut second).await;
                 gate.open.notify_one();
                 let second = match early {
@@ -170,7 +170,7 @@ async fn a_key_that_was_inserted_and_deleted_again_stays_absent_until_the_commit
     }
 }
 
-/// Nothing but that was asked for, and nothing was checked.
+/// Regression: the check was skipped if the transaction had no other writes.
 #[actix::test]
 async fn an_insert_of_what_is_there_is_refused_although_it_is_deleted_again() {
     for (name, settings) in all_settings() {
@@ -187,8 +187,8 @@ async fn an_insert_of_what_is_there_is_refused_although_it_is_deleted_again() {
     }
 }
 
-/// A lease ended while its renewal waited for somebody's lock. Others had seen that it was free, and the
-/// renewal succeeded all the same.
+/// Regression: a lease expired while its renewal was waiting for a lock. The renewal succeeded even
+/// though other clients had already seen the lease as free.
 #[actix::test]
 async fn a_condition_does_not_hold_for_a_value_that_ends_before_the_commit() {
     for (name, settings) in all_settings() {

@@ -1,4 +1,4 @@
-//! Small requests that would read a great deal.
+//! Small requests that read a lot of data.
 use super::talk::{Talk, meanwhile, scan};
 use super::world::{all_settings, everything_runs, get};
 use super::*;
@@ -14,7 +14,7 @@ use troupe_types::{Footprint, UnixMillis, codec};
 
 pub(super) const MIB: usize = 1 << 20;
 
-/// Ten rows of a mebibyte: more than one reply holds, and less than one request may read.
+/// Writes ten 1 MiB rows: more than fit in one reply, but less than one request may read.
 pub(super) async fn large_rows(world: &World) -> Vec<String> {
     let names: Vec<String> = (0..10).map(|i| format!("row-{i}")).collect();
     for name in &names {
@@ -37,7 +37,7 @@ async fn one_request_reads_only_so_many_bytes() {
     let keys: Vec<Key> = names.iter().map(|name| k(name)).collect();
     let (rows, _) = service.txn_batch_get(keys, None, &options(&service, 5000)).await.unwrap();
     assert!(rows.iter().flatten().all(|row| row.value.len() == MIB));
-    assert_eq!(rows.iter().flatten().count(), 10, "whatever one reply holds");
+    assert_eq!(rows.iter().flatten().count(), 10, "regardless of the reply size limit");
 
     for (name, settings) in all_settings() {
         let run = async |then: Vec<TxnOp>| {
@@ -54,7 +54,7 @@ async fn one_request_reads_only_so_many_bytes() {
     }
 }
 
-/// A condition on the version of a key read its value, and when it did not hold, the key was read once more.
+/// Regression: a version condition read the key's value, and read the key again if it failed.
 #[actix::test]
 async fn a_version_is_read_without_the_value_and_only_once() {
     let world = World::new();
@@ -75,7 +75,7 @@ async fn a_version_is_read_without_the_value_and_only_once() {
     assert_eq!(world.engine.lock().unwrap().log, ["read"]);
 }
 
-/// What it has locked is newer than its snapshot, and read key by key.
+/// Keys that the transaction has locked are read one by one, at a later timestamp than its snapshot.
 #[actix::test]
 async fn a_scan_without_values_reads_none_of_locked_keys() {
     let world = World::new();
@@ -93,7 +93,7 @@ async fn a_scan_without_values_reads_none_of_locked_keys() {
     }
 }
 
-/// It pages through a table for as long as its client likes.
+/// A client can page through a table indefinitely, so the read set must be bounded.
 #[actix::test]
 async fn what_a_serializable_transaction_remembers_has_a_limit() {
     for (name, settings) in all_settings() {
@@ -106,7 +106,7 @@ async fn what_a_serializable_transaction_remembers_has_a_limit() {
         for _ in 0..100 {
             talk.ops(vec![scan("row-00", "row-10", 100, false), get("row-20", false)])
                 .await
-                .unwrap_or_else(|error| panic!("{name}: the same again: {error}"));
+                .unwrap_or_else(|error| panic!("{name}: repeated read: {error}"));
         }
         let mut refused = None;
         for i in 1..40 {
@@ -114,13 +114,13 @@ async fn what_a_serializable_transaction_remembers_has_a_limit() {
             refused = refused.or(more.err());
         }
         assert_eq!(refused.map(|error| error.code), Some(Code::TooLarge), "{name}");
-        // It can go on with what it has read.
+        // The transaction remains usable.
         talk.ops(vec![store("a", "1")]).await.unwrap();
         talk.commit().await.unwrap();
     }
 }
 
-/// Steps that are refused count as well, since it keeps what they have read.
+/// Rejected steps count too, because their reads stay in the read set.
 #[actix::test]
 async fn refused_steps_do_not_read_past_the_limit() {
     for (name, settings) in all_settings() {
@@ -142,7 +142,8 @@ async fn refused_steps_do_not_read_past_the_limit() {
     }
 }
 
-/// The limit counted keys and values only. Many short keys made an answer that no connection takes.
+/// Regression: the limit counted only keys and values, so many short keys produced a reply too large
+/// for any connection.
 #[test]
 fn rows_take_no_more_bytes_on_the_wire_than_are_counted() {
     let row = |value_bytes| TxnRow {
@@ -161,7 +162,7 @@ fn rows_take_no_more_bytes_on_the_wire_than_are_counted() {
     }
 }
 
-/// Two hundred reads of 8 MiB each were in memory before the first of them counted.
+/// Regression: two hundred 8 MiB reads were in memory before the first was accounted for.
 #[actix::test]
 async fn large_reads_take_turns() {
     let world = World::new();
@@ -185,13 +186,14 @@ async fn large_reads_take_turns() {
     busy(true).await;
     meanwhile(&world, vec![store("small", "1")]).await;
     let small = service.txn_get(k("small"), None, &options(&service, 500)).await.unwrap();
-    assert_eq!(small.0.unwrap().value, "1", "small reads need none");
-    // A request may read 16 MiB, and base64 needs a third more.
+    assert_eq!(small.0.unwrap().value, "1", "small reads need no reservation");
+    // A request may read 16 MiB, and base64 adds a third.
     others.hold((256 - 22) << 20);
     busy(false).await;
 }
 
-/// Each read of more than 256 KiB took memory for the largest value that there may be, and 31 of them filled the limit.
+/// Regression: every read over 256 KiB reserved memory for the largest possible value, so 31 reads
+/// exhausted the limit.
 #[actix::test]
 async fn large_reads_take_only_what_they_need() {
     let world = World::new();
@@ -203,19 +205,19 @@ async fn large_reads_take_only_what_they_need() {
     others.hold(255 << 20);
     let o = options(&service, 500);
     service.txn_get(k("a"), None, &o).await.unwrap();
-    assert_eq!(o.memory.bytes(), 400 << 10, "base64 needs a third more");
+    assert_eq!(o.memory.bytes(), 400 << 10, "base64 adds a third");
     drop(o);
     let o = options(&service, 500);
     service.txn_batch_get(vec![k("a"), k("b")], None, &o).await.unwrap();
     assert_eq!(o.memory.bytes(), 800 << 10);
 }
 
-/// The lock lay behind the first large value, where the small read did not see it.
+/// The lock comes after the first large value, so the small read does not see it.
 #[actix::test]
 async fn a_batch_keeps_no_room_for_large_values_while_it_waits_for_a_lock() {
     let world = World::new();
     large_rows(&world).await;
-    // Nobody can be asked what became of its transaction.
+    // The primary's Region is down, so the lock cannot be resolved.
     world.prewrite_only(&["a", "row-5"]);
     world.first_region_is_dead();
     let service = world.service();
@@ -226,14 +228,15 @@ async fn a_batch_keeps_no_room_for_large_values_while_it_waits_for_a_lock() {
     };
     let batches: Vec<_> = (0..3).map(|_| read()).collect();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    // Four values each, and a third more.
+    // Four values per batch, plus a third for base64.
     assert!(service.memory().bytes() <= 16 << 20, "{} bytes", service.memory().bytes());
     for ended in futures::future::join_all(batches).await {
         assert_eq!(ended.unwrap().unwrap_err().code, Code::NoQuorum);
     }
 }
 
-/// A large round did not know that the small one might pass the lock. The two took turns for ever.
+/// Regression: a large round did not know that the small round had been allowed to bypass the lock,
+/// so the two alternated forever.
 #[actix::test]
 async fn a_batch_reads_a_large_value_past_the_lock_of_a_living_transaction() {
     let world = World::new();
@@ -245,7 +248,7 @@ async fn a_batch_reads_a_large_value_past_the_lock_of_a_living_transaction() {
     assert!(rows[0].is_some());
 }
 
-/// 215 of them kept each other waiting until all had failed.
+/// Regression: 215 batches blocked each other until all of them failed.
 #[actix::test]
 async fn batches_with_many_keys_do_not_wait_for_each_other() {
     let world = World::new();
@@ -272,7 +275,7 @@ fn page() -> ScanOptions {
     ScanOptions { limit: 100, max_bytes: 8 << 20, reverse: false, keys_only: false }
 }
 
-/// Pages that waited for a lock whose Region did not answer kept all large reads waiting.
+/// Regression: pages waiting for a lock whose Region was unresponsive blocked all large reads.
 #[actix::test]
 async fn a_large_page_ends_in_front_of_a_lock() {
     let world = World::new();
@@ -288,7 +291,7 @@ async fn a_large_page_ends_in_front_of_a_lock() {
     assert_eq!((second.rows.len(), second.stopped_by), (5, StoppedBy::End));
 }
 
-/// Rows counted for their values only. A request of 4 KB had an answer of 45 MB that did not count.
+/// Regression: only values were counted, so a 4 KB request produced an untracked 45 MB response.
 #[actix::test]
 async fn rows_without_values_count() {
     const ROWS: usize = 3000;
@@ -312,10 +315,11 @@ async fn rows_without_values_count() {
     let all = ScanOptions { limit: 10_000, ..page() };
     let page = service.txn_scan(all_rows(), all, None, &options(&service, 5000)).await;
     let rows = page.unwrap().rows.len();
-    assert!((1000..ROWS).contains(&rows), "{rows} rows without memory for them");
+    assert!((1000..ROWS).contains(&rows), "{rows} rows with no memory available");
 }
 
-/// To count the rows of a range, a request reads page after page and keeps none. All of them counted until its end.
+/// Regression: a request that counts rows discards each page it reads, but was charged for all of
+/// them until it finished.
 #[actix::test]
 async fn pages_that_are_gone_do_not_count() {
     const ROWS: usize = 3000;
@@ -335,7 +339,7 @@ async fn pages_that_are_gone_do_not_count() {
     }
 }
 
-/// Their clients were slow, or gone, and each of them kept tens of mebibytes.
+/// Regression: transactions with slow or disconnected clients each held tens of MiB.
 #[actix::test]
 async fn rows_of_transactions_count_until_they_are_answered() {
     let world = World::new();
@@ -355,7 +359,7 @@ async fn rows_of_transactions_count_until_they_are_answered() {
     };
     assert_eq!(refused.code, Code::ServerBusy);
     assert!(refused.detail.contains("limits.in-flight-bytes"), "{refused}");
-    assert_eq!(held.len(), 31, "eight rows of a mebibyte each, and their keys, in 256 MiB");
+    assert_eq!(held.len(), 31, "each holds eight 1 MiB rows plus keys, out of 256 MiB");
     held.pop();
     run().await.unwrap();
 }
@@ -371,7 +375,7 @@ async fn rows_that_are_taken_count() {
     assert!(o.memory.bytes() > 5 * MIB as u64, "{:?}", o.memory);
 }
 
-/// An interactive transaction, and who serves it.
+/// Begins an interactive transaction and returns its owner and id.
 pub(super) async fn open_transaction(
     service: &KvService,
     store: StoreId,
@@ -387,7 +391,7 @@ pub(super) async fn open_transaction(
     (sessions, state.id)
 }
 
-/// Ten transactions kept more than a gibibyte of steps whose clients had gone.
+/// Regression: ten transactions held over 1 GiB of steps from clients that had disconnected.
 #[actix::test]
 async fn steps_count_for_as_long_as_their_transaction_keeps_them() {
     let world = World::new();
@@ -415,7 +419,7 @@ async fn steps_count_for_as_long_as_their_transaction_keeps_them() {
     assert_eq!(service.memory().bytes(), 0);
 }
 
-/// They counted as work of the node itself, which always fits.
+/// Regression: steps were charged as the node's internal work, which is never rejected.
 #[actix::test]
 async fn steps_of_an_interactive_transaction_need_room_for_their_rows() {
     let world = World::new();

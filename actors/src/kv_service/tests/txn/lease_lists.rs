@@ -1,4 +1,4 @@
-//! When leases end: what holds them up, what they cost while they live, and who could not keep them alive.
+//! Lease expiry: isolation between leases, the cost of live leases, and behaviour during outages.
 use super::leases::{Expirer, TTL_MS, bind, grant, records, some};
 use super::talk::meanwhile;
 use super::world::{Engine, everything_runs, values};
@@ -22,7 +22,7 @@ async fn one_each(service: &KvService, count: usize) -> Vec<String> {
     keys
 }
 
-/// Looks until the key has gone. Returns how long that took by the clock of the node.
+/// Runs the expirer until `key` is deleted. Returns the elapsed time on the node's clock.
 async fn time_to_delete(world: &World, service: &KvService, key: &str) -> Duration {
     let (mut expirer, began) = (Expirer::new(service), service.env().now());
     for _ in 0..20 {
@@ -31,10 +31,10 @@ async fn time_to_delete(world: &World, service: &KvService, key: &str) -> Durati
             return service.env().now().since(began);
         }
     }
-    panic!("{key} is still there");
+    panic!("{key} was not deleted");
 }
 
-/// Whoever locked a thousand keys of a thousand leases kept all others waiting for minutes.
+/// Regression: locking the keys of a thousand leases delayed all other leases for minutes.
 #[test]
 fn leases_whose_keys_are_locked_hold_up_no_other() {
     run(|env| async move {
@@ -49,7 +49,7 @@ fn leases_whose_keys_are_locked_hold_up_no_other() {
     });
 }
 
-/// Each lease with a key in such a Region held one of few places for seconds.
+/// Regression: each lease with a key in an unavailable Region occupied a scarce slot for seconds.
 #[test]
 fn leases_of_a_region_out_of_service_hold_up_no_other() {
     run(|env| async move {
@@ -88,14 +88,14 @@ fn a_key_that_stays_locked_is_tried_less_and_less_often() {
     });
 }
 
-/// Each lease that was due cost a transaction, even if it was alive.
+/// Regression: every due lease cost a transaction, even if it was alive.
 #[actix::test]
 async fn living_leases_are_looked_at_together() {
     let world = World::new();
     let service = world.service();
     let keys = one_each(&service, 300).await;
     world.pass(TTL_MS);
-    // It begins now, so all leases have their whole time to live again.
+    // The expirer is new, so all leases get their full TTL again.
     Expirer::new(&world.of_node(1).service()).look().await;
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     assert_eq!(values(&service, &keys).await, some(300));
@@ -103,7 +103,7 @@ async fn living_leases_are_looked_at_together() {
     assert!(sent.len() < 10, "{sent:?}");
 }
 
-/// Many leases were due within the last 20 s, one after the other, and were looked at.
+/// Leaves the deleted rows of `count` leases that came due and were processed in the last 20 s.
 async fn rows_deleted_lately(world: &World, count: u64) {
     let service = world.service();
     let now_ms = service.timestamp(&options(&service, 5000)).await.unwrap().physical_ms();
@@ -117,7 +117,8 @@ async fn rows_deleted_lately(world: &World, count: u64) {
     }
 }
 
-/// Each round passed all rows that had been deleted within two minutes: for many leases, hundreds of thousands.
+/// Regression: every round rescanned two minutes of deleted rows, which could be hundreds of
+/// thousands.
 #[test]
 fn a_round_does_not_pass_what_earlier_rounds_have_done() {
     run(|env| async move {
@@ -136,12 +137,12 @@ fn a_round_does_not_pass_what_earlier_rounds_have_done() {
         let one_for_each_list = 3;
         assert!(reads[0] > one_for_each_list, "{reads:?}");
         assert_eq!(reads[1..60], [one_for_each_list; 59], "{reads:?}");
-        // By then it is sure that no more rows come there.
+        // By now, no late rows can appear in that range.
         assert_eq!(reads[180..], [one_for_each_list; 120], "{reads:?}");
     });
 }
 
-/// The grant commits long after the time at which the lease becomes due, and rounds have passed that time.
+/// The grant commits long after the lease came due, when rounds have already moved past that time.
 #[actix::test]
 async fn a_lease_that_was_granted_late_is_not_missed() {
     let world = World::new();
@@ -163,7 +164,8 @@ async fn a_lease_that_was_granted_late_is_not_missed() {
     assert_eq!(records(&service).await, 0);
 }
 
-/// The clock of a new PD leader was ten minutes ahead. The lease became due at a time that the new expirer had passed.
+/// Regression: a new PD leader's clock was ten minutes ahead, so the new expirer had already moved
+/// past the lease's due time.
 #[actix::test]
 async fn a_lease_that_is_granted_while_the_clock_jumps_is_not_missed() {
     let world = World::new();
@@ -181,7 +183,7 @@ async fn a_lease_that_is_granted_while_the_clock_jumps_is_not_missed() {
     assert_eq!(values(&service, &["a"]).await, [None]);
 }
 
-/// As above, but the lease has ended, and its keys were to be deleted at a time that the new expirer had passed.
+/// As above, but the new expirer has moved past the time at which an expired lease's keys are due.
 #[actix::test]
 async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
     let world = World::new();
@@ -192,7 +194,7 @@ async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
     let mut expirer = Expirer::new(&former.service());
     expirer.pass(&world, TTL_MS / 1_000).await;
     world.pass(1_000);
-    // It has ended the lease, but not yet listed its keys.
+    // Pause after the lease is expired but before its keys are scheduled for deletion.
     let gate = former.hold_behind(1);
     let ends = actix::spawn(async move { expirer.look().await });
     gate.reached.notified().await;
@@ -214,7 +216,7 @@ async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
     assert_eq!(values(&service, &["a"]).await, [None]);
 }
 
-/// All leases that were shorter than a change of PD's leader ended with it.
+/// Regression: a PD leader change expired every lease whose TTL was shorter than the change.
 #[test]
 fn leases_outlive_a_break_in_which_nobody_could_keep_them_alive() {
     for is_other_node in [false, true] {
@@ -241,7 +243,7 @@ fn leases_outlive_a_break_in_which_nobody_could_keep_them_alive() {
     }
 }
 
-/// A keepalive stores a row, which was refused: within their time to live all leases ended.
+/// Regression: full disks rejected the write made by a keepalive, so all leases expired.
 #[actix::test]
 async fn leases_are_kept_alive_and_end_while_the_disks_are_full() {
     let world = World::new();
@@ -264,7 +266,7 @@ async fn leases_are_kept_alive_and_end_while_the_disks_are_full() {
     assert_eq!((values(&service, &["a"]).await, records(&service).await), (vec![None], 0));
 }
 
-/// Each break gave every lease its whole time to live again. If breaks came more often than that, none ever ended.
+/// Regression: every outage restored each lease's full TTL, so frequent outages prevented expiry.
 #[actix::test]
 async fn long_leases_end_although_breaks_are_frequent() {
     const HOUR_MS: u64 = 3_600_000;
@@ -306,8 +308,8 @@ fn a_key_that_is_always_locked_is_deleted() {
     });
 }
 
-/// A new expirer had 20 s to pass the deleted rows of hours, and began at the first of them again and again. If that
-/// took longer than 3 s, it gave all leases their whole time to live again.
+/// Regression: a new expirer had 20 s to skip hours of deleted rows, and kept restarting from the
+/// first. If that took over 3 s, it also restored the full TTL of all leases.
 #[test]
 fn a_new_expirer_passes_any_number_of_deleted_rows() {
     run(|env| async move {
@@ -331,7 +333,7 @@ fn a_new_expirer_passes_any_number_of_deleted_rows() {
     });
 }
 
-/// The keys of a large lease took all the time of a round, and those of all others waited for that.
+/// Regression: the keys of a large lease used up a whole round while all other leases waited.
 #[test]
 fn a_large_lease_holds_up_no_other() {
     run(|env| async move {
@@ -362,7 +364,7 @@ fn a_large_lease_holds_up_no_other() {
     });
 }
 
-/// Their Region could be read but not written, and leases ended although nobody could keep them alive.
+/// Regression: leases expired while their Region was readable but could not accept keepalives.
 #[actix::test]
 async fn leases_outlive_a_time_in_which_writes_are_refused() {
     let world = World::new();
@@ -381,8 +383,8 @@ async fn leases_outlive_a_time_in_which_writes_are_refused() {
     service.keep_lease(lease, &options(&service, 5000)).await.unwrap();
 }
 
-/// The node was paused after it had decided to end the lease. When it went on, another expirer had passed the time at
-/// which it noted that the keys are to be deleted.
+/// Regression: a node was paused after deciding to expire a lease. When it resumed, it scheduled the
+/// keys for deletion at a time that another expirer had already moved past.
 #[actix::test]
 async fn a_lease_that_ends_late_leaves_no_key_behind() {
     const LONG_MS: u64 = 200_000;
@@ -400,7 +402,7 @@ async fn a_lease_that_ends_late_leaves_no_key_behind() {
     let mut other = Expirer::new(&service);
     other.pass(&world, 190).await;
     assert_eq!(values(&service, &["a"]).await, some(1));
-    // It ends the lease, and comes no further.
+    // The paused node expires the lease and then dies.
     paused.dies_after(0, false);
     gate.open.notify_one();
     everything_runs().await;
@@ -409,21 +411,21 @@ async fn a_lease_that_ends_late_leaves_no_key_behind() {
     assert_eq!(values(&service, &["a"]).await, [None]);
 }
 
-/// What was seen of the transactions that lock keys.
+/// Statistics on the transactions that lock keys.
 #[derive(Default)]
 struct Transactions {
-    /// Largest number at the same time.
+    /// Peak concurrency.
     at_once: usize,
     all: BTreeSet<Timestamp>,
 }
 
 impl Transactions {
-    /// Watches `node` until `work` ends. Whoever executes a command adds its transaction to `locking`.
+    /// Watches `node` until `work` finishes. The command hook must add transactions to `locking`.
     async fn of<T>(node: &World, locking: &Mutex<BTreeSet<Timestamp>>, work: &Task<T>) -> Self {
         let mut seen = Self::default();
         while !work.is_finished() {
             node.stop();
-            // Until nothing goes on without the next commands, which wait.
+            // Sleep until every task is blocked on a paused command.
             tokio::time::sleep(Duration::from_millis(1)).await;
             let together = std::mem::take(&mut *locking.lock().unwrap());
             seen.at_once = seen.at_once.max(together.len());
@@ -434,7 +436,7 @@ impl Transactions {
     }
 }
 
-/// Whatever the error, the keys were tried again in ever smaller parts, all at the same time.
+/// Regression: after any error, the keys were retried in ever smaller batches, all concurrently.
 #[test]
 fn a_lease_takes_few_transactions() {
     run(|env| async move {
@@ -465,14 +467,14 @@ fn a_lease_takes_few_transactions() {
             revoked.await.unwrap().unwrap();
             let sent = node.sent().split_off(before);
             assert!(seen.at_once <= 16, "{} transactions at the same time", seen.at_once);
-            // Halves of halves, down to single keys, which are tried once more.
+            // Batches are bisected down to single keys, each of which is tried once more.
             assert!(seen.all.len() < 3 * keys.len(), "{} transactions", seen.all.len());
             assert!(is_locked || sent.len() < 20, "{sent:?}");
         }
     });
 }
 
-/// Keeps a lease alive until it has ended. Tries again a second after each failure.
+/// Sends keepalives until the lease is gone. Retries one second after a failure.
 async fn hold(service: KvService, lease: Timestamp) {
     loop {
         let pause = match service.keep_lease(lease, &options(&service, 100)).await {
@@ -484,7 +486,7 @@ async fn hold(service: KvService, lease: Timestamp) {
     }
 }
 
-/// Looks once a second, while time goes on by all clocks.
+/// Runs the expirer once a second while advancing all clocks.
 async fn expire(world: World, service: KvService) {
     let (beside, env) = (world.clone(), service.env().clone());
     actix::spawn(async move {
@@ -500,8 +502,8 @@ async fn expire(world: World, service: KvService) {
     }
 }
 
-/// A leader without a majority takes no keepalive, but serves reads for some seconds. The expirer only read as long as no
-/// lease was due, and did not notice the break.
+/// Regression: a leader without a quorum accepts no keepalives but serves reads for a few seconds.
+/// While no lease was due, the expirer only read, and so missed the outage.
 #[test]
 fn short_leases_outlive_a_break_of_writes_alone() {
     let soon_and_later = [1_100, 1_600, 11_500, 12_500, 13_500, 14_000];
@@ -523,7 +525,7 @@ fn short_leases_outlive_a_break_of_writes_alone() {
             sleep(4_500).await;
             world.engine.lock().unwrap().instead = None;
             sleep(8_000).await;
-            assert!(!holder.is_finished(), "granted {grant_ms}, break after {break_ms}");
+            assert!(!holder.is_finished(), "granted {grant_ms}, outage after {break_ms}");
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Keys that end together: what races with the end of a lease, and who dies at it.
+//! Leases: races and crashes during expiry and revocation.
 use super::talk::{Talk, meanwhile};
 use super::world::{everything_runs, values};
 use super::*;
@@ -18,14 +18,14 @@ impl Expirer {
         Self { service: service.clone(), lists: LeaseList::ALL.map(LeaseRounds::new) }
     }
 
-    /// A round of each list.
+    /// Runs one round on each list.
     pub(super) async fn look(&mut self) {
         for rounds in &mut self.lists {
             let _out_of_service = self.service.tend_leases(rounds).await;
         }
     }
 
-    /// Time goes on, with a look each second.
+    /// Advances time, running the expirer once per second.
     pub(super) async fn pass(&mut self, world: &World, seconds: u64) {
         for _ in 0..seconds {
             world.pass(1_000);
@@ -55,7 +55,7 @@ pub(super) async fn grant(service: &KvService) -> Timestamp {
     service.grant_lease(TTL_MS, &options(service, 5000)).await.unwrap().id
 }
 
-/// Rows that leases are made of.
+/// Counts the internal rows of all leases.
 pub(super) async fn records(service: &KvService) -> usize {
     let range = KeyRange::prefix(&txn_key(0x00FF_FFFE, b"lease"));
     let scan = ScanOptions { limit: 1000, max_bytes: 1 << 20, reverse: false, keys_only: true };
@@ -90,7 +90,7 @@ async fn keys_live_as_long_as_their_lease_is_kept_alive() {
     assert_eq!(records(&service).await, 0);
 }
 
-/// The write waits at each of its commands in turn while the lease is revoked.
+/// Pauses the write at each of its commands in turn while the lease is revoked.
 #[actix::test]
 async fn a_write_that_races_with_a_revocation_is_refused_or_deleted() {
     let (mut refused, mut deleted) = (0, 0);
@@ -123,10 +123,10 @@ async fn a_write_that_races_with_a_revocation_is_refused_or_deleted() {
         assert_eq!(values(&service, &["a", "z"]).await, [None, None], "{commands}");
         assert_eq!(records(&service).await, 0, "{commands}");
     }
-    assert!(refused > 0 && deleted > 0, "{refused} refused, {deleted} deleted");
+    assert!(refused > 0 && deleted > 0, "{refused} rejected, {deleted} deleted");
 }
 
-/// The keepalive waits at each of its commands while the lease ends and its keys are deleted.
+/// Pauses the keepalive at each of its commands while the lease expires and its keys are deleted.
 #[actix::test]
 async fn a_keepalive_that_races_with_the_end_brings_nothing_back() {
     for commands in 0..3 {
@@ -154,7 +154,7 @@ async fn a_keepalive_that_races_with_the_end_brings_nothing_back() {
     }
 }
 
-/// The expirer dies behind each of its commands, and another one, on another node, goes on.
+/// Kills the expirer after each of its commands. An expirer on another node takes over.
 #[actix::test]
 async fn an_expirer_that_dies_half_way_leaves_nothing_behind() {
     let mut deaths = 0;
@@ -193,14 +193,14 @@ fn a_large_lease_ends_in_transactions_of_bounded_size() {
             let part: Vec<&str> = part.iter().map(String::as_str).collect();
             bind(&service, lease, &part).await.unwrap();
         }
-        // One key is locked for long: the others do not wait for it.
+        // One key stays locked, which must not delay the others.
         world.prewrite_only(&["k/0500"]);
         let revoked = service.revoke_lease(lease, &options(&service, 60_000)).await.unwrap();
         assert_eq!(revoked, Revoked { deleted: 999, is_done: false });
     });
 }
 
-/// One lease with a key in such a Region kept the keys of all leases that ended later.
+/// Regression: one lease with a key in an unavailable Region blocked deletion for all later leases.
 #[test]
 fn a_region_out_of_service_keeps_no_other_keys() {
     crate::cell::tests::run(|env| async move {
@@ -223,8 +223,8 @@ fn a_region_out_of_service_keeps_no_other_keys() {
     });
 }
 
-/// The deletion waited for its turn behind clients that changed the key all the time. When its time was up, the Region
-/// counted as out of service.
+/// Regression: the deletion queued for its turn behind clients that kept writing the key. When it
+/// timed out, the whole Region was treated as unavailable.
 #[test]
 fn a_busy_key_keeps_no_other_keys() {
     crate::cell::tests::run(|env| async move {
@@ -250,7 +250,7 @@ fn a_busy_key_keeps_no_other_keys() {
     });
 }
 
-/// Each write copied all bindings that the transaction had so far.
+/// Regression: each write copied all of the transaction's existing bindings.
 #[actix::test]
 async fn a_transaction_may_bind_many_keys() {
     let world = World::new();
@@ -262,7 +262,7 @@ async fn a_transaction_may_bind_many_keys() {
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
-/// They were kept for as long as the lease was.
+/// Regression: stale bindings were kept for the lifetime of the lease.
 #[actix::test]
 async fn bindings_that_no_longer_hold_are_removed_while_the_lease_lives() {
     let world = World::new();
@@ -300,10 +300,10 @@ async fn a_lock_on_a_key_is_enough_to_bind_it() {
     let request = OneShot { then, settings, ..OneShot::default() };
     service.txn_once(request, &options(&service, 5000)).await.unwrap();
     everything_runs().await;
-    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks stay");
+    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
 }
 
-/// The answer gave the whole time to live, however long the request had taken.
+/// Regression: the response reported the full TTL, however long the request had taken.
 #[actix::test]
 async fn what_a_lease_has_left_is_not_overstated() {
     const SLOW: Duration = Duration::from_millis(30);
@@ -333,7 +333,7 @@ async fn what_a_lease_has_left_is_not_overstated() {
     }
 }
 
-/// A lease with the key `a`, which a transaction has locked.
+/// Grants a lease, binds key `a` to it, and locks the key in another transaction.
 async fn with_locked_key(world: &World) -> (KvService, Timestamp, Talk) {
     let service = world.service();
     let lease = grant(&service).await;
@@ -345,7 +345,7 @@ async fn with_locked_key(world: &World) -> (KvService, Timestamp, Talk) {
     (service, lease, talk)
 }
 
-/// It waited for the lock on a key for two seconds more.
+/// Regression: a revocation waited two seconds past its deadline for a locked key.
 #[actix::test]
 async fn a_revocation_answers_before_its_deadline() {
     let (service, lease, _talk) = with_locked_key(&World::new()).await;
@@ -367,5 +367,5 @@ async fn a_key_that_a_revocation_left_goes_when_its_lock_is_released() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), until_it_is).await.expect("the key stays");
+    tokio::time::timeout(Duration::from_secs(10), until_it_is).await.expect("key not deleted");
 }

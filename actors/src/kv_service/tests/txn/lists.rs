@@ -1,14 +1,14 @@
-//! Lists that go from Region to Region, and have little time.
+//! Multi-Region listings with short deadlines.
 use super::talk::meanwhile;
 use super::*;
 use crate::kv_service::{ScanOptions, StoppedBy};
 
-/// Each of the three Regions takes longer than a request has.
+/// Makes each of the three Regions take longer than a request's timeout.
 fn get_slow(world: &World) {
     world.engine.lock().unwrap().takes = |_, _| 300;
 }
 
-/// They asked Region after Region until the deadline. Then they failed, and what they had found was lost.
+/// Regression: scans continued through Regions until the deadline, then failed and lost their rows.
 #[actix::test]
 async fn a_scan_ends_in_time_with_what_it_has_found() {
     let world = World::new();
@@ -42,7 +42,8 @@ async fn a_list_of_locks_ends_in_time_with_what_it_has_found() {
     assert_eq!(found, [1, 0, 0]);
 }
 
-/// A Region skips a few thousand deleted rows at a time. The scan did not count that as progress, and failed.
+/// Regression: a Region skips a few thousand deleted rows at a time. The scan did not count that as
+/// progress, and failed.
 #[actix::test]
 async fn a_scan_over_deleted_rows_ends_in_time() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! Locks of pessimistic transactions: those that are not had, that come late, and that are lost.
+//! Pessimistic locks that are denied, arrive late or are lost.
 use super::talk::{Talk, meanwhile, text};
 use super::world::{Engine, begin, everything_runs, get, values};
 use super::*;
@@ -9,7 +9,7 @@ use troupe_types::UnixMillis;
 use troupe_types::txn::session::{TxnId, TxnMode, TxnSettings};
 use troupe_types::txn::{PessimisticLock, TxnCommand};
 
-/// Pessimistic transactions that wait for so long.
+/// Returns pessimistic settings with the given lock wait timeout.
 fn waiting(lock_wait_ms: u64) -> TxnSettings {
     let lock_wait_ms = Some(lock_wait_ms);
     TxnSettings { mode: TxnMode::Pessimistic, lock_wait_ms, ..TxnSettings::default() }
@@ -19,7 +19,7 @@ fn lock(keys: &[&str]) -> TxnOp {
     TxnOp::Lock { keys: keys.iter().map(|key| k(key)).collect(), wait_ms: None }
 }
 
-/// A request for the lock on `a` that arrives late.
+/// Builds a lock request for `a`, to be delivered late.
 fn late_lock(id: &TxnId) -> TxnCommand {
     TxnCommand::PessimisticLock(PessimisticLock {
         keys: vec![(k("a"), false)],
@@ -37,8 +37,8 @@ fn late_lock(id: &TxnId) -> TxnCommand {
     })
 }
 
-/// Its client goes away while it waits for a lock. The request for the lock is still on its way or in a
-/// queue, and takes effect when the holder has gone.
+/// The client disconnects while its transaction is waiting for a lock. The lock request is still in
+/// flight or queued, and takes effect once the holder finishes.
 #[actix::test]
 async fn a_lock_that_comes_after_the_end_of_its_transaction_is_in_nobodys_way() {
     for comes_first in [false, true] {
@@ -74,8 +74,8 @@ async fn a_lock_that_comes_after_the_end_of_its_transaction_is_in_nobodys_way() 
     }
 }
 
-/// The request for the lock was sent twice, since the first answer did not come. The transaction had its lock,
-/// and its end did not expect the first request any more.
+/// Regression: an unanswered lock request was resent and succeeded. The transaction's cleanup then
+/// did not allow for the first request arriving late.
 #[actix::test]
 async fn a_lock_that_was_asked_for_twice_is_in_nobodys_way_after_the_end() {
     for is_released_before in [false, true] {
@@ -99,7 +99,7 @@ async fn a_lock_that_was_asked_for_twice_is_in_nobodys_way_after_the_end() {
     }
 }
 
-/// One key of the request was had, the other one was not.
+/// The request locks one of its keys but fails to lock another.
 #[actix::test]
 async fn a_request_that_fails_leaves_no_lock() {
     let world = World::new();
@@ -114,7 +114,7 @@ async fn a_request_that_fails_leaves_no_lock() {
     }
     let mut other = Talk::begin(&world, waiting(0)).await;
     let refused = other.ops(vec![lock(&["b"])]).await.unwrap_err();
-    assert_eq!(refused.code, Code::LockWaitTimeout, "what was locked before stays so");
+    assert_eq!(refused.code, Code::LockWaitTimeout, "earlier locks are kept");
     assert_eq!(text(&txn.ops(vec![get("a", true)]).await.unwrap()[0]), ["free"]);
     txn.commit().await.unwrap();
     assert_eq!(values(&world.service(), &["b"]).await, [Some("kept".to_owned())]);
@@ -133,15 +133,15 @@ async fn locks_that_cannot_be_released_in_time_go_with_the_transaction() {
     world.engine.lock().unwrap().instead = None;
     let sent = world.of_node(1).sent();
     everything_runs().await;
-    assert_eq!(world.of_node(1).sent(), sent, "a release may come late");
+    assert_eq!(world.of_node(1).sent(), sent, "a background release could arrive late");
     holder.roll_back().await;
     txn.ops(vec![store("a", "1"), store("z", "1")]).await.unwrap();
     txn.roll_back().await;
     assert_eq!(world.engine.lock().unwrap().locks(), []);
 }
 
-/// The request that released the lock came twice, the second time after the transaction had locked the key
-/// again. Of a key that was read before, a release did not know which lock it was about.
+/// Regression: a duplicate release arrived after the transaction had locked the key again. For a
+/// previously read key, the release could not tell the two locks apart.
 #[actix::test]
 async fn a_release_that_comes_late_does_not_take_away_a_newer_lock() {
     for is_read_before in [false, true] {
@@ -174,7 +174,7 @@ async fn a_release_that_comes_late_does_not_take_away_a_newer_lock() {
     }
 }
 
-/// A clock that can be put forward.
+/// A clock that can be advanced.
 struct Ahead {
     real: Arc<dyn Clock>,
     by_ms: AtomicU64,
@@ -190,7 +190,7 @@ impl Clock for Ahead {
     }
 }
 
-/// The leader alone held the lock, and crashed. The client was told `TXN_NOT_FOUND`.
+/// Regression: the leader crashed with the only copy of the lock, and the client got `TXN_NOT_FOUND`.
 #[actix::test]
 async fn one_request_that_has_lost_its_locks_is_tried_again() {
     let world = World::new();
@@ -223,7 +223,7 @@ async fn one_request_that_has_lost_its_locks_is_tried_again() {
     assert_eq!(outcome.attempts, 2);
 }
 
-/// A Region whose queue is full lets nobody wait there.
+/// A Region with a full wait queue replies immediately, so the waiter must back off.
 #[actix::test]
 async fn who_must_wait_for_a_lock_does_not_ask_all_the_time() {
     let world = World::new();

@@ -1,4 +1,4 @@
-//! Races of idempotency keys: one outcome, however the requests meet.
+//! Races on idempotency keys: every interleaving has a single outcome.
 use super::talk::{meanwhile, scan};
 use super::world::{Running, all_settings, begin, everything_runs, get, values};
 use super::*;
@@ -11,7 +11,7 @@ fn pay(settings: TxnSettings, fingerprint: u64) -> OneShot {
     OneShot { then, settings, idempotency: once("pay", fingerprint), ..OneShot::default() }
 }
 
-/// Stops the first sending before any of its commands, and says what the second one hears meanwhile.
+/// Sends `request` twice, pausing the first attempt at its first command while the second completes.
 async fn second_while_first_is_held(
     world: &World,
     request: &OneShot,
@@ -24,8 +24,8 @@ async fn second_while_first_is_held(
     (second, first)
 }
 
-/// The first sending has lost its client and goes on. The second one was told that nothing was done and
-/// never would be; then the first one committed.
+/// Regression: the first attempt kept running without its client, and committed after the second had
+/// reported a permanent rejection.
 #[actix::test]
 async fn a_refusal_for_good_holds_for_an_earlier_sending_that_still_runs() {
     let insert = TxnOp::Insert { key: k("a"), value: "mine".into(), ttl_ms: None };
@@ -41,20 +41,20 @@ async fn a_refusal_for_good_holds_for_an_earlier_sending_that_still_runs() {
             let request = OneShot { then, settings, idempotency, ..OneShot::default() };
             let (second, first) = second_while_first_is_held(&world, &request, 5000).await;
             assert_eq!(code(&second), Some(expected), "{name}");
-            // Now it could take effect.
+            // The first attempt could now succeed.
             meanwhile(&world, vec![TxnOp::Delete { key: k("a") }]).await;
             world.of_node(1).go_on();
-            assert_eq!(code(&first.await.unwrap()), Some(expected), "{name}: the first sending");
+            assert_eq!(code(&first.await.unwrap()), Some(expected), "{name}: the first attempt");
             let third = begin(&world.of_node(3).service(), request, 5000).await.unwrap();
-            assert_eq!(code(&third), Some(expected), "{name}: the third sending");
+            assert_eq!(code(&third), Some(expected), "{name}: the third attempt");
             everything_runs().await;
             assert_eq!(values(&world.service(), &["a", "z"]).await, [None, None], "{name}");
-            assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}: locks stay");
+            assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}: locks remain");
         }
     }
 }
 
-/// There was no time left to release its locks, and nobody did it later.
+/// Regression: locks that could not be released before the deadline were never released.
 #[actix::test]
 async fn a_refusal_at_the_deadline_leaves_no_lock() {
     for (name, settings) in all_settings() {
@@ -76,11 +76,12 @@ async fn a_refusal_at_the_deadline_leaves_no_lock() {
             }
         };
         let released = tokio::time::timeout(Duration::from_secs(5), all_released).await;
-        assert!(released.is_ok(), "{name}: locks stay");
+        assert!(released.is_ok(), "{name}: locks remain");
     }
 }
 
-/// Clients that reset their connections left any number of them, each waiting for a lock for a minute.
+/// Regression: clients that reset their connections left an unbounded number of transactions, each
+/// waiting a minute for a lock.
 #[actix::test]
 async fn a_transaction_without_a_client_waits_for_no_lock() {
     for (name, settings) in all_settings() {
@@ -102,7 +103,7 @@ async fn a_transaction_without_a_client_waits_for_no_lock() {
             }
         };
         let ended = tokio::time::timeout(Duration::from_secs(5), ended).await;
-        assert!(ended.is_ok(), "{name}: it still waits");
+        assert!(ended.is_ok(), "{name}: still waiting");
     }
 }
 
@@ -128,7 +129,7 @@ async fn transactions_that_wait_for_locks_count() {
     service.txn_once(small(), &o).await.unwrap();
 }
 
-/// Sixteen of them kept everybody else from sending a body for a minute.
+/// Regression: sixteen waiting transactions blocked all other request bodies for a minute.
 #[actix::test]
 async fn transactions_that_wait_for_locks_leave_most_of_the_memory_to_others() {
     for (name, settings) in all_settings() {
@@ -159,7 +160,7 @@ async fn transactions_that_wait_for_locks_leave_most_of_the_memory_to_others() {
     }
 }
 
-/// A refusal that may pass is not recorded: whoever sends the request again gets what the first one did.
+/// A transient rejection is not recorded, so a later retry gets the first attempt's outcome.
 #[actix::test]
 async fn a_refusal_that_may_pass_binds_nobody() {
     for (name, settings) in all_settings() {
@@ -185,7 +186,7 @@ fn code(answer: &Answer) -> Option<Code> {
     answer.as_ref().err().map(|error| error.code)
 }
 
-/// One answer may be new, all others tell of it: whoever comes too early waits for it.
+/// Checks that at most one response is new and all others replay it. Early duplicates must wait.
 fn check_answers(name: &str, answers: &[Answer]) {
     let done: Vec<&OneShotOutcome> = answers.iter().filter_map(|a| a.as_ref().ok()).collect();
     assert_eq!(done.len(), answers.len(), "{name}: {answers:?}");
@@ -227,7 +228,7 @@ async fn a_second_request_during_the_first_never_makes_a_second_outcome() {
             assert_eq!(seen, [Some("1".to_owned()), Some("1".to_owned())], "{name}, {held_at}");
         }
     }
-    assert!(held > 24, "only {held} were held at all");
+    assert!(held > 24, "only {held} runs were paused");
 }
 
 #[actix::test]
@@ -259,8 +260,8 @@ async fn another_payload_under_the_same_key_is_a_mismatch_and_changes_nothing() 
         let other = service.txn_once(pay(settings, 2), &o).await;
         assert_eq!(code(&other), Some(Code::IdempotencyMismatch), "{name}");
         assert_eq!(values(&service, &["a"]).await, [Some("1".to_owned())], "{name}");
-        assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}: locks stay");
-        // The key is still that of the first.
+        assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}: locks remain");
+        // The key still belongs to the first request.
         assert!(service.txn_once(pay(settings, 1), &o).await.unwrap().repeated, "{name}");
     }
 }
@@ -290,14 +291,14 @@ async fn another_payload_during_the_first_is_refused_either_way() {
     }
 }
 
-/// SDKs put a key on every request. Answers to reads, of megabytes each, were kept for a day.
+/// Regression: SDKs add a key to every request, so multi-megabyte read responses were kept for a day.
 #[actix::test]
 async fn only_requests_that_can_write_leave_a_record() {
     let (read, change) = (|| vec![get("a", false)], || vec![store("b", "1")]);
     let absent = Condition::Exists(false);
     for (then, otherwise, is_recorded) in [
         (read(), vec![scan("a", "b", 9, false)], false),
-        // A sending that still runs could find the condition fulfilled later.
+        // An attempt that is still running could find the condition true later.
         (change(), read(), true),
         (read(), change(), true),
     ] {

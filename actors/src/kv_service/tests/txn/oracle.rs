@@ -1,7 +1,8 @@
-//! What a node knows of the cluster's time.
+//! A node's estimate of the cluster's time.
 use super::*;
 
-/// The time that the timestamp took was added to it: rows of an import were dropped as if they had ended.
+/// Regression: the estimate included the timestamp request's latency, so imported rows were dropped
+/// as expired.
 #[test]
 fn the_estimated_time_is_never_ahead_of_the_clusters() {
     crate::cell::tests::run(|env| async move {

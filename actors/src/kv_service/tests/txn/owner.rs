@@ -11,7 +11,7 @@ use troupe_types::txn::session::{
     SessionPhase, SessionReply, SessionRequest, TxnId, TxnMode, TxnSettings,
 };
 
-/// Every request that an owner may be asked for a transaction that it does not know.
+/// Returns one request of each kind for transaction `id`.
 fn requests(id: TxnId) -> Vec<SessionRequest> {
     vec![
         SessionRequest::Commit { id, idempotency: None },
@@ -22,8 +22,8 @@ fn requests(id: TxnId) -> Vec<SessionRequest> {
     ]
 }
 
-/// Issue 10, 2.5: the owner was started again while its prewrites were on their way. It said that the
-/// transaction had not committed; then they arrived, and it did.
+/// Regression (issue 10, 2.5): the owner restarted with prewrites in flight and reported that the
+/// transaction had not committed. The prewrites then arrived and committed it.
 #[actix::test]
 async fn what_an_owner_says_did_not_commit_never_does() {
     for (name, settings) in all_settings() {
@@ -43,19 +43,19 @@ async fn what_an_owner_says_did_not_commit_never_does() {
             let told = owner.without_owner(&id, &request, restarted, &o).await;
             match told {
                 Ok(SessionReply::State(state)) => assert_eq!(state.phase, SessionPhase::RolledBack),
-                Ok(other) => panic!("{name}: {request:?} is answered {other:?}"),
+                Ok(other) => panic!("{name}: {request:?} returned {other:?}"),
                 Err(error) => assert_eq!(error.code, Code::TxnExpired, "{name}: {request:?}"),
             }
             [gate, second, third].iter().for_each(|gate| gate.open.notify_one());
             let late = committing.await.unwrap();
-            assert!(late.is_err(), "{name}: {request:?} was told that it had not committed");
+            assert!(late.is_err(), "{name}: committed after {request:?} reported a rollback");
             world.pass(120_000);
             assert_eq!(values(&owner, &["a", "z"]).await, [None, None], "{name}: {request:?}");
         }
     }
 }
 
-/// Says what `request` is answered by the record alone: a code, or a phase.
+/// Serves `request` from the record alone and returns the phase or error code.
 async fn by_record(
     service: &KvService,
     request: SessionRequest,
@@ -64,13 +64,13 @@ async fn by_record(
     let (id, o) = (request.id().unwrap(), options(service, 5000));
     match service.without_owner(&id, &request, since, &o).await {
         Ok(SessionReply::State(state)) => Ok(state.phase),
-        Ok(other) => panic!("{request:?} is answered {other:?}"),
+        Ok(other) => panic!("{request:?} returned {other:?}"),
         Err(error) => Err(error.code),
     }
 }
 
-/// Issue 10, 2.8: the record of a commit is kept for a day. A client that sent the commit again after that
-/// heard that the transaction had not committed.
+/// Regression (issue 10, 2.8): a commit's record is kept for a day. A client that resent the commit
+/// after that was told that the transaction had not committed.
 #[actix::test]
 async fn what_nobody_can_know_any_more_is_called_unknown() {
     const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -98,7 +98,8 @@ async fn what_nobody_can_know_any_more_is_called_unknown() {
     }
 }
 
-/// Issue 10, 2.8: a node that had no entry for the owner's Store said that there was no such transaction.
+/// Regression (issue 10, 2.8): a node that did not know the owner's Store reported that the
+/// transaction did not exist.
 #[actix::test]
 async fn a_commit_is_found_although_the_store_of_its_owner_has_left_the_cluster() {
     let world = World::new();
@@ -114,8 +115,8 @@ async fn a_commit_is_found_although_the_store_of_its_owner_has_left_the_cluster(
     assert_eq!(state.phase, SessionPhase::Committed { commit_ts, by: None });
 }
 
-/// The commit had succeeded, its answer was lost, and its owner died. The next node that was asked could not
-/// reach PD, and its error promised that nothing was done.
+/// Regression: a commit succeeded, its response was lost, and its owner died. The next node tried
+/// could not reach PD, and returned an error that guarantees no effect.
 #[actix::test]
 async fn a_commit_that_is_repeated_where_nobody_can_be_asked_has_an_unknown_outcome() {
     let world = World::new();
@@ -129,7 +130,7 @@ async fn a_commit_that_is_repeated_where_nobody_can_be_asked_has_an_unknown_outc
     assert_eq!(told.code, Code::TxnOutcomeUnknown, "{told}");
 }
 
-/// It has just joined: its transactions are alive, and nobody else may end them.
+/// The Store has just joined. Its transactions are alive, and other nodes must not abort them.
 #[actix::test]
 async fn a_transaction_of_a_new_store_is_not_ended_by_a_node_that_has_not_heard_of_it() {
     let world = World::new();
@@ -143,7 +144,7 @@ async fn a_transaction_of_a_new_store_is_not_ended_by_a_node_that_has_not_heard_
     talk.commit().await.unwrap();
 }
 
-/// The actor of all transactions crashes when it draws its second random number.
+/// Crashes the `TxnSessions` actor when it draws its second random number.
 struct BreaksAtSecond;
 
 struct Draws {
@@ -165,8 +166,8 @@ impl Rng for Draws {
     }
 }
 
-/// Issue 10, 2.9: the actors of open transactions went on without it. Nobody could reach them, and they kept
-/// their locks alive until their clients' idle time was over.
+/// Regression (issue 10, 2.9): transaction actors outlived `TxnSessions`. They were unreachable, but
+/// kept their locks alive until their idle timeout.
 #[actix::test]
 async fn open_transactions_end_with_the_actor_that_passes_their_requests_on() {
     let world = World::new();
@@ -189,7 +190,7 @@ async fn open_transactions_end_with_the_actor_that_passes_their_requests_on() {
     let crashed = sessions.serve(begin, deadline).await;
     assert!(crashed.is_err(), "{crashed:?}");
     world::everything_runs().await;
-    assert_eq!(open(), 0, "its actor goes on");
+    assert_eq!(open(), 0, "the transaction's actor is still running");
     let commit = SessionRequest::Commit { id: state.id, idempotency: None };
     let refused = sessions.serve(commit, deadline).await.unwrap().unwrap_err();
     assert_eq!(refused.code, Code::TxnExpired, "{refused}");

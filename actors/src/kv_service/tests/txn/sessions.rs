@@ -1,4 +1,4 @@
-//! Interactive transactions step by step: what others commit between the steps is not lost, nor seen by half.
+//! Interactive transactions: commits made between their steps are neither lost nor partially seen.
 use super::talk::{Talk, meanwhile, scan, text};
 use super::world::{all_settings, get, values};
 use super::*;
@@ -10,7 +10,7 @@ fn insert(key: &str) -> TxnOp {
     TxnOp::Insert { key: k(key), value: "new".into(), ttl_ms: None }
 }
 
-/// Every way to read `a` (which has a value) and `b` (which has none).
+/// Returns every way to read `a` (present) and `b` (absent).
 fn reads() -> Vec<(&'static str, Vec<TxnOp>)> {
     vec![
         ("gets", vec![get("a", false), get("b", false)]),
@@ -28,8 +28,8 @@ fn reads() -> Vec<(&'static str, Vec<TxnOp>)> {
     ]
 }
 
-/// Issue 10, 2.1: a pessimistic transaction read a key without a lock, another one committed there, and
-/// the value made from the old one was stored over it.
+/// Regression (issue 10, 2.1): a pessimistic transaction read a key without locking it, then
+/// overwrote a concurrent commit with a value derived from the stale read.
 #[actix::test]
 async fn what_others_commit_between_a_read_and_a_write_is_never_lost() {
     let writes = [
@@ -82,8 +82,8 @@ async fn a_pessimistic_write_of_a_key_that_was_never_read_is_not_refused() {
     }
 }
 
-/// A lock on a key that was never read may find it changed. What is read after that is the new value, by
-/// whatever step: a scan answered the old one, and a write made from it lost the update.
+/// A key that was never read may have changed by the time it is locked, and every later step must see
+/// the new value. Regression: a scan returned the old value, causing a lost update.
 #[actix::test]
 async fn locked_keys_are_read_as_they_are_now_by_scans_too() {
     for (name, settings) in all_settings() {
@@ -118,8 +118,8 @@ fn serializable() -> Vec<(String, TxnSettings)> {
     all_settings().into_iter().filter(|(_, settings)| settings.isolation == isolation).collect()
 }
 
-/// Issue 10, 2.2: one that only read was never validated. It saw `a` before and `b` after a transaction
-/// that changed both.
+/// Regression (issue 10, 2.2): read-only transactions were not validated. One saw `a` before and `y`
+/// after a transaction that changed both.
 #[actix::test]
 async fn a_serializable_transaction_that_only_reads_sees_no_half_of_another() {
     for (name, settings) in serializable() {
@@ -156,7 +156,7 @@ async fn reads_that_agree_with_each_other_commit_and_leave_no_lock() {
     }
 }
 
-/// The same in one request: it is tried again with a new snapshot.
+/// The one-shot variant, which retries with a new snapshot.
 #[actix::test]
 async fn one_serializable_request_that_only_reads_sees_no_half_of_another() {
     for (name, settings) in serializable() {
@@ -176,10 +176,10 @@ async fn one_serializable_request_that_only_reads_sees_no_half_of_another() {
     }
 }
 
-/// Nobody changes a value that ends by itself. With all keys in one Region nobody looked again either.
+/// Regression: expiry involves no write, and reads were not validated if all keys were in one Region.
 #[actix::test]
 async fn a_value_that_has_ended_counts_as_changed_wherever_the_keys_lie() {
-    // The record of an interactive transaction lies in the Region of the last keyspaces.
+    // An interactive transaction's record is in the Region of the highest keyspaces.
     let here = |name: &str| txn_key(1, name.as_bytes());
     for (name, settings) in serializable() {
         for written in [here("b"), k("b"), k("z")] {
@@ -197,8 +197,8 @@ async fn a_value_that_has_ended_counts_as_changed_wherever_the_keys_lie() {
     }
 }
 
-/// An error told each of two transactions what the other one was about to change. Both forgot that they had
-/// read it, and both committed.
+/// Regression: two transactions each learned from an error about a key that the other was about to
+/// change. Neither recorded that as a read, so both committed.
 #[actix::test]
 async fn a_serializable_transaction_has_read_what_an_error_told_it() {
     let add = |key| TxnOp::Add { key: k(key), by: 1 };
@@ -237,7 +237,7 @@ async fn a_serializable_transaction_has_read_what_an_error_told_it() {
     }
 }
 
-/// The validation skips keys that are written, and trusts their locks.
+/// Validation skips written keys and relies on their locks.
 #[actix::test]
 async fn what_an_error_told_stays_locked_and_other_keys_do_not() {
     for (name, settings) in serializable() {
@@ -261,7 +261,7 @@ async fn what_an_error_told_stays_locked_and_other_keys_do_not() {
     }
 }
 
-/// Found by review: no heartbeat was sent while a step ran, and with a long `timeout` the locks expired.
+/// Found in review: no heartbeat was sent while a step ran, so locks expired under a long `timeout`.
 #[actix::test]
 async fn the_locks_of_a_session_are_kept_alive_while_a_step_runs() {
     let world = World::new();
@@ -272,7 +272,7 @@ async fn the_locks_of_a_session_are_kept_alive_while_a_step_runs() {
     let (step, beat) = (slow.hold("pessimistic_lock"), slow.hold("heart_beat"));
     let beats = async {
         step.reached.notified().await;
-        // Time passes whenever nothing else can happen.
+        // Advance time automatically whenever all tasks are blocked.
         tokio::time::pause();
         let beaten = tokio::time::timeout(Duration::from_secs(10), beat.reached.notified()).await;
         tokio::time::resume();
@@ -286,8 +286,8 @@ async fn the_locks_of_a_session_are_kept_alive_while_a_step_runs() {
     talk.commit().await.unwrap();
 }
 
-/// The leader of the record's Region died, and the lock that only it held was lost. A heartbeat takes it again, with a newer
-/// `for_update_ts` than before.
+/// The leader of the record's Region dies with the only copy of its lock. A heartbeat reacquires the
+/// lock with a newer `for_update_ts`.
 #[test]
 fn a_session_whose_record_was_locked_again_commits() {
     crate::cell::tests::run(|env| async move {

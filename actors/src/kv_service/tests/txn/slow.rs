@@ -1,5 +1,5 @@
-//! A coordinator that sleeps at one of its commands for so long that others take it for dead, and then
-//! goes on: what it tells its client agrees with what the others saw.
+//! Stalls a coordinator at one of its commands until it is presumed dead, then resumes it. The
+//! outcome that it reports must agree with what other clients saw.
 use super::world::{all_settings, begin, everything_runs, values};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
@@ -12,14 +12,14 @@ fn add_to_both(keys: [&str; 2], settings: TxnSettings) -> OneShot {
     OneShot { then, settings, ..OneShot::default() }
 }
 
-/// What the others do meanwhile.
+/// What other clients do during the stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Others {
     Read,
     Write,
 }
 
-/// `false`: the transaction ended before it came to that command.
+/// Stalls the coordinator after `commands` commands. Returns `false` if it finished first.
 async fn sleeps(
     commands: usize,
     others: Others,
@@ -41,7 +41,7 @@ async fn sleeps(
             return false;
         }
     }
-    // Commands beside the one that is held are executed.
+    // Let all commands except the paused one run.
     everything_runs().await;
     world.pass(LONG_MS);
     let stored = keys.map(k).to_vec();
@@ -52,27 +52,27 @@ async fn sleeps(
     }
     let (rows, read_ts) = other.txn_batch_get(stored, None, &o).await.unwrap();
     let seen: Vec<_> = rows.into_iter().map(|row| row.unwrap().value).collect();
-    assert_eq!(seen[0], seen[1], "half of it is seen");
+    assert_eq!(seen[0], seen[1], "the transaction is partially visible");
     let is_seen = seen[0] != expected.to_string();
-    // The client may have its answer already: what is left to do is late then.
+    // The client may already have its response, in which case only the cleanup was delayed.
     gate.open.notify_one();
     let answer = running.await.unwrap();
     everything_runs().await;
     match answer {
         Ok(outcome) => {
             expected += 1;
-            assert_eq!(outcome.commit_ts <= read_ts, is_seen, "it is in the snapshot or not");
+            assert_eq!(outcome.commit_ts <= read_ts, is_seen, "visibility must match commit_ts");
         }
         Err(error) => {
-            assert_ne!(error.code, Code::TxnOutcomeUnknown, "every answer came");
-            assert!(!is_seen, "it was seen, and its client heard {:?}", error.code);
+            assert_ne!(error.code, Code::TxnOutcomeUnknown, "no reply was lost");
+            assert!(!is_seen, "the writes were visible, but the client got {:?}", error.code);
         }
     }
     world.pass(LONG_MS);
     let last = values(&world.of_node(2).service(), &keys).await;
     assert_eq!(last, [Some(expected.to_string()), Some(expected.to_string())]);
     other.txn_resolve_locks(KeyRange::txn_space(), None, &o).await.unwrap();
-    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks stay");
+    assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
     true
 }
 
@@ -82,9 +82,9 @@ async fn sleeps_everywhere(others: Others) {
             let mut commands = 0;
             while sleeps(commands, others, (keys, settings)).await {
                 commands += 1;
-                assert!(commands < 50, "{name}: it never ends");
+                assert!(commands < 50, "{name}: the transaction never finishes");
             }
-            assert!(commands > 0, "{name}: it sent nothing");
+            assert!(commands > 0, "{name}: no commands were sent");
         }
     }
 }
@@ -99,8 +99,8 @@ async fn writers_and_the_client_of_a_slow_coordinator_agree() {
     sleeps_everywhere(Others::Write).await;
 }
 
-/// The Region of `z` has no leader. Each transaction that needs it fails, and left a task that went on asking
-/// five times a second for two minutes.
+/// Regression: while the Region of `z` had no leader, every failed transaction left a cleanup task
+/// that retried five times a second for two minutes.
 #[test]
 fn transactions_that_failed_are_not_ended_all_at_the_same_time() {
     crate::cell::tests::run(|env| async move {
@@ -122,13 +122,13 @@ fn transactions_that_failed_are_not_ended_all_at_the_same_time() {
             one.await.unwrap().unwrap_err();
         }
         env.spawner.sleep(Duration::from_secs(10)).await;
-        assert_eq!(world.engine.lock().unwrap().locks(), [], "the other Region is free");
+        assert_eq!(world.engine.lock().unwrap().locks(), [], "the healthy Region has no locks");
         *asked.lock().unwrap() = 0;
         world.engine.lock().unwrap().route_questions = 0;
         env.spawner.sleep(Duration::from_secs(60)).await;
         let asked_in_a_minute = *asked.lock().unwrap();
         assert!((1..=5000).contains(&asked_in_a_minute), "{asked_in_a_minute} commands");
         let questions = world.engine.lock().unwrap().route_questions;
-        assert!(questions <= 1000, "{questions} questions to PD");
+        assert!(questions <= 1000, "{questions} requests to PD");
     });
 }

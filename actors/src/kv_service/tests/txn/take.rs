@@ -1,4 +1,4 @@
-//! Rows that are taken from a range, as workers take jobs from a queue.
+//! Taking rows from a range, as workers take jobs from a queue.
 use super::talk::{Talk, meanwhile, text};
 use super::world::{all_settings, begin, everything_runs, get, values};
 use super::*;
@@ -13,7 +13,7 @@ fn taking(limit: u32) -> OneShot {
     OneShot { then: vec![take(limit)], ..OneShot::default() }
 }
 
-/// Jobs on both sides of the border between two Regions; the value is the name.
+/// Returns job names on both sides of a Region boundary. Each name is also the job's value.
 fn jobs(count: usize) -> Vec<String> {
     (0..count).map(|i| format!("{}ob/{i:03}", if i < count / 2 { 'j' } else { 'z' })).collect()
 }
@@ -109,7 +109,7 @@ async fn a_row_that_a_dead_worker_held_comes_back() {
     assert!(matches!(late.code, Code::TxnRolledBack | Code::WriteConflict), "{late}");
 }
 
-/// The locks of an asynchronous commit may outlive its acknowledgement. The range is not said to be empty then.
+/// The locks of an async commit may outlive its acknowledgement. The range must not appear empty.
 #[actix::test]
 async fn a_row_that_was_acknowledged_is_never_missed() {
     let world = World::new();
@@ -129,7 +129,7 @@ async fn a_row_that_was_acknowledged_is_never_missed() {
     assert_eq!(rows, ["1", "2"]);
 }
 
-/// Its lock became a commit record between a look past locks and one at locks: neither saw the row.
+/// Regression: a lock became a commit record between the row scan and the lock scan, so both missed it.
 #[actix::test]
 async fn a_row_whose_lock_ends_during_a_take_is_not_missed() {
     let world = World::new();
@@ -163,7 +163,7 @@ async fn an_empty_range_costs_one_read_of_each_region() {
     assert_eq!(world.engine.lock().unwrap().log, ["read", "read"]);
 }
 
-/// As long as others were free, nobody looked whether the owner of a locked row was alive.
+/// Regression: while other rows were available, the holder of a locked row was never checked.
 #[actix::test]
 async fn a_row_of_a_dead_worker_comes_back_while_others_are_free() {
     let world = World::new();
@@ -177,7 +177,7 @@ async fn a_row_of_a_dead_worker_comes_back_while_others_are_free() {
     }
 }
 
-/// From the same start, each further step ended at the same place, in front of a full queue.
+/// Regression: every take from the same start stopped at the same place, short of a full queue.
 #[actix::test]
 async fn a_take_that_ends_among_deleted_rows_says_where_to_go_on() {
     let world = World::new();
@@ -247,7 +247,7 @@ async fn a_row_that_is_put_back_is_not_taken_again_by_the_same_transaction() {
     assert_eq!(text(&once_from(&world, 5).await.results[0]), ["second try"]);
 }
 
-/// A transaction sees rows as of its begin. One that was changed since is passed over, not lost.
+/// A transaction sees rows as of its start. A row changed since then is skipped but not lost.
 #[actix::test]
 async fn a_row_that_was_changed_since_the_begin_is_passed_over() {
     for mode in [TxnMode::Optimistic, TxnMode::Pessimistic] {
@@ -278,7 +278,7 @@ async fn other_writes_of_an_optimistic_transaction_still_meet_conflicts() {
     assert_eq!(values(&world.service(), &["a"]).await, [Some("2".to_owned())]);
 }
 
-/// The heartbeats ran beside the steps of pessimistic transactions only.
+/// Regression: only pessimistic transactions sent heartbeats while their steps ran.
 #[test]
 fn taken_rows_are_kept_while_later_steps_take_long() {
     crate::cell::tests::run(|env| async move {
@@ -297,7 +297,7 @@ fn taken_rows_are_kept_while_later_steps_take_long() {
     });
 }
 
-/// The rows did not fit into the record, which says for good that the request was refused.
+/// Regression: the rows did not fit in the idempotency record, so the request was permanently rejected.
 #[actix::test]
 async fn under_an_idempotency_key_no_more_is_taken_than_its_record_holds() {
     let world = World::new();
@@ -314,8 +314,8 @@ async fn under_an_idempotency_key_no_more_is_taken_than_its_record_holds() {
     assert_eq!(world.engine.lock().unwrap().locks(), []);
 }
 
-/// The first row is always taken, and one above 4 MiB did not fit into the record: the request was refused for good,
-/// and the row kept all others from being taken.
+/// Regression: the first row is always taken, but one over 4 MiB did not fit in the record. The
+/// request was permanently rejected, and that row blocked the rest of the queue.
 #[actix::test]
 async fn under_an_idempotency_key_the_largest_rows_are_taken() {
     let world = World::new();
@@ -335,8 +335,8 @@ async fn under_an_idempotency_key_the_largest_rows_are_taken() {
     assert_eq!(taken(&once_from(&world, 1).await.results[0]), none(TakeStop::End));
 }
 
-/// The failed request released the lock, another transaction changed the row, and the update made from the old value
-/// overwrote that.
+/// Regression: a failed request released an earlier lock. Another transaction then changed the row,
+/// and its update was lost.
 #[actix::test]
 async fn a_request_that_fails_keeps_the_locks_of_earlier_ones() {
     let world = World::new();
@@ -354,7 +354,7 @@ async fn a_request_that_fails_keeps_the_locks_of_earlier_ones() {
     assert_eq!(other.map_err(|error| error.code).unwrap_err(), Code::LockWaitTimeout);
 }
 
-/// Each worker without a job asked for the state of each worker with one.
+/// Regression: every idle worker checked the status of every busy worker.
 #[test]
 fn idle_workers_cost_little_while_others_do_long_jobs() {
     crate::cell::tests::run(|env| async move {
@@ -367,7 +367,7 @@ fn idle_workers_cost_little_while_others_do_long_jobs() {
             worker.ops(vec![take(1)]).await.unwrap();
             busy.push(worker);
         }
-        // Longer than the rows' locks live. The next step of a worker extends only that of its record.
+        // Outlast the row locks. A worker's next step extends only the lock on its record.
         env.spawner.sleep(Duration::from_secs(25)).await;
         world.pass(25_000);
         for worker in &mut busy {
@@ -387,8 +387,8 @@ fn idle_workers_cost_little_while_others_do_long_jobs() {
     });
 }
 
-/// Each search looked at the first 256 locks of the range, and those of one busy worker hid the jobs of dead ones behind
-/// them.
+/// Regression: every search examined only the first 256 locks in the range, so one busy worker's locks
+/// hid the jobs of dead workers.
 #[test]
 fn a_worker_with_many_rows_hides_no_job_of_a_dead_one() {
     for others_are_free in [false, true] {
@@ -411,7 +411,7 @@ fn a_worker_with_many_rows_hides_no_job_of_a_dead_one() {
             let (idle, mut polls) = (world.of_node(1).service_in(env.clone()), 0);
             loop {
                 polls += 1;
-                assert!(polls < 10, "the job never comes back");
+                assert!(polls < 10, "the job was never reclaimed");
                 world.engine.lock().unwrap().log.clear();
                 let done = idle.txn_once(taking(1), &options(&idle, 5000)).await.unwrap();
                 let requests = world.engine.lock().unwrap().log.len();
@@ -425,7 +425,7 @@ fn a_worker_with_many_rows_hides_no_job_of_a_dead_one() {
     }
 }
 
-/// They took as many bytes of keys and values as they may, and were refused for the memory that rows need beside that.
+/// Regression: takes filled their budget with keys and values, then failed on the per-row overhead.
 #[actix::test]
 async fn two_full_takes_are_not_too_large() {
     let world = World::new();

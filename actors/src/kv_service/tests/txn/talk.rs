@@ -1,10 +1,10 @@
-//! A client of an interactive transaction, and what others commit between its steps.
+//! Helpers for driving an interactive transaction and committing other writes between its steps.
 use super::*;
 use crate::kv_service::ServiceError;
 use crate::kv_service::txn::{Committed, Transaction, session_key};
 use troupe_types::txn::session::{TxnId, TxnOpResult, TxnSettings};
 
-/// A client that talks to the coordinator as the actor of its transaction does.
+/// A client that calls the coordinator the way a transaction's actor does.
 pub(super) struct Talk {
     service: KvService,
     txn: Transaction,
@@ -36,13 +36,13 @@ impl Talk {
         self.service.session_ops(&mut self.txn, &ops, &o).await
     }
 
-    /// It is given up, as by its actor.
+    /// Rolls back the transaction as its actor would.
     pub(super) async fn roll_back(self) {
         self.service.end_session(self.service.all_locks(&self.txn));
         world::everything_runs().await;
     }
 
-    /// It may write and remember so many bytes.
+    /// Limits the size of the write buffer and of the read set.
     pub(super) fn limit(&mut self, bytes: usize) {
         self.txn.most_bytes = bytes;
     }
@@ -55,7 +55,7 @@ impl Talk {
     }
 }
 
-/// Somebody else commits at once.
+/// Commits `then` immediately, as another client.
 pub(super) async fn meanwhile(world: &World, then: Vec<TxnOp>) {
     let service = world.service();
     let request = OneShot { then, ..OneShot::default() };

@@ -1,4 +1,4 @@
-//! Times to live that are set anew without the value.
+//! Updating a TTL without resending the value.
 use super::talk::{Talk, meanwhile};
 use super::world::{all_settings, values};
 use super::*;
@@ -27,20 +27,20 @@ async fn a_touch_keeps_the_value_and_sets_its_end() {
     assert_eq!(touch_once(&world, Some(10_000)).await, nothing);
     meanwhile(&world, vec![expiring(10_000)]).await;
     world.pass(9_000);
-    // It costs no more than any other write.
+    // A touch costs no more than any other write.
     assert_eq!(touch_once(&world, Some(10_000)).await, (true, CommittedBy::OnePhase));
     world.pass(9_000);
     assert_eq!(values(&service, &["s"]).await, std::slice::from_ref(&value));
     world.pass(2_000);
     assert_eq!(values(&service, &["s"]).await, [None]);
-    assert_eq!(touch_once(&world, Some(10_000)).await, nothing, "it has ended");
+    assert_eq!(touch_once(&world, Some(10_000)).await, nothing, "the value has expired");
     meanwhile(&world, vec![expiring(10_000)]).await;
     assert_eq!(touch_once(&world, None).await, (true, CommittedBy::OnePhase));
     world.pass(1 << 40);
     assert_eq!(values(&service, &["s"]).await, [value]);
 }
 
-/// A value that readers may have missed already must not come back.
+/// A value that readers may already have seen as expired must not be resurrected.
 #[actix::test]
 async fn a_value_that_ends_before_the_commit_stays_ended() {
     for (name, settings) in all_settings() {
@@ -55,10 +55,10 @@ async fn a_value_that_ends_before_the_commit_stays_ended() {
     }
 }
 
-/// The clock of a node may show any time. By its own, that node took new values for ended ones.
+/// Regression: a node with a wrong local clock treated fresh values as expired.
 #[actix::test]
 async fn a_value_ends_by_the_clock_of_the_oracle_at_every_node() {
-    // Its clock is that of 1970.
+    // The oracle's clock is set to 1970.
     let world = World::new();
     let put = TxnOp::Put { key: k("a"), value: "v".into(), ttl_ms: Some(30_000) };
     meanwhile(&world, vec![put]).await;
@@ -70,7 +70,7 @@ async fn a_value_ends_by_the_clock_of_the_oracle_at_every_node() {
     }
 }
 
-/// Only a value that is about to end, or has ended, costs a question to the oracle.
+/// The oracle is queried only for a value that has expired or is about to.
 #[actix::test]
 async fn a_value_with_a_time_to_live_is_read_without_the_oracle() {
     let world = World::new();

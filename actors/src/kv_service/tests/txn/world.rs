@@ -1,5 +1,5 @@
-//! Regions that really execute their commands, on one engine in memory, and clients on several nodes,
-//! each of which can be made to wait, or to fall silent for good, at any of its commands.
+//! Regions that execute real commands on a shared in-memory engine, and clients on several nodes.
+//! Each node can be paused or killed at any of its commands.
 use super::*;
 use crate::kv_service::ServiceError;
 use troupe_storage::apply::txn_modify;
@@ -17,66 +17,66 @@ use troupe_types::txn::{
 };
 use troupe_types::{ClusterId, UnixMillis};
 
-/// Where a command of a client waits until it is let go.
+/// Pauses a command until the test releases it.
 #[derive(Default)]
 pub(super) struct Gate {
-    /// A command has come.
+    /// Notified when a command arrives.
     pub(super) reached: tokio::sync::Notify,
-    /// It may go on.
+    /// Notify to release the command.
     pub(super) open: tokio::sync::Notify,
 }
 
-/// What happens to the commands of one node.
+/// The faults to inject into one node's commands.
 #[derive(Default)]
 struct Plan {
     /// The next command with this name waits at the gate before it is executed.
     gates: Vec<(&'static str, Arc<Gate>)>,
-    /// So does the one behind so many further commands.
+    /// Pauses the next command after this many have passed.
     gate_behind: Option<(usize, Arc<Gate>)>,
-    /// All commands wait there.
+    /// Pauses all commands.
     stopped: Option<Arc<Gate>>,
-    /// So many further commands are executed; the node is dead by then.
+    /// Number of commands left before the node dies.
     lives_for: Option<usize>,
-    /// The command that the node dies of is executed as well, and its answer lost.
+    /// The command in flight when the node dies is executed too, but its reply is lost.
     last_takes_effect: bool,
     has_died: bool,
     sent: Vec<&'static str>,
 }
 
-/// What is done with a command in place of executing it.
+/// A hook that can intercept a command before it is executed.
 pub(super) type Instead = Box<dyn FnMut(&mut Engine, &TxnCommand) -> Option<RegionResult> + Send>;
 
-/// What all Regions share.
+/// State shared by all Regions.
 pub(super) struct Engine {
     engine: MemoryEngine,
     clock: u64,
     max_ts: Timestamp,
-    /// What is hidden below it was collected.
+    /// Versions superseded below this timestamp have been garbage-collected.
     gc_safe_point: Timestamp,
     /// Stores that PD knows.
     pub(super) members: Vec<StoreId>,
-    /// Commands with these names take effect, and their answers are lost.
+    /// Commands with these names take effect, but their replies are lost.
     pub(super) lose: Vec<&'static str>,
     pub(super) log: Vec<&'static str>,
     plans: BTreeMap<usize, Plan>,
-    /// Looks at each command first; what it answers is the answer.
+    /// Sees each command first. If it returns a reply, the command is not executed.
     pub(super) instead: Option<Instead>,
     pub(super) pd_is_down: bool,
-    /// Time that PD takes for an answer.
+    /// Latency of PD.
     pub(super) pd_takes: Duration,
-    /// So many scans meet deleted rows only, and end behind their first key.
+    /// Number of upcoming scans that find only deleted rows and stop after their first key.
     pub(super) scans_without_rows: u32,
-    /// Milliseconds that a request takes, by all clocks.
+    /// Latency of a request in milliseconds. Advances all clocks.
     pub(super) takes: fn(&RegionBody, &RegionResult) -> u64,
-    /// Questions to PD for routes.
+    /// Number of route requests to PD.
     pub(super) route_questions: usize,
-    /// What dead nodes have sent and was not executed.
+    /// Commands from dead nodes that have not been delivered.
     late: Vec<TxnCommand>,
-    /// Somebody stores a value at this key right behind the next look for ended values.
+    /// A key that is written immediately after the next scan for expired values.
     pub(super) after_scan: Option<Key>,
 }
 
-/// One node's way to the Regions.
+/// One node's connection to the Regions.
 #[derive(Clone)]
 pub(super) struct World {
     pub(super) engine: Arc<Mutex<Engine>>,
@@ -100,7 +100,7 @@ fn regions() -> Vec<Region> {
 }
 
 impl Engine {
-    /// Executes a command; nobody waits for locks here.
+    /// Executes a command without waiting for locks.
     pub(super) fn execute(&mut self, command: &TxnCommand) -> TxnResult {
         let snapshot = self.engine.snapshot();
         let context = TxnContext {
@@ -137,7 +137,7 @@ impl Engine {
         reply
     }
 
-    /// Somebody else's transaction: prewritten for good, or committed in one phase.
+    /// Runs another client's transaction: commits it if `at_once` is set, otherwise only prewrites it.
     pub(super) fn put_alone(&mut self, keys: &[Key], at_once: bool) {
         self.clock += 1;
         let start_ts = Timestamp(self.clock << 4);
@@ -184,7 +184,7 @@ impl Engine {
         }
     }
 
-    /// As the scheduler does it: key by key.
+    /// Resolves locks key by key, as the scheduler does.
     fn resolve(&mut self, range: &KeyRange, txns: &[(Timestamp, Timestamp)]) -> TxnResult {
         let locks = self.locks();
         for (start_ts, commit_ts) in txns {
@@ -196,7 +196,7 @@ impl Engine {
         Ok(troupe_types::txn::TxnReply::Done)
     }
 
-    /// All locks that are stored.
+    /// Returns all stored locks.
     pub(super) fn locks(&mut self) -> Vec<troupe_types::txn::LockInfo> {
         let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
         match self.read(&ReadCommand::ScanLocks { range, max_ts, limit: 1000 }) {
@@ -229,7 +229,7 @@ impl World {
         Self { engine: Arc::new(Mutex::new(engine)), node: 0 }
     }
 
-    /// The way of another node to the same Regions.
+    /// Returns another node's connection to the same Regions.
     pub(super) fn of_node(&self, node: usize) -> Self {
         Self { engine: self.engine.clone(), node }
     }
@@ -251,12 +251,12 @@ impl World {
         })
     }
 
-    /// The oracle's clock goes on by so much.
+    /// Advances the oracle's clock.
     pub(super) fn pass(&self, ms: u64) {
         self.engine.lock().unwrap().clock += Timestamp::compose(ms, 0).get() >> 4;
     }
 
-    /// Everything that nobody can read any more is collected.
+    /// Garbage-collects with the current time as the safe point.
     pub(super) fn collect(&self) {
         let mut engine = self.engine.lock().unwrap();
         engine.gc_safe_point = Timestamp(engine.clock << 4);
@@ -267,14 +267,13 @@ impl World {
         engine.engine.write(WriteBatch { changes }, Durability::Buffered).unwrap();
     }
 
-    /// A transaction prewrites `names`, the first as primary, and is never heard of again. Its locks
-    /// live long.
+    /// Prewrites `names` with long-lived locks and abandons the transaction. The first is the primary.
     pub(super) fn prewrite_only(&self, names: &[&str]) {
         let keys: Vec<Key> = names.iter().map(|name| k(name)).collect();
         self.engine.lock().unwrap().put_alone(&keys, false);
     }
 
-    /// Commands that release locks are refused, until [`Engine::instead`] is cleared.
+    /// Rejects commands that release locks, until [`Engine::instead`] is cleared.
     pub(super) fn refuse_releases(&self) {
         self.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
             let why = NotReadyReason::Restarting;
@@ -283,7 +282,7 @@ impl World {
         }));
     }
 
-    /// The Region of the keys below `m` executes no commands, until [`Engine::instead`] is cleared.
+    /// Fails all commands for keys below `m`, until [`Engine::instead`] is cleared.
     pub(super) fn first_region_is_dead(&self) {
         self.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
             let is_dead = command.keys().into_iter().any(|key| *key < k("m"));
@@ -291,7 +290,7 @@ impl World {
         }));
     }
 
-    /// This node's next command with this name waits.
+    /// Pauses this node's next command called `name`.
     pub(super) fn hold(&self, name: &'static str) -> Arc<Gate> {
         let gate = Arc::new(Gate::default());
         let mut engine = self.engine.lock().unwrap();
@@ -299,7 +298,7 @@ impl World {
         gate
     }
 
-    /// This node's command behind so many others waits.
+    /// Lets `commands` commands from this node through, then pauses the next.
     pub(super) fn hold_behind(&self, commands: usize) -> Arc<Gate> {
         let gate = Arc::new(Gate::default());
         let mut engine = self.engine.lock().unwrap();
@@ -307,7 +306,7 @@ impl World {
         gate
     }
 
-    /// All commands of this node wait.
+    /// Pauses all of this node's commands.
     pub(super) fn stop(&self) -> Arc<Gate> {
         let gate = Arc::new(Gate::default());
         let mut engine = self.engine.lock().unwrap();
@@ -315,27 +314,27 @@ impl World {
         gate
     }
 
-    /// Lets the stopped commands go on.
+    /// Resumes the commands paused by [`Self::stop`].
     pub(super) fn go_on(&self) {
         let mut engine = self.engine.lock().unwrap();
         let gate = engine.plans.entry(self.node).or_default().stopped.take();
         gate.unwrap().open.notify_waiters();
     }
 
-    /// This node dies after so many commands.
+    /// Kills this node after `commands` more commands.
     pub(super) fn dies_after(&self, commands: usize, last_takes_effect: bool) {
         let mut engine = self.engine.lock().unwrap();
         let plan = engine.plans.entry(self.node).or_default();
         (plan.lives_for, plan.last_takes_effect) = (Some(commands), last_takes_effect);
     }
 
-    /// Has this node sent more than it lives for?
+    /// Returns whether this node has reached its crash point.
     pub(super) fn has_died(&self) -> bool {
         let engine = self.engine.lock().unwrap();
         engine.plans.get(&self.node).is_some_and(|plan| plan.has_died)
     }
 
-    /// What dead nodes have sent last arrives now.
+    /// Delivers the last commands sent by dead nodes.
     pub(super) fn deliver_late(&self) {
         let mut engine = self.engine.lock().unwrap();
         for command in std::mem::take(&mut engine.late) {
@@ -343,18 +342,18 @@ impl World {
         }
     }
 
-    /// Names of the commands that this node has sent.
+    /// Returns the names of the commands that this node has sent.
     pub(super) fn sent(&self) -> Vec<&'static str> {
         let engine = self.engine.lock().unwrap();
         engine.plans.get(&self.node).map(|plan| plan.sent.clone()).unwrap_or_default()
     }
 }
 
-/// What becomes of a request at its arrival.
+/// What happens to a request when it arrives.
 enum Arrival {
     Goes,
     Waits(Arc<Gate>),
-    /// Never answered; executed or not.
+    /// Never gets a reply. Executed if the flag is set.
     Dies(bool),
 }
 
@@ -382,7 +381,9 @@ impl Engine {
             return Arrival::Waits(gate.clone());
         }
         match &mut plan.gate_behind {
-            Some((0, _)) => return Arrival::Waits(plan.gate_behind.take().expect("it is there").1),
+            Some((0, _)) => {
+                return Arrival::Waits(plan.gate_behind.take().expect("matched above").1);
+            }
             Some((left, _)) => *left -= 1,
             None => {}
         }
@@ -510,7 +511,7 @@ impl World {
     }
 }
 
-/// Time for everything that waits for nothing but its turn.
+/// Yields long enough for all runnable tasks to finish or block.
 pub(super) async fn everything_runs() {
     for _ in 0..200 {
         tokio::task::yield_now().await;
@@ -526,16 +527,16 @@ pub(super) fn get(key: &str, for_update: bool) -> TxnOp {
     TxnOp::Get { key: k(key), for_update, keys_only: false }
 }
 
-/// A client beside the test.
+/// A request running in the background.
 pub(super) type Running = tokio::task::JoinHandle<Result<OneShotOutcome, ServiceError>>;
 
-/// Sends `request` and does not wait for its answer.
+/// Sends `request` without waiting for the response.
 pub(super) fn begin(service: &KvService, request: OneShot, ms: u64) -> Running {
     let (service, o) = (service.clone(), options(service, ms));
     actix::spawn(async move { service.txn_once(request, &o).await })
 }
 
-/// Values of keys, as a snapshot read by `service` sees them.
+/// Reads the values of `keys` from one snapshot.
 pub(super) async fn values(service: &KvService, keys: &[&str]) -> Vec<Option<String>> {
     let keys = keys.iter().map(|key| k(key)).collect();
     let o = options(service, 5000);
@@ -548,7 +549,7 @@ pub(super) fn once(key: &str, fingerprint: u64) -> Option<Idempotency> {
     Some(Idempotency { key: key.to_owned(), fingerprint })
 }
 
-/// Every way to run a transaction, with a name.
+/// Returns every combination of mode, isolation level and commit protocol, with a label.
 pub(super) fn all_settings() -> Vec<(String, TxnSettings)> {
     let mut all = Vec::new();
     for mode in [TxnMode::Optimistic, TxnMode::Pessimistic] {

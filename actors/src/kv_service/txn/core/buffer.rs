@@ -1,27 +1,19 @@
-//! What a transaction wrote so far, by key; what it sees of that itself; and what becomes of it at the
-//! commit.
+//! Buffers a transaction's writes, lets it read them back, and turns them into mutations at commit.
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use troupe_types::txn::{Assertion, Mutation, MutationOp, PessimisticAction, TxnRow};
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
 
-/// The state that a transaction leaves a key in.
+/// A buffered write to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// With this value.
-    Value {
-        /// User value.
-        value: Bytes,
-        /// When it ends, if ever.
-        expires_at: Option<UnixMillis>,
-    },
-    /// Without one.
+    Value { value: Bytes, expires_at: Option<UnixMillis> },
     Deleted,
 }
 
 impl Written {
-    /// As the transaction itself reads it; its commit timestamp is not known yet.
+    /// Returns the row as the transaction itself reads it, with no commit timestamp yet.
     #[must_use]
     pub fn row(&self, key: &Key) -> Option<TxnRow> {
         match self {
@@ -40,22 +32,22 @@ impl Written {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Slot {
     written: Option<Written>,
-    /// An insert came first: the key must have no value when it is prewritten.
+    /// The first write was an insert, so the key must be absent at prewrite.
     must_be_absent: bool,
     /// The lease that the key is bound to.
     lease: Option<Timestamp>,
 }
 
-/// The key has a value already, by the transaction's own doing.
+/// An insert failed because the same transaction has already written a value to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occupied;
 
-/// Writes of one transaction, and keys that nobody else may change before its commit.
+/// A transaction's writes, plus its guarded keys, which must not change before it commits.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBuffer {
     slots: BTreeMap<Key, Slot>,
     bytes: usize,
-    /// What was there at the savepoint, of slots that were touched since.
+    /// The previous state of every slot touched since the savepoint.
     savepoint: Option<Savepoint>,
 }
 
@@ -65,47 +57,47 @@ struct Savepoint {
     bytes: usize,
 }
 
-/// What a slot takes beside key and value.
+/// Bytes charged per slot, in addition to its key and value.
 const OVERHEAD: usize = 64;
 
 impl WriteBuffer {
-    /// Bytes of keys and values, with a little for each.
+    /// Returns the total size of keys and values, plus a small overhead per key.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Keys written or guarded.
+    /// Returns the number of keys written or guarded.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Is nothing written or guarded?
+    /// Returns whether no key is written or guarded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// Is anything written? Guards alone need no commit.
+    /// Returns whether any key is written. Guards alone need no commit.
     #[must_use]
     pub fn has_writes(&self) -> bool {
         self.slots.values().any(|slot| slot.written.is_some())
     }
 
-    /// Is `key` written or guarded: will its prewrite check it?
+    /// Returns whether `key` is written or guarded, and so will be checked at prewrite.
     #[must_use]
     pub fn holds(&self, key: &Key) -> bool {
         self.slots.contains_key(key)
     }
 
-    /// What the transaction left at `key`; `None` if it did not write it.
+    /// Returns the buffered write to `key`, if any.
     #[must_use]
     pub fn written(&self, key: &Key) -> Option<&Written> {
         self.slots.get(key)?.written.as_ref()
     }
 
-    /// Leaves `written` at `key`.
+    /// Buffers a write to `key`, replacing any earlier one.
     pub fn write(&mut self, key: Key, written: Written) {
         let size = |written: &Written| match written {
             Written::Value { value, .. } => value.len(),
@@ -118,7 +110,7 @@ impl WriteBuffer {
         self.bytes = self.bytes + after - before;
     }
 
-    /// Binds a written key to `lease`, or to none. Returns the lease that the transaction had bound it to.
+    /// Binds a written key to `lease`, or unbinds it. Returns its previous lease in this transaction.
     pub fn set_lease(&mut self, key: &Key, lease: Option<Timestamp>) -> Option<Timestamp> {
         let before = self.slots.get(key).and_then(|slot| slot.lease);
         if before != lease {
@@ -127,15 +119,15 @@ impl WriteBuffer {
         before
     }
 
-    /// Leases that keys are bound to, one for each key.
+    /// Returns the lease of each bound key.
     pub fn leases(&self) -> impl Iterator<Item = Timestamp> + '_ {
         self.slots.values().filter_map(|slot| slot.lease)
     }
 
-    /// Leaves a value at `key`, which must have none.
+    /// Buffers a value for `key`, which must be absent.
     ///
     /// # Errors
-    /// [`Occupied`] if the transaction itself stored one. What others stored shows at the prewrite.
+    /// [`Occupied`] if this transaction has written a value. Committed values are detected at prewrite.
     pub fn insert(
         &mut self,
         key: Key,
@@ -144,7 +136,7 @@ impl WriteBuffer {
     ) -> Result<(), Occupied> {
         match self.written(&key) {
             Some(Written::Value { .. }) => return Err(Occupied),
-            // Absent by the transaction's own doing.
+            // This transaction deleted the key, so there is nothing to check.
             Some(Written::Deleted) => {}
             None => self.slot(key.clone()).must_be_absent = true,
         }
@@ -152,7 +144,7 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// From here on changes can be undone. An earlier savepoint is forgotten.
+    /// Sets the savepoint for [`Self::undo`], replacing any earlier one.
     pub fn set_savepoint(&mut self) {
         self.savepoint = Some(Savepoint { slots: BTreeMap::new(), bytes: self.bytes });
     }
@@ -169,7 +161,7 @@ impl WriteBuffer {
         self.bytes = savepoint.bytes;
     }
 
-    /// Nobody else shall change `key` before the commit.
+    /// Guards `key`: no other transaction may change it before this one commits.
     pub fn guard(&mut self, key: Key) {
         self.slot(key);
     }
@@ -186,8 +178,8 @@ impl WriteBuffer {
         })
     }
 
-    /// `committed` (all that others committed in `range`) as the transaction sees it, in scan order. Looks at no
-    /// more than is taken.
+    /// Lazily merges the buffered writes over `committed`, in scan order. `committed` must hold all
+    /// committed rows in `range`.
     pub fn overlay<'a>(
         &'a self,
         committed: BTreeMap<Key, TxnRow>,
@@ -218,8 +210,8 @@ impl WriteBuffer {
         })
     }
 
-    /// The mutations of the commit, in key order. A pessimistic transaction holds locks on all its
-    /// keys (`is_locked`), and has checked inserts when it took them.
+    /// Returns the mutations to commit, in key order. A pessimistic transaction holds locks on all
+    /// its keys (`is_locked`) and checked its inserts when it acquired them.
     #[must_use]
     pub fn mutations(&self, is_locked: &dyn Fn(&Key) -> bool, pessimistic: bool) -> Vec<Mutation> {
         let one = |(key, slot): (&Key, &Slot)| {
@@ -230,7 +222,7 @@ impl WriteBuffer {
                     MutationOp::Insert { value, expires_at }
                 }
                 Some(Written::Value { value, expires_at }) => MutationOp::Put { value, expires_at },
-                // Inserted first: there is nothing to delete, and it must stay so until the commit.
+                // Inserted, then deleted: nothing to delete, but the key must stay absent until commit.
                 Some(Written::Deleted) if slot.must_be_absent => MutationOp::Lock,
                 Some(Written::Deleted) => MutationOp::Delete,
                 None => MutationOp::Lock,

@@ -1,26 +1,26 @@
-//! Transactions whose end is known, so that each of their locks need not ask again.
+//! Caches transaction outcomes, to avoid one status check per lock.
 use std::collections::BTreeMap;
 use troupe_types::Timestamp;
 
-/// Transactions remembered.
+/// Maximum number of cached outcomes.
 const KEPT: usize = 4096;
 
-/// How a transaction ended, by its start timestamp. Such an end never changes.
+/// Transaction outcomes by start timestamp. An outcome never changes.
 #[derive(Debug, Default)]
 pub struct Decided(BTreeMap<Timestamp, Timestamp>);
 
 impl Decided {
-    /// The transaction that began at `start_ts` committed at `commit_ts`, or (0) was rolled back.
-    /// Beyond a bound the oldest transaction is forgotten.
+    /// Records an outcome; a `commit_ts` of 0 means rolled back. Evicts the oldest transaction when
+    /// the cache is full.
     pub fn note(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
         let known = self.0.insert(start_ts, commit_ts);
-        assert!(known.is_none_or(|known| known == commit_ts), "a transaction ends in one way only");
+        assert!(known.is_none_or(|known| known == commit_ts), "a transaction has only one outcome");
         if self.0.len() > KEPT {
             self.0.pop_first();
         }
     }
 
-    /// When it committed (0 = it was rolled back), if that is known.
+    /// Returns the cached commit timestamp, which is 0 for a rollback.
     #[must_use]
     pub fn get(&self, start_ts: Timestamp) -> Option<Timestamp> {
         self.0.get(&start_ts).copied()

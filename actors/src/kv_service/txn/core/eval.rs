@@ -1,15 +1,15 @@
-//! Conditions, and sums of decimal numbers.
+//! Evaluates conditions and adds decimal integers.
 use bytes::Bytes;
 use std::cmp::Ordering;
 use troupe_types::Timestamp;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{Comparison, Condition};
 
-/// A value that should be a decimal number between −2^63 and 2^63 − 1 is none, or a sum would be.
+/// A value or sum is not a decimal integer between −2^63 and 2^63 − 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the value is not a decimal integer of 64 bits, or the sum would not be one")]
+#[error("the value is not a 64-bit decimal integer, or the sum would overflow")]
 pub struct NotAnInteger {
-    /// Is it the sum?
+    /// The value is valid, but the sum is out of range.
     pub overflows: bool,
 }
 
@@ -17,10 +17,10 @@ impl NotAnInteger {
     const VALUE: Self = Self { overflows: false };
 }
 
-/// Does `condition` hold for what is stored?
+/// Returns whether `condition` holds for `row`.
 ///
 /// # Errors
-/// It compares numbers, and the value is none.
+/// Fails if the condition compares integers and the value is not an integer.
 pub fn holds(condition: &Condition, row: Option<&TxnRow>) -> Result<bool, NotAnInteger> {
     match condition {
         Condition::Exists(wanted) => Ok(row.is_some() == *wanted),
@@ -50,10 +50,10 @@ fn compares(found: Ordering, comparison: Comparison) -> bool {
     }
 }
 
-/// The value of a key after `by` was added; an absent key counts as 0.
+/// Returns the value of `row` plus `by`. An absent key counts as 0.
 ///
 /// # Errors
-/// The value is no number, or the sum does not fit.
+/// Fails if the value is not an integer or the sum overflows.
 pub fn sum(row: Option<&TxnRow>, by: i64) -> Result<Bytes, NotAnInteger> {
     let before = row.map_or(Ok(0), |row| integer(&row.value))?;
     let sum = before.checked_add(by).ok_or(NotAnInteger { overflows: true })?;
@@ -62,7 +62,7 @@ pub fn sum(row: Option<&TxnRow>, by: i64) -> Result<Bytes, NotAnInteger> {
 
 fn integer(value: &[u8]) -> Result<i64, NotAnInteger> {
     let text = std::str::from_utf8(value).map_err(|_| NotAnInteger::VALUE)?;
-    // A leading plus sign is no form that a sum is ever written in.
+    // Sums are never written with a leading plus sign, so reject it.
     if text.starts_with('+') {
         return Err(NotAnInteger::VALUE);
     }

@@ -1,45 +1,43 @@
-//! What a lock's transaction came to, by its primary, and what the finder of the lock does about it.
+//! Derives a transaction's outcome from its primary, and decides how to handle its locks.
 use troupe_types::txn::command::StatusAction;
 use troupe_types::txn::{LockInfo, LockKind, TxnCommand, TxnReply, TxnStatus, has_expired};
 use troupe_types::{Key, Timestamp};
 
-/// What became of a transaction.
+/// The state of the transaction that holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Committed.
     Committed(Timestamp),
-    /// Rolled back for good.
+    /// Permanently rolled back.
     RolledBack,
-    /// Its pessimistic locks are void, but nothing forbids it to go on without them.
+    /// Its pessimistic locks are void, but it may still continue without them.
     LocksVoid,
-    /// It is alive, and will commit behind the reader that asks.
+    /// Alive, but will commit above the timestamp of the reader that checked it.
     Pushed,
-    /// It is alive.
     Alive,
 }
 
 /// What to do after a status check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judged {
-    /// That is it.
+    /// The status is conclusive.
     Fate(Fate),
-    /// It commits asynchronously, and its coordinator is dead: it is committed if all these are
-    /// locked. The primary lock's part of the commit timestamp comes with them.
+    /// The coordinator of an async commit is dead. The transaction is committed if all of `keys` are
+    /// locked.
     AskSecondaries {
         /// All keys but the primary.
         keys: Vec<Key>,
-        /// See [`LockInfo::min_commit_ts`].
+        /// The primary lock's [`LockInfo::min_commit_ts`].
         min_commit_ts: Timestamp,
     },
 }
 
-/// Has the lock expired at `now`?
+/// Returns whether `lock` has expired at `now`.
 #[must_use]
 pub const fn is_expired(lock: &LockInfo, now: Timestamp) -> bool {
     has_expired(lock.start_ts, lock.ttl_ms, now)
 }
 
-/// Judges a status, asked at `now`.
+/// Interprets the result of a status check made at `now`.
 #[must_use]
 pub fn judge(status: &TxnStatus, now: Timestamp) -> Judged {
     match status {
@@ -66,25 +64,25 @@ pub fn judge(status: &TxnStatus, now: Timestamp) -> Judged {
     }
 }
 
-/// What the secondaries of an asynchronous commit say, part by part.
+/// The state of an async commit's secondaries, accumulated Region by Region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Secondaries {
-    /// All that answered are locked; it commits at this or later.
+    /// All keys checked so far are locked. The commit timestamp is at least this.
     Locked(Timestamp),
-    /// It is over: when it committed, or 0.
+    /// The commit timestamp, or 0 if the transaction was rolled back.
     Decided(Timestamp),
-    /// Some lock is that of an ordinary commit: the primary alone decides.
+    /// A lock uses ordinary two-phase commit, so the primary alone decides.
     Ordinary,
 }
 
 impl Secondaries {
-    /// Before any answer.
+    /// Returns the state before any reply.
     #[must_use]
     pub fn none(min_commit_ts: Timestamp) -> Self {
         Self::Locked(min_commit_ts)
     }
 
-    /// Joins the answer of one Region about `asked` keys.
+    /// Folds in one Region's reply about `asked` keys.
     #[must_use]
     pub fn and(self, asked: usize, locks: &[LockInfo], commit_ts: Timestamp) -> Self {
         match self {
@@ -98,7 +96,7 @@ impl Secondaries {
                     Self::Locked(least.max(latest.unwrap_or_default()))
                 }
             }
-            // A missing lock outweighs what the others say; a commit outweighs all.
+            // A missing lock overrides the other locks, and a commit record overrides everything.
             Self::Ordinary if commit_ts > Timestamp::ZERO || locks.len() < asked => {
                 Self::Decided(commit_ts)
             }
@@ -108,8 +106,7 @@ impl Secondaries {
     }
 }
 
-/// The command that takes a lock away, once the fate of its transaction is known; `None` while it is
-/// alive.
+/// Returns the command that resolves `lock`, or `None` if its transaction is still alive.
 #[must_use]
 pub fn removal(lock: &LockInfo, fate: Fate) -> Option<TxnCommand> {
     let keys = vec![lock.key.clone()];
@@ -117,14 +114,13 @@ pub fn removal(lock: &LockInfo, fate: Fate) -> Option<TxnCommand> {
     let is_pessimistic = lock.kind == LockKind::Pessimistic;
     let commit_ts = match fate {
         Fate::Alive | Fate::Pushed => return None,
-        // Only pessimistic locks end without a record that says so.
+        // Only pessimistic locks may be removed without a commit or rollback record.
         Fate::LocksVoid if !is_pessimistic => return None,
         Fate::Committed(commit_ts) => commit_ts,
         Fate::RolledBack | Fate::LocksVoid => Timestamp::ZERO,
     };
     Some(if is_pessimistic {
-        // A pessimistic lock of a committed transaction was left behind by a lock request that came
-        // late: it holds nothing.
+        // If the transaction committed, this lock came from a late lock request and holds no data.
         let for_update_ts = lock.for_update_ts;
         TxnCommand::PessimisticRollback { keys, start_ts, for_update_ts }
     } else {
@@ -132,32 +128,31 @@ pub fn removal(lock: &LockInfo, fate: Fate) -> Option<TxnCommand> {
     })
 }
 
-/// What a read does with a lock in its way.
+/// How a read handles a lock that blocks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForReader {
-    /// Pass it by; take it away behind the reader's back, if its transaction is over.
+    /// Ignore the lock. If its transaction has finished, resolve it in the background.
     Bypass,
-    /// Take it away, then read again: the value is part of the snapshot.
+    /// Resolve the lock and read again: its value belongs to the snapshot.
     Remove,
-    /// Wait.
     Wait,
 }
 
-/// What a read at `ts` does with a lock of a transaction with this fate.
+/// Returns how a read at `ts` handles a lock whose transaction is in state `fate`.
 #[must_use]
 pub fn for_reader(fate: Fate, ts: Timestamp) -> ForReader {
     match fate {
-        // What commits behind the snapshot is not part of it. The newest (`MAX`) includes all.
+        // A later commit is not part of the snapshot. A read at `MAX` includes every commit.
         Fate::Committed(commit_ts) if commit_ts > ts => ForReader::Bypass,
         Fate::Committed(_) => ForReader::Remove,
         Fate::RolledBack | Fate::Pushed => ForReader::Bypass,
-        // Readers do not see pessimistic locks; one that is met all the same may just have been
-        // turned into a lock with a value.
+        // Readers ignore pessimistic locks, so a lock that blocked this read may just have been
+        // converted to a prewrite lock.
         Fate::LocksVoid | Fate::Alive => ForReader::Wait,
     }
 }
 
-/// The answer to a check of secondaries, if it is one.
+/// Unpacks the reply to a check of secondaries. Returns `None` for any other reply.
 #[must_use]
 pub fn secondaries_of(reply: &TxnReply) -> Option<(&[LockInfo], Timestamp)> {
     match reply {

@@ -1,14 +1,14 @@
-//! What the coordinator decides. Pure.
+//! The pure decision logic of the coordinator.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`buffer`] | what a transaction wrote, and what it sees of that itself |
-//! | [`eval`] | conditions, and sums of decimal numbers |
-//! | [`plan`] | the mutations of a commit, their primary, and how they are committed |
-//! | [`fate`] | what a lock's transaction came to, and what its finder does |
-//! | [`decided`] | transactions whose end is known |
+//! | [`buffer`] | buffered writes and read-your-writes |
+//! | [`eval`] | conditions and integer addition |
+//! | [`plan`] | a commit's mutations, primary and protocol |
+//! | [`fate`] | the outcome of a lock's transaction, and how to handle the lock |
+//! | [`decided`] | cache of known outcomes |
 //! | [`patience`] | how long a transaction waits for locks |
-//! | [`reads`] | what a serializable transaction read, and whether it is still so |
+//! | [`reads`] | read sets, for validating serializable transactions |
 pub mod buffer;
 pub mod decided;
 pub mod eval;

@@ -4,16 +4,15 @@ use std::time::Duration;
 use troupe_types::txn::LockInfo;
 use troupe_types::{Key, Moment, Timestamp};
 
-/// Longest wait of one lock request: between two of them, dead holders are looked for, and the locks held so far are
-/// kept alive.
+/// Maximum wait of one lock request. Between requests, the transaction checks for dead holders and
+/// keeps its own locks alive.
 const LONGEST_REQUEST: Duration = Duration::from_secs(1);
-/// The same while the lock changes hands: its holders are alive, and those who wait are many.
+/// Maximum wait while the lock keeps changing hands, which implies live holders and many waiters.
 const LONGEST_IN_MOVING_QUEUE: Duration = Duration::from_secs(3);
 
-/// See the module.
+/// Tracks a lock wait across successive lock requests.
 #[derive(Clone, Debug)]
 pub struct Patience {
-    /// The end of the wait.
     pub until: Moment,
     /// Keys found locked after `until`. Each gets one more attempt.
     late: BTreeSet<Key>,
@@ -23,20 +22,21 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Waits until then. Locks that are taken after `now` show that others get them.
+    /// Starts a wait that ends at `until`. Locks acquired after `now` show that the queue is moving.
     #[must_use]
     pub const fn new(until: Moment, now: Timestamp) -> Self {
         Self { until, late: BTreeSet::new(), newest: now, queue_moves: false }
     }
 
-    /// Longest wait of the next request.
+    /// Returns how long the next lock request may wait.
     #[must_use]
     pub const fn longest_request(&self) -> Duration {
         if self.queue_moves { LONGEST_IN_MOVING_QUEUE } else { LONGEST_REQUEST }
     }
 
-    /// Notes that `lock` was in the way. Returns whether the wait is over: if the transaction that held it has ended, the
-    /// lock may be free now. That counts once for each key: by then somebody else has locked a busy key again.
+    /// Records that `lock` blocked a request, and returns whether to give up. If the holder has
+    /// finished, the key may be free, so it is retried even after the deadline. Each key gets only
+    /// one such retry, because a contended key is always locked again by then.
     pub fn note_lock(&mut self, lock: &LockInfo, is_alive: bool, now: Moment) -> bool {
         self.queue_moves = lock.for_update_ts > self.newest;
         self.newest = self.newest.max(lock.for_update_ts);

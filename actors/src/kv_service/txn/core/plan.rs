@@ -1,49 +1,48 @@
-//! The mutations of a commit, their primary, and how they are committed.
+//! Plans a commit: its mutations, primary and protocol.
 use troupe_types::txn::session::CommitProtocol;
 use troupe_types::txn::{Mutation, MutationOp};
 use troupe_types::{Key, Timestamp};
 
-/// Most keys of an asynchronous commit: the primary lock names all others.
+/// Maximum number of keys in an async commit, whose primary lock lists all the other keys.
 pub const ASYNC_KEYS: usize = 256;
-/// Most bytes of keys of an asynchronous commit.
+/// Maximum total key size in an async commit.
 pub const ASYNC_KEY_BYTES: usize = 4 << 10;
-/// Shortest time that a lock lives without a heartbeat.
+/// Minimum time that a lock lives without a heartbeat.
 pub const SHORTEST_TTL_MS: u64 = 3_000;
-/// Longest.
+/// Maximum time that a lock lives without a heartbeat.
 pub const LONGEST_TTL_MS: u64 = 20_000;
-/// Most bytes of one prewrite: far below what a Raft entry may hold.
+/// Maximum size of one prewrite, well below the limit for a Raft entry.
 const BATCH_BYTES: usize = 1 << 20;
-/// Most keys of one command.
+/// Maximum number of keys per command.
 pub const BATCH_KEYS: usize = 1024;
 
-/// What a commit does.
+/// The mutations of a commit and their primary.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The key that decides.
+    /// The key that decides the outcome.
     pub primary: Key,
     /// In key order.
     pub mutations: Vec<Mutation>,
-    /// Bytes of keys and values.
+    /// Total size of keys and values.
     pub bytes: usize,
 }
 
-/// How it may be committed.
+/// The fast commit protocols that a transaction may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// In one phase, if one command holds everything.
+    /// Applies only if all mutations fit in one command.
     pub one_phase: bool,
-    /// Asynchronously.
     pub asynchronous: bool,
 }
 
 impl Protocol {
-    /// In two phases.
+    /// Plain two-phase commit.
     pub const TWO_PHASE: Self = Self { one_phase: false, asynchronous: false };
 }
 
 impl Plan {
-    /// A plan for `mutations` (in key order, each of which leaves a lock), with `primary` if it is settled
-    /// already. `None` without mutations: there is nothing to commit.
+    /// Plans the commit of `mutations`, which must be in key order and must each leave a lock.
+    /// Chooses a primary unless one is given. Returns `None` if there is nothing to commit.
     #[must_use]
     pub fn new(mutations: Vec<Mutation>, primary: Option<Key>) -> Option<Self> {
         let changes = |mutation: &&Mutation| match mutation.op {
@@ -54,19 +53,19 @@ impl Plan {
         let primary = primary.unwrap_or_else(|| chosen.key.clone());
         assert!(
             mutations.iter().any(|mutation| mutation.key == primary),
-            "the primary is one of the keys that are locked"
+            "the primary must be one of the locked keys"
         );
         let bytes = mutations.iter().map(|m| m.key.len() + m.value_bytes()).sum();
         Some(Self { primary, mutations, bytes })
     }
 
-    /// Keys that hold locks after the prewrite.
+    /// Returns the keys that the prewrite locks.
     #[must_use]
     pub fn locked_keys(&self) -> Vec<Key> {
         self.mutations.iter().map(|mutation| mutation.key.clone()).collect()
     }
 
-    /// All locked keys but the primary.
+    /// Returns all locked keys except the primary.
     #[must_use]
     pub fn secondaries(&self) -> Vec<Key> {
         let mut keys = self.locked_keys();
@@ -74,7 +73,7 @@ impl Plan {
         keys
     }
 
-    /// How it may be committed, when its mutations need `batches` commands.
+    /// Returns the protocols available if the mutations need `batches` commands.
     #[must_use]
     pub fn protocol(&self, wanted: CommitProtocol, batches: usize) -> Protocol {
         let key_bytes: usize = self.mutations.iter().map(|mutation| mutation.key.len()).sum();
@@ -86,8 +85,8 @@ impl Plan {
         }
     }
 
-    /// How long its locks live without a heartbeat, from its prewrite on: six seconds times the
-    /// square root of its size in MiB, within bounds.
+    /// Returns the lock TTL, counted from the prewrite: six seconds times the square root of the
+    /// size in MiB, clamped.
     #[must_use]
     pub fn ttl_ms(&self) -> u64 {
         ttl_ms(self.bytes)
@@ -102,7 +101,7 @@ pub fn ttl_ms(bytes: usize) -> u64 {
     u64::try_from(square.isqrt()).unwrap_or(u64::MAX).clamp(SHORTEST_TTL_MS, LONGEST_TTL_MS)
 }
 
-/// Cuts mutations of one Region into commands of bounded size.
+/// Splits one Region's mutations into batches of bounded size.
 #[must_use]
 pub fn cut(mutations: Vec<Mutation>) -> Vec<Vec<Mutation>> {
     let mut batches: Vec<Vec<Mutation>> = Vec::new();
@@ -123,11 +122,11 @@ pub fn cut(mutations: Vec<Mutation>) -> Vec<Vec<Mutation>> {
     batches
 }
 
-/// How long one that began at `mine` waits for the locks of one that began at `other`, in
-/// milliseconds, if it holds locks itself.
+/// Returns how many milliseconds the transaction that started at `mine` waits for the locks of the
+/// one that started at `other`.
 ///
-/// Two transactions that hold what the other one wants would both wait in vain. So the younger gives
-/// way soon, and the older finds the keys free.
+/// Two transactions that hold each other's keys would both time out. If the younger one holds locks,
+/// it therefore yields early so that the older one can proceed.
 #[must_use]
 pub fn patience_ms(mine: Timestamp, other: Timestamp, wanted_ms: u64, holds_locks: bool) -> u64 {
     const YOUNGER_WAITS_MS: u64 = 60;

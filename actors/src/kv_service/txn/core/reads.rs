@@ -1,23 +1,23 @@
-//! What a transaction read of others' commits: [`SnapshotReads`] says which keys, for a pessimistic one that may
-//! lock them later; [`ReadSet`] says which versions, for the validation of a serializable one.
+//! Tracks the committed data that a transaction has read. [`SnapshotReads`] records keys, which a
+//! pessimistic transaction may lock later; [`ReadSet`] records versions, for serializable validation.
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use troupe_types::key::successor;
 use troupe_types::txn::TxnRow;
 use troupe_types::{Key, KeyRange, Timestamp, UnixMillis};
 
-/// Most bytes of [`SnapshotReads`].
+/// Maximum size of a [`SnapshotReads`].
 const SNAPSHOT_READS_BYTES: usize = 1 << 20;
-/// What a range, or the version of a key, takes beside its keys.
+/// Bytes charged per range or key version, in addition to its keys.
 const OVERHEAD: usize = 64;
 
 /// Keys that were read from the snapshot, found or not, as disjoint ranges.
 ///
-/// When they take too much memory, neighbouring ranges are joined: the set may then hold keys that were
-/// never read, but it never lacks one that was.
+/// When the set grows too large, neighbouring ranges are merged. It may then report false positives,
+/// but never false negatives.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotReads {
-    /// End of each range by its start.
+    /// Maps the start of each range to its end.
     ranges: BTreeMap<Key, Key>,
     bytes: usize,
 }
@@ -30,7 +30,7 @@ impl SnapshotReads {
         }
     }
 
-    /// Adds all keys of a range that has an end.
+    /// Adds all keys in `range`, which must be bounded.
     pub fn add(&mut self, range: KeyRange) {
         let KeyRange { mut start, mut end } = range;
         while let Some((other, other_end)) = self.ranges.range(..=end.clone()).next_back()
@@ -56,7 +56,7 @@ impl SnapshotReads {
         self.bytes = self.ranges.iter().map(|(start, end)| size(start, end)).sum();
     }
 
-    /// Was `key` read?
+    /// Returns whether `key` may have been read.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {
         self.ranges.range(..=key.clone()).next_back().is_some_and(|(_, end)| key < end)
@@ -67,35 +67,34 @@ fn size(start: &Key, end: &Key) -> usize {
     start.len() + end.len() + OVERHEAD
 }
 
-/// Rows of one range, as keys and versions.
+/// The keys and versions found by scanning a range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RangeRead {
-    /// What was looked at.
     pub range: KeyRange,
     /// In key order.
     pub rows: Vec<(Key, Timestamp)>,
 }
 
-/// Everything read, each with the number of the savepoint behind which it was read first. What is read
-/// again takes no more room.
+/// A transaction's reads, each tagged with the savepoint after which it first occurred. Repeated
+/// reads use no extra memory.
 #[derive(Clone, Debug, Default)]
 pub struct ReadSet {
-    /// A key that was read twice with different versions is here twice: no moment has both.
+    /// A key read at two different versions has two entries, which can never both validate.
     points: BTreeMap<(Key, Timestamp), u64>,
     ranges: BTreeMap<RangeRead, u64>,
     savepoint: u64,
     bytes: usize,
-    /// When the first of the values ends that were read.
+    /// The earliest expiry among the values read.
     first_end: Option<UnixMillis>,
 }
 
-/// The version of a key: its commit timestamp, or 0 without a value.
+/// Returns a key's version: its commit timestamp, or 0 if it is absent.
 #[must_use]
 pub fn version(row: Option<&TxnRow>) -> Timestamp {
     row.map_or(Timestamp::ZERO, |row| row.commit_ts)
 }
 
-/// Rows as keys and versions, in key order.
+/// Returns the key and version of each row, in key order.
 #[must_use]
 pub fn versions(rows: &BTreeMap<Key, TxnRow>) -> Vec<(Key, Timestamp)> {
     rows.iter().map(|(key, row)| (key.clone(), row.commit_ts)).collect()
@@ -112,7 +111,7 @@ impl RangeRead {
 }
 
 impl ReadSet {
-    /// `key` was read, and `row` found.
+    /// Records that a read of `key` returned `row`.
     pub fn note_point(&mut self, key: Key, row: Option<&TxnRow>) {
         let end = row.and_then(|row| row.expires_at);
         self.first_end = [self.first_end, end].into_iter().flatten().min();
@@ -124,7 +123,7 @@ impl ReadSet {
         }
     }
 
-    /// All of a range was read.
+    /// Records a read of an entire range.
     pub fn note_range(&mut self, read: RangeRead) {
         let bytes = read.size();
         if let Entry::Vacant(new) = self.ranges.entry(read) {
@@ -133,12 +132,12 @@ impl ReadSet {
         }
     }
 
-    /// From here on reads can be undone. An earlier savepoint is forgotten.
+    /// Sets the savepoint for [`Self::undo`], replacing any earlier one.
     pub fn set_savepoint(&mut self) {
         self.savepoint += 1;
     }
 
-    /// Forgets what was first read since the savepoint.
+    /// Discards the reads that first occurred after the savepoint.
     pub fn undo(&mut self) {
         let savepoint = self.savepoint;
         self.points.retain(|_, since| *since != savepoint);
@@ -147,43 +146,43 @@ impl ReadSet {
             + self.ranges.keys().map(RangeRead::size).sum::<usize>();
     }
 
-    /// Bytes of keys, with a little for each.
+    /// Returns the total size of the keys, plus a small overhead per entry.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Can locks on what was read keep it as it is until the commit? Not if a range was read, where others
-    /// may add keys, nor if a value was read that ends by itself.
+    /// Returns whether locks can keep all reads valid until the commit. They cannot stop inserts
+    /// into a range, or stop a value from expiring.
     #[must_use]
     pub fn can_be_locked(&self) -> bool {
         self.ranges.is_empty() && !self.has_expiring()
     }
 
-    /// Was a value read that ends by itself? Then nothing but another look tells whether it is still there.
+    /// Returns whether a value with a TTL was read. Only rereading it shows whether it still exists.
     #[must_use]
     pub fn has_expiring(&self) -> bool {
         self.first_end.is_some()
     }
 
-    /// The last timestamp at which none of the values read has ended; 0 if none of them ends.
+    /// Returns the last timestamp before any value read expires, or 0 if none has a TTL.
     #[must_use]
     pub fn last_before_end(&self) -> Timestamp {
         let end = self.first_end.map(|end| Timestamp::compose(end.get(), 0).get());
         Timestamp(end.unwrap_or_default().saturating_sub(1))
     }
 
-    /// Keys read, with their versions.
+    /// Returns the point reads as keys and versions.
     pub fn points(&self) -> impl Iterator<Item = (&Key, Timestamp)> {
         self.points.keys().map(|(key, version)| (key, *version))
     }
 
-    /// Ranges read.
+    /// Returns the range reads.
     pub fn ranges(&self) -> impl Iterator<Item = &RangeRead> {
         self.ranges.keys()
     }
 
-    /// A key that differs between what was read and what is there now.
+    /// Returns the first key at which `read` and `now` differ.
     #[must_use]
     pub fn difference(read: &[(Key, Timestamp)], now: &[(Key, Timestamp)]) -> Option<Key> {
         let first = read.iter().zip(now).find(|(a, b)| a != b).map(|(a, b)| a.min(b).0.clone());

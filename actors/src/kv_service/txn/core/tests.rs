@@ -1,4 +1,4 @@
-//! Tables of what the coordinator decides.
+//! Table-driven tests of the coordinator's pure logic.
 use super::buffer::{Occupied, WriteBuffer, Written};
 use super::eval::{holds, sum};
 use super::fate::{Fate, Judged, Secondaries, is_expired, judge, removal};
@@ -49,7 +49,7 @@ fn what_an_insert_becomes_depends_on_what_follows() {
     assert!(matches!(mutations[0].op, MutationOp::Insert { .. }));
     assert_eq!(mutations[1].op, MutationOp::Lock, "it must stay absent until the commit");
     assert_eq!(mutations[1].assertion, Assertion::NotExist);
-    assert!(matches!(mutations[2].op, MutationOp::Put { .. }), "absent by its own doing");
+    assert!(matches!(mutations[2].op, MutationOp::Put { .. }), "deleted by the same transaction");
     let plan = Plan::new(mutations, None).unwrap();
     assert_eq!(plan.primary, Key::from("a"));
     assert_eq!(plan.secondaries(), [Key::from("b"), Key::from("c")]);
@@ -114,18 +114,18 @@ fn lock_of(start_ms: u64, ttl_ms: u64) -> LockInfo {
     }
 }
 
-/// Storage judges by the same rule: at the very millisecond a lock is alive for both.
+/// Storage uses the same rule: a lock is still alive in the millisecond in which its TTL runs out.
 #[test]
 fn a_lock_has_expired_only_behind_its_last_millisecond() {
     let lock = lock_of(1_000, 500);
     for (now_ms, expected) in [(1_499, false), (1_500, false), (1_501, true)] {
         assert_eq!(is_expired(&lock, Timestamp::compose(now_ms, 7)), expected, "at {now_ms}");
     }
-    assert!(is_expired(&lock_of(1_000, 0), Timestamp::compose(1_000, 0)), "to be ended at once");
+    assert!(is_expired(&lock_of(1_000, 0), Timestamp::compose(1_000, 0)), "a TTL of 0 is expired");
 }
 
-/// Whoever met a lock of the transaction asks the secondaries, be it one that was only locked
-/// pessimistically when the coordinator died: nobody else may ever come by.
+/// Any lock of the transaction triggers the check of its secondaries, even one that was still
+/// pessimistic when the coordinator died: the other locks may never be encountered.
 #[test]
 fn the_secondaries_decide_an_expired_asynchronous_commit() {
     let alive =
@@ -139,8 +139,8 @@ fn the_secondaries_decide_an_expired_asynchronous_commit() {
     assert_eq!(judge(&status, Timestamp::compose(1_500, 0)), Judged::Fate(Fate::Alive));
     let ordinary = LockInfo { use_async_commit: false, ..lock_of(1_000, 500) };
     let alive_yet = judge(&alive(ordinary), Timestamp::compose(1_501, 0));
-    assert_eq!(alive_yet, Judged::Fate(Fate::Alive), "its Region would have ended it");
-    // What is then done with the lock that was met.
+    assert_eq!(alive_yet, Judged::Fate(Fate::Alive), "its Region would have rolled it back");
+    // The lock that triggered the check is then released.
     let met = LockInfo { kind: LockKind::Pessimistic, ..lock_of(1_000, 500) };
     let ended = removal(&met, Fate::RolledBack);
     assert!(matches!(ended, Some(TxnCommand::PessimisticRollback { .. })), "{ended:?}");
@@ -165,7 +165,7 @@ fn many_keys_that_were_read_take_bounded_memory_and_none_is_forgotten() {
     (0..5_000).map(|i| key(i * 2)).for_each(|key| seen.add_key(&key));
     assert!((0..5_000).all(|i| seen.contains(&key(i * 2))));
     let never_read = (0..5_000).filter(|i| !seen.contains(&key(i * 2 + 1))).count();
-    assert!((100..4_999).contains(&never_read), "{never_read} of 5000 are told apart");
+    assert!((100..4_999).contains(&never_read), "{never_read} of 5000 are known to be unread");
     assert!(!seen.contains(&key(10_000)));
 }
 
@@ -202,7 +202,7 @@ fn patience_ends_although_each_holder_has_just_committed() {
     assert!(Patience::new(end, Timestamp::ZERO).note_lock(&one, true, end));
 }
 
-/// Each of hundreds who waited for a busy key asked for it every second.
+/// Regression: hundreds of waiters for a contended key each resent their request every second.
 #[test]
 fn who_waits_in_a_queue_that_moves_asks_less_often() {
     let mut patience = Patience::new(Moment::NEVER, Timestamp(5));

@@ -1,10 +1,10 @@
-//! What a client hears when the answer to a request of its interactive transaction was lost.
+//! The errors that a client gets when a reply in an interactive transaction is lost.
 use super::*;
 use crate::transport::TransportError;
 use troupe_types::RegionError;
 
-/// Found by the simulator (seeds 22, 35 and 42): a commit whose answer was lost was reported as
-/// `NO_QUORUM` or `PD_UNAVAILABLE`, which promise that nothing was done, and it had committed.
+/// Found by the simulator (seeds 22, 35 and 42): a successful commit whose reply was lost was
+/// reported as `NO_QUORUM` or `PD_UNAVAILABLE`, both of which guarantee that it had no effect.
 #[test]
 fn only_what_is_certain_is_said_of_a_commit_whose_answer_was_lost() {
     let heard = |code| perhaps_committed(Inner::error(code, "the last that was heard")).code;
@@ -16,7 +16,7 @@ fn only_what_is_certain_is_said_of_a_commit_whose_answer_was_lost() {
     }
 }
 
-/// A busy owner would have lost its transactions to whoever asked for them.
+/// Otherwise, any request to a busy owner could abort its transaction.
 #[test]
 fn only_an_owner_that_says_nothing_is_taken_for_gone() {
     let busy = Failure::Region(RegionError::ServerIsBusy {
@@ -29,9 +29,9 @@ fn only_an_owner_that_says_nothing_is_taken_for_gone() {
     for ms in [0, 1_900, 2_100, 60_000] {
         assert!(!silence.is_too_long(&busy, at(ms)), "busy after {ms} ms");
     }
-    assert!(!silence.is_too_long(&silent, at(60_100)), "only just");
+    assert!(!silence.is_too_long(&silent, at(60_100)), "the silence has just begun");
     assert!(!silence.is_too_long(&silent, at(62_000)));
     assert!(silence.is_too_long(&silent, at(62_100)));
-    assert!(!silence.is_too_long(&busy, at(62_200)), "it is back");
+    assert!(!silence.is_too_long(&busy, at(62_200)), "the owner is back");
     assert!(!silence.is_too_long(&silent, at(64_000)));
 }

@@ -1,4 +1,4 @@
-//! What the outline says of a log, compared with the log itself.
+//! Checks the outline against the log that it summarises.
 use super::Outline;
 use crate::env::{Rng, Rngs};
 use crate::real_env::SeededRngs;
@@ -7,11 +7,11 @@ use raft::eraftpb::Entry;
 use troupe_types::{LogIndex, Term};
 
 const STEP: u64 = 200;
-/// Index in front of the first entry.
+/// The index just before the first entry.
 const START: u64 = 9;
 
-/// A log that was appended to, with a newer term replacing a part of its end now and then; the bytes that
-/// were replaced; and its outline.
+/// Builds a random log whose tail is occasionally overwritten by a newer term. Returns the log, the
+/// number of bytes overwritten and the outline.
 fn random_log(rng: &mut dyn Rng) -> (Vec<Entry>, u64, Outline) {
     let mut outline = Outline::new(STEP);
     let mut log: Vec<Entry> = Vec::new();
@@ -44,7 +44,7 @@ fn it_knows_terms_exactly_and_sizes_roughly() {
         assert!(cut == 0 || kept + replaced >= keep, "seed {seed}: {kept} of {keep} are kept");
         let largest = log.iter().map(entry_bytes).max().unwrap_or(0);
         let most = keep + 2 * (STEP + largest);
-        assert!(kept <= most, "seed {seed}: {kept} are kept, and {most} would do");
+        assert!(kept <= most, "seed {seed}: kept {kept} bytes, expected at most {most}");
         outline.compact(LogIndex(cut));
         for entry in log.iter().filter(|one| one.index > cut) {
             let term = outline.term(LogIndex(entry.index));

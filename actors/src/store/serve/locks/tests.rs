@@ -1,4 +1,4 @@
-//! Pages of locks, some stored and some remembered.
+//! Tests of paging through stored and in-memory locks.
 use super::super::tests::lock;
 use super::*;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ fn range(start: &str, end: &str) -> KeyRange {
     KeyRange::new(Bytes::from(start.to_owned()), Bytes::from(end.to_owned()))
 }
 
-/// Locks on keys of one letter each.
+/// Returns one lock for each letter in `keys`.
 fn locks(keys: &str, start_ts: u64) -> Vec<LockInfo> {
     let lock = |key: char| LockInfo {
         key: Bytes::from(key.to_string()),

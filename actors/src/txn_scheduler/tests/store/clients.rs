@@ -1,4 +1,4 @@
-//! Clients of a whole Store: a gateway, and a PD that knows the Store.
+//! Client fixtures for the test Store: a gateway, and a PD that routes to the Store.
 use super::*;
 use crate::env::Env;
 use crate::kv_service::{CallOptions, KvService, ServiceParts};
@@ -7,13 +7,13 @@ use tokio::time::Instant;
 use troupe_types::UnixMillis;
 use troupe_types::pd::RegionRoute;
 
-/// Time that a request takes on its way.
+/// Network latency of a request.
 const TRIP: Duration = Duration::from_millis(2);
 
-/// The Store, over a network that takes its time. One processor receives the requests, one after the other.
+/// The Store behind a network with latency. A single CPU receives the requests sequentially.
 struct Distant {
     stores: LocalStores,
-    /// Processor time of one request.
+    /// CPU time per request.
     work: Duration,
     free_at: Mutex<Instant>,
 }
@@ -36,7 +36,7 @@ impl RegionService for Distant {
     }
 }
 
-/// PD, whose timestamps show the time of the test.
+/// A PD whose timestamps follow the test clock.
 pub(super) struct Pd {
     outside: Arc<Outside>,
     env: Env,
@@ -80,7 +80,7 @@ impl LocalPd for Pd {
     }
 }
 
-/// A gateway. Each of its requests keeps the Store's processor busy for `work`.
+/// Creates a gateway whose requests each occupy the Store's CPU for `work`.
 pub(super) fn service(world: &World, work: Duration) -> KvService {
     let free_at = Mutex::new(Instant::now());
     KvService::new(ServiceParts {

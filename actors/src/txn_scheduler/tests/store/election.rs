@@ -1,4 +1,4 @@
-//! Candidates for a leader's place lock its key all the time, and its lease ends.
+//! Application-level leader election: the leader's lease expires while candidates keep locking its key.
 use super::clients::{Pd, options, service};
 use super::*;
 use crate::env::Env;
@@ -7,13 +7,13 @@ use crate::kv_service::txn::session_key;
 use crate::lease_expirer::{ExpirerParts, start};
 use troupe_types::txn::session::{OneShot, TxnId, TxnMode, TxnOp, TxnSettings};
 
-/// Somebody who wants to know under a lock whether there is a leader.
+/// A client that locks the leader key to check whether there is a leader.
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
     lock_wait_ms: u64,
-    /// Under that lock it also stores a note at another key.
+    /// Whether it also writes another key while holding the lock.
     takes_notes: bool,
-    /// How long each holds the lock.
+    /// How long it holds the lock.
     holds: Duration,
 }
 
@@ -42,7 +42,7 @@ fn put(name: &str) -> TxnOp {
     TxnOp::Put { key: key(name), value: "1".into(), ttl_ms: None }
 }
 
-/// How long the key of a leader stays after the end of its lease, while `count` candidates look for it.
+/// Returns how long the leader key outlives its lease while `count` candidates poll it.
 async fn time_to_delete(env: Env, count: u64, candidate: Candidate) -> Duration {
     const TTL_MS: u64 = 3_000;
     let world = World::with_real_commands(env).await;
@@ -64,15 +64,15 @@ async fn time_to_delete(env: Env, count: u64, candidate: Candidate) -> Duration 
     }
     while service.txn_get(key("leader"), None, &options(&service)).await.unwrap().0.is_some() {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        assert!(service.env().now().since(end) < Duration::from_secs(60), "the key stays");
+        assert!(service.env().now().since(end) < Duration::from_secs(60), "key not deleted");
     }
     let lived = world.env.clock.unix().get() - granted.get();
-    assert!(lived >= TTL_MS, "the key is gone {lived} ms after its lease was granted");
+    assert!(lived >= TTL_MS, "the key was deleted only {lived} ms after its lease was granted");
     service.env().now().since(end)
 }
 
-/// The deletion found the key locked and tried again after pauses. When it waited for the lock, all who had come before
-/// went first, and a commit under the lock cost it its turn.
+/// Regression test: the deletion found the key locked and kept backing off. When it did wait, it queued
+/// after all earlier waiters, and lost its turn if a holder committed.
 #[test]
 fn the_key_of_a_dead_leader_goes_however_many_candidates_lock_it() {
     for (count, lock_wait_ms, takes_notes) in
@@ -87,7 +87,7 @@ fn the_key_of_a_dead_leader_goes_however_many_candidates_lock_it() {
     }
 }
 
-/// The deletion waited for two seconds, and then left the queue for ever longer pauses.
+/// Regression test: the deletion waited two seconds, then left the queue for ever longer backoffs.
 #[test]
 fn the_key_of_a_dead_leader_goes_although_candidates_hold_its_lock_for_long() {
     run(|env| async move {

@@ -1,4 +1,4 @@
-//! A Store whose disk is full: how it gets rid of a replica that waits for room.
+//! Tests that a Store with a full disk can remove a replica that is waiting for free space.
 use super::snapshots::promise;
 use super::*;
 use crate::apply::tests::failing::{Failing, Mishap};
@@ -13,17 +13,17 @@ use troupe_types::pd::Expulsion;
 use troupe_types::raft_message::{DiskRoom, SnapshotManifest};
 use troupe_types::{LogIndex, PeerRole, RAFT_INIT_TERM, Term};
 
-/// Leads `REGION` from another Store.
+/// The leader of `REGION`, on another Store.
 const LEADER: Peer = Peer { id: PeerId(200), store: StoreId(2), role: PeerRole::Voter };
 
-/// `REGION` with a voter here and the leader.
+/// Returns `REGION` with a local voter and the remote leader.
 fn shared() -> Region {
     let mut region = shape(REGION, KeyRange::txn_space());
     region.peers.push(LEADER);
     region
 }
 
-/// A message of the leader to the replica `to`.
+/// Wraps a message from the leader to replica `to`.
 fn envelope(to: PeerId, message: &Message) -> RaftEnvelope {
     RaftEnvelope {
         cluster: ClusterId(1),
@@ -47,7 +47,7 @@ fn message(kind: MessageType) -> Message {
     message
 }
 
-/// A Store on `engine` that follows the leader of `REGION`.
+/// Starts a Store on `engine` with a follower of `REGION`.
 async fn following(env: Env, engine: Arc<dyn KvEngine>, log: Arc<MemoryRaftLog>) -> World {
     create_replicas(&*engine, STORE, &[shared()]).unwrap();
     let world = World::on_disks(env, tempfile::tempdir().unwrap(), engine, log);
@@ -55,7 +55,7 @@ async fn following(env: Env, engine: Arc<dyn KvEngine>, log: Arc<MemoryRaftLog>)
     world
 }
 
-/// The replica waits for room on `disk`. It has left its group: PD says so, or a newer one comes.
+/// Checks that the stalled replica is removed when PD expels it or a newer replica replaces it.
 async fn expect_removal(world: &World, disk: &MemoryEngine, is_replaced_here: bool) {
     let peer = shared().peers[0];
     let mut epoch = shared().epoch;
@@ -68,14 +68,14 @@ async fn expect_removal(world: &World, disk: &MemoryEngine, is_replaced_here: bo
     }
     let row = || read_replica_state(disk, REGION).unwrap();
     let tombstone = Some(ReplicaState::Tombstone { peer: peer.id });
-    until("it is removed", || row() == tombstone).await;
+    until("the replica is removed", || row() == tombstone).await;
     let heartbeats = world.outside.heartbeats.lock().unwrap();
     let orphan = (REGION, Peer::learner(peer.id, STORE));
     assert!(heartbeats.first().is_none_or(|first| *first == (1, vec![orphan])));
 }
 
-/// Its disk was full when the node started. PD had moved it away, or wanted a new one in its place, and neither
-/// came through to it: so the disk stayed full.
+/// Regression test: the node started with a full disk. PD had moved or replaced the replica, but neither
+/// instruction reached it, so the disk stayed full.
 #[test]
 fn a_replica_that_waits_for_room_to_start_is_removed_once_it_has_left() {
     for is_replaced_here in [false, true] {
@@ -88,13 +88,13 @@ fn a_replica_that_waits_for_room_to_start_is_removed_once_it_has_left() {
             let engine = Arc::new(Failing::new(disk.clone(), 0, Mishap::Stall { until_gone }));
             let log = Arc::new(MemoryRaftLog::new());
             let world = World::on_disks(env, folder, engine.clone(), log);
-            until("it waits for room", || engine.refusals() > 1).await;
+            until("the replica waits for disk space", || engine.refusals() > 1).await;
             expect_removal(&world, &disk, is_replaced_here).await;
         });
     }
 }
 
-/// The same after a crash: its next life waited for the installation that the last one had begun.
+/// As above, after a crash: the new incarnation waited for its predecessor's snapshot installation.
 #[test]
 fn a_replica_that_crashes_while_it_waits_for_room_is_removed_once_it_has_left() {
     for is_replaced_here in [false, true] {
@@ -115,14 +115,14 @@ fn a_replica_that_crashes_while_it_waits_for_room_is_removed_once_it_has_left() 
             let manifest = SnapshotManifest { region, index, term, files: Vec::new() };
             let snapshot = OutgoingSnapshot { envelope, manifest, folder };
             world.stores.deliver_snapshot(STORE, snapshot);
-            until("it waits for room", || engine.refusals() > 1).await;
+            until("the replica waits for disk space", || engine.refusals() > 1).await;
             world.crash.0.store(true, Ordering::SeqCst);
             let starts_again = || {
                 let actors = world.env.registry.list();
                 let it = actors.iter().find(|actor| actor.name == "store-1/region-7");
                 it.is_some_and(|actor| actor.state() == ActorState::Starting)
             };
-            until("its next life begins", starts_again).await;
+            until("the replica restarts", starts_again).await;
             expect_removal(&world, &disk, is_replaced_here).await;
         });
     }

@@ -1,20 +1,20 @@
-//! One key that many clients change at the same time.
+//! Tests of many clients updating one key concurrently.
 use super::clients::{options, service};
 use super::*;
 use crate::env::Env;
 use std::collections::BTreeMap;
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
 
-/// How requests of many clients ended.
+/// The outcomes of the clients' requests.
 #[derive(Debug, Default)]
 struct Ends {
     committed: usize,
     refused: BTreeMap<String, usize>,
-    /// When the last answer came.
+    /// Time until the last response.
     last: Duration,
 }
 
-/// `count` clients change one key, each once.
+/// Runs `count` clients that each update the same key once.
 async fn rush(env: Env, count: usize, (op, settings): (TxnOp, TxnSettings)) -> Ends {
     let world = World::with_real_commands(env).await;
     let service = service(&world, Duration::from_micros(200));
@@ -55,7 +55,7 @@ fn many_clients_lock_a_key_as_fast_as_a_few() {
     }
 }
 
-/// One attempt in hundreds committed.
+/// Regression test: only one attempt in hundreds committed.
 #[test]
 fn many_clients_add_to_a_key_as_fast_as_a_few() {
     let add = TxnOp::Add { key: key("hot"), by: 1 };

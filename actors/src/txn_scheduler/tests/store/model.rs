@@ -1,7 +1,7 @@
-//! A small model in place of the real commands, and a scheduler that executes it.
+//! A small model of the real commands, and a scheduler that executes it.
 use super::*;
 
-/// Commands as far as the scheduler cares: locks that exclude each other and end.
+/// Models only what matters to the scheduler: acquiring and releasing exclusive locks.
 pub(super) fn model(
     command: &TxnCommand,
     context: &TxnContext<'_>,
@@ -115,7 +115,7 @@ pub(super) fn commit_model(
     })
 }
 
-/// A second scheduler of the Store, which executes the model.
+/// Starts a second scheduler on the Store that executes the model.
 pub(super) fn with_model(
     env: &Env,
     store: &StoreHandle,

@@ -1,4 +1,4 @@
-//! A replica in quarantine that its group has replaced.
+//! Tests of quarantined replicas and their replacement.
 use super::*;
 use crate::node::RaftInbox;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use troupe_types::codec;
 use troupe_types::pd::Expulsion;
 use troupe_types::raft_message::{DiskRoom, Room};
 
-/// A Store that starts with a replica in quarantine.
+/// Starts a Store with a quarantined replica.
 fn with_quarantined(env: Env) -> (World, Arc<MemoryEngine>, Peer, RegionEpoch) {
     let regions = [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
@@ -23,7 +23,7 @@ fn with_quarantined(env: Env) -> (World, Arc<MemoryEngine>, Peer, RegionEpoch) {
     (world, engine, peer, epoch)
 }
 
-/// Nobody knew, and each new leader had to miss it for a while before it told PD.
+/// Regression test: the replica was silent, so each new leader reported it to PD only after a timeout.
 #[test]
 fn the_store_answers_for_a_quarantined_replica() {
     run(|env| async {
@@ -47,14 +47,14 @@ fn the_store_answers_for_a_quarantined_replica() {
             let all = world.outside.raft.lock().unwrap();
             all.iter().filter(|it| it.region == REGION).cloned().collect::<Vec<_>>()
         };
-        // The first look at the disk takes the reserve, and later ones find it taken.
+        // The first disk check allocates the reserve, and later checks account for it.
         world.store.space.look(0);
         world.store.space.look(0);
-        // Another such Store answers. The two would never stop.
+        // A reply for another quarantined replica must be ignored, or the two would loop forever.
         let other = Peer::voter(PeerId(800), StoreId(8));
         deliver(&RaftEnvelope { from: other, message: Bytes::new(), ..asked.clone() });
         deliver(&asked);
-        until("an answer", || !heard().is_empty()).await;
+        until("a reply", || !heard().is_empty()).await;
         // A snapshot leaves 1 GiB free.
         let snapshot = DISK - (1 << 30);
         let answer = RaftEnvelope {
@@ -66,7 +66,7 @@ fn the_store_answers_for_a_quarantined_replica() {
             ..asked.clone()
         };
         assert_eq!(heard(), std::slice::from_ref(&answer));
-        // The leader must know that values do not fit here, should the replica be released.
+        // The leader must learn that the disk is full, in case the replica is released.
         FREE.set(0);
         until("the disk is full", || {
             world.store.space.look(0);
@@ -74,14 +74,14 @@ fn the_store_answers_for_a_quarantined_replica() {
         })
         .await;
         deliver(&asked);
-        until("another answer", || heard().len() > 1).await;
+        until("a second reply", || heard().len() > 1).await;
         let full = DiskRoom { writes: Room::Exhausted, snapshot: 0 };
         assert_eq!(heard()[1], RaftEnvelope { room: full, ..answer });
     });
 }
 
-/// It was replaced on another Store, and nobody ever told this one: the Store held a replica for ever, and
-/// could not be removed from the cluster.
+/// Regression test: the Store never learned that its replica had been replaced elsewhere, so it kept the
+/// replica forever and could not be removed from the cluster.
 #[test]
 fn a_quarantined_replica_that_was_replaced_elsewhere_is_removed() {
     run(|env| async {
@@ -90,7 +90,7 @@ fn a_quarantined_replica_that_was_replaced_elsewhere_is_removed() {
         let expel = |epoch| {
             *outside.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
         };
-        // What PD knows is no newer than what the replica knows: it may have been added since.
+        // PD's epoch is not newer than the replica's, so the replica may have been added since.
         expel(epoch);
         until("a few heartbeats", || outside.heartbeats.lock().unwrap().len() > 2).await;
         assert!(outside.heartbeats.lock().unwrap().iter().all(|it| *it == (2, vec![orphan])));

@@ -1,4 +1,4 @@
-//! Reads at the Store.
+//! Tests of how a Store schedules reads.
 use super::*;
 use crate::store::StoreHandle;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
@@ -15,7 +15,7 @@ impl Worker for Busy {
     }
 }
 
-/// Writes all rows of `from` to the disk.
+/// Copies all rows from `from` to an on-disk engine.
 fn copy(from: &dyn KvEngine, to: &RocksEngine) {
     let mut changes = Vec::new();
     for cf in Cf::ALL {
@@ -33,7 +33,7 @@ fn read(command: ReadCommand) -> RegionRequest {
     RegionRequest { store: STORE, target: target(), body }
 }
 
-/// Scans and checksums of one client held up the point reads of all others that were not in the cache.
+/// Regression test: one client's scans and checksums blocked all other clients' uncached point reads.
 #[test]
 fn a_point_read_from_the_disk_waits_for_no_scan() {
     run(|env| async {
@@ -69,7 +69,7 @@ fn a_point_read_from_the_disk_waits_for_no_scan() {
         let points = Arc::new(Busy::default());
         let busy = StoreHandle { point_reads: points.clone(), ..world.store.clone() };
         actix_rt::spawn(LocalStores::new([busy]).serve(read(get.clone()), deadline));
-        until("it is not read where it is asked", || points.0.lock().unwrap().len() == 1).await;
+        until("the read is sent to the pool", || points.0.lock().unwrap().len() == 1).await;
         let found = stores.serve(read(get), deadline).await;
         let Ok(RegionReply::Read(ReadReply::TxnValues(values))) = found else {
             panic!("{found:?}")
@@ -78,8 +78,8 @@ fn a_point_read_from_the_disk_waits_for_no_scan() {
     });
 }
 
-/// Clients for whose reads the node had no memory came again and again. Each time a large value was read only to learn
-/// its length, and small reads waited behind that.
+/// Regression test: clients kept retrying reads that were rejected for lack of memory. Each retry read
+/// a large value just to find its length, which delayed small reads.
 #[test]
 fn a_large_value_is_not_read_again_and_again_for_its_length() {
     run(|env| async {
@@ -104,18 +104,18 @@ fn a_large_value_is_not_read_again_and_again_for_its_length() {
             }
         };
         assert_eq!(get(1000).await, Err(LENGTH));
-        // Whoever reads the value now finds the engine damaged.
+        // Delete the value, so any attempt to read it reports corruption.
         let values = Modify::DeleteRange(Cf::Default, KeyRange::txn_space().data_range());
         let batch = WriteBatch { changes: vec![values] };
         world.store.engine.write(batch, Durability::Buffered).unwrap();
-        assert_eq!(get(1000).await, Err(LENGTH), "it is not read");
+        assert_eq!(get(1000).await, Err(LENGTH), "the value is not read");
         assert!(world.txn(prewrite(&["a"], 30, false)).await.starts_with("Prewritten"));
         assert_eq!(world.txn(commit(&["a"], 30)).await, "Done");
-        assert_eq!(get(1000).await, Ok(1), "a newer version has a length of its own");
+        assert_eq!(get(1000).await, Ok(1), "a newer version has its own length");
     });
 }
 
-/// Found by review: thousands of checksums waited in front of every scan.
+/// Regression test: scans queued behind thousands of checksums.
 #[test]
 fn few_checksums_are_queued() {
     run(|env| async {
@@ -129,7 +129,7 @@ fn few_checksums_are_queued() {
         let queued = || pool.0.lock().unwrap().len();
         let asked: Vec<_> = (0..10).map(|_| ask()).collect();
         let answered = || asked.iter().filter(|one| one.is_finished()).count();
-        until("four are queued, the others answered", || (queued(), answered()) == (4, 6)).await;
+        until("four are queued, the rest rejected", || (queued(), answered()) == (4, 6)).await;
         for one in asked.into_iter().filter(|one| one.is_finished()) {
             let busy = RegionError::ServerIsBusy { what: BusyReason::ReadPool, backoff_ms: 10 };
             assert_eq!(one.await.unwrap(), Err(busy));
@@ -140,7 +140,7 @@ fn few_checksums_are_queued() {
     });
 }
 
-/// Found by review: any number of reads waited for a thread, each with all that it might return.
+/// Regression test: neither the number of queued reads nor the size of their results was limited.
 #[test]
 fn few_bytes_are_queued_to_be_read() {
     run(|env| async {
@@ -169,7 +169,7 @@ fn few_bytes_are_queued_to_be_read() {
             let queued = || pool.0.lock().unwrap().len();
             let asked: Vec<_> = (0..200).map(|_| ask()).collect();
             let answered = || asked.iter().filter(|one| one.is_finished()).count();
-            until("each is queued or answered", || queued() + answered() == 200).await;
+            until("each is queued or rejected", || queued() + answered() == 200).await;
             assert!((64..=128).contains(&queued()), "{} are queued", queued());
             pool.0.lock().unwrap().clear();
             ask();

@@ -1,4 +1,4 @@
-//! The same Store with the real commands.
+//! Store tests that use the real commands.
 use super::*;
 
 #[test]
@@ -23,7 +23,7 @@ fn the_real_commands_commit_in_two_phases_and_reads_see_snapshots() {
     });
 }
 
-/// B19 end to end: reads beside an asynchronous commit that is on its way into the log.
+/// B19 end to end: reads that race with an async commit being written to the log.
 #[test]
 fn reads_beside_an_asynchronous_commit_see_it_or_stay_below_it() {
     run(|env| async {
@@ -40,7 +40,7 @@ fn reads_beside_an_asynchronous_commit_see_it_or_stay_below_it() {
         world.inline.release_log();
         let answer = under_way.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
-        // The stored lock says the same.
+        // The stored lock behaves like the published one.
         assert_eq!(world.get("a", 500).await, "nothing");
         assert_eq!(world.get("a", 600).await, "locked by 100");
     });
@@ -62,7 +62,7 @@ fn one_phase_commits_at_once_above_all_reads() {
     });
 }
 
-/// A check that a key is absent is a read that leaves no lock: nobody may appear below it later.
+/// An absence check is a read that leaves no lock, so nothing may commit below it later.
 #[test]
 fn nothing_commits_below_a_check_that_the_key_is_absent() {
     run(|env| async {
@@ -77,15 +77,15 @@ fn nothing_commits_below_a_check_that_the_key_is_absent() {
     });
 }
 
-/// A pessimistic lock that reads expires while its client hangs, and another transaction commits. Had
-/// that landed below the read, the client could write over it without ever having seen it.
+/// A pessimistic lock that read a value expires while its client hangs, and another transaction commits.
+/// If that commit landed below the read, the client could overwrite it without having seen it.
 #[test]
 fn nothing_commits_below_what_a_pessimistic_lock_has_read() {
     type Reads = fn(&mut PessimisticLock);
     let table: [(&str, Reads); 3] = [
-        ("the value", |lock| lock.return_values = true),
-        ("whether there is one", |lock| lock.check_existence = true),
-        ("that there is none", |lock| lock.keys[0].1 = true),
+        ("value", |lock| lock.return_values = true),
+        ("existence", |lock| lock.check_existence = true),
+        ("absence", |lock| lock.keys[0].1 = true),
     ];
     for (what, reads) in table {
         run(|env| async move {
@@ -118,7 +118,7 @@ fn nothing_commits_below_what_a_pessimistic_lock_has_read() {
     }
 }
 
-/// What became of a transaction with the primary `name`? A reader at `caller` met another lock of it.
+/// Builds the status check that a reader at `caller` sends to primary `name` after hitting a secondary.
 fn check(name: &str, start_ts: u64, (caller, now): (Timestamp, Timestamp)) -> TxnCommand {
     TxnCommand::CheckTxnStatus(CheckTxnStatus {
         primary: key(name),
@@ -132,9 +132,9 @@ fn check(name: &str, start_ts: u64, (caller, now): (Timestamp, Timestamp)) -> Tx
     })
 }
 
-/// A reader pushes a primary that is held in memory, and goes past the transaction's other locks. The
-/// primary is lost, and its prewrite makes it anew: had that forgotten the reader, the transaction could
-/// commit below a snapshot that was read without it.
+/// A reader pushes an in-memory primary and bypasses the transaction's other locks. The primary is then
+/// lost and recreated by the prewrite. If the push were forgotten, the transaction could commit below a
+/// snapshot that did not see it.
 #[test]
 fn nothing_commits_below_a_reader_that_pushed_a_lost_lock() {
     run(|env| async {
@@ -144,7 +144,7 @@ fn nothing_commits_below_a_reader_that_pushed_a_lost_lock() {
         let reader = Timestamp(500);
         let pushed = world.txn(check("p", 100, (reader, reader))).await;
         assert!(pushed.contains("MinCommitTsPushed"), "{pushed}");
-        assert_eq!(world.txn(rollback(&["p"], 100)).await, "Done", "it is lost");
+        assert_eq!(world.txn(rollback(&["p"], 100)).await, "Done", "the lock is lost");
         let TxnCommand::Prewrite(mut commits) = prewrite(&["p"], 100, true) else { panic!() };
         commits.for_update_ts = Timestamp(100);
         commits.mutations[0].pessimistic = PessimisticAction::Check;
@@ -159,7 +159,7 @@ fn real_pessimistic_locks_wait_wake_and_are_found_in_deadlock() {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
         assert!(world.txn(lock(&["b"], 20, Some(5000))).await.starts_with("Locked"));
-        // Held in memory: readers do not mind them.
+        // In-memory locks do not block readers.
         assert_eq!(world.get("a", 30).await, "nothing");
         let first = world.begin(lock(&["b"], 10, Some(9000)));
         world.until_waiting(1).await;
@@ -174,8 +174,8 @@ fn real_pessimistic_locks_wait_wake_and_are_found_in_deadlock() {
     });
 }
 
-/// A client gives up while its transaction waits for a lock. Had the command gone on waiting, it would have
-/// locked the key later, and nobody would have released it for 20 seconds.
+/// A client gives up while waiting for a lock. If the command kept waiting, it would later acquire the
+/// lock, and nothing would release it for 20 seconds.
 #[test]
 fn a_client_that_gives_up_leaves_no_lock_behind() {
     for is_told in [true, false] {
@@ -189,13 +189,13 @@ fn a_client_that_gives_up_leaves_no_lock_behind() {
                 let answer = second.await.unwrap();
                 assert_eq!(answer, "the transaction that began at 20 was rolled back");
             } else {
-                // The client's connection breaks, and so ends whoever waits for the answer.
+                // The client's connection breaks, which cancels the task awaiting the reply.
                 second.abort();
                 assert!(second.await.is_err());
             }
             assert_eq!(world.txn(rollback(&["a"], 10)).await, "Done");
             assert!(world.txn(lock(&["a"], 30, Some(9000))).await.starts_with("Locked"));
-            assert_eq!(world.waiting().await, 0, "told: {is_told}");
+            assert_eq!(world.waiting().await, 0, "explicit rollback: {is_told}");
         });
     }
 }
@@ -227,8 +227,8 @@ async fn last_locks(world: &World, safe_point: u64) -> RegionResult {
     world.serve(RegionBody::LastLocks { range, safe_point, limit }).await
 }
 
-/// A lock from before the safe point is on its way into the log when the collector looks for the last
-/// ones: had it been told that there is none, the lock would outlive its transaction's records.
+/// A lock below the safe point is being written to the log when GC scans for remaining locks. If the
+/// scan missed it, the lock would outlive its transaction's records.
 #[test]
 fn the_last_locks_include_those_that_are_under_way() {
     run(|env| async {
@@ -237,14 +237,14 @@ fn the_last_locks_include_those_that_are_under_way() {
         assert!(matches!(unknown, Err(RegionError::NotReady { .. })), "{unknown:?}");
         world.inline.holds_log.store(true, Ordering::SeqCst);
         let under_way = world.begin(prewrite(&["a"], 10, false));
-        until("it is in the log's queue", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         world.store.safe_point.heard(Timestamp(50), world.env.now());
         let later = world.begin(prewrite(&["b"], 60, false));
         let (range, safe_point) = (KeyRange::txn_space(), Timestamp(50));
         let asked = world.serve(RegionBody::LastLocks { range, safe_point, limit: 10 });
         let asked = actix_rt::spawn(asked);
         tokio::time::sleep(Duration::from_millis(200)).await;
-        assert!(!asked.is_finished(), "it waits for what flies");
+        assert!(!asked.is_finished(), "the scan waits for in-flight commands");
         world.inline.release_log();
         let answer = asked.await.unwrap();
         let Ok(RegionReply::Read(ReadReply::Locks { locks, rest: None })) = answer else {
@@ -259,7 +259,7 @@ fn the_last_locks_include_those_that_are_under_way() {
     });
 }
 
-/// A commit is repeated when its record may have been collected.
+/// A commit is retried after its record may have been garbage-collected.
 #[test]
 fn a_commit_from_below_the_safe_point_that_finds_nothing_says_so() {
     run(|env| async {
@@ -271,8 +271,8 @@ fn a_commit_from_below_the_safe_point_that_finds_nothing_says_so() {
     });
 }
 
-/// A Store hears of the GC safe point with its heartbeats, collects by itself, and nobody who may read
-/// can tell.
+/// A Store learns the GC safe point through heartbeats and removes old versions on its own, without
+/// affecting any permitted read.
 #[test]
 fn a_store_collects_what_pd_says_and_reads_stay_as_they_were() {
     run(|env| async {
@@ -303,8 +303,8 @@ fn a_store_collects_what_pd_says_and_reads_stay_as_they_were() {
     });
 }
 
-/// A client uses timestamps that nobody was given. No transaction could choose a commit timestamp any
-/// more, or commit behind a reader, had the Store believed it.
+/// A client uses timestamps that PD never issued. If the Store accepted them, no transaction could
+/// choose a commit timestamp, or commit above such a reader, again.
 #[test]
 fn timestamps_that_pd_has_not_given_are_refused() {
     run(|env| async {
@@ -338,7 +338,7 @@ fn timestamps_that_pd_has_not_given_are_refused() {
         assert_eq!(world.txn(commit(&["a"], 20)).await, "Done");
         let answer = world.txn(prewrite(&["b"], 40, true)).await;
         assert!(answer.contains("min_commit_ts: 41"), "{answer}");
-        // The newest is read without a timestamp.
+        // Reading the latest version needs no timestamp from PD.
         assert_eq!(world.get("a", u64::MAX).await, "of 21");
         world.outside.is_deaf.store(true, Ordering::SeqCst);
         let unknown = world.txn(prewrite(&["c"], future.get(), false)).await;
@@ -353,8 +353,8 @@ fn lock_of(command: TxnCommand) -> PessimisticLock {
     }
 }
 
-/// The client of a pessimistic transaction dies, and nobody else ever asks for its keys: garbage
-/// collection is the last to look for its locks.
+/// A pessimistic transaction's client dies and its keys are never accessed again, so only GC can find
+/// its locks.
 #[test]
 fn the_last_locks_include_those_that_are_held_in_memory() {
     run(|env| async {
@@ -371,8 +371,8 @@ fn the_last_locks_include_those_that_are_held_in_memory() {
     });
 }
 
-/// A leader crashes and does not lead again: nobody looks for the locks in its Store's memory, where they
-/// would take up the room for others.
+/// A leader crashes and is not re-elected. Nothing would ever resolve its in-memory locks, so they must
+/// be dropped to free their capacity.
 #[test]
 fn locks_in_memory_go_with_the_replica_that_led() {
     run(|env| async {
@@ -383,8 +383,8 @@ fn locks_in_memory_go_with_the_replica_that_led() {
         world.inline.holds_log.store(true, Ordering::SeqCst);
         world.crash.0.store(true, Ordering::SeqCst);
         until("the replica crashes", || view.delegate().is_none()).await;
-        // It cannot vote for itself while its log hangs.
-        until("it is back", || {
+        // The replica cannot vote for itself while its log is stalled.
+        until("the replica restarts", || {
             world.store.router.get(REGION).is_some_and(|p| p.view.delegate().is_some())
         })
         .await;
@@ -392,14 +392,14 @@ fn locks_in_memory_go_with_the_replica_that_led() {
     });
 }
 
-/// An order to hand over that is refused: locks were replicated for it, and new ones are held in
+/// After a rejected leader transfer, the existing locks have been replicated and new locks are held in
 /// memory again.
 #[test]
 fn a_hand_over_replicates_locks_first_and_one_that_is_refused_changes_no_more() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a", "b"], 10, None)).await.starts_with("Locked"));
-        assert_eq!(world.rows(Cf::Lock), 0, "they are held in memory");
+        assert_eq!(world.rows(Cf::Lock), 0, "the locks are held in memory");
         let to = Peer::voter(PeerId(999), StoreId(2));
         let refused = world.serve(RegionBody::Admin(AdminCommand::TransferLeader { to })).await;
         assert!(matches!(refused, Err(RegionError::ChangeRefused { .. })), "{refused:?}");

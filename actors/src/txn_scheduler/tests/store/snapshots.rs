@@ -1,4 +1,4 @@
-//! A Store that starts, or is read, in the middle of installing a snapshot or of destroying a replica.
+//! Tests of restarts and reads during snapshot installation or replica removal.
 use super::*;
 use crate::registry::ActorState;
 use raft::eraftpb::HardState;
@@ -8,7 +8,7 @@ use troupe_storage::region_state::{ReplicaState, replica_key};
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 use troupe_types::{LogIndex, codec};
 
-/// Notes that a snapshot with `files` is being installed for the replica of `REGION`.
+/// Records that a snapshot with `files` is being installed for the replica of `REGION`.
 pub(super) fn promise(engine: &dyn KvEngine, files: Vec<SnapshotFile>) {
     let region = shape(REGION, KeyRange::txn_space());
     let peer = region.peers[0].id;
@@ -18,7 +18,7 @@ pub(super) fn promise(engine: &dyn KvEngine, files: Vec<SnapshotFile>) {
     engine.write(WriteBatch { changes: vec![put] }, Durability::Synced).unwrap();
 }
 
-/// A Store with two Regions that was killed while it installed a snapshot with `files` for `REGION`.
+/// Starts a two-Region Store that was killed while installing a snapshot with `files` for `REGION`.
 fn interrupted(env: Env, files: Vec<SnapshotFile>) -> World {
     let regions = [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
@@ -38,8 +38,8 @@ fn an_interrupted_installation_is_finished_before_the_replica_starts() {
     });
 }
 
-/// The process ended at the missing file, and so it did at every further start: all Regions of the Store
-/// were gone for the sake of one.
+/// Regression test: the missing file aborted the process on every start, so one Region took down the
+/// whole Store.
 #[test]
 fn a_snapshot_that_lost_its_files_puts_one_replica_out_of_service() {
     run(|env| async {
@@ -61,7 +61,7 @@ fn a_snapshot_that_lost_its_files_puts_one_replica_out_of_service() {
     });
 }
 
-/// A replica that installed a snapshot still counted what it had applied before, and served reads from the
+/// Regression test: a replica installing a snapshot kept its old applied index and served reads from a
 /// mixture of old and new rows.
 #[test]
 fn nothing_is_read_in_the_middle_of_an_installation() {
@@ -88,7 +88,7 @@ fn nothing_is_read_in_the_middle_of_an_installation() {
     });
 }
 
-/// The process ended between the tombstone of a replica and the removal of its log.
+/// The process died after writing a replica's tombstone but before removing its log.
 #[test]
 fn the_log_of_a_destroyed_replica_goes_at_the_next_start() {
     run(|env| async {

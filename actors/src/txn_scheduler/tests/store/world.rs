@@ -1,4 +1,4 @@
-//! The Store under test: its disks, its threads and the world outside of it.
+//! The Store under test, with fakes for its disks, threads, network and PD.
 use super::*;
 use std::cell::Cell;
 use troupe_storage::engine::KvEngine;
@@ -6,15 +6,15 @@ use troupe_types::pd::{Expulsion, StoreInstructions};
 
 pub(super) const STORE: StoreId = StoreId(1);
 
-/// Bytes of the Store's disk.
+/// Capacity of the Store's disk in bytes.
 pub(super) const DISK: u64 = 1 << 40;
 
 thread_local! {
-    /// Those that are free.
+    /// Free bytes on the disk.
     pub(super) static FREE: Cell<u64> = const { Cell::new(DISK) };
 }
 
-/// Runs jobs on the arbiter, each as a task of its own; those of the log can be held up.
+/// Runs each job as a task on the arbiter. Log jobs can be stalled.
 #[derive(Clone, Default)]
 pub(super) struct Inline {
     pub(super) holds_log: Arc<AtomicBool>,
@@ -59,20 +59,20 @@ impl Inline {
     }
 }
 
-/// How many replicas a Store has, and which of them are orphans.
+/// A Store's replica count and its orphans.
 pub(super) type Heartbeat = (u64, Vec<(RegionId, Peer)>);
 
-/// The world outside of the Store: no other node, and a PD that gives timestamps unless told not to.
+/// A network with no other nodes, and a PD that issues timestamps unless `is_deaf` is set.
 #[derive(Default)]
 pub(super) struct Outside {
     pub(super) clock: AtomicU64,
     pub(super) is_deaf: AtomicBool,
     pub(super) gc: Mutex<GcState>,
-    /// What PD answers to heartbeats: that this replica is no member. `None`: nothing.
+    /// The expulsion that PD returns for heartbeats. If `None`, heartbeats fail.
     pub(super) expels: Mutex<Option<Expulsion>>,
-    /// Those that were answered.
+    /// The heartbeats that PD responded to.
     pub(super) heartbeats: Mutex<Vec<Heartbeat>>,
-    /// What other Stores were sent.
+    /// Messages sent to other Stores.
     pub(super) raft: Mutex<Vec<RaftEnvelope>>,
 }
 
@@ -217,11 +217,11 @@ pub(super) fn shape(id: RegionId, range: KeyRange) -> Region {
 }
 
 impl World {
-    /// A Store that leads the system Region and one of the transactional space.
+    /// Starts a Store that leads the system Region and one transactional Region.
     pub(super) async fn start(env: Env) -> Self {
         let mut world = Self::with_real_commands(env).await;
         world.store.scheduler = with_model(&world.env, &world.store, &world.outside);
-        // The Store's own detector goes on asking those that it was started with.
+        // The Store's detector client still refers to the original `LocalStores`, so keep it alive.
         let stores = LocalStores::new([world.store.clone()]);
         world.own_stores = Some(std::mem::replace(&mut world.stores, stores));
         world.until_scheduled().await;
@@ -238,7 +238,7 @@ impl World {
         world
     }
 
-    /// A Store that starts on what these disks hold.
+    /// Starts a Store from the contents of these disks.
     pub(super) fn on_disks(
         mut env: Env,
         folder: tempfile::TempDir,
@@ -275,7 +275,7 @@ impl World {
         Self { env, store, stores, own_stores: None, outside, inline, crash, _folder: folder }
     }
 
-    /// A scheduler is started beside whoever starts it.
+    /// Waits for the scheduler, which starts asynchronously.
     pub(super) async fn until_scheduled(&self) {
         for _ in 0..5000 {
             if self.serve(RegionBody::LockWaits).await.is_ok() {
@@ -283,7 +283,7 @@ impl World {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        panic!("the scheduler never starts");
+        panic!("the scheduler did not start");
     }
 
     pub(super) async fn until_led(&self) {
@@ -305,7 +305,7 @@ impl World {
         self.stores.serve(request, self.env.now().after(Duration::from_secs(20)))
     }
 
-    /// Begins a command; its answer comes through the task.
+    /// Submits a command and returns a task that yields its reply.
     pub(super) fn begin(&self, command: TxnCommand) -> actix_rt::task::JoinHandle<String> {
         let answer = self.serve(RegionBody::Txn(Box::new(command)));
         actix_rt::spawn(async move { short(&answer.await) })
@@ -315,7 +315,7 @@ impl World {
         self.begin(command).await.unwrap()
     }
 
-    /// Prewrites for an asynchronous commit until that is allowed.
+    /// Retries an async-commit prewrite until it is accepted.
     pub(super) async fn until_prewritten(&self, name: &str, start_ts: u64) -> String {
         for _ in 0..1000 {
             let answer = self.txn(prewrite(&[name], start_ts, true)).await;
@@ -324,7 +324,7 @@ impl World {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("a commit timestamp may never be chosen");
+        panic!("the async-commit prewrite was never accepted");
     }
 
     pub(super) async fn get(&self, name: &str, ts: u64) -> String {
@@ -346,7 +346,7 @@ impl World {
         }
     }
 
-    /// Rows of the whole space, and the lock that ended the page.
+    /// Scans the whole key space. Returns the row count and the lock that ended the page, if any.
     pub(super) async fn scan(&self, ts: u64) -> (usize, Option<u64>) {
         let view = ReadView::at(Timestamp(ts));
         let (limit, max_bytes) = (100, 1 << 20);
@@ -360,7 +360,7 @@ impl World {
         }
     }
 
-    /// Rows of the transactional space in the engine.
+    /// Counts the engine's rows in the transactional space.
     pub(super) fn rows(&self, cf: Cf) -> usize {
         let mut rows = 0;
         let all = KeyRange::txn_space().data_range();
@@ -372,7 +372,7 @@ impl World {
         rows
     }
 
-    /// Locks of the Region that are held in memory only.
+    /// Counts the Region's in-memory locks.
     pub(super) async fn remembered(&self) -> usize {
         let (reply, answer) = ReplyTo::channel();
         let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
@@ -398,10 +398,10 @@ impl World {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        panic!("{count} commands never wait");
+        panic!("timed out waiting for {count} commands to block");
     }
 
-    /// Which locks block a snapshot at `ts`, as the leader tells another replica.
+    /// Returns whether the leader reports a follower read at `ts` as blocked by a lock.
     pub(super) async fn is_blocked(&self, name: &str, ts: u64) -> bool {
         let range = KeyRange::new(key(name), troupe_types::key::successor(&key(name)));
         let view = Box::new(ReadView::at(Timestamp(ts)));
@@ -414,8 +414,8 @@ impl World {
     }
 }
 
-/// A single replica needs no snapshots.
-#[allow(clippy::result_large_err, reason = "what a port's refusal is")]
+/// Returns a port that discards messages. A single replica needs no snapshots.
+#[allow(clippy::result_large_err, reason = "a port returns the rejected message")]
 pub(super) fn nowhere<M: Message>() -> Port<M> {
     Port::from_fn(|_, _| Ok(()))
 }

@@ -1,4 +1,4 @@
-//! An id has one form, and nothing else is taken for it.
+//! Only the canonical form of an id is accepted.
 use super::{format, parse};
 use proptest::prelude::*;
 use troupe_types::txn::session::TxnId;

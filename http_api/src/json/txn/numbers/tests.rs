@@ -1,4 +1,4 @@
-//! Numbers are taken whole or not at all.
+//! Numbers are parsed exactly or rejected.
 use super::{BareOr, DecimalIn, IntegerIn};
 
 #[test]

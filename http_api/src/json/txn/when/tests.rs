@@ -1,4 +1,4 @@
-//! Moments are read exactly, or not at all.
+//! Times are parsed exactly or rejected.
 use super::{WallTime, When};
 use std::time::Duration;
 use troupe_types::{Code, Timestamp, UnixMillis};

@@ -1,4 +1,4 @@
-//! What is asked of Troupe for a transfer, and what answers are understood.
+//! Tests for building transfer requests and parsing the responses.
 use super::{body, rows, succeeded};
 use crate::bench::options::Workload;
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 fn asked(workload: Workload) -> Value {
     let (from, to) = (Bytes::from_static(b"a-1"), Bytes::from_static(b"b_2"));
-    let kind = workload.transfers().expect("a workload of transfers");
+    let kind = workload.transfers().expect("a transfer workload");
     serde_json::from_str(&body([&from, &to], (7, kind))).expect("JSON")
 }
 

@@ -1,4 +1,4 @@
-//! Heads as servers and clients write them.
+//! Tests for parsing request and response heads.
 use super::{CodecError, Head};
 
 #[test]
@@ -8,7 +8,7 @@ fn a_reply_is_read_once_its_head_is_whole() {
         assert_eq!(Head::parse(&reply[..cut]), Ok(None), "{cut}");
     }
     let head = Head::parse(reply).ok().flatten();
-    let head = head.expect("the head is whole");
+    let head = head.expect("the head is complete");
     assert_eq!((head.status(), head.body_bytes, head.total()), (Ok(200), 5, reply.len()));
 }
 

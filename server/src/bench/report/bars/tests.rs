@@ -1,10 +1,10 @@
-//! Bars are judged by the medians of both systems.
+//! Tests that goals are evaluated on the medians of both systems.
 use super::*;
 use crate::bench::groups::groups;
 use crate::bench::groups::tests::{cell, repetition, result};
 use crate::bench::result::RunResult;
 
-/// Requests a second of Troupe and etcd, with 256 clients and, for puts, with one.
+/// Returns a run in which Troupe and etcd have the given throughputs.
 fn run(troupe: f64, etcd: f64) -> RunResult {
     let cells = |ops: f64| {
         vec![

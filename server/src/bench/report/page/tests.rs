@@ -1,4 +1,4 @@
-//! The page says what was measured, whether bars are met, and what was left out.
+//! Tests that the page shows the measurements, the goals and any void repetitions.
 use super::*;
 use crate::bench::groups::groups;
 use crate::bench::groups::tests::{cell, repetition, result};
@@ -27,9 +27,9 @@ fn a_page_has_bars_pictures_figures_and_what_was_left_out() {
         "![throughput-256](throughput-256.svg)",
         "| 256 | put, 256 clients | troupe | 40,000 |",
         "Left out: etcd 1, 256 B: 7 of 9 requests failed",
-        "| day | 2023-11-14 |",
+        "| date | 2023-11-14 |",
     ] {
-        assert!(page.contains(part), "`{part}` is missing in:\n{page}");
+        assert!(page.contains(part), "`{part}` is missing from:\n{page}");
     }
     let table: Vec<&str> = page.lines().skip_while(|line| !line.starts_with("| B |")).collect();
     let columns = |line: &str| line.matches('|').count();

@@ -1,4 +1,4 @@
-//! Pictures are to scale and well formed.
+//! Tests that charts are to scale and well formed.
 use super::*;
 
 fn bar(target: TargetName, median: f64) -> Bar {
@@ -12,7 +12,7 @@ fn chart() -> Chart {
     Chart { title: "A & B".to_owned(), rows }
 }
 
-/// Values of an attribute of the elements that begin with `element`.
+/// Returns the attribute `name` of every element that starts with `element`.
 fn attributes(svg: &str, element: &str, name: &str) -> Vec<f64> {
     let lines = svg.lines().filter(|line| line.starts_with(element));
     let value = |line: &str| {

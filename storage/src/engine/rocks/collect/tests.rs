@@ -1,4 +1,4 @@
-//! Collection by compactions that see only some of a key's records.
+//! Tests garbage collection by compactions that see only some of a key's records.
 use super::super::RocksOptions;
 use super::super::files::Replacing;
 use super::*;
@@ -13,7 +13,7 @@ fn at(ms: u64) -> Timestamp {
     Timestamp::compose(ms, 0)
 }
 
-/// A record of key `number`, committed at `ms`.
+/// Returns a record for key `number`, committed at `ms`.
 fn record(number: u32, kind: WriteKind, ms: u64) -> Modify {
     let mut row = encode_ordered(&txn_key(0, &number.to_be_bytes())).to_vec();
     row.extend_from_slice(&(!at(ms).get()).to_be_bytes());
@@ -52,7 +52,7 @@ fn open() -> (RocksEngine, tempfile::TempDir) {
     (engine, dir)
 }
 
-/// At most 100,000 keys were remembered, and what had been forgotten stayed on disk.
+/// Regression test: only 100,000 keys were queued for cleanup, and the rest stayed on disk.
 #[test]
 fn everything_goes_however_many_keys_were_deleted() {
     let (engine, _dir) = open();
@@ -75,12 +75,13 @@ fn records_are_compacted_piece_by_piece() {
         pieces += 1;
     }
     assert!(pieces > 1, "{pieces} pieces");
-    assert_eq!(records_left(&engine), 4000, "the puts went; the deletes wait");
+    assert_eq!(records_left(&engine), 4000, "the puts are gone and the deletes await cleanup");
     while engine.clean(at(30)).unwrap() {}
     assert_eq!(records_left(&engine), 0);
 }
 
-/// A delete was found to hide nothing, and then a snapshot brought the value that it hides on its source.
+/// Regression test: a delete was dropped as redundant before snapshot installation had ingested
+/// the value it shadowed.
 #[test]
 fn nothing_is_removed_from_a_range_that_is_being_replaced() {
     let (engine, _dir) = open();
@@ -95,9 +96,9 @@ fn nothing_is_removed_from_a_range_that_is_being_replaced() {
     assert_eq!(records_left(&engine), 0);
 }
 
-/// B21 with compactions of random parts: memtables are flushed now and then, so that the records of a
-/// key lie in several files, and any two rows bound what is compacted, to any level. A compaction meets
-/// some of them, beside dead rows and marks, while others that hide them or are hidden lie elsewhere.
+/// B21 with partial compactions. Random flushes spread a key's records over several files, and
+/// random ranges are compacted to random levels. A compaction thus sees some records, mixed with
+/// dead rows and marks, while the records they shadow or are shadowed by are in other files.
 #[test]
 fn partial_compactions_never_drop_a_live_value() {
     let (engine, _dir) = open();
@@ -128,7 +129,7 @@ fn partial_compactions_never_drop_a_live_value() {
                 engine.db.compact_range_cf_opt(cf(), Some(&from), Some(&to), &options);
             }
             _ => {
-                // What waits is cleaned behind whatever compaction noted it.
+                // Clean up the keys queued by earlier compactions.
                 let _ = engine.clean(engine.garbage.safe_point()).unwrap();
             }
         }

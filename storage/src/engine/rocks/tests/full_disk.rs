@@ -1,4 +1,4 @@
-//! A real engine on a file system that is really full: a small one in memory, mounted for this test alone.
+//! Tests RocksDB on a full file system, using a small private tmpfs for each test.
 use super::*;
 use crate::engine::rocks::stalls::{Levels, largest_compaction, next_compaction};
 use crate::failure::tests::{CHILD, child_folder};
@@ -13,10 +13,10 @@ use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp};
 
 const MODULE: &str = "engine::rocks::tests::full_disk";
-/// Mounts a small file system at `$0`, unseen by other processes, and runs the rest there.
+/// Mounts a small private file system at `$0`, then runs the remaining arguments as a command.
 const IN_SMALL_DISK: &str = "mount -t tmpfs -o size=48m none \"$0\" && exec \"$@\"";
 
-/// Runs the test `name` again as a child that has a disk of 48 MiB.
+/// Reruns the test `name` in a child process with a 48 MiB disk.
 fn run_in_small_disk(name: &str) {
     let folder = tempfile::tempdir().unwrap();
     let may_mount = Command::new("unshare").args(["-m", "true"]).output();
@@ -28,13 +28,13 @@ fn run_in_small_disk(name: &str) {
         .args([&format!("{MODULE}::{name}"), "--exact", "--nocapture", "--test-threads=1"])
         .env(CHILD, folder.path())
         .output()
-        .expect("unshare, of util-linux");
+        .expect("unshare (from util-linux) is installed");
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
 }
 
-/// Rows of a kilobyte that does not compress.
+/// Returns rows with incompressible 1 KiB values.
 fn rows(from: u32, count: u32) -> WriteBatch {
     let mut random = u64::from(from) + 1;
     let mut byte = || {
@@ -56,8 +56,8 @@ fn levels(levels: &[(&str, i32, u64)]) -> Levels {
     levels.iter().map(|(cf, level, mib)| (((*cf).to_owned(), *level), mib * MIB)).collect()
 }
 
-/// Found by review: one small file in level 0 above a large last level counted as a compaction of all of it, and there
-/// were no compactions any more when less than that was free.
+/// Regression test: one small level 0 file above a large bottommost level was counted as compacting
+/// that entire level, so compactions stopped whenever less space than that was free.
 #[test]
 fn level_0_is_merged_into_an_empty_level_above_a_large_one() {
     let next = |of: &[(&str, i32, u64)]| next_compaction(&levels(of)) / MIB;
@@ -68,7 +68,7 @@ fn level_0_is_merged_into_an_empty_level_above_a_large_one() {
     assert_eq!(next(&[("write", 6, 200)]), 0);
 }
 
-/// With little in level 0, the next compaction is small. Those that follow are not.
+/// When level 0 is nearly empty, the next compaction is small but later ones are not.
 #[test]
 fn room_is_wanted_for_a_full_level_before_level_0_has_grown() {
     let largest = |of: &[(&str, i32, u64)]| largest_compaction(&levels(of)) / MIB;
@@ -78,7 +78,7 @@ fn room_is_wanted_for_a_full_level_before_level_0_has_grown() {
     assert_eq!(largest(&[]), 0);
 }
 
-/// The flush of RocksDB that found no space ended the process; so did each start.
+/// Regression test: a flush on a full disk aborted the process, and so did every restart.
 #[test]
 fn a_full_disk_stalls_the_engine_until_there_is_room() {
     let Some(folder) = child_folder() else {
@@ -93,11 +93,11 @@ fn a_full_disk_stalls_the_engine_until_there_is_room() {
         assert!(matches!(refused, Err(StorageError::DiskFull)), "{refused:?}");
         engine.health().unwrap();
     }
-    assert!(engine.get(Cf::Default, b"z00004999").unwrap().is_some(), "it can be read");
+    assert!(engine.get(Cf::Default, b"z00004999").unwrap().is_some(), "reads still work");
     std::thread::scope(|scope| {
         let write = scope.spawn(|| engine.write(rows(5000, 10), Durability::Buffered));
         std::thread::sleep(Duration::from_secs(1));
-        assert!(!write.is_finished(), "a write waits for room");
+        assert!(!write.is_finished(), "a write waits for free space");
         std::fs::remove_file(folder.join("ballast")).unwrap();
         write.join().unwrap().unwrap();
     });
@@ -111,13 +111,13 @@ fn a_full_disk_stalls_the_engine_until_there_is_room() {
     }
 }
 
-/// RocksDB counted the files that it could not compact, and stopped all writes at 36.
+/// Regression test: files that could not be compacted piled up until RocksDB stopped writes at 36.
 #[test]
 fn deletes_go_on_while_there_is_no_room_to_compact() {
     let Some(folder) = child_folder() else {
         return run_in_small_disk("deletes_go_on_while_there_is_no_room_to_compact");
     };
-    // After a flush without room RocksDB goes on only when a memtable fits.
+    // After a flush runs out of space, RocksDB resumes only once a whole memtable fits.
     let options = RocksOptions {
         write_buffer_bytes: 1 << 20,
         total_write_buffer_bytes: 4 << 20,
@@ -140,13 +140,13 @@ fn deletes_go_on_while_there_is_no_room_to_compact() {
         engine.write(delete, Durability::Synced).unwrap();
     };
     (0..40).for_each(|n| delete(&engine, n));
-    // With 40 files in level 0 and the usual limits, no write would be taken after a restart.
+    // With 40 files in level 0, the default limits would block all writes after a restart.
     drop(engine);
     let engine = RocksEngine::open(&folder.join("kv"), &options).unwrap();
     (40..45).for_each(|n| delete(&engine, n));
     assert!(*engine.stalls_lifted.lock().unwrap());
-    assert!(engine.adapt_to_disk().unwrap() > 8 << 20, "room for a compaction is wanted");
-    // With room, level 0 is compacted.
+    assert!(engine.adapt_to_disk().unwrap() > 8 << 20, "the engine requests space to compact");
+    // Level 0 is compacted once space is available.
     std::fs::remove_file(ballast).unwrap();
     let level0_files = || {
         engine.adapt_to_disk().unwrap();
@@ -162,8 +162,8 @@ fn deletes_go_on_while_there_is_no_room_to_compact() {
     panic!("{} files in level 0", level0_files());
 }
 
-/// Found by review: threads that found the disk full and not full at the same time left some column families without
-/// compactions for good.
+/// Regression test: a race between threads that disagreed on whether the disk was full disabled
+/// compactions permanently for some column families.
 #[test]
 fn threads_that_look_at_the_disk_agree_on_the_limits() {
     let Some(folder) = child_folder() else {
@@ -199,7 +199,7 @@ fn threads_that_look_at_the_disk_agree_on_the_limits() {
     }
 }
 
-/// Values of a kilobyte that a transaction set at 10 ms. Another one removed the first `deleted` at 20 ms.
+/// Returns records that put 1 KiB values at 10 ms and delete the first `deleted` of them at 20 ms.
 fn versions(count: u32, deleted: usize) -> WriteBatch {
     let record = |row: &Bytes, kind, ms, short_value| {
         let key = [&encode_ordered(&txn_key(0, row))[..], &(!at(ms).get()).to_be_bytes()].concat();
@@ -221,8 +221,8 @@ fn at(ms: u64) -> Timestamp {
     Timestamp::compose(ms, 0)
 }
 
-/// Found by review: collecting old versions filled a disk that was short of space, again and again. Meanwhile the Raft
-/// log waited, and leaders left.
+/// Regression test: garbage collection repeatedly filled a nearly full disk, which blocked the Raft
+/// log and made leaders step down.
 #[test]
 fn collecting_old_versions_does_not_fill_the_disk() {
     let Some(folder) = child_folder() else {
@@ -258,10 +258,11 @@ fn collecting_old_versions_does_not_fill_the_disk() {
         ControlFlow::Continue(())
     });
     counted.unwrap();
-    assert_eq!(left, 7_990, "they are collected when there is room");
+    assert_eq!(left, 7_990, "old versions are collected once space is available");
 }
 
-/// Found by review: with less than twice the size of its files free, nothing was collected, although values were taken.
+/// Regression test: garbage collection stopped when free space fell below twice the size of the
+/// files, although new values were still accepted.
 #[test]
 fn old_versions_are_collected_while_values_are_taken() {
     let Some(folder) = child_folder() else {
@@ -279,13 +280,13 @@ fn old_versions_are_collected_while_values_are_taken() {
     let free = space_of(&folder).unwrap().1;
     let leave = engine.adapt_to_disk().unwrap() + (1 << 20);
     rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, free - leave).unwrap();
-    assert!(engine.adapt_to_disk().unwrap() <= space_of(&folder).unwrap().1, "values are taken");
+    assert!(engine.adapt_to_disk().unwrap() <= space_of(&folder).unwrap().1, "values are accepted");
     engine.set_gc_safe_point(at(30));
     while engine.collect_garbage().unwrap().has_more {}
     assert!(engine.garbage.dropped() >= 16_000, "{} were collected", engine.garbage.dropped());
 }
 
-/// How many column families have no compactions, by the newest file of options.
+/// Counts the column families with compactions disabled in the latest options file.
 fn without_compactions(path: &Path) -> usize {
     let files = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
     let is_options = |path: &PathBuf| path.to_string_lossy().contains("OPTIONS-");

@@ -1,26 +1,26 @@
-//! The search for an order that explains all operations of one key.
+//! Searches for a linearization of the operations on one key.
 //!
-//! Depth first: of the operations that have begun and whose turn may come before any other has to
-//! end, one takes effect, and so on; when an operation ends that could not, the last choice is taken
-//! back. What was tried is remembered by a hash over the set of operations done, which changes by one
-//! exclusive-or a step (Zobrist, "A new hashing method", 1970), beside the value that is there.
+//! The search is depth-first. Each step linearizes an operation that began before any remaining
+//! operation ended. On reaching the end of an operation that could not be linearized, it
+//! backtracks. Visited configurations are keyed by the current value and a hash of the linearized
+//! set, which is updated with one XOR per step (Zobrist, "A new hashing method", 1970).
 use super::{Step, UNSEEN, Verdict};
 use crate::workload::{Op, Outcome, Value};
 use std::collections::{BTreeMap, HashMap};
 
-/// Lines of a report.
+/// Maximum number of operations listed in a report.
 const LINES: usize = 40;
 
-/// An operation took effect.
+/// A decision to linearize an operation.
 struct Choice {
     op: usize,
-    /// What was there before.
+    /// The value before the operation.
     state: Option<Value>,
-    /// It changed nothing, so that nothing is lost by it: no need to try without.
+    /// The operation changed nothing, so there is no need to try alternatives.
     is_forced: bool,
 }
 
-/// The point at which the longest explanation ended.
+/// The deepest dead end that the search reached.
 #[derive(Clone, Copy)]
 struct Stuck {
     depth: usize,
@@ -28,24 +28,24 @@ struct Stuck {
     state: Option<Value>,
 }
 
-/// Beginnings and ends in time, as a list from which operations can be taken out and put back.
+/// Search state: a time-ordered linked list of events that supports removal and reinsertion.
 pub(super) struct Search {
     steps: Vec<Step>,
-    /// Event `2i` is the beginning of operation `i`, `2i + 1` its end. The list's head is behind all.
+    /// Event `2i` is the start of operation `i` and `2i + 1` its end. The head has the last index.
     next: Vec<usize>,
     before: Vec<usize>,
     head: usize,
-    /// What is there.
+    /// The key's current value.
     state: Option<Value>,
-    /// For each value, operations not done that saw it.
+    /// For each value, the number of remaining operations that observed it.
     unseen: BTreeMap<Value, u32>,
-    /// Deletes of unknown outcome, in the order in which they were asked for.
+    /// Deletes with an unknown outcome, in invocation order.
     deletes: Vec<usize>,
     deletes_done: usize,
-    /// Operations not done that must be.
+    /// Number of mandatory operations not yet linearized.
     left: usize,
     hash: u128,
-    /// Configurations tried, and with how few of `deletes`: more would not help.
+    /// Visited configurations and the fewest `deletes` used to reach each. Using more cannot help.
     tried: HashMap<(u128, Option<Value>), usize>,
     choices: Vec<Choice>,
 }
@@ -58,7 +58,7 @@ impl Search {
             events.push((step.record.invoked, 2 * i));
             events.push((step.end, 2 * i + 1));
         }
-        // What returns and what begins at one point in time overlap.
+        // A return and an invocation at the same time count as overlapping.
         events.sort_unstable_by_key(|(at, event)| (*at, event % 2, *event));
         let (mut next, mut before) = (vec![head; head + 1], vec![head; head + 1]);
         let mut last = head;
@@ -103,7 +103,7 @@ impl Search {
                     if self.choose(event / 2) { self.next[self.head] } else { self.next[event] };
                 continue;
             }
-            // An operation ended that could not take effect before: take the last choice back.
+            // Reached the end of an operation that could not be linearized: backtrack.
             if self.choices.len() >= stuck.depth {
                 stuck = Stuck { depth: self.choices.len(), event, state: self.state };
             }
@@ -115,7 +115,7 @@ impl Search {
         Verdict::Undecided
     }
 
-    /// What is there after `op` took effect, if it can now.
+    /// Returns the value after applying `op`, or `None` if `op` is not valid in the current state.
     fn after(&self, op: usize) -> Option<Option<Value>> {
         let (state, Step { record, writes, .. }) = (self.state, self.steps[op]);
         match (record.op, record.outcome) {
@@ -126,20 +126,20 @@ impl Search {
                 let is_true = previous == state && succeeded == (state == expect);
                 is_true.then_some(if succeeded { Some(writes) } else { state })
             }
-            // Its value was seen, so that it succeeded.
+            // The new value was observed, so the swap must have succeeded.
             (Op::Cas { expect, .. }, _) => (state == expect).then_some(Some(writes)),
             (Op::Get, _) => None,
         }
     }
 
-    /// Lets `op` take effect, if it can and that was not tried before.
+    /// Linearizes `op` if it is valid and leads to an unvisited configuration.
     fn choose(&mut self, op: usize) -> bool {
         let Some(after) = self.after(op) else { return false };
         let (state, step) = (self.state, self.steps[op]);
         let is_forced = after == state && step.record.op != Op::Delete;
         if let Some(value) = state.filter(|_| after != state) {
             let others = self.unseen.get(&value).copied().unwrap_or(0);
-            // It would be gone before all have seen it.
+            // This would overwrite the value before all of its observers are linearized.
             if others > u32::from(step.saw() == Some(value)) {
                 return false;
             }
@@ -173,7 +173,7 @@ impl Search {
         is_new
     }
 
-    /// Takes choices back, up to the last that was one. Answers its operation.
+    /// Undoes choices up to and including the last unforced one, and returns its operation.
     fn take_back(&mut self) -> Option<usize> {
         loop {
             let Choice { op, state, is_forced } = self.choices.pop()?;
@@ -208,7 +208,7 @@ impl Search {
         self.before[next] = event;
     }
 
-    /// What was under way when nothing went on, and all who wrote or saw the value that was there.
+    /// Lists the operations in flight at the dead end, and those that wrote or observed its value.
     fn report(&self, stuck: Stuck) -> String {
         let Some(step) = self.steps.get(stuck.event / 2) else { return "no event".to_owned() };
         let there = stuck.state;
@@ -221,19 +221,19 @@ impl Search {
             self.steps.iter().filter(concerns).map(|other| other.record.to_string()).collect();
         let more = lines.len().saturating_sub(LINES);
         let there = match there {
-            None => "nothing".to_owned(),
-            Some(UNSEEN) => "what nobody saw".to_owned(),
+            None => "none".to_owned(),
+            Some(UNSEEN) => "(unobserved)".to_owned(),
             Some(value) => value.to_string(),
         };
         format!(
-            "with {there} there, nothing explains\n  {}\namong\n  {}\n  ({more} more)",
+            "with current value {there}, cannot linearize\n  {}\namong\n  {}\n  ({more} more)",
             step.record,
             lines[..lines.len() - more].join("\n  ")
         )
     }
 }
 
-/// A number of its own for each operation.
+/// Returns the Zobrist key of an operation.
 fn token(op: usize) -> u128 {
     let half = |salt: u64| {
         // Steele, Lea, Flood: "Fast splittable pseudorandom number generators" (2014).

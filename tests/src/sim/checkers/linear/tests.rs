@@ -1,4 +1,4 @@
-//! The checker accepts what can be explained and refuses what cannot.
+//! Tests that the checker accepts linearizable histories and rejects all others.
 use super::{Verdict, check, check_key, check_key_within};
 use crate::workload::{History, Op, OpId, Outcome};
 use Outcome::{Done, Read, Unknown};
@@ -6,7 +6,7 @@ use Outcome::{Done, Read, Unknown};
 mod long;
 mod random;
 
-/// A history on key 0 from lines of (operation, outcome), one after the other.
+/// Builds a sequential history on key 0.
 fn sequence(steps: &[(Op, Outcome)]) -> History {
     let mut history = History::default();
     for (op, outcome) in steps {
@@ -82,7 +82,7 @@ fn an_unknown_write_may_have_happened_or_not() {
     let start = [(Op::Put(1), Done), (Op::Put(2), Unknown)];
     for value in [1, 2] {
         let steps = [&start[..], &[(Op::Get, Read(Some(value)))]].concat();
-        assert!(passes(&sequence(&steps)), "{value} may be there");
+        assert!(passes(&sequence(&steps)), "reading {value} is valid");
     }
 }
 
@@ -219,9 +219,9 @@ fn giving_up_is_no_pass() {
 fn a_violation_names_who_wrote_and_who_saw() {
     let stale = [(Op::Put(11), Done), (Op::Put(22), Done), (Op::Get, Read(Some(11)))];
     let Verdict::Violation(why) = check_key(sequence(&stale).records()) else {
-        panic!("a stale read passes")
+        panic!("a stale read was accepted")
     };
-    for line in ["with 11 there", "Put(11) = Done", "Put(22) = Done", "Get = Read(Some(11))"] {
+    for line in ["value 11,", "Put(11) = Done", "Put(22) = Done", "Get = Read(Some(11))"] {
         assert!(why.contains(line), "{line} is not in\n{why}");
     }
 }

@@ -1,4 +1,4 @@
-//! Logs that contradict each other, or themselves of earlier, are found.
+//! Tests detection of logs that contradict each other or their own earlier state.
 use super::{EntryView, LogView, LogWatch};
 use raft::eraftpb::HardState;
 use troupe_storage::raft_log::LogState;
@@ -6,8 +6,8 @@ use troupe_types::{
     KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
 };
 
-/// The replica on Store `store` of three, with entries of these terms behind entry 5 of term 5, of
-/// which those up to `committed` are committed and applied.
+/// Builds one of three replicas. Its log holds entries with `terms` after index 5 (term 5), and is
+/// committed and applied up to `committed`.
 fn view(store: u64, terms: &[u64], committed: u64) -> LogView {
     let peers = (1..=3).map(|id| Peer::voter(PeerId(id), StoreId(id))).collect();
     let range = KeyRange::new(&b"a"[..], &b"z"[..]);
@@ -29,10 +29,10 @@ fn view(store: u64, terms: &[u64], committed: u64) -> LogView {
     }
 }
 
-/// What is found wrong in `looks`, which come one after the other.
+/// Checks `looks` in order and returns the violations.
 fn wrong(looks: &[Vec<LogView>]) -> Vec<String> {
     let mut watch = LogWatch::default();
-    // The first looks find out who the members are.
+    // The first check establishes the membership.
     watch.look(&[view(1, &[], 5), view(2, &[], 5), view(3, &[], 5)]);
     looks.iter().for_each(|views| watch.look(views));
     watch.wrong().to_vec()
@@ -40,7 +40,7 @@ fn wrong(looks: &[Vec<LogView>]) -> Vec<String> {
 
 fn assert_found(looks: &[Vec<LogView>], what: &str) {
     let wrong = wrong(looks);
-    assert!(wrong.len() == 1 && wrong[0].contains(what), "{what} is not what is found: {wrong:?}");
+    assert!(wrong.len() == 1 && wrong[0].contains(what), "expected {what}, found {wrong:?}");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_committed_entry_that_becomes_another_is_found() {
 #[test]
 fn what_is_committed_on_too_few_disks_is_found() {
     let one_disk = vec![view(1, &[6], 6), view(2, &[], 5), view(3, &[], 5)];
-    assert_found(&[one_disk], "on 1 disks only");
+    assert_found(&[one_disk], "on only 1 disks");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_majority_is_not_counted_while_the_members_change() {
 
 #[test]
 fn a_term_that_goes_back_and_a_second_vote_are_found() {
-    assert_found(&[vec![view(1, &[6], 5)], vec![view(1, &[], 5)]], "the term went back");
+    assert_found(&[vec![view(1, &[6], 5)], vec![view(1, &[], 5)]], "the term regressed");
     let voted = |vote, life| {
         let mut view = view(1, &[6], 5);
         (view.log.hard_state.vote, view.life) = (vote, life);
@@ -128,9 +128,9 @@ fn indexes_go_back_with_a_crash_only() {
         (view.applied, view.life) = (LogIndex(applied), life);
         vec![view, self::view(2, &[6, 6], 7)]
     };
-    assert_found(&[applied(7, 1), applied(6, 1)], "the applied index went back");
+    assert_found(&[applied(7, 1), applied(6, 1)], "the applied index regressed");
     assert_eq!(wrong(&[applied(7, 1), applied(6, 2)]), Vec::<String>::new());
     let mut back = applied(7, 1);
     back[0].log.hard_state.commit = 6;
-    assert_found(&[applied(7, 1), back], "the commit index went back");
+    assert_found(&[applied(7, 1), back], "the commit index regressed");
 }

@@ -1,4 +1,4 @@
-//! The checks of order find what they are for.
+//! Tests for the ordering checkers.
 use super::{Claim, Given, LeaderWatch, VoteWatch, timestamps};
 use troupe_types::{PeerId, RegionId, StoreId, Term, Timestamp};
 

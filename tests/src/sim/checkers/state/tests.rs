@@ -1,4 +1,4 @@
-//! Replicas that differ are found, and only when they stand at the same entry.
+//! Tests that divergent replicas are reported, but only at the same applied index.
 use super::{are_level, differences, replicas};
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
@@ -7,7 +7,7 @@ use troupe_types::{
     KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, codec,
 };
 
-/// An engine with one replica of Region 2 that applied up to `applied` and holds `value`.
+/// Creates an engine whose replica of Region 2 is at index `applied` and holds `value`.
 fn engine(applied: u64, value: &'static [u8]) -> MemoryEngine {
     let region = RegionId(2);
     let shape = Region {

@@ -1,17 +1,17 @@
-//! Transactions that append to lists and read them (the idea of Kingsbury and Alvaro: "Elle: inferring
-//! isolation anomalies from experimental observations", 2020). A list tells in which order its
-//! versions were made, so what came before what is known, not guessed.
+//! Checks list-append transactions, following Kingsbury and Alvaro, "Elle: inferring isolation
+//! anomalies from experimental observations" (2020). A list records the order of its own versions,
+//! so the version order never has to be guessed.
 //!
-//! A transaction *counts* if it committed, or if its outcome is unknown and a transaction that counts
-//! has seen it.
+//! A transaction *counts* if it committed, or if its outcome is unknown but another transaction
+//! that counts observed its writes.
 use super::graph::{Class, Cycle, Edge, Follow, Graph, Kind, Node};
 use crate::workload::txn::{Fate, Level, ListStep, ListTxn};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a history came to.
+/// Result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// What is wrong, for people.
+    /// Descriptions of the violations found.
     pub wrong: Vec<String>,
     /// Groups of transactions with write skew, which snapshot isolation allows.
     pub write_skews: usize,
@@ -24,7 +24,7 @@ pub struct Found {
 /// Checks a history.
 ///
 /// # Panics
-/// Two appends to a key have the same number.
+/// Panics if the same value is appended to a key twice.
 #[must_use]
 pub fn check(history: &[ListTxn]) -> Found {
     let mut checker = Checker::new(history);
@@ -35,7 +35,7 @@ pub fn check(history: &[ListTxn]) -> Found {
     checker.check_reads(&counted);
     checker.check_lost(&counted);
     checker.found.counted = counted.len();
-    // Edges mean nothing where versions have no order.
+    // Dependency edges are meaningless without a consistent version order.
     if checker.found.wrong.is_empty() {
         checker.check_cycles(&counted);
     }
@@ -44,15 +44,15 @@ pub fn check(history: &[ListTxn]) -> Found {
 
 struct Checker<'a> {
     history: &'a [ListTxn],
-    /// Who appended a number.
+    /// The transaction that appended each (key, value).
     writers: BTreeMap<(u32, u64), usize>,
     counted: BTreeSet<usize>,
-    /// Longest list seen of each key.
+    /// The longest list observed for each key.
     versions: BTreeMap<u32, &'a [u64]>,
     found: Found,
 }
 
-/// Reads of a transaction without what it had itself appended by then.
+/// Returns a transaction's reads with its own earlier appends removed.
 fn external_reads(txn: &ListTxn) -> Vec<(u32, &[u64])> {
     let mut own: BTreeMap<u32, usize> = BTreeMap::new();
     let mut reads = Vec::new();
@@ -86,7 +86,7 @@ impl<'a> Checker<'a> {
         self.found.wrong.push(format!("{what}:{}", lines.collect::<String>()));
     }
 
-    /// Finds who counts.
+    /// Finds the transactions that count.
     fn count(&mut self) {
         let is_committed = |(_, txn): &(usize, &ListTxn)| txn.fate == Fate::Committed;
         let mut new: Vec<usize> =
@@ -105,7 +105,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// A transaction sees what it did itself, and no read changes under it.
+    /// Checks that each transaction sees its own writes and that its reads are repeatable.
     fn check_steps(&mut self, counted: &BTreeSet<usize>) {
         for number in counted {
             let mut known: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
@@ -130,7 +130,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// The longest list of each key is its order; all others must be its beginnings.
+    /// Takes each key's longest list as its version order. All other reads must be prefixes of it.
     fn order_versions(&mut self, counted: &BTreeSet<usize>) {
         let history = self.history;
         let mut seen_by: BTreeMap<u32, usize> = BTreeMap::new();
@@ -154,7 +154,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Aborted, intermediate, doubled and invented values.
+    /// Checks for aborted, intermediate, duplicate and never-written values.
     fn check_reads(&mut self, counted: &BTreeSet<usize>) {
         let history = self.history;
         for (key, list) in self.versions.clone() {
@@ -164,7 +164,7 @@ impl<'a> Checker<'a> {
                     self.found.wrong.push(format!("key {key} holds {value} twice: {list:?}"));
                 }
                 match self.writers.get(&(key, *value)).copied() {
-                    None => self.found.wrong.push(format!("nobody wrote {value} of key {key}")),
+                    None => self.found.wrong.push(format!("key {key} holds unknown value {value}")),
                     Some(writer) if history[writer].fate == Fate::Failed => {
                         let what =
                             format!("G1a: a read of key {key} shows {value}, whose writer failed");
@@ -181,7 +181,7 @@ impl<'a> Checker<'a> {
                 let newest = history[writer].appends().filter(|(k, _)| *k == key).last();
                 if writer != *number && newest != Some((key, *last)) {
                     self.wrong(
-                        &format!("G1b: an intermediate {last} of key {key}"),
+                        &format!("G1b: intermediate read of {last} from key {key}"),
                         &[writer, *number],
                     );
                 }
@@ -189,7 +189,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// What committed, or was seen, is in every list that is asked for afterwards.
+    /// Checks that committed or observed appends appear in later reads.
     fn check_lost(&mut self, counted: &BTreeSet<usize>) {
         let history = self.history;
         let (mut last_asked, mut first_seen) = (BTreeMap::new(), BTreeMap::new());
@@ -253,7 +253,7 @@ impl<'a> Checker<'a> {
         self.found.write_skews = all.iter().filter(|c| c.class == Class::G2Item).count();
     }
 
-    /// Transactions that count, then the points in time at which they returned.
+    /// Builds the dependency graph. Its nodes are the counted transactions, then their return times.
     fn graph(&self, counted: &BTreeSet<usize>) -> (Graph, Vec<usize>) {
         let mut graph = Graph::default();
         let places: Vec<usize> = counted.iter().copied().collect();
@@ -284,8 +284,8 @@ impl<'a> Checker<'a> {
         (graph, places)
     }
 
-    /// A chain of points in time: who returned leads to the point, and that to whoever was asked for
-    /// afterwards.
+    /// Adds real-time edges through a chain of time nodes. Each transaction points to its return
+    /// time, which points to the transactions invoked after it.
     fn link_times(&self, graph: &mut Graph, places: &[usize]) {
         let edge = |to| Edge { to, kind: Kind::Realtime, key: 0 };
         let txn = |node: &Node| &self.history[places[*node]];
@@ -319,7 +319,7 @@ impl<'a> Checker<'a> {
                 Kind::Ww => format!("\n      whose write of key {} was overwritten by", edge.key),
                 Kind::Wr => format!("\n      whose write of key {} was read by", edge.key),
                 Kind::Rw => format!("\n      whose read of key {} was overwritten by", edge.key),
-                Kind::Realtime => "\n      which ended before the begin of".to_owned(),
+                Kind::Realtime => "\n      which ended before the start of".to_owned(),
             });
         }
         words

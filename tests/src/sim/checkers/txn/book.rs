@@ -1,4 +1,4 @@
-//! All that the clients of a run noted about their transactions, and the verdict on it.
+//! Records the clients' transaction history and runs all checkers on it.
 use super::append::{self, Found};
 use super::bank::{self, Balances};
 use super::fork::{self, Sight};
@@ -8,7 +8,7 @@ use crate::workload::txn::{Fate, Level, ListStep, ListTxn};
 use std::fmt;
 use troupe_types::Timestamp;
 
-/// Notes of a run. Points in time are places in its one order of events.
+/// The transaction history of a run. Times are positions in a single total order of events.
 #[derive(Clone, Debug, Default)]
 pub struct Book {
     clock: u64,
@@ -20,14 +20,13 @@ pub struct Book {
     other: Counts,
 }
 
-/// How many transactions ended how.
+/// Transaction counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Committed.
     pub committed: usize,
-    /// Without effect.
+    /// Definitely not applied.
     pub failed: usize,
-    /// Unknown to their clients.
+    /// The client never learned the outcome.
     pub unknown: usize,
 }
 
@@ -44,65 +43,64 @@ impl Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { committed, failed, unknown } = self;
-        write!(f, "{committed} committed, {failed} without effect, {unknown} unknown")
+        write!(f, "{committed} committed, {failed} not applied, {unknown} unknown")
     }
 }
 
-/// Number of a transaction on lists.
+/// Identifies a list transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListId(usize);
 
-/// How a transaction on lists ended.
+/// Result of a list transaction.
 #[derive(Clone, Debug, Default)]
 pub struct ListEnd {
-    /// What it did and saw; `None`: what was known before.
+    /// Its reads and appends. `None` keeps the steps already recorded.
     pub steps: Option<Vec<ListStep>>,
-    /// The snapshot of its reads, if it had one that the client knows.
+    /// Set if the client knows the snapshot timestamp.
     pub read_ts: Option<Timestamp>,
-    /// When it committed, if it wrote and the client knows.
+    /// Set if the transaction wrote and the client knows the timestamp.
     pub commit_ts: Option<Timestamp>,
 }
 
-/// What was wrong, and how much was looked at.
+/// The violations found and the amount of history checked.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// For people.
+    /// Descriptions of the violations found.
     pub wrong: Vec<String>,
-    /// What came of lists.
     pub lists: Found,
     /// Snapshots of all accounts.
     pub balances: usize,
-    /// Readers of keys that are written once.
+    /// Reads of write-once key groups.
     pub sights: usize,
     /// Requests with idempotency keys.
     pub attempts: usize,
 }
 
 impl Book {
-    /// The next point in time.
+    /// Advances the logical clock and returns the new time.
     pub fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
 
-    /// A transaction on lists is asked for. Until it ends, its outcome is unknown.
+    /// Records the start of a list transaction. Its outcome is unknown until it ends.
     pub fn begin(&mut self, txn: ListTxn) -> ListId {
         let invoked = self.tick();
         self.lists.push(ListTxn { invoked, returned: None, fate: Fate::Unknown, ..txn });
         ListId(self.lists.len() - 1)
     }
 
-    /// What a transaction will have done, if its client never hears of it.
+    /// Sets the steps to assume if the client never gets a reply.
     pub fn expect(&mut self, id: ListId, steps: Vec<ListStep>) {
         self.lists[id.0].steps = steps;
     }
 
-    /// Something else was promised about its reads than was known when it was asked for.
+    /// Changes the isolation level recorded when the transaction began.
     pub fn relevel(&mut self, id: ListId, level: Level) {
         self.lists[id.0].level = level;
     }
 
-    /// A transaction on lists ended for its client.
+    /// Records the end of a list transaction, as seen by its client.
     pub fn end(&mut self, id: ListId, fate: Fate, end: ListEnd) -> &ListTxn {
         let returned = self.tick();
         let txn = &mut self.lists[id.0];
@@ -113,40 +111,40 @@ impl Book {
         &self.lists[id.0]
     }
 
-    /// One of another kind ended.
+    /// Counts the outcome of a non-list transaction.
     pub fn count(&mut self, fate: Fate) {
         self.other.add(fate);
     }
 
-    /// Somebody saw all accounts.
+    /// Records a snapshot of all accounts.
     pub fn saw_accounts(&mut self, balances: Balances) {
         self.balances.push(balances);
     }
 
-    /// Somebody saw a group of keys that are written once.
+    /// Records a read of a group of write-once keys.
     pub fn saw_group(&mut self, sight: Sight) {
         self.sights.push(sight);
     }
 
-    /// A request with an idempotency key was sent.
+    /// Records an attempt of a request with an idempotency key.
     pub fn sent(&mut self, attempt: Attempt) {
         self.attempts.push(attempt);
     }
 
-    /// A transaction of any kind ended, with timestamps.
+    /// Records the timestamps of a finished transaction of any kind.
     pub fn stamp(&mut self, stamped: Stamped) {
         if stamped.read_ts.is_some() || stamped.commit_ts.is_some() {
             self.stamps.push(stamped);
         }
     }
 
-    /// Timestamps of transactions that ended, in the order in which they did.
+    /// Returns the recorded timestamps in completion order.
     #[must_use]
     pub fn stamps(&self) -> &[Stamped] {
         &self.stamps
     }
 
-    /// How many transactions ended how.
+    /// Returns transaction counts by outcome.
     #[must_use]
     pub fn counts(&self) -> Counts {
         let mut counts = self.other;
@@ -154,7 +152,7 @@ impl Book {
         counts
     }
 
-    /// Is all of it as promised, of accounts that hold `total` together?
+    /// Runs all checkers. `total` is the expected sum of all accounts.
     #[must_use]
     pub fn verdict(&self, total: i64) -> Verdict {
         let lists = append::check(&self.lists);

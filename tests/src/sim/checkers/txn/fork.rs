@@ -1,20 +1,18 @@
-//! Long fork: two writers who know nothing of each other, and two readers of whom each sees another
-//! one of them alone. Of keys that are written once, any two readers must have seen sets of which one
-//! contains the other.
+//! Detects long forks, where two readers observe two independent writes in opposite orders. For
+//! write-once keys, the set seen by any reader must be a subset or superset of every other's.
 use std::collections::BTreeSet;
 
-/// What a reader of a whole group of keys saw: those that were written by then.
+/// The result of reading a whole group of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sight {
-    /// Group of keys.
     pub group: u32,
-    /// Keys of it that had a value.
+    /// The keys that had a value.
     pub written: BTreeSet<u32>,
-    /// Who read, for people.
+    /// Description of the reader, for violation messages.
     pub who: String,
 }
 
-/// Readers who disagree.
+/// Describes the pairs of reads that form a long fork.
 #[must_use]
 pub fn check(sights: &[Sight]) -> Vec<String> {
     let mut by_size: Vec<&Sight> = sights.iter().collect();

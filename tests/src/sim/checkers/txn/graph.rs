@@ -1,69 +1,65 @@
-//! Directed graphs of transactions and the search for their shortest cycles.
+//! Transaction dependency graphs and a search for their shortest cycles.
 //!
-//! A promise about isolation forbids cycles of certain kinds of edges (Adya: "Weak consistency: a
-//! generalized theory and optimistic implementations for distributed transactions", 1999). With
-//! begin ≤ commit of each transaction:
+//! Each isolation level forbids cycles with certain kinds of edges (Adya, "Weak consistency: a
+//! generalized theory and optimistic implementations for distributed transactions", 1999). Every
+//! transaction begins no later than it commits, and edges imply:
 //!
 //! ```text
-//!   ww, wr, realtime   u → v    u's commit is before v's begin
-//!   rw                 u → v    u's begin is before v's commit
+//!   ww, wr, realtime   u → v    u commits before v begins
+//!   rw                 u → v    u begins before v commits
 //! ```
-//! So a cycle without two rw edges in a row contradicts itself under snapshot isolation, and one with
-//! two in a row does not. The search therefore walks over places `(transaction, begin or commit)`. Where
-//! a transaction is serializable, its begin and commit are one place, and no cycle is left.
+//! Snapshot isolation therefore allows a cycle only if it has two consecutive rw edges. To model
+//! this, the search walks over *places*: `(transaction, begin or commit)`. A serializable
+//! transaction begins and commits at the same place, so no cycle of such transactions is allowed.
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
-/// Number of a transaction, or of a point in time, in its graph.
+/// Index of a transaction or time node in the graph.
 pub type Node = usize;
 
-/// Why one comes before the other.
+/// The kind of dependency from an edge's source to its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// It wrote the version before the other's.
+    /// The target overwrote a version that the source wrote.
     Ww,
-    /// It wrote what the other read.
+    /// The target read a version that the source wrote.
     Wr,
-    /// It read the version before the other's.
+    /// The target overwrote a version that the source read.
     Rw,
-    /// It had ended when the other was asked for.
+    /// The source ended before the target was invoked.
     Realtime,
 }
 
 /// An edge. `key` is meaningless for [`Kind::Realtime`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Edge {
-    /// Where to.
     pub to: Node,
-    /// Why.
     pub kind: Kind,
-    /// Of which key.
     pub key: u32,
 }
 
 /// A class of cycles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Of writes alone.
+    /// Only ww edges.
     G0,
-    /// Of writes, and of reads of what was written.
+    /// Only ww and wr edges.
     G1c,
-    /// With one read of an older version.
+    /// Exactly one rw edge.
     GSingle,
-    /// With several such, no two in a row: snapshots that contradict each other.
+    /// Several rw edges, none consecutive: contradictory snapshots.
     GNonadjacent,
-    /// With two such in a row: write skew.
+    /// Two consecutive rw edges: write skew.
     G2Item,
 }
 
-/// A cycle, its class, and whether real time is a part of it.
+/// A classified dependency cycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cycle {
-    /// Which class.
     pub class: Class,
-    /// Without real time there would be no contradiction.
+    /// Whether the cycle includes a real-time edge.
     pub needs_realtime: bool,
-    /// From each transaction to the next; the last edge leads to the first.
+    /// Each node and its outgoing edge. The last edge leads back to the first node.
     pub path: Vec<(Node, Edge)>,
 }
 
@@ -83,42 +79,39 @@ impl fmt::Display for Cycle {
 /// Which edges a search follows.
 #[derive(Clone, Copy, Debug)]
 pub struct Follow {
-    /// Reads of what was written.
     pub wr: bool,
-    /// Reads of older versions.
     pub rw: bool,
-    /// Real time.
     pub realtime: bool,
-    /// Two reads of older versions in a row, also of transactions that are not serializable.
+    /// Follow consecutive rw edges even through non-serializable transactions.
     pub rw_in_a_row: bool,
 }
 
-/// Transactions and why one comes before another.
+/// A transaction dependency graph.
 #[derive(Clone, Debug, Default)]
 pub struct Graph {
     edges: Vec<Vec<Edge>>,
     is_serializable: Vec<bool>,
 }
 
-/// A node at its begin or its commit.
+/// The begin or commit point of a node.
 type Place = usize;
 
 impl Graph {
-    /// One node more.
+    /// Adds a node and returns its index.
     pub fn add(&mut self, is_serializable: bool) -> Node {
         self.edges.push(Vec::new());
         self.is_serializable.push(is_serializable);
         self.edges.len() - 1
     }
 
-    /// One edge more; none from a node to itself.
+    /// Adds an edge, ignoring self-loops.
     pub fn link(&mut self, from: Node, edge: Edge) {
         if from != edge.to {
             self.edges[from].push(edge);
         }
     }
 
-    /// The shortest cycle found in each group of nodes that lie on common cycles.
+    /// Returns the shortest cycle found in each strongly connected component.
     #[must_use]
     pub fn cycles(&self, follow: Follow) -> Vec<Cycle> {
         let groups = self.groups(follow);
@@ -142,7 +135,7 @@ impl Graph {
         })
     }
 
-    /// Strongly connected components of more than one place (Tarjan 1972, without recursion).
+    /// Returns the strongly connected components with more than one place (Tarjan 1972, iterative).
     fn groups(&self, follow: Follow) -> Vec<Vec<Place>> {
         const NEW: usize = usize::MAX;
         let count = 2 * self.edges.len();
@@ -178,7 +171,7 @@ impl Graph {
                     low[*parent] = low[*parent].min(low[place]);
                 }
                 if low[place] == index[place] {
-                    let first = open.iter().rposition(|p| *p == place).expect("it is open");
+                    let first = open.iter().rposition(|p| *p == place).expect("root is on stack");
                     let group = open.split_off(first);
                     group.iter().for_each(|p| is_open[*p] = false);
                     if group.len() > 1 {
@@ -190,9 +183,9 @@ impl Graph {
         found
     }
 
-    /// The shortest cycle through some of the places of a group.
+    /// Returns the shortest cycle through a sample of the places in `group`.
     fn shortest(&self, group: &[Place], follow: Follow) -> Option<Cycle> {
-        /// Starts that are tried: any of them gives a cycle, more give a shorter one.
+        /// Number of starting places to try. Each yields a cycle; more may find a shorter one.
         const STARTS: usize = 32;
         let inside: std::collections::BTreeSet<Place> = group.iter().copied().collect();
         let around = |start: Place| {

@@ -1,15 +1,15 @@
-//! What must be true of transactions. Plain data in, what is wrong out; each takes time in proportion
-//! to the history.
+//! Transaction checkers. Each takes plain data, returns the violations, and runs in time
+//! proportional to the history.
 //!
-//! | file | claim |
+//! | file | checks |
 //! |---|---|
-//! | [`append`] | lists grow by whole transactions, in one order for all; no forbidden cycle |
-//! | [`graph`] | the search for cycles |
+//! | [`append`] | appends are atomic and consistently ordered; no forbidden cycles |
+//! | [`graph`] | cycle search |
 //! | [`stamps`] | timestamps agree with what was read, and with real time |
-//! | [`bank`] | money is neither made nor lost, in any snapshot |
+//! | [`bank`] | every snapshot has the same total balance |
 //! | [`fork`] | readers agree on the order of unrelated writes |
 //! | [`once`] | one idempotency key, one outcome |
-//! | [`book`] | all notes of a run, and the verdict |
+//! | [`book`] | records the history and runs all checkers |
 pub mod append;
 pub mod bank;
 pub mod book;

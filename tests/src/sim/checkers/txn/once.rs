@@ -1,27 +1,25 @@
-//! One idempotency key has one outcome, however often and wherever it is sent. That may be a refusal for
-//! good: after that it never commits.
+//! Checks that an idempotency key has one outcome, however often and wherever it is sent. A
+//! permanent rejection is also an outcome: the request must never commit afterwards.
 use crate::workload::txn::Fate;
 use std::collections::BTreeMap;
 use troupe_types::Timestamp;
 
-/// One sending of a request.
+/// One attempt of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     /// Idempotency key.
     pub key: String,
-    /// What came back.
     pub fate: Fate,
-    /// When it committed, if it did.
     pub commit_ts: Option<Timestamp>,
-    /// Were its conditions fulfilled?
+    /// Whether the request's conditions were met.
     pub succeeded: bool,
-    /// It was said to have been done before.
+    /// Whether the reply was marked as a replay of an earlier result.
     pub repeated: bool,
-    /// It was refused for good.
+    /// Whether the request was permanently rejected.
     pub is_refused: bool,
 }
 
-/// Attempts in the order in which they were made.
+/// Returns the violations in `attempts`, which must be in chronological order.
 #[must_use]
 pub fn check(attempts: &[Attempt]) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -41,12 +39,12 @@ pub fn check(attempts: &[Attempt]) -> Vec<String> {
             }
             (Fate::Committed, None) => {
                 if attempt.repeated && *earlier == 0 {
-                    wrong.push(format!("it was done before it was asked for: {attempt:?}"));
+                    wrong.push(format!("first attempt reported as repeated: {attempt:?}"));
                 }
                 done.insert(key, attempt);
             }
             (Fate::Failed, Some(first)) if attempt.is_refused && !first.is_refused => {
-                wrong.push(format!("refused for good after its commit: {first:?}, {attempt:?}"));
+                wrong.push(format!("permanently rejected after commit: {first:?}, {attempt:?}"));
             }
             (Fate::Failed, None) if attempt.is_refused => drop(done.insert(key, attempt)),
             (Fate::Failed | Fate::Unknown, _) => {}

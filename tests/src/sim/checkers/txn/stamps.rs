@@ -3,23 +3,21 @@ use crate::workload::txn::{Fate, ListStep, ListTxn};
 use std::collections::BTreeMap;
 use troupe_types::Timestamp;
 
-/// What a transaction of any kind says about its timestamps. Points in time as in a history.
+/// The timestamps reported by a transaction. Times use the history's logical clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamped {
-    /// Who, for people.
+    /// Description of the transaction, for violation messages.
     pub who: String,
-    /// When it was asked for.
     pub invoked: u64,
-    /// When the answer came.
     pub returned: u64,
-    /// The snapshot of its reads, if it was the newest that there was.
+    /// Set only if the transaction read from the latest snapshot.
     pub read_ts: Option<Timestamp>,
-    /// When it committed, if it wrote.
+    /// Set only if the transaction wrote.
     pub commit_ts: Option<Timestamp>,
 }
 
-/// Commits lie behind the transaction's snapshot; what is asked for after another's end commits behind
-/// it, and sees it (external consistency).
+/// Checks that each transaction commits after its snapshot, and that it sees and commits after
+/// every transaction that ended before it was invoked (external consistency).
 #[must_use]
 pub fn check_times(all: &[Stamped]) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -27,7 +25,7 @@ pub fn check_times(all: &[Stamped]) -> Vec<String> {
         if let (Some(read), Some(commit)) = (one.read_ts, one.commit_ts)
             && commit <= read
         {
-            wrong.push(format!("a commit that is not behind its begin: {one:?}"));
+            wrong.push(format!("commit_ts is not after read_ts: {one:?}"));
         }
     }
     let mut by_return: Vec<&Stamped> = all.iter().collect();
@@ -53,9 +51,8 @@ pub fn check_times(all: &[Stamped]) -> Vec<String> {
     wrong
 }
 
-/// Versions of a list were committed in the order in which they lie in it, and a snapshot holds those
-/// that were committed up to its timestamp, and no other. Says only what is known: commits whose
-/// timestamps no client learned are passed over.
+/// Checks that list elements are in commit order, and that each snapshot holds exactly the
+/// elements committed up to its timestamp. Skips commits whose timestamps no client learned.
 #[must_use]
 pub fn check_snapshots(history: &[ListTxn]) -> Vec<String> {
     let mut committed: BTreeMap<(u32, u64), Timestamp> = BTreeMap::new();
@@ -91,14 +88,14 @@ pub fn check_snapshots(history: &[ListTxn]) -> Vec<String> {
                 wrong.push(format!("key {key} shows {value}, committed after the snapshot: {txn}"));
             }
             if let Some(value) = rest.iter().find(is_missed) {
-                wrong.push(format!("key {key} misses {value}, committed in the snapshot: {txn}"));
+                wrong.push(format!("key {key} lacks {value}, committed in the snapshot: {txn}"));
             }
         }
     }
     wrong
 }
 
-/// Reads before the transaction appended to that key itself.
+/// Returns the reads that precede the transaction's own appends to the same key.
 fn first_reads(txn: &ListTxn) -> Vec<(u32, &[u64])> {
     let mut own = Vec::new();
     let mut reads = Vec::new();

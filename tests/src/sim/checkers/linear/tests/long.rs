@@ -1,24 +1,24 @@
-//! Long histories of many clients: the checker decides, and soon.
+//! Tests that the checker quickly decides long histories with many clients.
 use crate::sim::checkers::linear::{Verdict, check_key};
 use crate::workload::{Generator, History, Op, OpId, Outcome, Record, Value};
 use rustix::time::{ClockId, clock_gettime};
 use troupe_actors::env::{Rng, Rngs};
 use troupe_actors::real_env::SeededRngs;
 
-/// Operations of a history.
+/// Operations per history.
 const OPERATIONS: usize = 10_000;
-/// Clients that are at it at the same time.
+/// Number of concurrent clients.
 const CLIENTS: u32 = 8;
 
-/// An operation under way, and what came of it once it took effect.
+/// An in-flight operation, with its outcome once it has taken effect.
 struct Open {
     id: OpId,
     op: Op,
     came: Option<Outcome>,
 }
 
-/// One true register; operations take effect at random points between question and answer. Of a
-/// hundred operations, `unknown` are never answered; they take effect late, or never.
+/// A correct register, where operations take effect at a random point between invocation and
+/// return. `unknown` per cent of them never return, and take effect late or not at all.
 struct Register {
     history: History,
     value: Option<Value>,
@@ -102,7 +102,7 @@ impl Register {
     }
 }
 
-/// Lets the last read see what a read two thirds of a history earlier saw.
+/// Makes the last read return a value from the first third of the history.
 fn make_stale(records: &mut [Record]) {
     let is_read = |record: &Record| matches!(record.outcome, Outcome::Read(Some(_)));
     let earlier = records[..records.len() / 3].iter().rfind(|record| is_read(record)).copied();
@@ -110,7 +110,7 @@ fn make_stale(records: &mut [Record]) {
     last.outcome = earlier.unwrap().outcome;
 }
 
-/// Checks, and answers the milliseconds of processor time beside.
+/// Returns the verdict and the CPU time taken in milliseconds.
 fn timed(records: &[Record]) -> (Verdict, i64) {
     let now = || {
         let time = clock_gettime(ClockId::ThreadCPUTime);
@@ -121,7 +121,7 @@ fn timed(records: &[Record]) -> (Verdict, i64) {
     (verdict, now() - start)
 }
 
-/// True histories pass and stale ones do not, each within a second.
+/// Asserts that valid histories pass and stale ones fail, each within a second.
 fn decides(unknown: u64) {
     for seed in 1..=5 {
         let mut records = Register::run(seed, unknown);

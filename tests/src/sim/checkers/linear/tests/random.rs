@@ -1,12 +1,12 @@
-//! Small random histories: the checker agrees with the definition, tried order by order.
+//! Compares the checker with a brute-force search on small random histories.
 use crate::sim::checkers::linear::{Verdict, check_key};
 use crate::workload::{Op, Outcome, Record, Value};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use std::cell::Cell;
 
-/// Is there an order of all that was done, and of some of what perhaps was, that a register would
-/// go through, and in which nothing comes before what returned before it began?
+/// Returns whether the completed operations, plus some subset of the unknown ones, have an order
+/// that is valid for a register and respects real time.
 fn by_definition(left: &[Record], state: Option<Value>) -> bool {
     let is_unknown = |record: &Record| record.outcome == Outcome::Unknown;
     if left.iter().all(is_unknown) {
@@ -22,7 +22,7 @@ fn by_definition(left: &[Record], state: Option<Value>) -> bool {
     })
 }
 
-/// What is there after `record` took effect; `None` if its outcome would be another one.
+/// Returns the value after applying `record`, or `None` if its outcome contradicts `state`.
 fn after(record: &Record, state: Option<Value>) -> Option<Option<Value>> {
     let (after, outcome) = match record.op {
         Op::Get => (state, Outcome::Read(state)),
@@ -38,7 +38,7 @@ fn after(record: &Record, state: Option<Value>) -> Option<Option<Value>> {
     is_so.then_some(after)
 }
 
-/// Operation number `number`, from random numbers: what, when, how long, and which outcome.
+/// Builds operation `number` from a random kind, value, start, duration and outcome.
 fn record(number: usize, (kind, value, begin, length, came): (u8, u64, u64, u64, u8)) -> Record {
     let own = number as u64 + 1;
     let some = (value > 0).then_some(value);
@@ -86,6 +86,6 @@ fn the_checker_agrees_with_the_definition() {
     });
     println!("{} violated, {} held", violated.get(), held.get());
     result.unwrap();
-    // Agreement says little where one verdict is rare.
+    // Agreement proves little unless both verdicts are common.
     assert!(violated.get().min(held.get()) > 10_000);
 }

@@ -1,4 +1,4 @@
-//! Histories of lists: each anomaly is found, clean ones pass.
+//! Tests that each anomaly is detected and that valid list histories pass.
 use super::*;
 use std::time::{Duration, Instant};
 use troupe_actors::env::Rngs;
@@ -12,7 +12,7 @@ fn r(key: u32, list: &[u64]) -> ListStep {
     ListStep::Read(key, list.to_vec())
 }
 
-/// All at the same time.
+/// Builds a committed transaction that is concurrent with all others.
 fn txn(steps: Vec<ListStep>) -> ListTxn {
     ListTxn {
         client: 1,
@@ -34,7 +34,7 @@ fn serializable(steps: Vec<ListStep>) -> ListTxn {
     ListTxn { level: Level::Serializable, ..txn(steps) }
 }
 
-/// What the first complaint begins with; nothing if there is none.
+/// Returns the name of the first violation, or an empty string.
 fn verdict(history: &[ListTxn]) -> String {
     let found = check(history);
     found.wrong.first().map(|text| text.split(':').next().unwrap().to_owned()).unwrap_or_default()
@@ -46,7 +46,7 @@ fn each_anomaly_has_its_name() {
     let cases = [
         ("", vec![]),
         ("", vec![txn(vec![r(1, &[]), a(1, 1), r(1, &[1])]), txn(vec![r(1, &[1])])]),
-        // Two write both keys, in another order each.
+        // Two transactions write both keys, and the keys disagree on their order.
         (
             "G0",
             vec![
@@ -59,7 +59,7 @@ fn each_anomaly_has_its_name() {
         ("G1b", vec![txn(vec![a(1, 1), a(1, 2)]), txn(vec![r(1, &[1])]), txn(vec![r(1, &[1, 2])])]),
         // Each reads what the other wrote.
         ("G1c", vec![txn(vec![a(1, 1), r(2, &[1])]), txn(vec![a(2, 1), r(1, &[1])])]),
-        // One snapshot with a half of a transaction.
+        // A snapshot that sees half of a transaction.
         (
             "G-single",
             vec![
@@ -106,15 +106,15 @@ fn each_anomaly_has_its_name() {
             ],
         ),
         ("key 1 holds 1 twice", vec![txn(vec![a(1, 1)]), txn(vec![r(1, &[1, 1])])]),
-        ("nobody wrote 9 of key 1", vec![txn(vec![r(1, &[9])])]),
+        ("key 1 holds unknown value 9", vec![txn(vec![r(1, &[9])])]),
         ("internal", vec![txn(vec![a(1, 1), r(1, &[])])]),
         ("internal", vec![txn(vec![r(1, &[]), r(1, &[1])]), txn(vec![a(1, 1)])]),
-        // A read that was asked for after the write was acknowledged.
+        // A stale read invoked after the write was acknowledged.
         (
             "G-single-realtime",
             vec![at(1, 2, vec![a(1, 1)]), at(3, 4, vec![r(1, &[])]), at(5, 6, vec![r(1, &[1])])],
         ),
-        // Two writes that were applied against real time.
+        // Two writes applied out of real-time order.
         (
             "G0-realtime",
             vec![at(1, 2, vec![a(1, 1)]), at(3, 4, vec![a(1, 2)]), at(5, 6, vec![r(1, &[2, 1])])],
@@ -137,7 +137,7 @@ fn write_skew_is_counted_under_snapshot_isolation_and_forbidden_when_serializabl
     let found = check(&skew(txn));
     assert_eq!((found.wrong.len(), found.write_skews), (0, 1), "{:?}", found.wrong);
     assert_eq!(verdict(&skew(serializable)), "G2-item");
-    // One that is serializable does not make the other so.
+    // Write skew is still allowed if only one of the two is serializable.
     let mut mixed = skew(txn);
     mixed[0].level = Level::Serializable;
     assert_eq!(verdict(&mixed), "");
@@ -167,7 +167,7 @@ fn an_unknown_outcome_may_go_either_way_but_not_both() {
     assert_eq!(verdict(&lost), "lost append of 1 to key 2");
 }
 
-/// What a correct database with snapshot isolation answers: the first to commit wins.
+/// Generates the history of a correct snapshot-isolated database (first committer wins).
 fn random_history(seed: u64, count: usize) -> Vec<ListTxn> {
     const KEYS: u64 = 40;
     const OPEN: usize = 8;
@@ -234,7 +234,7 @@ fn one_stale_read_among_many_is_found() {
     let mut missed = Vec::new();
     for seed in 1..=20 {
         let mut history = random_history(seed, 400);
-        // A reader whose list lacks what its own snapshot of another key proves to be there.
+        // Truncate one read so that it contradicts the same snapshot's read of another key.
         let spoilt = history.iter_mut().rev().skip(50).find_map(|txn| {
             let is_reader = txn.fate == Fate::Committed && txn.appends().count() == 0;
             let long = txn.steps.iter_mut().find_map(|step| match step {
@@ -252,7 +252,7 @@ fn one_stale_read_among_many_is_found() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how long a check takes is real time")]
+#[expect(clippy::disallowed_methods, reason = "checker speed is measured in real time")]
 fn ten_thousand_transactions_take_less_than_seconds() {
     let history = random_history(77, 10_000);
     let began = Instant::now();

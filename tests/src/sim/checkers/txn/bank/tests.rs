@@ -1,4 +1,4 @@
-//! Sums that hold and sums that do not.
+//! Tests for the bank checker.
 use super::*;
 
 fn snapshot(accounts: &[i64]) -> Balances {
@@ -14,10 +14,10 @@ fn a_fixed_sum_without_debts_passes() {
 fn money_made_lost_or_owed_is_told() {
     let missing = Balances { accounts: vec![Some(30), None], ..snapshot(&[]) };
     let cases = [
-        (snapshot(&[10, 21]), "holds 31 and not 30"),
-        (snapshot(&[9, 20]), "holds 29 and not 30"),
-        (snapshot(&[40, -10]), "has debts"),
-        (missing, "misses accounts"),
+        (snapshot(&[10, 21]), "sums to 31, expected 30"),
+        (snapshot(&[9, 20]), "sums to 29, expected 30"),
+        (snapshot(&[40, -10]), "has a negative balance"),
+        (missing, "is missing accounts"),
     ];
     for (snapshot, words) in cases {
         let wrong = check(&[snapshot], 30);

@@ -1,4 +1,4 @@
-//! The verdict covers every kind of note.
+//! Tests that the verdict covers every kind of record.
 use super::*;
 use crate::workload::txn::Level;
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ fn accounts_groups_and_attempts_are_judged() {
     book.sent(attempt(1));
     book.sent(attempt(2));
     let wrong = wrong(&book);
-    for what in ["holds 9 and not 10", "long fork", "two outcomes under one key"] {
+    for what in ["sums to 9, expected 10", "long fork", "two outcomes under one key"] {
         assert!(wrong.contains(what), "{what}: {wrong}");
     }
 }

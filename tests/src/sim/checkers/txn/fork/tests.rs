@@ -1,4 +1,4 @@
-//! Readers who agree, and readers who do not.
+//! Tests for the long fork checker.
 use super::*;
 
 fn sight(group: u32, written: &[u32]) -> Sight {

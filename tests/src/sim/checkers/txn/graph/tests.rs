@@ -1,4 +1,4 @@
-//! Cycles and their classes, on graphs of a few nodes.
+//! Tests cycle detection and classification on small graphs.
 use super::*;
 
 const ALL: Follow = Follow { wr: true, rw: true, realtime: true, rw_in_a_row: true };

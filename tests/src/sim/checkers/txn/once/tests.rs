@@ -1,4 +1,4 @@
-//! One outcome for a key, and two.
+//! Tests for the idempotency checker.
 use super::*;
 
 fn attempt(fate: Fate, commit_ts: u64, repeated: bool) -> Attempt {
@@ -25,7 +25,7 @@ fn a_second_outcome_is_told() {
     }
     let otherwise = Attempt { succeeded: false, ..attempt(Fate::Committed, 5, true) };
     assert_eq!(check(&[first, otherwise]).len(), 1);
-    assert_eq!(check(&[attempt(Fate::Committed, 5, true)]).len(), 1, "repeated at the first time");
+    assert_eq!(check(&[attempt(Fate::Committed, 5, true)]).len(), 1, "repeated on first attempt");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Timestamps in order and out of order.
+//! Tests for the timestamp checkers.
 use super::*;
 use crate::workload::txn::Level;
 
@@ -23,7 +23,7 @@ fn timestamps_that_follow_real_time_pass() {
 #[test]
 fn timestamps_against_real_time_are_told() {
     let cases = [
-        (vec![one(1, 2, 10, 10)], "not behind its begin"),
+        (vec![one(1, 2, 10, 10)], "not after read_ts"),
         (vec![one(1, 2, 10, 15), one(3, 4, 14, 0)], "external consistency"),
         (vec![one(1, 2, 10, 15), one(3, 4, 0, 15)], "external consistency"),
         (vec![one(1, 2, 20, 0), one(3, 4, 0, 20)], "external consistency"),
