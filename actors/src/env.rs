@@ -48,7 +48,7 @@ pub fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> Jo
     Box::new(move || {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             let message = crate::supervision::life::panic_message(panic.as_ref());
-            troupe_storage::failure::end_process(&format!("{name} panicked: {message}"));
+            troupe_storage::failure::abort_process(&format!("{name} panicked: {message}"));
         }
     })
 }
@@ -146,14 +146,14 @@ pub struct Power(Arc<Switch>);
 #[derive(Debug, Default)]
 struct Switch {
     is_cut: AtomicBool,
-    told: Notify,
+    notify: Notify,
 }
 
 impl Power {
     /// Stops all actors. No further messages are handled.
     pub fn cut(&self) {
         self.0.is_cut.store(true, Ordering::SeqCst);
-        self.0.told.notify_waiters();
+        self.0.notify.notify_waiters();
     }
 
     /// Returns whether the power is still on.
@@ -167,9 +167,9 @@ impl Power {
         let switch = self.0.clone();
         async move {
             // Register before checking the flag, so a concurrent cut is not missed.
-            let told = switch.told.notified();
+            let notify = switch.notify.notified();
             if !switch.is_cut.load(Ordering::SeqCst) {
-                told.await;
+                notify.await;
             }
         }
     }

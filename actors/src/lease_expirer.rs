@@ -19,9 +19,9 @@ use troupe_types::Generation;
 use troupe_types::pd::PdRequest;
 
 /// Delay between rounds over one list.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a PD request.
-const PD_PATIENCE: Duration = Duration::from_secs(5);
+const PD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lease expirer's dependencies.
 #[derive(Clone)]
@@ -48,10 +48,10 @@ impl LeaseExpirer {
     fn tend(&self, mut rounds: LeaseRounds, cx: &mut Cx<'_, Self>) {
         let ExpirerParts { env, pd, service } = self.parts.clone();
         let round = async move {
-            env.spawner.sleep(PAUSE).await;
+            env.spawner.sleep(POLL_INTERVAL).await;
             let time = PdRequest::Timestamps { count: 1 };
             // The request succeeds only if this node leads PD.
-            if pd.call(time, env.now().after(PD_PATIENCE)).await.is_ok()
+            if pd.call(time, env.now().after(PD_TIMEOUT)).await.is_ok()
                 && let Err(error) = service.tend_leases(&mut rounds).await
             {
                 tracing::debug!(%error, "cannot expire leases; will retry");

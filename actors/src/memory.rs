@@ -28,13 +28,13 @@ mod tests;
 /// A share of up to this size always fits.
 pub const SMALL: u64 = 64 << 10;
 /// The largest share that may wait for more memory. Others may be waiting for a larger one.
-const MAY_WAIT: u64 = 1 << 20;
+const MAX_WAITER_BYTES: u64 = 1 << 20;
 /// How long a share waits before slow clients are disconnected to free memory for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// A request may wait for a lock only if all waiters hold at most the limit divided by this.
-const WAITING_PART: u64 = 4;
+const LOCK_WAIT_DIVISOR: u64 = 4;
 /// How often a waiting share checks whether memory can be freed.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 type MakeRoom = Box<dyn Fn() -> bool + Send + Sync>;
 
@@ -217,10 +217,10 @@ impl MemoryShare {
         env: &Env,
         deadline: Moment,
     ) -> Result<(), String> {
-        if self.bytes() > MAY_WAIT {
+        if self.bytes() > MAX_WAITER_BYTES {
             return self.grow(bytes);
         }
-        let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_to_wait());
+        let (_waiter, _waiting) = (self.limit.waiters.clone(), self.begin_wait());
         tokio::select! {
             biased;
             room = self.room(bytes, env) => room,
@@ -230,20 +230,20 @@ impl MemoryShare {
 
     async fn room(&self, bytes: u64, env: &Env) -> Result<(), String> {
         let [for_first, for_others] = &self.limit.returned;
-        let patient_until = env.now().after(PATIENCE);
-        while env.now() < patient_until {
+        let grace_until = env.now().after(GRACE_PERIOD);
+        while env.now() < grace_until {
             if self.limit.line.try_lock().is_ok() && self.fits(bytes) {
                 // There may be enough for the next waiter too.
                 for_others.notify_one();
                 return Ok(());
             }
-            self.look_again(bytes, for_others, env).await?;
+            self.wait_for_release(bytes, for_others, env).await?;
         }
         let _first = self.limit.line.lock().await;
         while !self.fits(bytes) {
             // Disconnect one client at a time, since memory may be released anyway.
             let _ = self.limit.make_room.get().is_some_and(|make_room| make_room());
-            self.look_again(bytes, for_first, env).await?;
+            self.wait_for_release(bytes, for_first, env).await?;
         }
         Ok(())
     }
@@ -252,7 +252,12 @@ impl MemoryShare {
     ///
     /// # Errors
     /// Fails if `bytes` would not fit even after every running request has finished.
-    async fn look_again(&self, bytes: u64, returned: &Notify, env: &Env) -> Result<(), String> {
+    async fn wait_for_release(
+        &self,
+        bytes: u64,
+        returned: &Notify,
+        env: &Env,
+    ) -> Result<(), String> {
         let by_others = self.limit.held().waiting.saturating_sub(self.bytes());
         if by_others.saturating_add(bytes) > self.limit.max {
             return Err(self.limit.full());
@@ -260,7 +265,7 @@ impl MemoryShare {
         tokio::select! {
             biased;
             () = returned.notified() => {}
-            () = env.spawner.sleep(LOOK_EVERY) => {}
+            () = env.spawner.sleep(POLL_INTERVAL) => {}
         }
         Ok(())
     }
@@ -270,9 +275,9 @@ impl MemoryShare {
     /// # Errors
     /// Fails if waiters would hold too much memory. Small shares are exempt.
     pub fn wait_for_lock(self: &Arc<Self>) -> Result<Waiting, String> {
-        let (waiting, limit) = (self.begin_to_wait(), &self.limit);
+        let (waiting, limit) = (self.begin_wait(), &self.limit);
         let is_small = self.bytes() <= SMALL || self.holder == Holder::Node;
-        if is_small || limit.held().waiting <= limit.max / WAITING_PART {
+        if is_small || limit.held().waiting <= limit.max / LOCK_WAIT_DIVISOR {
             return Ok(waiting);
         }
         let MemoryLimit { max, setting, .. } = &**limit;
@@ -282,7 +287,7 @@ impl MemoryShare {
     }
 
     /// Marks the request as waiting until the guard is dropped.
-    fn begin_to_wait(self: &Arc<Self>) -> Waiting {
+    fn begin_wait(self: &Arc<Self>) -> Waiting {
         let mut held = self.limit.held();
         if self.waits.fetch_add(1, Ordering::Relaxed) == 0 {
             held.waiting += self.bytes();

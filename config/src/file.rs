@@ -6,7 +6,7 @@ use toml::de::DeTable;
 use toml::{Table, Value};
 
 /// Minimum similarity (0 to 1) for a name to be suggested.
-const ALIKE: f64 = 0.75;
+const MIN_SIMILARITY: f64 = 0.75;
 
 /// A file whose keys all exist and whose values have the right types.
 #[derive(Debug)]
@@ -88,11 +88,12 @@ pub(crate) fn is_known(full: &str) -> bool {
 /// preferring the key's own; a bare word may also match a section name.
 pub(crate) fn unknown_key(origin: String, key: &str) -> UnknownKey {
     let name = key.rsplit('.').next().unwrap_or(key);
-    let mut best = (ALIKE, None);
+    let mut best = (MIN_SIMILARITY, None);
     let mut consider = |known: String, bare: &str| {
-        let alike = strsim::jaro_winkler(name, bare) + strsim::jaro_winkler(key, &known) / 100.0;
-        if alike > best.0 {
-            best = (alike, Some(known));
+        let similarity =
+            strsim::jaro_winkler(name, bare) + strsim::jaro_winkler(key, &known) / 100.0;
+        if similarity > best.0 {
+            best = (similarity, Some(known));
         }
     };
     for section in Config::SECTIONS {

@@ -3,7 +3,7 @@
 use crate::sections::Config;
 use std::fmt::Write as _;
 
-const OPENING: &str = "\
+const HEADER: &str = "\
 # Configuration of a Troupe node. Every key is listed with its default; uncomment a key to change it.
 # Sizes: \"64MiB\" or a number of bytes. Durations: \"250ms\", \"10s\", \"5m\".
 #
@@ -15,7 +15,7 @@ const OPENING: &str = "\
 #[must_use]
 pub fn sample() -> String {
     let defaults = crate::layers::as_table(&Config::default());
-    let mut text = OPENING.to_owned();
+    let mut text = HEADER.to_owned();
     for section in Config::SECTIONS {
         let _ = write!(text, "\n{}[{}]\n", comment(section.doc), section.name);
         for key in section.keys {

@@ -20,7 +20,7 @@ fn defaults_and_the_fast_clock_are_valid() {
 }
 
 #[test]
-fn a_later_layer_counts_more_and_is_named() {
+fn a_later_layer_wins_and_is_recorded_as_the_origin() {
     let file = "[raft]\ntick = \"500ms\"\nlease = \"4s\"\nbatch-commands = 7\n";
     let mut layers = Layers::new();
     layers.file("troupe.toml", file).unwrap();
@@ -41,7 +41,7 @@ fn a_later_layer_counts_more_and_is_named() {
 }
 
 #[test]
-fn a_written_configuration_reads_back_equal() {
+fn a_configuration_round_trips_through_toml() {
     let mut config = Config::default().fast_clock();
     config.node.labels.insert("zone".into(), "a b".into());
     config.cluster.join = vec!["127.0.0.1:1".into()];
@@ -86,23 +86,23 @@ fn variables_take_lists_maps_numbers_and_switches() {
 fn unknown_keys_are_all_reported_with_line_and_suggestion() {
     let file =
         "[raft]\ntikc = \"1s\"\n\n[storge]\nblock-cache = 1\n\n[node]\nblock-cache = 1\nzzz = 1";
-    let told = load(file, &[]).unwrap_err().to_string();
+    let message = load(file, &[]).unwrap_err().to_string();
     let expected = [
         "troupe.toml:2: unknown key `raft.tikc`; did you mean `raft.tick`?",
         "troupe.toml:4: unknown key `storge`; did you mean `storage`?",
         "troupe.toml:8: unknown key `node.block-cache`; did you mean `storage.block-cache`?",
         "troupe.toml:9: unknown key `node.zzz`",
     ];
-    let mut lines: Vec<&str> = told.lines().collect();
+    let mut lines: Vec<&str> = message.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, expected);
 }
 
 #[test]
 fn an_unknown_variable_is_reported_with_a_suggestion() {
-    let told = load("", &[("TROUPE__RAFT__TICKS", "1s")]).unwrap_err().to_string();
+    let message = load("", &[("TROUPE__RAFT__TICKS", "1s")]).unwrap_err().to_string();
     assert_eq!(
-        told,
+        message,
         "environment TROUPE__RAFT__TICKS: unknown key `raft.ticks`; did you mean `raft.tick`?"
     );
 }
@@ -111,7 +111,7 @@ fn an_unknown_variable_is_reported_with_a_suggestion() {
 type Wrong = (&'static str, &'static [(&'static str, &'static str)], &'static str);
 
 #[test]
-fn a_wrong_value_names_its_key_and_place() {
+fn an_invalid_value_is_reported_with_its_key_and_origin() {
     let cases: [Wrong; 6] = [
         ("[raft]\ntick = 5", &[], "troupe.toml:2: raft.tick: "),
         ("[raft]\nlease = \"1s\"\ntick = \"fast\"", &[], "troupe.toml:3: raft.tick: `fast` is not"),
@@ -121,8 +121,8 @@ fn a_wrong_value_names_its_key_and_place() {
         ("", &[("TROUPE__NODE__LABELS", "x")], "environment TROUPE__NODE__LABELS: node.labels: "),
     ];
     for (file, variables, expected) in cases {
-        let told = load(file, variables).unwrap_err().to_string();
-        assert!(told.starts_with(expected), "{told}");
+        let message = load(file, variables).unwrap_err().to_string();
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
@@ -195,7 +195,7 @@ const BROKEN: &[Broken] = &[
 ];
 
 #[test]
-fn each_rule_finds_what_breaks_it_and_nothing_else() {
+fn each_violation_triggers_only_its_own_rule() {
     for (key, breakage) in BROKEN {
         let mut config = Config::default();
         breakage(&mut config);
@@ -208,7 +208,7 @@ fn each_rule_finds_what_breaks_it_and_nothing_else() {
 }
 
 #[test]
-fn all_findings_come_at_once_and_name_known_keys() {
+fn all_findings_are_reported_together_and_name_known_keys() {
     let mut config = Config::default();
     for (_, breakage) in BROKEN {
         breakage(&mut config);
@@ -220,7 +220,7 @@ fn all_findings_come_at_once_and_name_known_keys() {
 }
 
 #[test]
-fn loopback_is_told_from_other_addresses() {
+fn loopback_addresses_are_recognised() {
     use crate::validate::is_loopback;
     for address in ["127.0.0.1:1", "127.8.9.1:1", "[::1]:1", "localhost:1"] {
         assert!(is_loopback(address), "{address}");
@@ -231,7 +231,7 @@ fn loopback_is_told_from_other_addresses() {
 }
 
 #[test]
-fn the_sample_file_as_it_is_changes_nothing() {
+fn the_unedited_sample_file_changes_nothing() {
     assert_eq!(load(&sample(), &[]).unwrap().config, Config::default());
 }
 

@@ -101,14 +101,14 @@ fn address(key: &'static str, address: &str, insecure: bool, findings: &mut Find
 fn advertised(
     key: &'static str,
     advertised: &Option<String>,
-    listened: &str,
+    listen_address: &str,
     findings: &mut Findings,
 ) {
     if let Some(address) = advertised {
         let problem = format!("`{address}` is not of the form host:port");
         findings.require(port_of(address).is_some(), key, problem);
     }
-    let reachable = advertised.as_deref().unwrap_or(listened);
+    let reachable = advertised.as_deref().unwrap_or(listen_address);
     let problem = format!(
         "other nodes cannot connect to `{reachable}`: set the address that they should use"
     );
@@ -164,8 +164,8 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     findings.require(beats, "raft.heartbeat-ticks", "must be at least 1");
     let problem = "must be greater than raft.heartbeat-ticks, or followers would start elections \
                    between a healthy leader's heartbeats";
-    let patient = raft.election_ticks > raft.heartbeat_ticks;
-    findings.require(patient, "raft.election-ticks", problem);
+    let long_enough = raft.election_ticks > raft.heartbeat_ticks;
+    findings.require(long_enough, "raft.election-ticks", problem);
     let longest = raft.election_timeout() * 9 / 10;
     let problem = format!(
         "must be at most {} (90% of raft.tick times raft.election-ticks), or a leader with a slow \
@@ -289,8 +289,8 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     findings.positive("pd.region-heartbeat", pd.region_heartbeat);
     findings.positive("pd.operator-timeout", pd.operator_timeout);
     let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
-    let patient = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
-    findings.require(patient, "pd.store-silent-after", problem);
+    let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
+    findings.require(long_enough, "pd.store-silent-after", problem);
     findings.positive("pd.tso-window", pd.tso_window);
 }
 
@@ -302,8 +302,8 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
     findings.positive("gc.interval", gc.interval);
     let problem = "must be at least three times pd.store-heartbeat: a Store learns the safe point \
                    through heartbeats and must tolerate losing two";
-    let patient = gc.safe_point_trust >= pd.store_heartbeat.saturating_mul(3);
-    findings.require(patient, "gc.safe-point-trust", problem);
+    let long_enough = gc.safe_point_trust >= pd.store_heartbeat.saturating_mul(3);
+    findings.require(long_enough, "gc.safe-point-trust", problem);
     findings.positive("gc.compact-interval", gc.compact_interval);
 }
 

@@ -21,13 +21,13 @@ const HEAD_LEN: usize = 14;
 
 /// The listing parameters that a cursor is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct ListingParams {
     pub range: KeyRange,
     /// Other parameters that affect the result, one bit each: see [`flags`].
     pub flags: u8,
 }
 
-/// Bits of [`Question::flags`].
+/// Bits of [`ListingParams::flags`].
 pub mod flags {
     pub const REVERSE: u8 = 1;
     pub const KEYS_ONLY: u8 = 2;
@@ -49,7 +49,7 @@ pub mod flags {
     }
 }
 
-impl Question {
+impl ListingParams {
     fn hash(&self) -> u64 {
         let mut bytes = Vec::with_capacity(self.range.start.len() + self.range.end.len() + 9);
         bytes.put_u8(self.flags);
@@ -79,7 +79,7 @@ impl Place {
 
 /// Encodes a cursor that resumes at `place`.
 #[must_use]
-pub fn encode(cluster: ClusterId, question: &Question, place: &Place) -> String {
+pub fn encode(cluster: ClusterId, question: &ListingParams, place: &Place) -> String {
     let Place { rest, read_ts } = place;
     let mut bytes = Vec::new();
     bytes.put_u8(VERSION);
@@ -105,7 +105,7 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> u64 {
 ///
 /// # Errors
 /// `BAD_CURSOR` if it was modified, or was issued by another cluster or for other parameters.
-pub fn decode(cluster: ClusterId, question: &Question, text: &str) -> Result<Place, Problem> {
+pub fn decode(cluster: ClusterId, question: &ListingParams, text: &str) -> Result<Place, Problem> {
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| bad("it is malformed"))?;
     if bytes.len() < HEAD_LEN + 2 * HASH_LEN {
         return Err(bad("it is too short"));

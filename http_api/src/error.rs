@@ -6,7 +6,7 @@ use crate::json::txn::refusal;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::{HttpResponse, ResponseError};
-use retry::{How, how, tikv_code, usual_pause_ms};
+use retry::{RetryAdvice, default_delay_ms, how, tikv_code};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
@@ -137,7 +137,9 @@ impl Problem {
             Effect::PartOfWrite => false,
             Effect::KeyedWrite => self.is_recorded(),
             Effect::Commit => {
-                self.is_recorded() || how(code) == How::NewTransaction || code == Code::TxnNotFound
+                self.is_recorded()
+                    || how(code) == RetryAdvice::NewTransaction
+                    || code == Code::TxnNotFound
             }
         };
         let is_known = is_known && !matches!(code.class(), Class::Unknown | Class::Fatal);
@@ -247,13 +249,13 @@ impl Serialize for Rendered<'_> {
         map.serialize_entry("detail", detail)?;
         let how = match (code, self.effect) {
             // A read at that timestamp will never succeed, and there is no transaction to restart.
-            (Code::SnapshotGone, Effect::ReadOnly) => How::None,
-            _ if self.problem.is_final => How::None,
+            (Code::SnapshotGone, Effect::ReadOnly) => RetryAdvice::None,
+            _ if self.problem.is_final => RetryAdvice::None,
             _ => how(*code),
         };
-        map.serialize_entry("retryable", &(how != How::None))?;
-        if how != How::None {
-            let after_ms = retry_after_ms.unwrap_or_else(|| usual_pause_ms(*code));
+        map.serialize_entry("retryable", &(how != RetryAdvice::None))?;
+        if how != RetryAdvice::None {
+            let after_ms = retry_after_ms.unwrap_or_else(|| default_delay_ms(*code));
             map.serialize_entry("retry", &Retry { how, after_ms })?;
         }
         map.serialize_entry("outcome", self.problem.outcome(self.effect))?;
@@ -266,7 +268,7 @@ impl Serialize for Rendered<'_> {
 /// How and when to retry.
 #[derive(Serialize)]
 struct Retry {
-    how: How,
+    how: RetryAdvice,
     after_ms: u64,
 }
 

@@ -5,7 +5,7 @@ use crate::gate::call::Call;
 use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{ExportEnd, ExportRow, Hex64, to_json, user_part};
 use crate::json::txn::row::version;
-use crate::routes::Answer;
+use crate::routes::HandlerResult;
 use crate::routes::raw_scan::NDJSON;
 use crate::scan::{Page, Row, Scan};
 use actix_web::HttpResponse;
@@ -20,13 +20,13 @@ const PAGE_ROWS: u64 = 1000;
 /// Bytes per page.
 const PAGE_BYTES: u64 = 1 << 20;
 /// Memory reserved before a page is read. A large page reserves more afterwards.
-const ROOM_BYTES: u64 = 384 << 10;
+const PAGE_RESERVE_BYTES: u64 = 384 << 10;
 
 /// Starts the export and returns the streaming response.
 ///
 /// # Errors
 /// Fails if the first page does. Later errors are reported in the last line of the stream.
-pub async fn answer(call: Call, scan: Scan) -> Answer {
+pub async fn answer(call: Call, scan: Scan) -> HandlerResult {
     let mut export = Export { call, scan, sum: RawChecksum::default(), state: State::Reading };
     let first = export.next_lines().await?;
     let rest = stream::unfold(export, |mut export| async move {
@@ -63,7 +63,7 @@ impl Export {
     async fn next_lines(&mut self) -> Result<Bytes, Problem> {
         let page = self.next_page().await?;
         let (mut sum, shown) =
-            (self.sum, Shown { enc: self.scan.enc, keys_only: self.scan.keys_only() });
+            (self.sum, RowFormat { enc: self.scan.enc, keys_only: self.scan.keys_only() });
         let make = move |rows: Vec<Row>| {
             let mut lines = Vec::with_capacity(rows.len() * 64);
             for row in rows {
@@ -99,7 +99,7 @@ impl Export {
     async fn next_page(&self) -> Result<Page, Problem> {
         if self.sum.rows > 0 {
             // Without memory, the first page fails. Later pages wait, as the response has begun.
-            answer::wait_for_room(&self.call, ROOM_BYTES).await?;
+            answer::wait_for_memory(&self.call, PAGE_RESERVE_BYTES).await?;
         }
         let left = self.scan.limit.map_or(PAGE_ROWS, |limit| limit - self.sum.rows);
         self.scan.page(&self.call, left.min(PAGE_ROWS), PAGE_BYTES).await
@@ -107,21 +107,21 @@ impl Export {
 
     fn broken(&mut self, problem: &Problem) -> Bytes {
         self.state = State::Done;
-        error_line(problem, self.call.passport.id, Effect::ReadOnly)
+        error_line(problem, self.call.context.id, Effect::ReadOnly)
     }
 }
 
 /// How rows are rendered.
 #[derive(Clone, Copy)]
-struct Shown {
+struct RowFormat {
     enc: Enc,
     keys_only: bool,
 }
 
-impl Shown {
+impl RowFormat {
     fn row(self, row: Row) -> ExportRow {
         let key = user_part(&row.key);
-        let [key_enc, enc] = [&key, &row.value].map(|bytes| in_a_line(self.enc, bytes));
+        let [key_enc, enc] = [&key, &row.value].map(|bytes| line_encoding(self.enc, bytes));
         ExportRow {
             value: (!self.keys_only).then_some(BytesOut::value(&key, row.value, enc)),
             key: BytesOut::key(key, key_enc),
@@ -131,9 +131,9 @@ impl Shown {
 }
 
 /// Chooses an encoding in which `bytes` survive an export and import unchanged.
-fn in_a_line(enc: Enc, bytes: &[u8]) -> Enc {
+fn line_encoding(enc: Enc, bytes: &[u8]) -> Enc {
     match enc {
-        Enc::Json if fits_into_a_line(bytes) => Enc::JsonOrAuto,
+        Enc::Json if round_trips_inline(bytes) => Enc::JsonOrAuto,
         Enc::Json => Enc::Auto,
         Enc::Utf8 if has_long_escapes(bytes) => Enc::Auto,
         enc => enc,
@@ -142,16 +142,16 @@ fn in_a_line(enc: Enc, bytes: &[u8]) -> Enc {
 
 /// Returns whether `value` round-trips as inline JSON. Surrounding whitespace would be lost, and a
 /// line break would end the line.
-fn fits_into_a_line(value: &[u8]) -> bool {
+fn round_trips_inline(value: &[u8]) -> bool {
     value.trim_ascii().len() == value.len() && !value.iter().any(|byte| b"\r\n".contains(byte))
 }
 
 /// Returns whether `bytes` is text with many control characters. Each takes six bytes in a JSON
 /// string (`\u0001`), so too many could push the line over `limits.import-line`.
 fn has_long_escapes(bytes: &[u8]) -> bool {
-    const MOST: usize = 256;
+    const MAX_LONG_ESCAPES: usize = 256;
     let is_long = |byte: &&u8| **byte < b' ' && !b"\x08\t\n\x0c\r".contains(byte);
-    std::str::from_utf8(bytes).is_ok() && bytes.iter().filter(is_long).count() > MOST
+    std::str::from_utf8(bytes).is_ok() && bytes.iter().filter(is_long).count() > MAX_LONG_ESCAPES
 }
 
 fn line<T: serde::Serialize>(lines: &mut Vec<u8>, content: &T) -> Result<(), Problem> {

@@ -87,7 +87,7 @@ impl Lines {
                 self.searched = 0;
                 return Ok((!last.is_empty()).then(|| last.freeze()));
             }
-            match self.body.next_with_room(self.buffer.len() + rows).await? {
+            match self.body.reserve_and_read(self.buffer.len() + rows).await? {
                 Some(part) => self.buffer.extend_from_slice(&part),
                 None => self.ended = true,
             }
@@ -112,7 +112,7 @@ struct Batch {
     first_line: u64,
 }
 
-struct Answered {
+struct BatchResult {
     written: u64,
     bytes: usize,
     failed: Option<ServiceError>,
@@ -132,7 +132,7 @@ fn put(row: RawRow, now: UnixMillis) -> TxnOp {
 
 /// Runs all steps in one transaction, retrying until the deadline if the node is busy.
 async fn commit(service: KvService, options: CallOptions, then: Vec<TxnOp>) -> Written {
-    const PAUSE: Duration = Duration::from_millis(100);
+    const BACKOFF: Duration = Duration::from_millis(100);
     let count = then.len() as u64;
     let request = OneShot { then, ..OneShot::default() };
     loop {
@@ -141,7 +141,7 @@ async fn commit(service: KvService, options: CallOptions, then: Vec<TxnOp>) -> W
             Err(error)
                 if error.code == Code::ServerBusy && service.env().now() < options.deadline =>
             {
-                service.env().spawner.sleep(PAUSE).await;
+                service.env().spawner.sleep(BACKOFF).await;
             }
             Err(error) => return (0, Some(error)),
         }
@@ -155,7 +155,7 @@ pub struct Import {
     lines: Lines,
     line: u64,
     batch: Batch,
-    in_flight: FuturesUnordered<LocalBoxFuture<'static, Answered>>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'static, BatchResult>>,
     bytes_in_flight: usize,
     keys_in_flight: HashSet<u64>,
     /// Covers every row in the body, including skipped ones.
@@ -280,7 +280,7 @@ impl Import {
         if line.starts_with(b"{\"error\":") {
             return Err(unfinished(line));
         }
-        if is_cut(line) {
+        if is_truncated(line) {
             let detail = "the line ends in the middle of a row; the file may be truncated";
             return Err(Problem::new(Code::BadJson, detail));
         }
@@ -333,17 +333,17 @@ impl Import {
         self.bytes_in_flight += batch.bytes;
         self.keys_in_flight.extend(&batch.hashes);
         let Batch { rows, hashes, sum, first_line, bytes } = batch;
-        let write = self.write(rows, self.count_apart(bytes));
+        let write = self.write(rows, self.reserve_for_batch(bytes));
         self.in_flight.push(Box::pin(async move {
             let (written, failed) = write.await;
-            Answered { written, bytes, failed, hashes, sum, first_line }
+            BatchResult { written, bytes, failed, hashes, sum, first_line }
         }));
         Ok(())
     }
 
     /// Moves a batch's `bytes` from the body's memory share to a new one, which is held until the
     /// batch is written, across any retries.
-    fn count_apart(&self, bytes: usize) -> Arc<MemoryShare> {
+    fn reserve_for_batch(&self, bytes: usize) -> Arc<MemoryShare> {
         self.lines.body.keep(self.lines.buffer.len());
         let memory = self.call.service().memory().share();
         memory.hold(bytes as u64);
@@ -392,7 +392,7 @@ impl Import {
     }
 
     /// Records the result of a batch.
-    fn note(&mut self, answered: Answered) -> Result<(), Stopped> {
+    fn note(&mut self, answered: BatchResult) -> Result<(), Stopped> {
         self.bytes_in_flight -= answered.bytes;
         for hash in &answered.hashes {
             self.keys_in_flight.remove(hash);
@@ -434,7 +434,7 @@ impl Import {
 }
 
 /// Returns whether the line is truncated JSON.
-fn is_cut(line: &[u8]) -> bool {
+fn is_truncated(line: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
 }
 

@@ -136,7 +136,7 @@ fn labels(labels: &[(&'static str, String)]) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics need not be exact")]
-fn figure(number: u64) -> f64 {
+fn to_f64(number: u64) -> f64 {
     number as f64
 }
 
@@ -147,7 +147,7 @@ fn admission(state: &HttpState) -> Vec<Sample> {
         help,
         kind,
         labels: Vec::new(),
-        value: figure(value),
+        value: to_f64(value),
     };
     vec![
         sample(
@@ -171,10 +171,10 @@ fn admission(state: &HttpState) -> Vec<Sample> {
     ]
 }
 
-type Figure = fn(&ActorEntry) -> u64;
+type ActorMetric = fn(&ActorEntry) -> u64;
 
 /// Actor metrics, summed by kind.
-const ACTOR_FIGURES: [(&str, &str, SampleKind, Figure); 8] = [
+const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 8] = [
     ("troupe_actors", "Number of actors.", SampleKind::Gauge, |_| 1),
     ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |actor| {
         actor.depth.load(Ordering::Relaxed) as u64
@@ -209,13 +209,13 @@ fn actors(all: &[std::sync::Arc<ActorEntry>]) -> Vec<Sample> {
         kinds.entry(actor.kind).or_default().push(actor);
     }
     let mut samples = Vec::new();
-    for (name, help, kind, figure_of) in ACTOR_FIGURES {
+    for (name, help, kind, value_of) in ACTOR_METRICS {
         samples.extend(kinds.iter().map(|(actor_kind, actors)| Sample {
             name,
             help,
             kind,
             labels: vec![("kind", (*actor_kind).to_owned())],
-            value: figure(actors.iter().map(|actor| figure_of(actor)).sum()),
+            value: to_f64(actors.iter().map(|actor| value_of(actor)).sum()),
         }));
     }
     samples

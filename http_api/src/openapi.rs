@@ -5,7 +5,7 @@ use crate::error::status_of;
 use crate::gate::body::BodyKind;
 use crate::gate::call::CONSISTENCIES;
 use crate::json::formats::{Duration, Time};
-use crate::routes::operation::{Content, Holds, Operation, Param, Place, Verb, header, schema};
+use crate::routes::operation::{Content, Operation, Param, ParamType, Place, Verb, header, schema};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use troupe_types::Code;
@@ -42,7 +42,7 @@ const DATA_ERRORS: &[Code] = &[
 const WRITE_ERRORS: &[Code] = &[Code::OutcomeUnknown, Code::DiskFull, Code::RequestTimeout];
 
 /// A flag that enables tracing, or the trace id to use.
-const TRACE: Holds = Holds::Like("^(1|true|0|false|[0-9a-fA-F]{16})?$");
+const TRACE: ParamType = ParamType::Like("^(1|true|0|false|[0-9a-fA-F]{16})?$");
 
 const OUTCOME: &str = "Whether the write took effect. For a commit, or a request with an Idempotency-Key, \
                        this also covers earlier attempts.";
@@ -132,18 +132,18 @@ fn common_params(data: bool) -> Vec<Param> {
     let mut params = vec![
         query(
             "timeout",
-            Holds::Duration,
+            ParamType::Duration,
             "Request timeout, e.g. `250ms`. Can also be set with the Kv-Timeout header.",
         ),
         query("trace", TRACE, "Set to `1` to trace this request, or use the Kv-Trace header."),
-        Param { holds: Holds::Duration, ..header("Kv-Timeout", "Same as `timeout`.") },
+        Param { holds: ParamType::Duration, ..header("Kv-Timeout", "Same as `timeout`.") },
         Param { holds: TRACE, ..header("Kv-Trace", "Same as `trace`.") },
     ];
     if data {
         let about = "Read consistency. Default: leader. Can also be set with Kv-Consistency.";
-        params.push(query("consistency", Holds::Choice(CONSISTENCIES), about));
+        params.push(query("consistency", ParamType::Choice(CONSISTENCIES), about));
         let twin = header("Kv-Consistency", "Same as `consistency`.");
-        params.push(Param { holds: Holds::Choice(CONSISTENCIES), ..twin });
+        params.push(Param { holds: ParamType::Choice(CONSISTENCIES), ..twin });
     }
     params
 }
@@ -156,14 +156,18 @@ fn parameter(param: &Param, schemas: &mut Schemas) -> ParameterBuilder {
     };
     let of = |kind| ObjectBuilder::new().schema_type(SchemaType::new(kind));
     let schema: RefOr<Schema> = match param.holds {
-        Holds::Text => of(Type::String).into(),
-        Holds::Like(pattern) => of(Type::String).pattern(Some(pattern)).into(),
-        Holds::Duration => schema::<Duration>(schemas),
-        Holds::Time => schema::<Time>(schemas),
-        Holds::Number => of(Type::Integer).minimum(Some(0)).into(),
-        Holds::Range(low, high) => of(Type::Integer).minimum(Some(low)).maximum(Some(high)).into(),
-        Holds::Switch => of(Type::Boolean).into(),
-        Holds::Choice(names) => of(Type::String).enum_values(Some(names.iter().copied())).into(),
+        ParamType::Text => of(Type::String).into(),
+        ParamType::Like(pattern) => of(Type::String).pattern(Some(pattern)).into(),
+        ParamType::Duration => schema::<Duration>(schemas),
+        ParamType::Time => schema::<Time>(schemas),
+        ParamType::Number => of(Type::Integer).minimum(Some(0)).into(),
+        ParamType::Range(low, high) => {
+            of(Type::Integer).minimum(Some(low)).maximum(Some(high)).into()
+        }
+        ParamType::Switch => of(Type::Boolean).into(),
+        ParamType::Choice(names) => {
+            of(Type::String).enum_values(Some(names.iter().copied())).into()
+        }
     };
     ParameterBuilder::new()
         .name(param.name)
@@ -208,7 +212,7 @@ pub(crate) fn problems(operation: &Operation) -> BTreeMap<u16, Vec<Code>> {
     codes.extend(WRITE_ERRORS.iter().filter(|_| operation.writes));
     // A key path with an unusual spelling is reported as not found.
     codes.extend(operation.path.ends_with("{key:.*}").then_some(Code::NotFound));
-    codes.extend(operation.refuses_idempotency_key().then_some(Code::IdempotencyUnsupported));
+    codes.extend(operation.rejects_idempotency_key().then_some(Code::IdempotencyUnsupported));
     codes.sort_unstable();
     codes.dedup();
     let mut by_status: BTreeMap<u16, Vec<Code>> = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! Decodes the keys, values and batches in requests and checks them against the limits.
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
-use crate::json::bytes::{BytesIn, key_in_words, percent_decode};
+use crate::json::bytes::{BytesIn, display_key, percent_decode};
 use crate::json::request::{ImportRow, RowIn};
 use crate::space::Space;
 use actix_web::HttpRequest;
@@ -104,14 +104,14 @@ pub fn key_in_path(request: &HttpRequest, call: &Call, before: &str) -> Result<K
 /// Returns the error for a user key that does not exist.
 #[must_use]
 pub fn not_found(key: &Key) -> Problem {
-    Problem::new(Code::KeyNotFound, format!("key {} has no value", key_in_words(key)))
+    Problem::new(Code::KeyNotFound, format!("key {} has no value", display_key(key)))
 }
 
 /// Returns the error for a failed precondition. `tag` is "version" or "etag", and `current` is the
 /// key's current one.
 #[must_use]
 pub fn mismatch(key: &Key, tag: &str, current: Option<String>) -> Problem {
-    let key = key_in_words(key);
+    let key = display_key(key);
     let detail = match &current {
         Some(current) => {
             format!("key {key} now has {tag} {current}; read it again before you write")

@@ -1,5 +1,5 @@
 //! Scan logic shared by both key spaces: pages, cursors and rows.
-use crate::cursor::{self, Place, Question, flags};
+use crate::cursor::{self, ListingParams, Place, flags};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::bytes::Enc;
@@ -16,7 +16,7 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp, UnixMillis};
 
 /// Scan parameters other than the range.
 #[derive(Debug)]
-pub struct Asked {
+pub struct ScanParams {
     pub reverse: bool,
     pub keys_only: bool,
     pub cursor: Option<String>,
@@ -33,7 +33,7 @@ pub struct Scan {
     /// The remaining range and the read timestamp (0 if the first page has yet to choose one).
     pub place: Place,
     /// The original parameters, which cursors are bound to.
-    pub question: Question,
+    pub question: ListingParams,
     /// Maximum number of rows, if the request set one.
     pub limit: Option<u64>,
     pub enc: Enc,
@@ -107,10 +107,10 @@ impl Scan {
         call: &Call,
         space: Space,
         bounds: &Bounds,
-        asked: Asked,
+        asked: ScanParams,
     ) -> Result<Self, Problem> {
         let flags = flags::of(asked.reverse, asked.keys_only);
-        let question = Question { range: bounds.stored(call, space)?, flags };
+        let question = ListingParams { range: bounds.stored(call, space)?, flags };
         let place = match asked.cursor {
             Some(text) => {
                 let place = cursor::decode(call.state.parts.cluster, &question, &text)?;
@@ -185,7 +185,7 @@ impl Scan {
 /// Checks that `at`, if given, agrees with the cursor's timestamp. An age always passes: it resolves
 /// differently each time, and the cursor records what it meant when the scan began.
 fn check_moment(place: &Place, at: Option<When>) -> Result<(), Problem> {
-    if at.is_none_or(|when| moment::is_of(place.read_ts, when)) {
+    if at.is_none_or(|when| moment::matches_time(place.read_ts, when)) {
         return Ok(());
     }
     let detail = "the cursor cannot be used: it belongs to a scan with a different `at`";

@@ -66,13 +66,13 @@ impl PdActor {
     #[must_use]
     pub fn new(parts: PdParts, oracle: Arc<TsoOracle>) -> Self {
         let core = Core::new(parts.node.clone(), parts.options, parts.bootstrap.clone(), oracle);
-        let patience = (parts.options.tick * 10).max(Duration::from_secs(5));
+        let timeout = (parts.options.tick * 10).max(Duration::from_secs(5));
         let region = RegionOne {
             env: parts.env.clone(),
             regions: parts.regions.clone(),
             epoch: RegionEpoch::INITIAL,
-            patience,
-            pause: parts.options.tick,
+            timeout,
+            backoff: parts.options.tick,
         };
         Self {
             parts,

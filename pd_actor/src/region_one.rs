@@ -27,9 +27,9 @@ pub struct RegionOne {
     /// The last known epoch.
     pub epoch: RegionEpoch,
     /// How long a read or write may take.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Delay before a write is retried.
-    pub pause: Duration,
+    pub backoff: Duration,
 }
 
 /// A replica's view of the system Region's leadership and epoch.
@@ -45,8 +45,8 @@ pub struct ReplicaStatus {
 
 impl RegionOne {
     /// Sends `body`, retrying with the current epoch after a mismatch.
-    async fn ask(&mut self, store: StoreId, body: RegionBody, patience: Duration) -> RegionResult {
-        let deadline = self.env.now().after(patience);
+    async fn ask(&mut self, store: StoreId, body: RegionBody, timeout: Duration) -> RegionResult {
+        let deadline = self.env.now().after(timeout);
         let mut retries = 0;
         loop {
             let target = RegionTarget { region: SYSTEM_REGION, epoch: self.epoch };
@@ -62,9 +62,9 @@ impl RegionOne {
     }
 
     /// Queries the status of the replica on `store`. Returns `None` if there is no usable reply.
-    pub async fn status(mut self, store: StoreId, patience: Duration) -> Option<ReplicaStatus> {
+    pub async fn status(mut self, store: StoreId, timeout: Duration) -> Option<ReplicaStatus> {
         let follower = ReplicaStatus { leads: None, leader: None, epoch: None };
-        match self.ask(store, RegionBody::Status, patience).await {
+        match self.ask(store, RegionBody::Status, timeout).await {
             Ok(RegionReply::Status(status)) => {
                 let is_leader = status.leader.is_some_and(|leader| leader.id == status.peer.id);
                 Some(ReplicaStatus {
@@ -96,7 +96,7 @@ impl RegionOne {
         while let Some(range) = next.take() {
             let command = ReadCommand::SystemScan { range };
             let body = RegionBody::Read { command, consistency: Consistency::Linearizable };
-            match self.ask(store, body, self.patience).await {
+            match self.ask(store, body, self.timeout).await {
                 Ok(RegionReply::Read(ReadReply::Rows { rows, rest })) => {
                     loaded.extend(rows.into_iter().map(|row| (row.key, row.value)));
                     next = rest;
@@ -117,14 +117,14 @@ impl RegionOne {
         rows: Vec<RowChange>,
     ) -> (WriteOutcome, RegionEpoch) {
         let body = RegionBody::Write(WriteCommand::System { expect, rows });
-        let outcome = match self.ask(store, body, self.patience).await {
+        let outcome = match self.ask(store, body, self.timeout).await {
             Ok(RegionReply::Write(WriteReply::Done)) => WriteOutcome::Done,
             Ok(RegionReply::Write(WriteReply::Rejected)) => WriteOutcome::Rejected,
             Ok(other) => WriteOutcome::Unknown { why: format!("unexpected reply {other:?}") },
             Err(error) => outcome_of(&error),
         };
         if outcome == WriteOutcome::TryAgain {
-            self.env.spawner.sleep(self.pause).await;
+            self.env.spawner.sleep(self.backoff).await;
         }
         (outcome, self.epoch)
     }

@@ -24,10 +24,10 @@ pub enum CliError {
     },
     /// The server's response does not conform to the API.
     #[error("cannot parse the server's reply: {0}")]
-    BadAnswer(String),
+    BadResponse(String),
     /// A compare-and-swap condition did not hold; nothing was written.
     #[error("{0}")]
-    Compared(String),
+    ComparisonFailed(String),
     /// A transaction's conditions did not hold, so its `else` steps ran.
     #[error("the conditions did not hold, so the `else` steps ran")]
     ElseDone,
@@ -36,7 +36,7 @@ pub enum CliError {
     Partial(String),
     /// The operation timed out.
     #[error("{0}")]
-    TooSlow(String),
+    TimedOut(String),
     /// The operation is still in progress, or its outcome is unknown.
     #[error("{0}")]
     Undecided(String),
@@ -80,15 +80,15 @@ impl CliError {
             }
             Self::Problem(problem) => Exit::of_problem(&problem.code, problem.status),
             Self::Transport { outcome_unknown: true, .. } => Exit::OutcomeUnknown,
-            Self::Transport { outcome_unknown: false, .. } | Self::TooSlow(_) => Exit::Unavailable,
+            Self::Transport { outcome_unknown: false, .. } | Self::TimedOut(_) => Exit::Unavailable,
             Self::Undecided(_) => Exit::OutcomeUnknown,
-            Self::Compared(_) => Exit::Conflict,
+            Self::ComparisonFailed(_) => Exit::Conflict,
             Self::ElseDone => Exit::ElseDone,
             Self::Partial(_) => Exit::Partial,
             Self::NotFound(_) => Exit::NotFound,
             Self::Io { .. } => Exit::InputOutput,
             Self::Config(_) => Exit::Config,
-            Self::BadAnswer(_) | Self::Failed(_) => Exit::Failed,
+            Self::BadResponse(_) | Self::Failed(_) => Exit::Failed,
             Self::Signal(exit) => *exit,
             Self::NoReader => Exit::Ok,
         }

@@ -36,7 +36,7 @@ impl Server {
         })
     }
 
-    fn asked(self) -> String {
+    fn received(self) -> String {
         self.thread.join().unwrap()
     }
 }
@@ -93,9 +93,9 @@ fn get_prints_the_value_and_nothing_else() {
     let server = Server::with("200 OK", r#"{"key":"a/b","value":"two words","version":"7"}"#);
     let output = troupe(&["kv", "get", "a/b", "--timeout", "2s", "--url", &server.url]);
     assert_eq!((code(&output), stdout(&output).as_str()), (0, "two words\n"), "{output:?}");
-    let asked = server.asked();
-    assert!(asked.starts_with("GET /v1/kv/keys/a%2Fb HTTP/1.1\r\n"), "{asked}");
-    assert!(asked.to_lowercase().contains("kv-timeout: 2s\r\n"), "{asked}");
+    let received = server.received();
+    assert!(received.starts_with("GET /v1/kv/keys/a%2Fb HTTP/1.1\r\n"), "{received}");
+    assert!(received.to_lowercase().contains("kv-timeout: 2s\r\n"), "{received}");
 }
 
 #[test]
@@ -119,12 +119,12 @@ fn a_problem_goes_to_stderr_and_decides_the_exit_code() {
         assert_eq!(code(&output), expected, "{output:?}");
         assert_eq!(stdout(&output), "");
         assert!(stderr(&output).starts_with("troupe: "), "{output:?}");
-        assert!(server.asked().ends_with("\r\n\r\nv"));
+        assert!(server.received().ends_with("\r\n\r\nv"));
     }
 }
 
 #[test]
-fn a_read_that_was_refused_may_be_repeated_whatever_the_problem_says() {
+fn a_rejected_read_is_retryable_with_or_without_an_outcome() {
     for problem in [
         r#"{"code":"NO_QUORUM","title":"No","status":503}"#,
         r#"{"code":"NO_QUORUM","title":"No","status":503,"outcome":"none"}"#,
@@ -135,7 +135,7 @@ fn a_read_that_was_refused_may_be_repeated_whatever_the_problem_says() {
 }
 
 #[test]
-fn no_server_is_unavailable_and_names_a_remedy() {
+fn an_unreachable_server_is_reported_with_a_remedy() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let output = troupe(&["kv", "put", "k", "v", "--url", &free.to_string()]);
     assert_eq!(code(&output), 5);
@@ -151,13 +151,13 @@ fn a_connection_lost_after_a_write_was_sent_leaves_its_outcome_unknown() {
 }
 
 #[test]
-fn a_comparison_that_fails_is_a_conflict_and_its_answer_is_data() {
+fn a_failed_comparison_is_a_conflict_and_prints_the_response() {
     let server = Server::with("200 OK", r#"{"succeeded":false,"previous":"2"}"#);
     let words = ["kv", "cas", "n", "3", "--expect", "1", "--space", "raw", "-o", "ndjson"];
     let output = troupe(&[&words[..], &["--url", &server.url]].concat());
     assert_eq!(code(&output), 4, "{output:?}");
     assert!(stdout(&output).contains(r#""previous":"2""#));
-    assert!(server.asked().contains(r#""expect":{"value":"1"}"#));
+    assert!(server.received().contains(r#""expect":{"value":"1"}"#));
 }
 
 #[test]
@@ -182,13 +182,13 @@ fn import_streams_a_file_and_reports_the_last_line() {
     assert!(stdout(&output).contains(r#""rows":50000"#));
     assert!(stderr(&output).contains("import: 50000 rows"), "{output:?}");
     assert!(!stderr(&output).contains("closing line"), "{output:?}");
-    assert!(server.asked().contains("{\"key\":\"k49999\",\"value\":1}\n"));
+    assert!(server.received().contains("{\"key\":\"k49999\",\"value\":1}\n"));
 
     let body = "{\"done\":true,\"rows\":1,\"bytes\":2,\"checksum\":\"00\",\"verified\":false}\n";
     let server = Server::with("200 OK", body);
     let output = troupe(&["kv", "import", path, "--verify", "--url", &server.url]);
     assert!(stderr(&output).contains("it may be truncated"), "{output:?}");
-    assert!(server.asked().starts_with("POST /v1/kv/import?verify=true "));
+    assert!(server.received().starts_with("POST /v1/kv/import?verify=true "));
 }
 
 #[test]
@@ -202,11 +202,11 @@ fn an_import_that_stops_midway_is_partial_and_says_where() {
     let output = troupe(&["kv", "import", path, "--url", &server.url]);
     assert_eq!(code(&output), 6, "{output:?}");
     assert!(stderr(&output).contains("7 rows were imported (line 8)"), "{output:?}");
-    server.asked();
+    server.received();
 }
 
 #[test]
-fn export_writes_rows_and_how_it_ended() {
+fn export_writes_rows_and_a_closing_line() {
     let rows = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n";
     let cases = [
         ("{\"done\":true,\"rows\":2,\"checksum\":\"00\"}\n", 0),
@@ -225,12 +225,12 @@ fn export_writes_rows_and_how_it_ended() {
             0 => assert_eq!(end, last),
             _ => assert!(end.starts_with("{\"error\":{\"detail\":"), "{end}"),
         }
-        assert!(server.asked().to_lowercase().contains("accept: application/x-ndjson\r\n"));
+        assert!(server.received().to_lowercase().contains("accept: application/x-ndjson\r\n"));
     }
 }
 
 #[test]
-fn what_cannot_be_undone_needs_yes_where_nobody_can_be_asked() {
+fn irreversible_commands_require_yes_without_a_terminal() {
     let output = Command::new(env!("CARGO_BIN_EXE_troupe"))
         .args(["kv", "delete-range", "--prefix", "a"])
         .stdin(std::process::Stdio::null())
@@ -265,14 +265,14 @@ fn init_writes_a_file_that_start_accepts_and_does_not_overwrite() {
 }
 
 #[test]
-fn a_wrong_configuration_ends_with_its_exit_code_and_all_findings() {
+fn an_invalid_configuration_exits_with_all_findings() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("troupe.toml");
     std::fs::write(&file, "[raft]\ntick = \"1s\"\nlease = \"10s\"\n[http]\nworkers = 0\n").unwrap();
     let output = troupe(&["start", "--config", file.to_str().unwrap(), "--check-config"]);
     assert_eq!(code(&output), 78);
-    let told = stderr(&output);
-    assert!(told.contains("raft.lease") && told.contains("http.workers"), "{told}");
+    let message = stderr(&output);
+    assert!(message.contains("raft.lease") && message.contains("http.workers"), "{message}");
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn bench_result(ops_per_second: f64) -> String {
 }
 
 #[test]
-fn bench_compare_fails_if_something_became_worse_and_says_what() {
+fn bench_compare_fails_on_a_regression_and_shows_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, ops| {
         let path = folder.path().join(name);
@@ -328,7 +328,7 @@ fn bench_compare_fails_if_something_became_worse_and_says_what() {
 }
 
 #[test]
-fn bench_report_writes_a_page_and_refuses_other_files() {
+fn bench_report_writes_a_page_and_rejects_other_files() {
     let folder = tempfile::tempdir().unwrap();
     let (file, out) = (folder.path().join("r.json"), folder.path().join("page"));
     let arguments = ["bench", "report", file.to_str().unwrap(), "--out", out.to_str().unwrap()];
@@ -343,7 +343,7 @@ fn bench_report_writes_a_page_and_refuses_other_files() {
 }
 
 #[test]
-fn bench_refuses_what_it_cannot_measure() {
+fn bench_rejects_invalid_arguments_and_unreachable_targets() {
     let run = |more: &[&str]| {
         let folder = tempfile::tempdir().unwrap();
         let out = folder.path().join("r.json");
@@ -361,7 +361,7 @@ fn bench_refuses_what_it_cannot_measure() {
 const COMMITTED: &str = r#"{"succeeded":true,"version":"9","committed_by":"async","attempts":1,"results":[{"key":"a","value":"5"}]}"#;
 
 #[test]
-fn a_transaction_is_sent_as_it_stands_in_its_file() {
+fn a_transaction_file_is_sent_verbatim() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("pay.json");
     let body = r#"{"then":[{"add":{"key":"a","by":5}}]}"#;
@@ -371,13 +371,16 @@ fn a_transaction_is_sent_as_it_stands_in_its_file() {
     let output = troupe(&["txn", "run", file, "--idempotency-key", "pay-1", "--url", &server.url]);
     assert_eq!(code(&output), 0, "{output:?}");
     assert!(stdout(&output).contains("version: 9"), "{output:?}");
-    let asked = server.asked();
-    assert!(asked.starts_with("POST /v1/txn HTTP/1.1"), "{asked}");
-    assert!(asked.contains("idempotency-key: \"pay-1\"") && asked.contains(body), "{asked}");
+    let received = server.received();
+    assert!(received.starts_with("POST /v1/txn HTTP/1.1"), "{received}");
+    assert!(
+        received.contains("idempotency-key: \"pay-1\"") && received.contains(body),
+        "{received}"
+    );
 }
 
 #[test]
-fn flags_of_a_transaction_stand_beside_what_its_file_says() {
+fn transaction_flags_are_merged_with_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("pay.json");
     std::fs::write(&file, r#"{"then":[{"delete":{"key":"a"}}]}"#).unwrap();
@@ -385,26 +388,26 @@ fn flags_of_a_transaction_stand_beside_what_its_file_says() {
     let file = file.to_str().unwrap();
     let output = troupe(&["txn", "run", file, "--mode", "pessimistic", "--url", &server.url]);
     assert_eq!(code(&output), 8, "the conditions did not hold: {output:?}");
-    let asked = server.asked();
+    let received = server.received();
     let sent = r#"{"mode":"pessimistic","then":[{"delete":{"key":"a"}}]}"#;
-    assert!(asked.ends_with(sent), "{asked}");
+    assert!(received.ends_with(sent), "{received}");
 }
 
 #[test]
-fn the_id_of_a_transaction_is_all_that_begin_prints() {
+fn begin_prints_only_the_transaction_id() {
     let server = Server::with("201 Created", r#"{"txn":"tx_1-2-3","state":"open","keys":0}"#);
     let output = troupe(&["txn", "begin", "--url", &server.url]);
     assert_eq!((code(&output), stdout(&output)), (0, "tx_1-2-3\n".to_owned()));
-    assert!(server.asked().starts_with("POST /v1/txns HTTP/1.1"));
+    assert!(server.received().starts_with("POST /v1/txns HTTP/1.1"));
 }
 
 #[test]
-fn a_refused_transaction_tells_what_is_in_the_way_and_what_to_do() {
+fn a_rejected_transaction_shows_the_conflict_and_a_remedy() {
     let problem = r#"{"status":409,"code":"WRITE_CONFLICT","title":"Another transaction changed this key first","detail":"key \"a\" was committed at 9","retryable":true,"retry":{"how":"new_transaction","after_ms":10},"context":{"key":"a"}}"#;
     let server = Server::with("409 Conflict", problem);
     let output = troupe(&["txn", "commit", "tx_1-2-3", "--url", &server.url]);
     assert_eq!(code(&output), 4);
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
     let parts = [
         "WRITE_CONFLICT",
         "was committed at 9",
@@ -413,12 +416,12 @@ fn a_refused_transaction_tells_what_is_in_the_way_and_what_to_do() {
         "what to do: Begin a new",
     ];
     for part in parts {
-        assert!(told.contains(part), "{part} is not in {told}");
+        assert!(message.contains(part), "{part} is not in {message}");
     }
 }
 
 #[test]
-fn a_commit_that_is_still_open_has_an_outcome_that_is_not_known() {
+fn a_commit_in_progress_has_an_unknown_outcome() {
     let server = Server::with("200 OK", r#"{"txn":"tx_1-2-3","state":"committing"}"#);
     let output = troupe(&["txn", "commit", "tx_1-2-3", "--url", &server.url]);
     assert_eq!(code(&output), 7);
@@ -434,13 +437,13 @@ fn keys_of_the_transactional_space_come_with_their_versions() {
     let printed = stdout(&output);
     let rows: Vec<Vec<&str>> = printed.lines().map(|l| l.split_whitespace().collect()).collect();
     assert_eq!(rows, [vec!["KEY", "VALUE", "VERSION"], vec!["a", "1", "77"], vec!["b", "-", "-"]]);
-    let asked = server.asked();
-    assert!(asked.starts_with("POST /v1/kv/get HTTP/1.1"), "{asked}");
-    assert!(asked.contains(r#""at":"-5s""#), "{asked}");
+    let received = server.received();
+    assert!(received.starts_with("POST /v1/kv/get HTTP/1.1"), "{received}");
+    assert!(received.contains(r#""at":"-5s""#), "{received}");
 }
 
 #[test]
-fn a_history_is_a_row_a_version_and_the_lock_is_talk() {
+fn history_prints_one_row_per_version_and_the_lock_on_stderr() {
     let body = r#"{"key":"a","lock":{"start_ts":"5","kind":"put","age_ms":3,"expired":false},"versions":[{"kind":"put","start_ts":"1","version":"2","committed_at":"1970-01-01T00:00:00.000Z","value":"v"}],"next_cursor":"AQ"}"#;
     let server = Server::with("200 OK", body);
     let output = troupe(&["kv", "history", "a", "--url", &server.url]);
@@ -448,7 +451,7 @@ fn a_history_is_a_row_a_version_and_the_lock_is_talk() {
     let printed = stdout(&output);
     let row = printed.lines().nth(1).unwrap().split_whitespace();
     assert!(row.eq(["2", "1970-01-01T00:00:00.000Z", "put", "1", "-", "v"]), "{printed}");
-    let told = stderr(&output);
-    assert!(told.contains("locked by") && told.contains("--cursor AQ"), "{told}");
-    assert!(server.asked().starts_with("GET /v1/kv/history/a HTTP/1.1"));
+    let message = stderr(&output);
+    assert!(message.contains("locked by") && message.contains("--cursor AQ"), "{message}");
+    assert!(server.received().starts_with("GET /v1/kv/history/a HTTP/1.1"));
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use troupe_actors::env::Clock;
 use troupe_actors::real_env::SystemClock;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node process, which is killed on drop.
 struct Node {
@@ -44,9 +44,9 @@ impl Node {
     }
 
     fn wait_until_ready(&mut self) {
-        let client = reqwest::blocking::Client::builder().timeout(PATIENCE).build().unwrap();
+        let client = reqwest::blocking::Client::builder().timeout(TIMEOUT).build().unwrap();
         let url = format!("http://{}/readyz?verbose", self.http);
-        let deadline = SystemClock.now().after(PATIENCE);
+        let deadline = SystemClock.now().after(TIMEOUT);
         loop {
             let answer = client.get(&url).send();
             if answer.as_ref().is_ok_and(|answer| answer.status().is_success()) {
@@ -76,7 +76,7 @@ impl Drop for Node {
 /// Regression: the second node waited for the three PD replicas in its own configuration, although
 /// the cluster had been created with one.
 #[test]
-fn a_joined_node_goes_by_what_the_cluster_was_founded_with() {
+fn a_joining_node_uses_the_clusters_replica_count() {
     let folder = tempfile::tempdir().unwrap();
     let one = ["--set", "cluster.replicas=1", "--set", "cluster.pd-replicas=1"];
     let founder = [&one[..], &["--set", "cluster.bootstrap-stores=2"]].concat();
@@ -123,7 +123,7 @@ fn a_node_that_cannot_open_its_disk_says_why() {
 
 /// Regression: raft-engine warned about "Corruption" on every start.
 #[test]
-fn a_node_that_starts_again_warns_of_nothing() {
+fn a_restarted_node_logs_no_warnings() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     for _ in 0..2 {

@@ -30,7 +30,7 @@ pub struct ApplyBatch<'a> {
     snapshot: Option<Arc<dyn KvSnapshot>>,
     changes: Vec<Modify>,
     overlay: Overlay,
-    first_end: Option<UnixMillis>,
+    earliest_expiry: Option<UnixMillis>,
     bytes: usize,
 }
 
@@ -49,7 +49,7 @@ impl<'a> ApplyBatch<'a> {
     #[must_use]
     pub fn new(base: Base<'a>) -> Self {
         let (changes, overlay) = (Vec::new(), Overlay::default());
-        Self { base, snapshot: None, changes, overlay, first_end: None, bytes: 0 }
+        Self { base, snapshot: None, changes, overlay, earliest_expiry: None, bytes: 0 }
     }
 
     /// Applies `command` atomically.
@@ -98,13 +98,13 @@ impl<'a> ApplyBatch<'a> {
     }
 
     /// Returns the earliest expiry time of the raw values stored since the last call, if any.
-    pub fn take_first_end(&mut self) -> Option<UnixMillis> {
-        self.first_end.take()
+    pub fn take_earliest_expiry(&mut self) -> Option<UnixMillis> {
+        self.earliest_expiry.take()
     }
 
     fn raw(&mut self, key: &Key, change: &RawChange) {
         if let RawChange::Put { expires_at: Some(end), .. } = change {
-            self.first_end = Some(self.first_end.map_or(*end, |first| first.min(*end)));
+            self.earliest_expiry = Some(self.earliest_expiry.map_or(*end, |first| first.min(*end)));
         }
         self.changes.extend(modify(key, change));
     }

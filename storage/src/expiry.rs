@@ -21,7 +21,7 @@ pub struct Ended {
 
 /// Scans `range`, which must be in the raw key space, for values that have expired by `now`. Stops
 /// after finding `max_keys` keys or reading at least `max_bytes`.
-pub fn find_ended(
+pub fn find_expired(
     snapshot: &dyn KvSnapshot,
     range: &KeyRange,
     now: UnixMillis,

@@ -7,12 +7,12 @@
 //!
 //! | failure | handling |
 //! |---|---|
-//! | a sync or write of the Raft log fails | [`crate::raft_log::file_system`] calls [`end_process`] |
+//! | a sync or write of the Raft log fails | [`crate::raft_log::file_system`] calls [`abort_process`] |
 //! | any other engine or log error | the caller calls [`fatal`] |
 //! | a panic inside storage | [`install_panic_hook`] |
 //! | a panic elsewhere | unwinds to the cell of its actor |
 //!
-//! A simulator runs many processes on one thread and replaces the abort via [`stand_in_for_end`].
+//! A simulator runs many processes on one thread and replaces the abort via [`intercept_abort`].
 //!
 //! On startup the node reads the marks, reports why the last run aborted, and serves only if
 //! [`may_serve`] allows it. Three aborts in ten minutes require manual intervention.
@@ -29,26 +29,26 @@ mod stand_in;
 
 pub use hook::{RegionScope, StorageCall, StoreFatal, install_panic_hook, redact};
 pub use mark::{
-    FatalEnd, MAX_ENDS_IN_WINDOW, PANIC_MARK, WINDOW_MS, clear_marks, may_serve, read_marks,
+    AbortRecord, MAX_ABORTS_IN_WINDOW, PANIC_MARK, WINDOW_MS, clear_marks, may_serve, read_marks,
     write_mark,
 };
-pub use stand_in::{Ended, stand_in_for_end};
+pub use stand_in::{Ended, intercept_abort};
 
-static MARK_FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static MARK_DIR: OnceLock<PathBuf> = OnceLock::new();
 static DYING: AtomicBool = AtomicBool::new(false);
 
 /// Sets the directory for the panic mark: the node's data directory. Later calls are ignored.
-pub fn set_mark_folder(folder: PathBuf) {
-    MARK_FOLDER.get_or_init(|| folder);
+pub fn set_mark_dir(folder: PathBuf) {
+    MARK_DIR.get_or_init(|| folder);
 }
 
 /// Aborts the process because of an unrecoverable storage error.
 pub fn fatal(error: &crate::StorageError) -> ! {
-    end_process(&crate::error::with_causes(error))
+    abort_process(&crate::error::with_causes(error))
 }
 
 /// Writes the panic mark, prints one line to stderr and aborts. `reason` must contain no user data.
-pub fn end_process(reason: &str) -> ! {
+pub fn abort_process(reason: &str) -> ! {
     if stand_in::takes_over(reason) {
         std::panic::resume_unwind(Box::new(Ended));
     }
@@ -57,8 +57,8 @@ pub fn end_process(reason: &str) -> ! {
         std::thread::sleep(std::time::Duration::from_secs(1));
         std::process::abort();
     }
-    let marked = MARK_FOLDER.get().map(|folder| {
-        write_mark(folder, &FatalEnd { at: wall_clock(), reason: reason.to_owned() })
+    let marked = MARK_DIR.get().map(|folder| {
+        write_mark(folder, &AbortRecord { at: wall_clock(), reason: reason.to_owned() })
     });
     let mut stderr = std::io::stderr();
     // Ignore errors: the process is about to abort and has nowhere else to report them.

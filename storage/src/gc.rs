@@ -47,7 +47,7 @@ use troupe_types::{KeyRange, Timestamp};
 
 mod waiting;
 
-pub use waiting::Waiting;
+pub use waiting::CleanupQueue;
 
 /// Length of a key's timestamp suffix.
 const TS_BYTES: usize = size_of::<u64>();
@@ -75,7 +75,7 @@ fn join(key: &[u8], ts: Timestamp) -> Bytes {
 
 /// The role of a record in garbage collection at a given safe point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum RecordRole {
     /// Above the safe point.
     Young,
     /// Lock or rollback.
@@ -86,19 +86,19 @@ enum Part {
     End,
 }
 
-fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> Part {
+fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> RecordRole {
     if commit_ts > safe_point {
-        return Part::Young;
+        return RecordRole::Young;
     }
     match record.kind {
-        WriteKind::Lock | WriteKind::Rollback => Part::NoChange,
-        WriteKind::Delete => Part::End,
+        WriteKind::Lock | WriteKind::Rollback => RecordRole::NoChange,
+        WriteKind::Delete => RecordRole::End,
         WriteKind::Put => {
             let end = record.expires_at.map(|end| end.get());
             if end.is_some_and(|end| end <= safe_point.physical_ms()) {
-                Part::End
+                RecordRole::End
             } else {
-                Part::Value
+                RecordRole::Value
             }
         }
     }
@@ -178,17 +178,19 @@ impl WriteFilter {
         let is_hidden = self.seen == Seen::Newest;
         let is_below = commit_ts < self.safe_point;
         match part(record, commit_ts, self.safe_point) {
-            Part::Young => Verdict::Keep,
-            Part::NoChange if is_below => Verdict::Drop,
-            Part::NoChange => Verdict::Keep,
-            Part::Value | Part::End if is_hidden && has_long_value(record) => Verdict::Clean,
-            Part::Value | Part::End if is_hidden => Verdict::Drop,
-            Part::Value => {
+            RecordRole::Young => Verdict::Keep,
+            RecordRole::NoChange if is_below => Verdict::Drop,
+            RecordRole::NoChange => Verdict::Keep,
+            RecordRole::Value | RecordRole::End if is_hidden && has_long_value(record) => {
+                Verdict::Clean
+            }
+            RecordRole::Value | RecordRole::End if is_hidden => Verdict::Drop,
+            RecordRole::Value => {
                 self.young += u64::from(record.expires_at.is_some());
                 self.seen = Seen::Newest;
                 Verdict::Keep
             }
-            Part::End => {
+            RecordRole::End => {
                 self.seen = Seen::Newest;
                 if is_below { Verdict::Clean } else { Verdict::Keep }
             }
@@ -234,16 +236,18 @@ impl Search {
         };
         let (is_hidden, is_below) = (self.seen == Seen::Newest, commit_ts < self.safe_point);
         let part = part(&record, commit_ts, self.safe_point);
-        if matches!(part, Part::Value | Part::End) {
+        if matches!(part, RecordRole::Value | RecordRole::End) {
             self.seen = Seen::Newest;
         }
         match part {
-            Part::NoChange if is_below => self.found.garbage.push(removal(key, commit_ts, &record)),
-            Part::Value | Part::End if is_hidden => {
+            RecordRole::NoChange if is_below => {
+                self.found.garbage.push(removal(key, commit_ts, &record))
+            }
+            RecordRole::Value | RecordRole::End if is_hidden => {
                 self.found.garbage.push(removal(key, commit_ts, &record));
             }
-            Part::End if is_below => self.end = Some(removal(key, commit_ts, &record)),
-            Part::Young | Part::NoChange | Part::Value | Part::End => {}
+            RecordRole::End if is_below => self.end = Some(removal(key, commit_ts, &record)),
+            RecordRole::Young | RecordRole::NoChange | RecordRole::Value | RecordRole::End => {}
         }
     }
 

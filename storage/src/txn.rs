@@ -91,7 +91,7 @@ pub fn execute(command: &TxnCommand, context: &TxnContext<'_>) -> Result<Execute
     match decide(command, context, &mut draft) {
         Ok(Outcome::Reply(reply)) => Ok(Executed { result: Some(Ok(reply)), ..draft.out }),
         Ok(Outcome::Wait(lock)) => Ok(Executed { waits_for: Some(lock), ..Executed::default() }),
-        Err(Stop::Refused(error)) => {
+        Err(Stop::Rejected(error)) => {
             Ok(Executed { result: Some(Err(error)), ..Executed::default() })
         }
         Err(Stop::Failed(error)) => Err(error),

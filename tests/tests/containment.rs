@@ -134,7 +134,7 @@ impl Cluster {
 }
 
 /// Measures the latency of writes to other Regions while `act` runs.
-async fn beside<T>(
+async fn neighbour_latencies<T>(
     cluster: &std::rc::Rc<Cluster>,
     act: impl Future<Output = T>,
 ) -> (T, Vec<Duration>) {
@@ -167,7 +167,7 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
 fn a_panic_pauses_only_its_region_for_less_than_a_second() {
     in_cluster(11, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
-        let (_, quiet) = beside(&cluster, tokio::time::sleep(3 * SECOND)).await;
+        let (_, quiet) = neighbour_latencies(&cluster, tokio::time::sleep(3 * SECOND)).await;
         let points = [FaultPoint::PeerStep, FaultPoint::PeerFlush, FaultPoint::PeerTick];
         let mut crashes = BTreeMap::<NodeId, u64>::new();
         for point in points {
@@ -179,7 +179,7 @@ fn a_panic_pauses_only_its_region_for_less_than_a_second() {
                 tokio::time::sleep(2 * SECOND).await;
                 took
             };
-            let (took, disturbed) = beside(&cluster, back).await;
+            let (took, disturbed) = neighbour_latencies(&cluster, back).await;
             assert!(took < SECOND, "{point:?}: served again after {took:?}");
             assert!(disturbed.len() > 100, "the neighbours were written to");
             for percent in [50, 99] {
@@ -234,11 +234,11 @@ fn the_fourth_panic_quarantines_the_replica_until_it_is_released() {
         let released = service.release(region, StoreId(sick.get()), &options).await;
         assert_eq!(released, Ok(()));
         cluster.until("the replica to run", SECOND, || runs() == Some(true)).await;
-        let is_level = || {
+        let has_converged = || {
             let replicas = &cluster.world.replicas()[&region];
             replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
         };
-        cluster.until("the replica to catch up", 10 * SECOND, is_level).await;
+        cluster.until("the replica to catch up", 10 * SECOND, has_converged).await;
     });
 }
 
@@ -290,11 +290,11 @@ fn a_quarantined_replica_makes_way_for_its_successor() {
         };
         cluster.until("the successor to vote", 60 * SECOND, is_replaced).await;
         cluster.put(NodeId(1), VICTIM).await;
-        let is_level = || {
+        let has_converged = || {
             let replicas = &cluster.world.replicas()[&region];
             replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
         };
-        cluster.until("the successor to catch up", 10 * SECOND, is_level).await;
+        cluster.until("the successor to catch up", 10 * SECOND, has_converged).await;
 
         let service = cluster.service(sick);
         let options = cluster.world.options(&service, 5 * SECOND);
@@ -308,7 +308,7 @@ fn a_quarantined_replica_makes_way_for_its_successor() {
 /// Regression: two threads wrote the replica's state. Apply, still processing a membership change,
 /// overwrote the quarantine.
 #[test]
-fn a_quarantine_holds_although_a_member_change_is_still_being_applied() {
+fn a_quarantine_survives_a_concurrent_membership_change() {
     in_cluster(18, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
         let leader = cluster.wait_for_leader(region).await;
@@ -350,7 +350,7 @@ fn a_quarantine_holds_although_a_member_change_is_still_being_applied() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_applied_halts_its_region_alone_until_a_start_applies_it() {
+fn a_bad_entry_halts_only_its_region_until_a_restart_applies_it() {
     in_cluster(13, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
         cluster.wait_for_leader(region).await;
@@ -437,7 +437,7 @@ fn a_write_in_a_crashed_replica_has_an_unknown_outcome() {
 }
 
 #[test]
-fn news_for_an_earlier_life_is_ignored() {
+fn a_message_for_an_earlier_incarnation_is_ignored() {
     in_cluster(15, |cluster| async move {
         let region = cluster.region_of(VICTIM).await;
         let node = cluster.wait_for_leader(region).await;

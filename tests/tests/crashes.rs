@@ -16,7 +16,7 @@ use troupe_tests::nemesis::verdict::check_window;
 use troupe_tests::workload::{Op, Outcome};
 
 /// Timeout for a single request.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Upper bound on any wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -44,13 +44,13 @@ async fn a_leader(cluster: &Cluster) -> usize {
     usize::try_from(store.expect("a Region has a leader") - 1).expect("three Stores")
 }
 
-fn others_than(node: usize) -> [usize; 2] {
+fn other_nodes(node: usize) -> [usize; 2] {
     [(node + 1) % 3, (node + 2) % 3]
 }
 
 async fn ask(load: &Load, node: usize, key: u32, op: Op) -> Outcome {
     let window = load.current();
-    load.ask(&window, PROBER, node, (key, op), Freshness::Leader, PATIENCE).await
+    load.ask(&window, PROBER, node, (key, op), Freshness::Leader, TIMEOUT).await
 }
 
 /// Writes each probe key through `nodes`, retrying until it succeeds.
@@ -66,7 +66,7 @@ async fn write_all(load: &Load, nodes: [usize; 2]) {
 }
 
 /// Reads all probe keys concurrently and returns how many succeeded. The history records each read.
-async fn read_all_at_once(load: &Load, node: usize) -> usize {
+async fn read_all_concurrently(load: &Load, node: usize) -> usize {
     let keys = (KEYS..KEYS + PROBES).map(|key| ask(load, node, key, Op::Get));
     let outcomes = futures::future::join_all(keys).await;
     outcomes.into_iter().filter(|outcome| matches!(outcome, Outcome::Read(_))).count()
@@ -107,17 +107,17 @@ fn b1_a_leader_that_slept_serves_no_stale_read() {
         let (cluster, load) = three_nodes(folder.path()).await;
         for _ in 0..2 {
             let sleeper = a_leader(&cluster).await;
-            read_all_at_once(&load, sleeper).await;
+            read_all_concurrently(&load, sleeper).await;
             cluster.pause(sleeper);
             // After this, the other nodes lead every Region and hold newer values.
-            write_all(&load, others_than(sleeper)).await;
-            let reads = read_all_at_once(&load, sleeper);
+            write_all(&load, other_nodes(sleeper)).await;
+            let reads = read_all_concurrently(&load, sleeper);
             let wake_up = async {
                 tokio::task::yield_now().await;
                 cluster.resume(sleeper);
             };
             tokio::join!(reads, wake_up);
-            read_all_at_once(&load, sleeper).await;
+            read_all_concurrently(&load, sleeper).await;
             until_serving(&load).await.expect("all nodes recover");
         }
         assert_linearizable(&load);
@@ -131,16 +131,16 @@ fn b1_a_leader_that_is_cut_off_serves_no_stale_read() {
     block_on(async {
         let (cluster, load) = three_nodes(folder.path()).await;
         let alone = a_leader(&cluster).await;
-        for other in others_than(alone) {
+        for other in other_nodes(alone) {
             cluster.links.set(alone, other, Flow::Cut);
             cluster.links.set(other, alone, Flow::Cut);
         }
         let reads = async {
             for _ in 0..3 {
-                read_all_at_once(&load, alone).await;
+                read_all_concurrently(&load, alone).await;
             }
         };
-        tokio::join!(write_all(&load, others_than(alone)), reads);
+        tokio::join!(write_all(&load, other_nodes(alone)), reads);
         cluster.links.heal();
         until_serving(&load).await.expect("all nodes recover");
         assert_linearizable(&load);
@@ -150,7 +150,7 @@ fn b1_a_leader_that_is_cut_off_serves_no_stale_read() {
 /// etcd#15247: a leader stuck in fdatasync keeps its lease through heartbeats. Other nodes must take
 /// over while its disk hangs, and it must not serve stale data.
 #[test]
-fn b26_a_leader_whose_disk_hangs_hands_over() {
+fn b26_a_leader_whose_disk_hangs_transfers_leadership() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (cluster, load) = three_nodes(folder.path()).await;
@@ -158,10 +158,10 @@ fn b26_a_leader_whose_disk_hangs_hands_over() {
             let stuck = a_leader(&cluster).await;
             cluster.disk(stuck).slow_down(10 * DEADLINE);
             // This completes only if every Region led by the stuck node gets a new leader.
-            write_all(&load, others_than(stuck)).await;
+            write_all(&load, other_nodes(stuck)).await;
             let (_, _, met) = cluster.disk(stuck).met();
             assert!(met > 0, "node {} never hit the disk fault", stuck + 1);
-            read_all_at_once(&load, stuck).await;
+            read_all_concurrently(&load, stuck).await;
             cluster.disk(stuck).heal();
             until_serving(&load).await.expect("all nodes recover");
         }
@@ -172,17 +172,17 @@ fn b26_a_leader_whose_disk_hangs_hands_over() {
 /// tikv#9886 and similar: a leader with a full disk kept rejecting writes although its followers
 /// had space, and gateways kept sending it requests after it had stepped down.
 #[test]
-fn b15_a_leader_whose_disk_is_full_hands_over_and_works_again() {
+fn b15_a_leader_whose_disk_is_full_transfers_leadership_and_recovers() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     block_on(async {
         let (mut cluster, load) = three_nodes(folder.path()).await;
         let full = a_leader(&cluster).await;
         cluster.disk(full).fill();
-        write_all(&load, others_than(full)).await;
+        write_all(&load, other_nodes(full)).await;
         let (_, refused, _) = cluster.disk(full).met();
         assert!(refused > 0, "node {} never hit the disk fault", full + 1);
         // Long enough for the engine to flush and for the log to be purged.
-        let ended = cluster.until_ended(full, Duration::from_secs(15)).await;
+        let ended = cluster.until_exited(full, Duration::from_secs(15)).await;
         assert!(ended.is_none(), "the node exited on a full disk: {ended:?}");
         cluster.disk(full).heal();
         until_serving(&load).await.expect("the node recovers once space is freed");

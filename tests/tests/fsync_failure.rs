@@ -14,7 +14,7 @@ use troupe_tests::nemesis::cluster::built_troupe;
 use troupe_tests::nemesis::disk::{FaultyDisk, build_library};
 
 /// Upper bound on any wait.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval while waiting.
 const POLL: Duration = Duration::from_millis(10);
 const WRITERS: usize = 8;
@@ -57,7 +57,7 @@ impl Node {
     fn wait_until_ready(&self) {
         let client = client();
         let clock = SystemClock;
-        let deadline = clock.now().after(PATIENCE);
+        let deadline = clock.now().after(TIMEOUT);
         loop {
             let answer = client.get(format!("{}/readyz", self.url)).send();
             if answer.is_ok_and(|answer| answer.status().is_success()) {
@@ -111,7 +111,7 @@ fn write(url: &str, writer: usize, stop: &AtomicBool) -> Vec<Acknowledged> {
 }
 
 #[test]
-fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
+fn a_failed_sync_aborts_the_process_before_anything_is_acknowledged() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let folder = folder.path();
     let disk = FaultyDisk::new(folder.join("disk"));
@@ -125,7 +125,7 @@ fn a_failed_sync_ends_the_process_before_anything_is_acknowledged() {
         .collect();
     let reader = client();
     let clock = SystemClock;
-    let deadline = clock.now().after(PATIENCE);
+    let deadline = clock.now().after(TIMEOUT);
     let last = format!("{}/v1/raw/keys/w0-50", node.url);
     while !reader.get(&last).send().is_ok_and(|answer| answer.status().is_success()) {
         assert!(clock.now() < deadline, "the writers made no progress");

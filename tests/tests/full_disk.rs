@@ -126,7 +126,7 @@ async fn fill_and_free(folder: &Path) {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    let ended = cluster.take_end(0);
+    let ended = cluster.take_exit_status(0);
     assert!(ended.is_none(), "the node exited on a full disk: {ended:?}");
     std::fs::write(folder.join("room"), "").expect("the signal file is written");
     let until = Instant::now() + DEADLINE;
@@ -216,13 +216,13 @@ fn run(test: impl AsyncFnOnce(&Path)) {
 }
 
 #[test]
-fn a_node_outlives_a_full_disk_and_takes_writes_again() {
+fn a_node_survives_a_full_disk_and_accepts_writes_again() {
     run(fill_and_free);
 }
 
 /// Regression: compactions stopped for lack of space, and without them deletes free nothing.
 #[test]
-fn a_full_disk_has_room_again_when_its_data_is_deleted() {
+fn deleting_data_frees_space_on_a_full_disk() {
     run(fill_and_delete);
 }
 

@@ -70,7 +70,7 @@ fn a_replica_without_room_moves_to_a_store_that_has_it() {
 
 /// With three nodes, no other Store can take the replica.
 #[test]
-fn a_replica_without_room_is_built_anew_where_it_was() {
+fn a_replica_without_space_is_rebuilt_in_place() {
     in_cluster(Plan { has_full_disks: true, ..plan(1_502) }, |cluster| async move {
         let (region, old) = leave_behind(&cluster).await;
         let stores = until_replaced(&cluster, region, old).await;

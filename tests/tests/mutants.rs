@@ -4,7 +4,7 @@ use troupe_actors::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
 use troupe_tests::sim::older_shape;
-use troupe_tests::sim::run::{RunOptions, quiet_panics, run_or_say};
+use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
@@ -38,7 +38,7 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
         match world {
             World::Random(likes) => {
                 let options = RunOptions { likes, ..RunOptions::of_seed(seed) };
-                let result = run_or_say(options);
+                let result = try_run(options);
                 result.err().map(|violation| violation.verdict)
             }
             World::OlderShape => {
@@ -90,7 +90,7 @@ fn try_seeds(mutant: Mutant, world: World, within: u64) {
 fn lease_unchecked_is_caught() {
     is_caught(
         Mutant::LeaseUnchecked,
-        World::Random(&[Kind::OneEar, Kind::Isolate, Kind::Heal]),
+        World::Random(&[Kind::ReceiveOnly, Kind::Isolate, Kind::Heal]),
         400,
     );
 }
@@ -113,7 +113,7 @@ fn send_before_persist_is_caught() {
 fn read_context_reused_is_caught() {
     is_caught(
         Mutant::ReadContextReused,
-        World::Random(&[Kind::OneEar, Kind::Heal, Kind::Weather]),
+        World::Random(&[Kind::ReceiveOnly, Kind::Heal, Kind::NetConditions]),
         150,
     );
 }
@@ -163,14 +163,14 @@ fn max_ts_not_synced_is_caught() {
 /// Caught at seed 4.
 #[test]
 fn rollback_unprotected_is_caught() {
-    is_caught(Mutant::RollbackUnprotected, World::Random(&[Kind::Heal, Kind::Weather]), 25);
+    is_caught(Mutant::RollbackUnprotected, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
 }
 
 /// Needs a reader to push a transaction that has its commit timestamp but has not yet committed.
 /// Caught at seeds 2 and 5.
 #[test]
 fn commit_below_min_is_caught() {
-    is_caught(Mutant::CommitBelowMin, World::Random(&[Kind::Heal, Kind::Weather]), 25);
+    is_caught(Mutant::CommitBelowMin, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
 }
 
 /// Needs a leader to be deposed with several entries in flight, be re-elected before all of them are
@@ -189,7 +189,7 @@ fn snapshots_outrun_is_caught() {
 /// Needs a snapshot to lose a file before it is installed. Caught at seed 1.
 #[test]
 fn files_unchecked_is_caught() {
-    is_caught(Mutant::FilesUnchecked, World::Random(&[Kind::SpoiltSnapshot, Kind::Heal]), 50);
+    is_caught(Mutant::FilesUnchecked, World::Random(&[Kind::CorruptSnapshot, Kind::Heal]), 50);
 }
 
 /// Needs a pessimistic transaction to read a list without locking it, and another transaction to

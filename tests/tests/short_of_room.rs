@@ -58,7 +58,7 @@ async fn write(
 /// The leader's unit tests fake followers' free space, so they would pass even if no message
 /// carried the measured value.
 #[test]
-fn leaders_spare_the_disks_of_their_followers() {
+fn leaders_respect_their_followers_free_space() {
     for seed in 1_551..=1_554 {
         let max_message_bytes = VALUE_BYTES as u64 / 2;
         let reserve_bytes = RESERVE_BYTES;
@@ -69,7 +69,7 @@ fn leaders_spare_the_disks_of_their_followers() {
             let [near, far] = cluster.others(leader)[..] else { panic!("three nodes") };
             let write = |change| write(&cluster, (leader, region), change);
             write(put(1)).await.unwrap();
-            let far_has = |value| cluster.eye(far, region).applied(KEY) == value;
+            let far_has = |value| cluster.probe(far, region).applied(KEY) == value;
             cluster.until("the value to replicate", SECOND, || far_has(1)).await;
             cluster.cut_off(far);
             for value in 2..=9 {

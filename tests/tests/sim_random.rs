@@ -1,7 +1,7 @@
 //! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
 //! of one seed, run `make sim-one SEED=42`.
 use troupe_tests::sim::campaign::{Campaign, serve};
-use troupe_tests::sim::run::{RunOptions, quiet_panics, run, run_or_say};
+use troupe_tests::sim::run::{RunOptions, quiet_panics, run, try_run};
 
 /// Default number of seeds.
 const SEEDS: u64 = 200;
@@ -17,7 +17,7 @@ fn cores() -> u64 {
 
 fn one(seed: u64) {
     quiet_panics();
-    match run_or_say(RunOptions { is_printing: true, ..RunOptions::of_seed(seed) }) {
+    match try_run(RunOptions { is_printing: true, ..RunOptions::of_seed(seed) }) {
         Ok(report) => println!("\n{report}"),
         Err(violation) => {
             println!("\n{violation}");
@@ -54,7 +54,7 @@ fn a_cluster_keeps_its_promises_under_random_faults() {
 }
 
 #[test]
-fn another_seed_sees_other_events() {
+fn different_seeds_produce_different_events() {
     if std::env::var_os("SIM_SEED").is_some() {
         return;
     }

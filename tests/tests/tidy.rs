@@ -58,7 +58,7 @@ fn no_test_is_ignored() {
 }
 
 #[test]
-fn no_test_stands_inside_the_code() {
+fn no_tests_are_inline() {
     check(rules::inline_tests);
 }
 
@@ -73,7 +73,7 @@ fn dependencies_point_down() {
 }
 
 #[test]
-fn storage_knows_no_runtime() {
+fn storage_has_no_async_runtime() {
     assert_none(&manifest::runtime_below_actors(&metadata()));
 }
 
@@ -107,17 +107,17 @@ fn every_scenario_says_what_it_needs() {
 }
 
 #[test]
-fn nothing_names_folders_of_one_machine() {
+fn no_file_contains_a_machine_specific_path() {
     check(rules::private_path);
 }
 
 #[test]
-fn every_message_is_described_and_taken() {
+fn every_message_is_documented_and_handled() {
     assert_none(&messages::problems(&sources(&root())));
 }
 
 #[test]
-fn the_list_of_messages_is_what_the_sources_say() {
+fn the_message_list_matches_the_sources() {
     let all = sources(&root());
     let (path, expected) = (root().join("docs/MESSAGES.md"), messages::markdown(&all));
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -130,7 +130,7 @@ fn the_list_of_messages_is_what_the_sources_say() {
 }
 
 #[test]
-fn every_code_of_transactions_is_provoked_by_a_test() {
+fn every_transaction_error_code_is_covered_by_a_test() {
     assert_none(&codes::problems(&sources(&root())));
 }
 

@@ -78,7 +78,7 @@ fn steps(trace: &Trace, [leader, quick, slow]: [NodeId; 3]) -> String {
 }
 
 #[test]
-fn a_write_to_three_replicas_reads_as_it_happened() {
+fn the_trace_of_a_write_lists_its_steps_in_order() {
     in_cluster(plan(4_001), |cluster| async move {
         let roles = roles(&cluster).await;
         let trace = trace_of_write(&cluster, roles[1]).await;
@@ -114,7 +114,7 @@ fn a_trace_in_a_busy_region_has_only_its_own_messages() {
 }
 
 #[test]
-fn a_wrong_clock_changes_nothing_but_is_said() {
+fn clock_skew_is_reported_and_does_not_reorder_a_trace() {
     in_cluster(plan(4_002), |cluster| async move {
         let roles = roles(&cluster).await;
         cluster.world.with_node(roles[0], |node| node.clock.step_unix(-30_000));
@@ -127,7 +127,7 @@ fn a_wrong_clock_changes_nothing_but_is_said() {
 }
 
 #[test]
-fn a_node_that_is_gone_is_named() {
+fn a_trace_lists_unreachable_nodes() {
     in_cluster(plan(4_003), |cluster| async move {
         let roles = roles(&cluster).await;
         trace_of_write(&cluster, roles[1]).await;

@@ -81,11 +81,11 @@ pub fn largest_snapshot((capacity, free): (u64, u64)) -> u64 {
 }
 
 fn kept_free(capacity: u64) -> u64 {
-    (capacity / 25).clamp(NEEDED_TO_INSTALL, 1 << 30)
+    (capacity / 25).clamp(MIN_FREE_BYTES_TO_INSTALL, 1 << 30)
 }
 
 /// Free space required to install a snapshot, in bytes.
-pub const NEEDED_TO_INSTALL: u64 = 256 << 20;
+pub const MIN_FREE_BYTES_TO_INSTALL: u64 = 256 << 20;
 
 /// The PD leader's current view of a Store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
 use crate::key::KeyRange;
 use crate::region::{Peer, Region, RegionEpoch};
-use crate::txn::command::TxnAnswer;
+use crate::txn::command::BoxedTxnResult;
 use crate::txn::deadlock::{DetectReply, DetectRequest};
 use crate::txn::session::{SessionRequest, SessionResult};
 use crate::txn::{LockInfo, ReadView, TxnCommand};
@@ -158,7 +158,7 @@ pub enum RegionReply {
         applied: LogIndex,
     },
     /// The result of a [`RegionBody::Txn`] command.
-    Txn(TxnAnswer),
+    Txn(BoxedTxnResult),
     /// Reply to [`RegionBody::SnapshotReadIndex`]: a lock that is not yet stored blocks the read.
     ReadBlocked(Box<LockInfo>),
     /// Reply to [`RegionBody::Detect`].

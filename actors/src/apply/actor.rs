@@ -133,7 +133,7 @@ impl Message for RemovalEnded {
 }
 
 /// Delay before retrying a job that failed because the disk was full.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_TOKEN: u64 = 1;
 
 /// Long-running work that executes concurrently with the apply rounds.
@@ -223,8 +223,8 @@ impl Apply {
         self.installer.run(essential("the installation of a snapshot", move || {
             let run = if job.is_checked { replace } else { install };
             let result = run(engine.as_ref(), &job.installation);
-            let told = me.tell(InstallEnded { job, result });
-            assert!(told.is_ok(), "Apply outlives its threads' work");
+            let sent = me.tell(InstallEnded { job, result });
+            assert!(sent.is_ok(), "Apply outlives its threads' work");
         }));
     }
 
@@ -237,12 +237,12 @@ impl Apply {
                 Err(StorageError::DiskFull) => false,
                 Err(error) => failure::fatal(&error),
             };
-            let told = me.tell(RemovalEnded { job, is_done });
-            assert!(told.is_ok(), "Apply outlives its threads' work");
+            let sent = me.tell(RemovalEnded { job, is_done });
+            assert!(sent.is_ok(), "Apply outlives its threads' work");
         }));
     }
 
-    fn wait_for_room(&mut self, job: Job, cx: &mut Cx<'_, Self>) {
+    fn wait_for_space(&mut self, job: Job, cx: &mut Cx<'_, Self>) {
         let region = match &job {
             Job::Install(job) => job.installation.region(),
             Job::Remove(job) => job.order.region,
@@ -252,7 +252,7 @@ impl Apply {
             "disk full: retrying the snapshot installation or replica removal every second"
         );
         self.interrupted.push(job);
-        cx.wake_after(RETRY, RETRY_TOKEN);
+        cx.wake_after(RETRY_DELAY, RETRY_TOKEN);
     }
 
     /// Retries an installation interrupted by a full disk, unless the replica is being removed.
@@ -278,18 +278,18 @@ impl Apply {
                 .map(|write| write.queued_at(queued));
             let done = match executor.lock() {
                 Ok(mut executor) => executor.run(tasks),
-                Err(_) => failure::end_process("a panic left the apply executor inconsistent"),
+                Err(_) => failure::abort_process("a panic left the apply executor inconsistent"),
             };
             let tags = trace::tags_of(write.as_ref());
             drop(write);
-            let told = trace::with_tags(tags, || me.tell(RoundDone(done)));
-            assert!(told.is_ok(), "Apply outlives its thread's work");
+            let sent = trace::with_tags(tags, || me.tell(RoundDone(done)));
+            assert!(sent.is_ok(), "Apply outlives its thread's work");
         }));
     }
 
     fn tell(&mut self, done: Done) {
         let Done { region, generation, outcome } = done;
-        let tags = self.traces.next_answer_tags(region);
+        let tags = self.traces.next_reply_tags(region);
         if let Some(peer) = self.router.get(region) {
             let message = EntriesApplied { generation, outcome };
             let _ = trace::with_tags(tags, || peer.mailbox.tell(message));
@@ -387,7 +387,7 @@ impl On<InstallEnded> for Apply {
             Ok(()) => self.on_installed(job),
             Err(InstallError::Unusable(why)) => self.on_unusable(job, &why),
             Err(InstallError::DiskFull) => {
-                self.wait_for_room(Job::Install(Install { is_checked: true, ..job }), cx);
+                self.wait_for_space(Job::Install(Install { is_checked: true, ..job }), cx);
             }
         }
     }
@@ -401,7 +401,7 @@ impl On<RemovalEnded> for Apply {
             self.step(Input::JobDone(region, Some(Task::Forget(region))));
             reply.send(());
         } else {
-            self.wait_for_room(Job::Remove(job), cx);
+            self.wait_for_space(Job::Remove(job), cx);
         }
     }
 }

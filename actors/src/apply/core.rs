@@ -45,7 +45,7 @@ enum Work<T, J> {
 pub struct ApplyCore<T, J, F> {
     queued: Vec<(RegionId, Work<T, J>)>,
     /// Regions in the current round; `None` when idle.
-    under_way: Option<Vec<RegionId>>,
+    in_flight: Option<Vec<RegionId>>,
     /// Regions with a running job.
     jobs: BTreeSet<RegionId>,
     fences: Vec<(RegionId, F)>,
@@ -53,7 +53,7 @@ pub struct ApplyCore<T, J, F> {
 
 impl<T, J, F> Default for ApplyCore<T, J, F> {
     fn default() -> Self {
-        Self { queued: Vec::new(), under_way: None, jobs: BTreeSet::new(), fences: Vec::new() }
+        Self { queued: Vec::new(), in_flight: None, jobs: BTreeSet::new(), fences: Vec::new() }
     }
 }
 
@@ -65,7 +65,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
             Input::Job(region, job) => self.queued.push((region, Work::Job(job))),
             Input::Fence(region, waiter) => self.fences.push((region, waiter)),
             Input::Done => {
-                assert!(self.under_way.take().is_some(), "a round ends once");
+                assert!(self.in_flight.take().is_some(), "a round ends once");
             }
             Input::JobDone(region, next) => {
                 assert!(self.jobs.remove(&region), "a job ends once");
@@ -87,7 +87,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
 
     /// Starts all runnable work. Like tasks, jobs start only between rounds.
     fn start(&mut self, out: &mut Vec<Output<T, J, F>>) {
-        if self.under_way.is_some() || self.queued.is_empty() {
+        if self.in_flight.is_some() || self.queued.is_empty() {
             return;
         }
         let (mut regions, mut tasks, mut later) = (Vec::new(), Vec::new(), Vec::new());
@@ -112,7 +112,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
         }
         self.queued = later;
         if !tasks.is_empty() {
-            self.under_way = Some(regions);
+            self.in_flight = Some(regions);
             out.push(Output::Run(tasks));
         }
     }
@@ -121,7 +121,7 @@ impl<T, J, F> ApplyCore<T, J, F> {
         let mut waiting = Vec::new();
         for (region, waiter) in std::mem::take(&mut self.fences) {
             let is_busy = self.queued.iter().any(|(other, _)| *other == region)
-                || self.under_way.as_ref().is_some_and(|regions| regions.contains(&region))
+                || self.in_flight.as_ref().is_some_and(|regions| regions.contains(&region))
                 || self.jobs.contains(&region);
             if is_busy {
                 waiting.push((region, waiter));

@@ -34,7 +34,7 @@ use troupe_types::{
 
 /// A write batch takes no more entries once its values and reply values reach this many bytes.
 /// Even a small entry may read a large value and write it back.
-const MOST_BATCH_BYTES: usize = 32 << 20;
+const MAX_BATCH_BYTES: usize = 32 << 20;
 
 /// The reply channel of a pending write.
 pub type Waiter = ReplyTo<RegionResult>;
@@ -80,7 +80,7 @@ pub struct Done {
 
 /// State that Apply shares without messages: counters and the expiry schedule of raw values.
 #[derive(Debug, Default)]
-pub struct ApplyFigures {
+pub struct ApplyStats {
     pub commands: AtomicU64,
     pub entries: AtomicU64,
     /// Number of write batches.
@@ -93,7 +93,7 @@ pub struct Executor {
     engine: Arc<dyn KvEngine>,
     faults: Arc<dyn Faults>,
     store: StoreId,
-    figures: Arc<ApplyFigures>,
+    figures: Arc<ApplyStats>,
     regions: BTreeMap<RegionId, Adopted>,
 }
 
@@ -122,7 +122,7 @@ impl Executor {
         engine: Arc<dyn KvEngine>,
         faults: Arc<dyn Faults>,
         store: StoreId,
-        figures: Arc<ApplyFigures>,
+        figures: Arc<ApplyStats>,
     ) -> Self {
         Self { engine, faults, store, figures, regions: BTreeMap::new() }
     }
@@ -196,7 +196,7 @@ impl Executor {
         }
         let (mut all, mut count) = (Vec::with_capacity(work.len()), 0);
         for (region, _, entries) in work {
-            if batch.bytes() >= MOST_BATCH_BYTES {
+            if batch.bytes() >= MAX_BATCH_BYTES {
                 break;
             }
             let _scope = failure::RegionScope::enter(*region);
@@ -207,7 +207,7 @@ impl Executor {
             };
             let mut round = Vec::with_capacity(entries.len());
             for committed in entries {
-                if batch.bytes() >= MOST_BATCH_BYTES {
+                if batch.bytes() >= MAX_BATCH_BYTES {
                     break;
                 }
                 if state.halted.is_some() || committed.entry.index <= state.applied.get() {
@@ -221,7 +221,7 @@ impl Executor {
             let row = codec::encode(&apply_state(state));
             batch.put_raw_cf(Cf::Raft, apply_key(*region), row.into());
             let (applied, applied_term) = (state.applied, state.applied_term);
-            let first_end = batch.take_first_end();
+            let first_end = batch.take_earliest_expiry();
             if first_end.is_some() {
                 let row = codec::encode(&true);
                 batch.put_raw_cf(Cf::Raft, may_expire_key(*region), row.into());
@@ -327,19 +327,19 @@ impl Executor {
         self.regions.remove(&region);
         let found = self.replica_state(region)?;
         let member = found.member();
-        let (ReplicaState::Normal { peer, region: shape }
-        | ReplicaState::Quarantined { peer, region: shape, .. }) = found
+        let (ReplicaState::Normal { peer, region: descriptor }
+        | ReplicaState::Quarantined { peer, region: descriptor, .. }) = found
         else {
             return member;
         };
         let state = match reason {
             Some(reason) => {
                 tracing::warn!(%region, store = %self.store, reason, "replica quarantined");
-                ReplicaState::Quarantined { peer, region: shape, reason }
+                ReplicaState::Quarantined { peer, region: descriptor, reason }
             }
             None => {
                 tracing::info!(%region, store = %self.store, "replica released from quarantine");
-                ReplicaState::Normal { peer, region: shape }
+                ReplicaState::Normal { peer, region: descriptor }
             }
         };
         let row = codec::encode(&state);

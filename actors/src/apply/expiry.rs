@@ -4,7 +4,7 @@
 //! finds that no remaining value expires, Apply records that with its next write.
 //!
 //! The Store therefore scans a Region only when there is something to remove. A scan reads all of
-//! the Region's raw rows, so the next one waits for [`PAUSE`] or ten times the scan's duration,
+//! the Region's raw rows, so the next one waits for [`MIN_SCAN_INTERVAL`] or ten times the scan's duration,
 //! whichever is longer, regardless of new writes. Otherwise values with a one-second TTL would
 //! cause back-to-back scans.
 //!
@@ -18,13 +18,13 @@ use troupe_types::{RegionId, UnixMillis};
 /// How long an expired value is kept, so that a node with a slow clock can still read it.
 pub const GRACE: Duration = Duration::from_secs(60);
 /// Minimum interval between two scans of a Region.
-pub const PAUSE: Duration = Duration::from_secs(60);
+pub const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between two scans, as a multiple of the last scan's duration.
-const REST: u32 = 10;
+const SCAN_INTERVAL_FACTOR: u32 = 10;
 
 /// The result of scanning a Region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LookResult {
+pub enum ExpiryScanResult {
     /// The next value expires at this time.
     NextExpiry(UnixMillis),
     NoneExpire,
@@ -47,26 +47,26 @@ struct Known {
 struct Due {
     /// The earliest time at which a value can be removed, if any.
     first: Option<UnixMillis>,
-    rests_until: UnixMillis,
+    not_before: UnixMillis,
     /// A scan found no expiring values. Cleared when Apply records that or stores such a value.
     none_to_record: bool,
 }
 
 impl Due {
     fn at(&self) -> Option<UnixMillis> {
-        self.first.map(|first| first.max(self.rests_until))
+        self.first.map(|first| first.max(self.not_before))
     }
 }
 
 impl ExpirySchedule {
     /// Records that `region` holds a value that expires at `expires_at`.
     pub fn note(&self, region: RegionId, expires_at: UnixMillis) {
-        self.known().wants(region, later(expires_at, GRACE));
+        self.known().schedule(region, later(expires_at, GRACE));
     }
 
     /// Schedules a scan of `region` because its contents are unknown.
     pub fn note_unknown(&self, region: RegionId) {
-        self.known().wants(region, UnixMillis(0));
+        self.known().schedule(region, UnixMillis(0));
     }
 
     /// Removes `region` from the schedule.
@@ -84,27 +84,29 @@ impl ExpirySchedule {
         if at > now {
             return None;
         }
-        known.update(region, |due| *due = Due { rests_until: later(now, PAUSE), ..Due::default() });
+        known.update(region, |due| {
+            *due = Due { not_before: later(now, MIN_SCAN_INTERVAL), ..Due::default() }
+        });
         Some(region)
     }
 
     /// Records that a scan of `region` finished at `now` after running for `took`.
-    pub fn finish_look(
+    pub fn finish_scan(
         &self,
         region: RegionId,
         now: UnixMillis,
         took: Duration,
-        result: LookResult,
+        result: ExpiryScanResult,
     ) {
-        let rest = PAUSE.max(took.saturating_mul(REST));
+        let rest = MIN_SCAN_INTERVAL.max(took.saturating_mul(SCAN_INTERVAL_FACTOR));
         let mut known = self.known();
-        known.update(region, |due| due.rests_until = later(now, rest));
+        known.update(region, |due| due.not_before = later(now, rest));
         match result {
-            LookResult::NextExpiry(at) => known.wants(region, later(at, GRACE)),
-            LookResult::NoneExpire => {
+            ExpiryScanResult::NextExpiry(at) => known.schedule(region, later(at, GRACE)),
+            ExpiryScanResult::NoneExpire => {
                 known.update(region, |due| due.none_to_record = due.first.is_none());
             }
-            LookResult::Incomplete => known.wants(region, UnixMillis(0)),
+            ExpiryScanResult::Incomplete => known.schedule(region, UnixMillis(0)),
         }
     }
 
@@ -121,7 +123,7 @@ impl ExpirySchedule {
 }
 
 impl Known {
-    fn wants(&mut self, region: RegionId, at: UnixMillis) {
+    fn schedule(&mut self, region: RegionId, at: UnixMillis) {
         self.update(region, |due| {
             due.first = Some(due.first.map_or(at, |first| first.min(at)));
             due.none_to_record = false;

@@ -115,9 +115,9 @@ fn survivable(error: &StorageError) -> Option<InstallError> {
     if matches!(error, StorageError::DiskFull) {
         return Some(InstallError::DiskFull);
     }
-    let is_of_files =
+    let is_file_error =
         matches!(error, StorageError::Inconsistent { .. }) && !planted!(FilesUnchecked);
-    is_of_files.then(|| InstallError::Unusable(describe(error)))
+    is_file_error.then(|| InstallError::Unusable(describe(error)))
 }
 
 fn describe(error: &StorageError) -> String {

@@ -1,6 +1,6 @@
 //! Tests of Apply's executor on the in-memory engine. Submodules cover scheduling and snapshots.
-use super::executor::{Adopted, ApplyFigures, Done, Executor, Task};
-use super::expiry::LookResult;
+use super::executor::{Adopted, ApplyStats, Done, Executor, Task};
+use super::expiry::ExpiryScanResult;
 use super::removal::remove;
 use crate::cell::ReplyTo;
 use crate::env::{FaultPoint, Faults};
@@ -51,7 +51,7 @@ impl Faults for Poison {
 struct Bench {
     engine: Arc<MemoryEngine>,
     poison: Arc<Poison>,
-    figures: Arc<ApplyFigures>,
+    figures: Arc<ApplyStats>,
     executor: Executor,
 }
 
@@ -120,7 +120,7 @@ impl Bench {
     /// Creates an executor with no Regions.
     fn on(engine: Arc<MemoryEngine>) -> Self {
         let poison = Arc::new(Poison::default());
-        let figures = Arc::new(ApplyFigures::default());
+        let figures = Arc::new(ApplyStats::default());
         let executor = Executor::new(engine.clone(), poison.clone(), StoreId(1), figures.clone());
         Self { engine, poison, figures, executor }
     }
@@ -189,7 +189,7 @@ fn entries_of_many_regions_share_one_batch_with_their_indexes() {
 }
 
 #[test]
-fn each_command_of_an_entry_gets_its_own_answer() {
+fn each_command_in_an_entry_gets_its_own_reply() {
     let mut bench = Bench::new();
     let commands = vec![
         swap("b", RawExpectation::Absent, "1"),
@@ -215,7 +215,7 @@ fn each_command_of_an_entry_gets_its_own_answer() {
 }
 
 #[test]
-fn an_entry_of_another_shape_has_no_effect() {
+fn an_entry_with_a_mismatched_epoch_has_no_effect() {
     let mut bench = Bench::new();
     let epoch = RegionEpoch { version: 2, ..RegionEpoch::INITIAL };
     let payload = EntryPayload::Writes { epoch, commands: vec![put("b", "1")] };
@@ -231,7 +231,7 @@ fn an_entry_of_another_shape_has_no_effect() {
 /// Regression: an entry written by a newer build was applied as a no-op, so this replica diverged
 /// from the replicas running that build.
 #[test]
-fn an_entry_that_does_not_decode_halts_its_region_for_good() {
+fn an_undecodable_entry_durably_halts_its_region() {
     let mut bench = Bench::new();
     let unknown = Entry { index: 7, term: 6, data: vec![9, 9, 9].into(), ..Entry::default() };
     let (unknown, mut answer) = waited(unknown, 1);
@@ -252,7 +252,7 @@ fn an_entry_that_does_not_decode_halts_its_region_for_good() {
 }
 
 #[test]
-fn a_member_change_updates_the_row_in_the_same_batch() {
+fn a_membership_change_updates_the_row_in_the_same_batch() {
     let mut bench = Bench::new();
     let added = Peer::learner(PeerId(104), StoreId(4));
     let one = member_change(6, PeerChange::AddLearner(added));
@@ -270,7 +270,7 @@ fn a_member_change_updates_the_row_in_the_same_batch() {
 /// reported the batch's last index, the first without the membership change at that index. raft-rs
 /// leaves a joint configuration only if it gets both together.
 #[test]
-fn tasks_that_share_a_batch_each_name_the_index_they_came_to() {
+fn tasks_in_one_batch_report_their_own_applied_index() {
     let mut bench = Bench::new();
     let added = Peer::learner(PeerId(104), StoreId(4));
     let second = member_change(7, PeerChange::AddLearner(added));
@@ -285,7 +285,7 @@ fn tasks_that_share_a_batch_each_name_the_index_they_came_to() {
 /// B25: an entry that cannot be applied durably halts its Region. Earlier entries are applied, and
 /// other Regions continue.
 #[test]
-fn a_poison_entry_halts_its_region_alone() {
+fn a_poison_entry_halts_only_its_region() {
     let mut bench = Bench::new();
     bench.poison.region.store(7, Ordering::SeqCst);
     bench.executor.run(vec![task(7, vec![alone(entry(6, vec![put("b", "1")]))])]);
@@ -310,7 +310,7 @@ fn a_poison_entry_halts_its_region_alone() {
 }
 
 #[test]
-fn a_panic_that_does_not_come_again_costs_nothing() {
+fn a_transient_panic_does_not_halt_the_region() {
     let mut bench = Bench::new();
     bench.poison.region.store(7, Ordering::SeqCst);
     bench.poison.times.store(1, Ordering::SeqCst);
@@ -322,7 +322,7 @@ fn a_panic_that_does_not_come_again_costs_nothing() {
 }
 
 #[test]
-fn entries_that_are_applied_already_are_passed_over() {
+fn already_applied_entries_are_skipped() {
     let mut bench = Bench::new();
     bench.executor.run(vec![task(7, vec![alone(entry(6, vec![put("b", "1")]))])]);
     let again = swap("b", RawExpectation::Present, "2");
@@ -350,7 +350,7 @@ fn a_destroyed_replica_leaves_a_durable_tombstone_and_no_data() {
 }
 
 #[test]
-fn the_store_hears_when_raw_values_end() {
+fn the_store_learns_when_raw_values_expire() {
     let mut bench = Bench::on(Arc::default());
     bench.adopt(seventh());
     let figures = bench.figures.clone();
@@ -378,7 +378,7 @@ fn the_store_hears_when_raw_values_end() {
 
 /// Regression: every node restart read all raw values, even if none had a TTL.
 #[test]
-fn the_next_life_knows_whether_raw_values_end() {
+fn the_may_expire_flag_survives_a_restart() {
     let mut bench = Bench::new();
     // Checks what a restarted process would know.
     let is_unknown = |bench: &Bench| {
@@ -395,7 +395,7 @@ fn the_next_life_knows_whether_raw_values_end() {
     assert!(is_unknown(&bench), "not scanned yet");
     let expiry = &bench.figures.expiry;
     assert!(expiry.take_due(UnixMillis(1)).is_some());
-    expiry.finish_look(RegionId(7), UnixMillis(1), Duration::ZERO, LookResult::NoneExpire);
+    expiry.finish_scan(RegionId(7), UnixMillis(1), Duration::ZERO, ExpiryScanResult::NoneExpire);
     run(&mut bench, 7, None);
     assert!(!is_unknown(&bench));
     run(&mut bench, 8, Some(UnixMillis(500)));
@@ -435,20 +435,20 @@ fn a_quarantine_keeps_the_members_that_were_applied_before_it() {
     };
     let (enter, mut found) = set(Some(reason.clone()));
     bench.executor.run(vec![task(7, vec![alone(change)]), enter]);
-    let mut shape = seventh();
-    shape.epoch.conf_ver = 2;
-    assert_eq!(found.try_recv(), Ok(Some((PeerId(101), shape.epoch))));
+    let mut descriptor = seventh();
+    descriptor.epoch.conf_ver = 2;
+    assert_eq!(found.try_recv(), Ok(Some((PeerId(101), descriptor.epoch))));
     bench.engine.crash();
-    shape.peers.push(added);
+    descriptor.peers.push(added);
     let row = |bench: &Bench| read_replica_state(&*bench.engine, region).unwrap();
     let peer = PeerId(101);
-    let expected = ReplicaState::Quarantined { peer, region: shape.clone(), reason };
+    let expected = ReplicaState::Quarantined { peer, region: descriptor.clone(), reason };
     assert_eq!(row(&bench), Some(expected));
 
     let (leave, mut found) = set(None);
     bench.executor.run(vec![leave]);
-    assert_eq!(found.try_recv(), Ok(Some((peer, shape.epoch))));
-    assert_eq!(row(&bench), Some(ReplicaState::Normal { peer, region: shape }));
+    assert_eq!(found.try_recv(), Ok(Some((peer, descriptor.epoch))));
+    assert_eq!(row(&bench), Some(ReplicaState::Normal { peer, region: descriptor }));
 
     // A replica that crashed while being destroyed must not block its successor.
     bench.set_replica(&ReplicaState::Tombstone { peer });

@@ -8,7 +8,7 @@ use troupe_types::{RegionId, TraceTags};
 pub(super) struct RoundTraces {
     /// One item per message that carried entries, in arrival order.
     queued: Vec<(RegionId, TraceTags)>,
-    under_way: BTreeMap<RegionId, VecDeque<TraceTags>>,
+    in_flight: BTreeMap<RegionId, VecDeque<TraceTags>>,
 }
 
 impl RoundTraces {
@@ -21,18 +21,18 @@ impl RoundTraces {
     pub(super) fn begin_round(&mut self) -> TraceTags {
         let mut all = TraceTags::NONE;
         self.queued.iter().for_each(|(_, tags)| all.merge(tags));
-        self.under_way.clear();
+        self.in_flight.clear();
         let is_traced = !all.is_empty();
         for (region, tags) in self.queued.drain(..).filter(|_| is_traced) {
-            self.under_way.entry(region).or_default().push_back(tags);
+            self.in_flight.entry(region).or_default().push_back(tags);
         }
         all
     }
 
     /// Returns the tags for the next reply to `region`'s peer about the finished round. Replies are
     /// matched to messages in order.
-    pub(super) fn next_answer_tags(&mut self, region: RegionId) -> TraceTags {
-        let Some(own) = self.under_way.get_mut(&region) else { return TraceTags::NONE };
+    pub(super) fn next_reply_tags(&mut self, region: RegionId) -> TraceTags {
+        let Some(own) = self.in_flight.get_mut(&region) else { return TraceTags::NONE };
         let tags = if own.len() > 1 { own.pop_front() } else { own.front().cloned() };
         tags.map_or(TraceTags::NONE, |own| trace::current().tags.only(&own))
     }

@@ -191,7 +191,7 @@ fn question() -> (Question, tokio::sync::oneshot::Receiver<&'static str>) {
 }
 
 #[test]
-fn flush_runs_once_behind_a_burst() {
+fn flush_runs_once_after_a_burst() {
     run(|env| async move {
         let seen = Seen::default();
         let probe = idle(&env, "probe", &seen).await;
@@ -207,7 +207,7 @@ fn flush_runs_once_behind_a_burst() {
 }
 
 #[test]
-fn a_full_mailbox_takes_what_must_arrive_and_nothing_else() {
+fn a_full_mailbox_accepts_only_must_messages() {
     let cells = CellOptions { mailbox_messages: 3, ..CellOptions::default() };
     run_with(cells, |env| async move {
         let seen = Seen::default();
@@ -233,7 +233,7 @@ fn a_full_mailbox_takes_what_must_arrive_and_nothing_else() {
 }
 
 #[test]
-fn a_mailbox_is_full_by_bytes_too() {
+fn a_mailbox_enforces_its_byte_limit() {
     let cells = CellOptions { mailbox_bytes: 10, ..CellOptions::default() };
     run_with(cells, |env| async move {
         let seen = Seen::default();
@@ -262,7 +262,7 @@ fn a_request_whose_deadline_passed_in_the_mailbox_is_not_handled() {
 }
 
 #[test]
-fn traces_ride_along_with_one_hop_less_and_leave_spans() {
+fn traces_propagate_with_one_hop_fewer_and_record_spans() {
     run(|env| async move {
         let (seen_a, seen_b) = (Seen::default(), Seen::default());
         let b = idle(&env, "b", &seen_b).await;
@@ -289,7 +289,7 @@ fn traces_ride_along_with_one_hop_less_and_leave_spans() {
 }
 
 #[test]
-fn a_hot_actor_lets_others_of_its_arbiter_work() {
+fn a_hot_actor_yields_to_others_on_its_arbiter() {
     let cells = CellOptions { yield_after_messages: 8, ..CellOptions::default() };
     run_with(cells, |env| async move {
         let (hot_seen, seen) = (Seen::default(), Seen::default());
@@ -310,7 +310,7 @@ fn a_hot_actor_lets_others_of_its_arbiter_work() {
 }
 
 #[test]
-fn a_timer_wakes_with_its_token_when_its_time_has_come() {
+fn a_timer_fires_on_time_with_its_token() {
     run(|env| async move {
         let seen = Seen::default();
         let probe = idle(&env, "probe", &seen).await;
@@ -325,7 +325,7 @@ fn a_timer_wakes_with_its_token_when_its_time_has_come() {
 }
 
 #[test]
-fn an_actor_that_is_down_takes_nothing() {
+fn an_actor_that_is_down_rejects_all_messages() {
     run(|env| async move {
         let seen = Seen::default();
         let probe = idle(&env, "probe", &seen).await;

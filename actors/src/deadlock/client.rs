@@ -33,7 +33,7 @@ struct Inner {
     leader: Mutex<Option<StoreId>>,
 }
 
-enum Said {
+enum StoreReply {
     Answer(DetectReply),
     /// Try another Store. Carries the leader hint, if there is one.
     Elsewhere(Option<StoreId>),
@@ -78,18 +78,18 @@ impl Inner {
             }
             asked.push(store);
             match self.ask(store, request.clone(), deadline).await {
-                Said::Answer(answer) => {
+                StoreReply::Answer(answer) => {
                     self.remember(Some(store));
                     return Some(answer);
                 }
-                Said::Elsewhere(hint) => left.extend(hint),
+                StoreReply::Elsewhere(hint) => left.extend(hint),
             }
         }
         self.remember(None);
         None
     }
 
-    async fn ask(&self, store: StoreId, request: DetectRequest, deadline: Moment) -> Said {
+    async fn ask(&self, store: StoreId, request: DetectRequest, deadline: Moment) -> StoreReply {
         let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
         let body = RegionBody::Detect(request);
         let request = RegionRequest { store, target, body };
@@ -98,15 +98,15 @@ impl Inner {
             Some(stores) => stores.serve(request, deadline).await,
             None => match self.transport.call_region(request, deadline).await {
                 Ok(answer) => answer,
-                Err(_) => return Said::Elsewhere(None),
+                Err(_) => return StoreReply::Elsewhere(None),
             },
         };
         match answer {
-            Ok(RegionReply::Detected(answer)) => Said::Answer(answer),
+            Ok(RegionReply::Detected(answer)) => StoreReply::Answer(answer),
             Err(RegionError::NotLeader { leader, .. }) => {
-                Said::Elsewhere(leader.map(|leader| leader.store))
+                StoreReply::Elsewhere(leader.map(|leader| leader.store))
             }
-            Ok(_) | Err(_) => Said::Elsewhere(None),
+            Ok(_) | Err(_) => StoreReply::Elsewhere(None),
         }
     }
 

@@ -18,7 +18,7 @@ use troupe_types::txn::deadlock::{
 use troupe_types::{Key, Moment, StoreId, Timestamp, UnixMillis};
 
 /// Number of recent deadlocks to keep.
-pub const RECENT: usize = 64;
+pub const MAX_RECENT: usize = 64;
 /// Maximum number of edges reported per deadlock. Longer cycles are truncated.
 pub const MAX_CYCLE: usize = 16;
 /// Transactions visited per search once the per-second budget is spent. Most cycles are shorter
@@ -42,7 +42,7 @@ pub struct DetectorOptions {
     pub max_steps: usize,
     /// Budget of visits per second, across all searches. Once it is spent, only short cycles are
     /// found; longer ones are found when their waits are reported again.
-    pub steps_a_second: usize,
+    pub steps_per_second: usize,
 }
 
 impl Default for DetectorOptions {
@@ -52,7 +52,7 @@ impl Default for DetectorOptions {
             max_bytes: 32 << 20,
             max_ended: 100_000,
             max_steps: 10_000,
-            steps_a_second: 100_000,
+            steps_per_second: 100_000,
         }
     }
 }
@@ -149,10 +149,11 @@ impl Detector {
         edge.holder = self.update_holder(&edge, stamp);
         let (waiter, holder) = (edge.waiter, edge.holder);
         if !self.ranks.goes_up(stamp.at, waiter, holder) {
-            let has_budget = self.steps < self.options.steps_a_second;
-            let most = if has_budget { self.options.max_steps } else { SHORT_SEARCH };
+            let has_budget = self.steps < self.options.steps_per_second;
+            let max_visits = if has_budget { self.options.max_steps } else { SHORT_SEARCH };
             let mut reached = BTreeSet::new();
-            if let Some(mut cycle) = self.path(stamp.at, (holder, waiter), most, &mut reached) {
+            if let Some(mut cycle) = self.path(stamp.at, (holder, waiter), max_visits, &mut reached)
+            {
                 self.remove(waiter, &edge.key);
                 cycle.insert(0, edge);
                 cycle.truncate(MAX_CYCLE);
@@ -235,19 +236,19 @@ impl Detector {
         })
     }
 
-    /// Finds the shortest wait chain from `from` to `to`, visiting at most `most` transactions. If
+    /// Finds the shortest wait chain from `from` to `to`, visiting at most `max_visits` transactions. If
     /// there is none, `seen` holds the transactions reached from `from`.
     fn path(
         &mut self,
         now: Moment,
         (from, to): (Timestamp, Timestamp),
-        most: usize,
+        max_visits: usize,
         seen: &mut BTreeSet<Timestamp>,
     ) -> Option<Vec<WaitEdge>> {
         let mut reached: BTreeMap<Timestamp, WaitEdge> = BTreeMap::new();
         seen.insert(from);
         let mut next = VecDeque::from([from]);
-        while let Some(waiter) = next.pop_front().filter(|_| seen.len() <= most) {
+        while let Some(waiter) = next.pop_front().filter(|_| seen.len() <= max_visits) {
             self.steps += 1;
             for edge in self.waits_of(now, waiter) {
                 let holder = edge.holder;
@@ -286,7 +287,7 @@ impl Detector {
     }
 
     fn record(&mut self, record: DeadlockRecord) {
-        if self.recent.len() == RECENT {
+        if self.recent.len() == MAX_RECENT {
             self.recent.pop_front();
         }
         self.recent.push_back(record);

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::{Moment, Timestamp};
 
 /// Maximum number of ranks to keep.
-const MOST: usize = 100_000;
+const MAX_RANKS: usize = 100_000;
 
 #[derive(Debug)]
 struct Rank {
@@ -25,7 +25,7 @@ pub(super) struct Ranks(BTreeMap<Timestamp, Rank>);
 impl Ranks {
     /// Returns whether `waiter` ranks below `holder`. Missing ranks are assigned so that it does.
     pub(super) fn goes_up(&mut self, now: Moment, waiter: Timestamp, holder: Timestamp) -> bool {
-        if self.0.len() >= MOST {
+        if self.0.len() >= MAX_RANKS {
             self.0.clear();
         }
         let (low, high) = match (self.height(waiter), self.height(holder)) {

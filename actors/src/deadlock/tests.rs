@@ -1,5 +1,5 @@
 //! Tests of the wait-for graph.
-use super::core::{Detector, DetectorOptions, MAX_CYCLE, RECENT};
+use super::core::{Detector, DetectorOptions, MAX_CYCLE, MAX_RECENT};
 use super::host::DetectorHost;
 use std::time::Duration;
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest, WaitChange, WaitEdge, WaitReport};
@@ -57,7 +57,7 @@ fn list(detector: &mut Detector, now: Moment) -> (Vec<WaitEdge>, usize) {
 }
 
 #[test]
-fn a_cycle_is_found_when_it_closes_and_is_not_noted() {
+fn a_wait_that_closes_a_cycle_is_detected_and_not_added() {
     // (existing waits, new wait, expected cycle)
     type Case = (&'static [(u64, u64)], (u64, u64), Option<&'static [(u64, u64)]>);
     let table: [Case; 7] = [
@@ -82,7 +82,7 @@ fn a_cycle_is_found_when_it_closes_and_is_not_noted() {
 }
 
 #[test]
-fn a_wait_that_is_over_closes_no_cycle() {
+fn an_ended_wait_does_not_close_a_cycle() {
     let mut detector = Detector::new(DetectorOptions::default());
     assert_eq!(wait(&mut detector, at(0), 1, 2), None);
     assert_eq!(detector.step(at(0), WALL, end_of(1, 2)), no_deadlock());
@@ -147,7 +147,7 @@ fn a_lock_that_changes_hands_may_close_a_cycle() {
 }
 
 #[test]
-fn what_is_not_told_again_is_forgotten() {
+fn waits_expire_unless_reported_again() {
     let mut detector = Detector::new(DetectorOptions::default());
     wait(&mut detector, at(0), 1, 2);
     wait(&mut detector, at(0), 3, 4);
@@ -161,10 +161,10 @@ fn what_is_not_told_again_is_forgotten() {
 fn the_last_deadlocks_are_remembered() {
     let mut detector = Detector::new(DetectorOptions::default());
     wait(&mut detector, at(0), 1, 2);
-    for _ in 0..RECENT + 3 {
+    for _ in 0..MAX_RECENT + 3 {
         assert!(wait(&mut detector, at(0), 2, 1).is_some());
     }
-    assert_eq!(list(&mut detector, at(0)), (edges(&[(1, 2)]), RECENT));
+    assert_eq!(list(&mut detector, at(0)), (edges(&[(1, 2)]), MAX_RECENT));
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn waits_are_bounded_by_bytes() {
 
 /// The transactions wait for a series of rows, one at a time.
 #[test]
-fn waits_that_have_ended_leave_room_for_others() {
+fn ended_waits_free_their_capacity() {
     let mut detector = Detector::new(DetectorOptions::default());
     for holder in 1000..1500 {
         for waiter in 1..=250 {
@@ -203,7 +203,7 @@ fn waits_that_have_ended_leave_room_for_others() {
 }
 
 #[test]
-fn the_oldest_ends_of_waits_are_forgotten_first() {
+fn the_oldest_ended_waits_are_evicted_first() {
     let options = DetectorOptions { max_ended: 2, ..DetectorOptions::default() };
     let mut detector = Detector::new(options);
     for waiter in 1..=3 {
@@ -230,9 +230,9 @@ fn a_long_chain_is_searched_once() {
 /// Regression test: a chain of 2,048 transactions from one client kept the thread busy, because the
 /// whole chain was searched for each transaction every second.
 #[test]
-fn a_chain_whose_waits_begin_again_is_not_searched_again() {
+fn a_chain_whose_waits_restart_is_not_searched_again() {
     // The first second takes 8,631 steps. Without ranks, every second would take a million.
-    let options = DetectorOptions { steps_a_second: 20_000, ..DetectorOptions::default() };
+    let options = DetectorOptions { steps_per_second: 20_000, ..DetectorOptions::default() };
     let mut detector = Detector::new(options);
     for second in 0..3 {
         for place in 0..2048 {
@@ -246,13 +246,13 @@ fn a_chain_whose_waits_begin_again_is_not_searched_again() {
 }
 
 #[test]
-fn long_cycles_may_be_found_later_but_short_ones_never() {
-    let options = DetectorOptions { steps_a_second: 0, ..DetectorOptions::default() };
+fn a_spent_budget_delays_only_long_cycles() {
+    let options = DetectorOptions { steps_per_second: 0, ..DetectorOptions::default() };
     let mut busy = Detector::new(options);
     assert_eq!(wait(&mut busy, at(0), 1, 2), None);
     assert_eq!(wait(&mut busy, at(0), 2, 1), Some(edges(&[(2, 1), (1, 2)])));
 
-    let options = DetectorOptions { steps_a_second: 1, ..DetectorOptions::default() };
+    let options = DetectorOptions { steps_per_second: 1, ..DetectorOptions::default() };
     let mut detector = Detector::new(options);
     for (waiter, holder) in [(101, 102), (103, 104), (102, 103)] {
         assert_eq!(wait(&mut detector, at(0), waiter, holder), None);
@@ -265,7 +265,7 @@ fn long_cycles_may_be_found_later_but_short_ones_never() {
 }
 
 #[test]
-fn a_leader_of_another_term_begins_anew() {
+fn a_new_term_starts_with_an_empty_graph() {
     let host = DetectorHost::default();
     let tell = |term, request| host.answer(Term(term), (at(0), WALL), request);
     assert_eq!(tell(6, wait_of(1, 2)), no_deadlock());

@@ -16,9 +16,9 @@ use troupe_types::txn::gc::{GcPhase, GcRound};
 use troupe_types::{Generation, TraceTags};
 
 /// Timeout for a PD request.
-const PD_PATIENCE: Duration = Duration::from_secs(5);
+const PD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for one step of a scan over the transactional space.
-const STEP_PATIENCE: Duration = Duration::from_secs(20);
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Token of the actor's only timer.
 const WAKE: u64 = 0;
 
@@ -82,10 +82,10 @@ impl GcActor {
 
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         let service = self.parts.service.clone();
-        let options = service.session_options(cx.now().after(STEP_PATIENCE), TraceTags::NONE);
+        let options = service.session_options(cx.now().after(STEP_TIMEOUT), TraceTags::NONE);
         match output {
             Output::Ask(request) => {
-                let asked = self.parts.pd.call(request, cx.now().after(PD_PATIENCE));
+                let asked = self.parts.pd.call(request, cx.now().after(PD_TIMEOUT));
                 self.answer(asked, Input::Answered, cx);
             }
             Output::Resolve(range, safe_point) => {
@@ -94,7 +94,7 @@ impl GcActor {
                 self.answer(walked, |r| Input::Walked(r.map_err(|e| e.to_string())), cx);
             }
             Output::Sweep(range) => {
-                let walked = async move { service.txn_remove_ended(range, &options).await };
+                let walked = async move { service.txn_remove_expired(range, &options).await };
                 self.answer(walked, |r| Input::Walked(r.map_err(|e| e.to_string())), cx);
             }
             Output::Report(round) => self.report(round, cx),
@@ -125,7 +125,7 @@ impl GcActor {
         }
         self.round.store(Arc::new(round.clone()));
         // Ignore the result: the report is only needed while this node still leads PD.
-        let told = self.parts.pd.call(PdRequest::ReportGcRound(round), cx.now().after(PD_PATIENCE));
+        let told = self.parts.pd.call(PdRequest::ReportGcRound(round), cx.now().after(PD_TIMEOUT));
         cx.spawn(told, |_, _, _| {});
     }
 }

@@ -138,9 +138,9 @@ impl GcCore {
             }
             (State::Sweeping(steps), Input::Walked(Ok(walked))) => {
                 self.round.values_removed += walked.done;
-                let is_through = walked.rest.is_none();
+                let is_complete = walked.rest.is_none();
                 self.unswept = walked.rest.unwrap_or_else(KeyRange::txn_space);
-                self.sweep(if is_through { 0 } else { steps - 1 }, clock, out);
+                self.sweep(if is_complete { 0 } else { steps - 1 }, clock, out);
             }
             (State::Resolving(_), Input::Walked(Err(why))) => self.fail(clock, why, out),
             (State::Sweeping(_), Input::Walked(Err(why))) => {

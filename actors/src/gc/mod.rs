@@ -44,7 +44,7 @@ pub use actor::{GcActor, GcHandle, GcParts, start};
 pub use core::GcOptions;
 
 /// Maximum number of records scanned per step of the sweep for expired values.
-pub const SWEEP_ROWS: u32 = crate::kv_service::txn::ROWS_AT_ONCE;
+pub const SWEEP_ROWS: u32 = crate::kv_service::txn::ROWS_PER_SCAN;
 
 #[cfg(test)]
 mod tests;

@@ -125,7 +125,7 @@ fn a_round_moves_waits_resolves_and_releases() {
 }
 
 #[test]
-fn only_the_collector_beside_the_leader_of_pd_works() {
+fn gc_runs_only_on_the_pd_leader() {
     let mut world = World::new(1);
     world.leads = false;
     assert_eq!(world.run(60 * SECOND), []);
@@ -137,7 +137,7 @@ fn only_the_collector_beside_the_leader_of_pd_works() {
 }
 
 #[test]
-fn a_lead_lost_in_any_phase_ends_the_round_and_no_safe_point_goes_back() {
+fn losing_leadership_aborts_the_round_without_regressing_safe_points() {
     for phase in [GcPhase::Moving, GcPhase::Resolving, GcPhase::Releasing] {
         let mut world = World::new(0);
         let mut out = world.after(60 * SECOND);
@@ -194,7 +194,7 @@ fn a_round_after_a_failure_waits_and_resolves_from_the_start() {
 }
 
 #[test]
-fn behind_a_barrier_there_is_nothing_to_wait_for() {
+fn a_round_held_back_by_a_barrier_skips_the_wait() {
     let mut world = World::new(1);
     let barrier = Timestamp::compose(BEGIN_MS - 700_000, 0);
     world.barrier = barrier;
@@ -208,7 +208,7 @@ fn behind_a_barrier_there_is_nothing_to_wait_for() {
 }
 
 #[test]
-fn a_safe_point_that_was_moved_by_hand_is_followed() {
+fn a_manually_advanced_safe_point_is_honoured() {
     let mut world = World::new(0);
     let by_hand = Timestamp::compose(BEGIN_MS - 1000, 0);
     world.pd.txn_safe_point = by_hand;
@@ -219,7 +219,7 @@ fn a_safe_point_that_was_moved_by_hand_is_followed() {
 }
 
 #[test]
-fn the_walk_over_values_goes_on_where_the_last_round_stopped() {
+fn the_sweep_resumes_where_the_last_round_stopped() {
     let mut world = World::new(2);
     world.barrier = Timestamp::ZERO;
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(KeyRange::txn_space())]);

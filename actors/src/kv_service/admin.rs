@@ -94,7 +94,7 @@ impl Inner {
             Reaction::Fail(code) => code,
             Reaction::RefreshRoute => Code::RegionNotFound,
             Reaction::BackOff { .. } => Code::ServerBusy,
-            Reaction::AskLeader(_) | Reaction::NextReplica | Reaction::NewShape(_) => {
+            Reaction::AskLeader(_) | Reaction::NextReplica | Reaction::NewDescriptor(_) => {
                 Code::RegionUnavailable
             }
         };

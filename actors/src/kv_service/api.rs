@@ -12,7 +12,7 @@ use troupe_types::txn::TxnError;
 use troupe_types::{Class, Code, Key, KeyRange, Moment, RegionId, StoreId, TraceTags};
 
 /// Maximum number of traces that a node fetches concurrently. Each may take tens of MiB.
-const TRACES_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_TRACES: usize = 2;
 
 /// The service layer. Cheap to clone.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl KvService {
     pub fn new(parts: ServiceParts) -> Self {
         let jitter = Mutex::new(parts.env.rngs.rng("kv_service"));
         let memory = MemoryLimit::new(parts.in_flight_bytes, "limits.in-flight-bytes");
-        let (cache, traces) = (RwLock::default(), Semaphore::new(TRACES_AT_ONCE));
+        let (cache, traces) = (RwLock::default(), Semaphore::new(MAX_CONCURRENT_TRACES));
         let txn = super::txn::Shared::default();
         Self(Arc::new(Inner { parts, cache, jitter, memory, traces, txn }))
     }

@@ -1,6 +1,6 @@
 //! Sends one request to one Region, retrying until the deadline.
 use super::api::{CallOptions, Inner, ServedBy, ServiceError};
-use super::core::{Causes, Pauses, Reaction, Route, on_region_error, on_transport_error};
+use super::core::{Causes, Reaction, RetryBackoff, Route, on_region_error, on_transport_error};
 use crate::trace;
 use crate::transport::TransportError;
 use std::sync::PoisonError;
@@ -10,7 +10,7 @@ use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget
 use troupe_types::{Code, Key, Moment, Peer, RegionError};
 
 /// The outcome of a request to one Region.
-pub(super) enum Answered {
+pub(super) enum RequestOutcome {
     Reply(RegionReply, ServedBy),
     /// The keys are no longer in a single Region. The request had no effect.
     Moved,
@@ -49,9 +49,9 @@ impl Inner {
         body: &RegionBody,
         o: &CallOptions,
         causes: &mut Causes,
-    ) -> Result<Answered, ServiceError> {
+    ) -> Result<RequestOutcome, ServiceError> {
         let is_write = is_write(body);
-        let mut pauses = Pauses::default();
+        let mut pauses = RetryBackoff::default();
         let mut turn = Turn::default();
         loop {
             if self.parts.env.now() >= o.deadline {
@@ -63,7 +63,7 @@ impl Inner {
                 continue;
             };
             if !is_inside(body, &route) {
-                return Ok(Answered::Moved);
+                return Ok(RequestOutcome::Moved);
             }
             let Some(peer) = turn.pick(&route) else {
                 self.forget_route(route.region.id, route.region.epoch);
@@ -76,7 +76,10 @@ impl Inner {
                     if route.leader != Some(peer) {
                         self.learn_leader(region, Some(peer));
                     }
-                    return Ok(Answered::Reply(reply, ServedBy { store: peer.store, region }));
+                    return Ok(RequestOutcome::Reply(
+                        reply,
+                        ServedBy { store: peer.store, region },
+                    ));
                 }
                 Err(failure) => failure,
             };
@@ -84,7 +87,7 @@ impl Inner {
             if let Reaction::Fail(code) = &reaction {
                 return Err(self.failed(*code, &failure, causes));
             }
-            if causes.is_tired_of_unsynced() {
+            if causes.sync_retries_exhausted() {
                 return Err(self.failed(Code::NotReady, &failure, causes));
             }
             self.react(&reaction, &route, peer, &mut turn);
@@ -112,9 +115,9 @@ impl Inner {
                     self.forget_route(region.id, region.epoch);
                 }
             }
-            Reaction::NewShape(shape) => {
+            Reaction::NewDescriptor(shape) => {
                 self.forget_route(region.id, region.epoch);
-                self.learn_shape(shape.clone());
+                self.learn_descriptor(shape.clone());
             }
             Reaction::RefreshRoute => {
                 self.forget_route(region.id, region.epoch);

@@ -16,10 +16,10 @@ use troupe_types::txn::LockInfo;
 use troupe_types::{Code, Footprint, Key, KeyRange, Moment, ReadCommand, ReadReply};
 
 /// A large read releases its memory after this long, plus one microsecond per byte.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LARGE_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the memory needed to respond with `bytes` bytes of values: base64 adds a third.
-fn with_answer(bytes: u64) -> u64 {
+fn with_encoding_overhead(bytes: u64) -> u64 {
     bytes.saturating_add(bytes / 3)
 }
 
@@ -29,13 +29,13 @@ impl Inner {
     ///
     /// # Errors
     /// `SERVER_BUSY` if the memory is not available by the deadline.
-    pub(super) async fn take_memory(
+    pub(super) async fn reserve_memory(
         &self,
         before: u64,
         bytes: u64,
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
-        let bytes = before.saturating_add(with_answer(bytes));
+        let bytes = before.saturating_add(with_encoding_overhead(bytes));
         let taken = o.memory.wait_for(bytes, &self.parts.env, o.deadline).await;
         taken.map_err(|full| ServiceError::new(Code::ServerBusy, full, &Causes::default()))
     }
@@ -54,7 +54,7 @@ impl Inner {
         loop {
             match self.read_within(key, &ask_for(quota.bytes), quota, o, causes).await? {
                 Read::Reply(ReadReply::TooLong(bytes), _) => {
-                    self.take_memory(before, bytes, o).await?;
+                    self.reserve_memory(before, bytes, o).await?;
                     quota = Quota { bytes, is_large: true };
                 }
                 Read::Moved if quota.is_large => {
@@ -75,7 +75,8 @@ impl Inner {
         o: &CallOptions,
         causes: &mut Causes,
     ) -> Result<Read, ServiceError> {
-        let soon = self.parts.env.now().after(PATIENCE + Duration::from_micros(quota.bytes));
+        let soon =
+            self.parts.env.now().after(LARGE_READ_TIMEOUT + Duration::from_micros(quota.bytes));
         if !quota.is_large || o.deadline <= soon {
             return self.read(anchor, command, o, causes).await;
         }
@@ -90,7 +91,7 @@ impl Inner {
 /// Shrinks the reservation to `before` plus the memory for the `bytes` bytes of values actually
 /// read. The request holds this much until its response is sent.
 pub(super) fn keep_memory(before: u64, bytes: u64, o: &CallOptions) {
-    o.memory.hold(before + with_answer(bytes));
+    o.memory.hold(before + with_encoding_overhead(bytes));
 }
 
 /// The result of scanning one Region.
@@ -163,7 +164,7 @@ impl Inner {
             if has_advanced && self.parts.env.now() >= half_time {
                 break StoppedBy::Time;
             }
-            let Some(max_bytes) = self.room_for_part(scan.max_bytes, filled, o).await? else {
+            let Some(max_bytes) = self.reserve_for_part(scan.max_bytes, filled, o).await? else {
                 break StoppedBy::Bytes;
             };
             // Regions count only keys and values against `max_bytes`.
@@ -178,7 +179,7 @@ impl Inner {
         };
         // Spare capacity would escape memory accounting.
         rows.shrink_to_fit();
-        let needed = before + with_answer(filled.bytes);
+        let needed = before + with_encoding_overhead(filled.bytes);
         if o.memory.bytes() > needed {
             o.memory.hold(needed);
         }
@@ -190,7 +191,7 @@ impl Inner {
     ///
     /// A page grows large only if memory is available and the current Region can continue
     /// immediately. Another Region or a lock could block the request while it holds the memory.
-    async fn room_for_part(
+    async fn reserve_for_part(
         &self,
         asked: u64,
         Filled { before, bytes, has_more, next_row_bytes }: Filled,
@@ -201,11 +202,11 @@ impl Inner {
         }
         if next_row_bytes > 0 && bytes == 0 {
             // The page must include this row, or the scan could never get past it.
-            self.take_memory(before, next_row_bytes, o).await?;
+            self.reserve_memory(before, next_row_bytes, o).await?;
             return Ok(Some(next_row_bytes));
         }
         if next_row_bytes > 0 {
-            let fits = o.memory.try_grow(before + with_answer(bytes + next_row_bytes));
+            let fits = o.memory.try_grow(before + with_encoding_overhead(bytes + next_row_bytes));
             return Ok(fits.then_some(next_row_bytes));
         }
         // Once the small read is mostly used up, the next row would often need a request of its own,
@@ -214,7 +215,7 @@ impl Inner {
             o.memory.hold(before);
             return Ok(Some((asked.min(SMALL_READ) - bytes).max(1)));
         }
-        let may_grow = has_more && o.memory.try_grow(before + with_answer(asked));
+        let may_grow = has_more && o.memory.try_grow(before + with_encoding_overhead(asked));
         Ok(may_grow.then(|| asked - bytes))
     }
 }

@@ -2,9 +2,9 @@
 use super::api::{
     CallOptions, Inner, KvService, ScanOptions, ScanPage, ServiceError, WriteOutcome,
 };
-use super::ask::Answered;
+use super::ask::RequestOutcome;
 use super::core::rounds::Quota;
-use super::core::{Causes, Pauses, Reaction, Route};
+use super::core::{Causes, Reaction, RetryBackoff, Route};
 use super::large::{Page, ScanPart};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -16,7 +16,7 @@ use troupe_types::request::{RegionBody, RegionReply};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, RegionId, WriteCommand, WriteReply};
 
 /// Maximum number of Regions that one range command processes concurrently.
-const REGIONS_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_REGIONS: usize = 8;
 /// Rows per checksum command. Bounds how long one command keeps a replica busy.
 const CHECKSUM_ROWS: u32 = 50_000;
 
@@ -130,7 +130,7 @@ impl Inner {
         if !reverse {
             return self.route_or_wait(&range.start, o, causes).await;
         }
-        let mut pauses = Pauses::default();
+        let mut pauses = RetryBackoff::default();
         loop {
             if let Ok(route) = self.route_below(&range.end, o.deadline, causes).await {
                 return Ok(route);
@@ -154,11 +154,11 @@ impl Inner {
     async fn delete_part(&self, part: KeyRange, o: &CallOptions) -> Result<Part, ServiceError> {
         let body = RegionBody::Write(WriteCommand::RawDeleteRange { range: part.clone() });
         match self.ask(&part.start, &body, o, &mut Causes::default()).await? {
-            Answered::Reply(RegionReply::Write(WriteReply::Done), by) => {
+            RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), by) => {
                 Ok(Part { region: Some(by.region), sum: RawChecksum::default(), rest: None })
             }
-            Answered::Reply(other, _) => Err(ServiceError::unexpected(&other)),
-            Answered::Moved => Ok(Part::moved(part, RawChecksum::default())),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Ok(Part::moved(part, RawChecksum::default())),
         }
     }
 
@@ -210,7 +210,7 @@ impl Inner {
         let mut uncut = VecDeque::from_iter(range.intersect(&KeyRange::raw_space()));
         let mut running = FuturesUnordered::new();
         loop {
-            while running.len() < REGIONS_AT_ONCE
+            while running.len() < MAX_CONCURRENT_REGIONS
                 && let Some(range) = uncut.pop_front()
             {
                 let route = match self.parts.env.now() < o.deadline {

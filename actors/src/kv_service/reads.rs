@@ -1,8 +1,8 @@
 //! Point reads.
 use super::api::{CallOptions, Inner, KvService, ServedBy, ServiceError};
-use super::ask::{Answered, note};
+use super::ask::{RequestOutcome, note};
 use super::core::rounds::{Group, Quota, Round, Rounds};
-use super::core::{Causes, Pauses, Reaction, Route};
+use super::core::{Causes, Reaction, RetryBackoff, Route};
 use super::large::keep_memory;
 use crate::trace;
 use futures::StreamExt;
@@ -16,8 +16,8 @@ use troupe_types::txn::LockInfo;
 use troupe_types::{Code, Key, KeyRange, LogIndex, Peer, ReadCommand, ReadReply};
 
 /// Maximum number of keys per command.
-const KEYS_AT_ONCE: usize = 1024;
-pub(super) use super::core::rounds::COMMANDS_AT_ONCE;
+const MAX_KEYS_PER_COMMAND: usize = 1024;
+pub(super) use super::core::rounds::MAX_CONCURRENT_COMMANDS;
 
 /// The outcome of a read from one Region.
 pub(super) enum Read {
@@ -150,7 +150,7 @@ impl Inner {
             let groups = self.group_keys(keys, wanted, o, &mut causes).await?;
             let Round { groups, quota, bytes } = rounds.begin(groups, is_large);
             if is_large {
-                self.take_memory(before, rounds.bytes() + bytes, o).await?;
+                self.reserve_memory(before, rounds.bytes() + bytes, o).await?;
             }
             let mut answers: FuturesUnordered<F> =
                 groups.into_iter().map(|group| read(group, quota)).collect();
@@ -189,7 +189,7 @@ impl Inner {
             let route = self.route_or_wait(&keys[i], o, causes).await?;
             let group = groups.entry(route.region.range.start.clone()).or_default();
             group.push(i);
-            if group.len() == KEYS_AT_ONCE {
+            if group.len() == MAX_KEYS_PER_COMMAND {
                 done.push_back(std::mem::take(group));
             }
         }
@@ -204,7 +204,7 @@ impl Inner {
         o: &CallOptions,
         causes: &mut Causes,
     ) -> Result<std::sync::Arc<Route>, ServiceError> {
-        let mut pauses = Pauses::default();
+        let mut pauses = RetryBackoff::default();
         loop {
             let route = trace::scoped(o.tags.clone(), self.route(key, o.deadline, causes));
             if let Ok(route) = route.await {
@@ -231,12 +231,12 @@ impl Inner {
         };
         let body = RegionBody::Read { command: command.clone(), consistency };
         match self.ask(anchor, &body, o, causes).await? {
-            Answered::Reply(RegionReply::Read(reply), by) => Ok(Read::Reply(reply, by)),
-            Answered::Reply(RegionReply::ReadRefused(error), _) => {
+            RequestOutcome::Reply(RegionReply::Read(reply), by) => Ok(Read::Reply(reply, by)),
+            RequestOutcome::Reply(RegionReply::ReadRefused(error), _) => {
                 Err(ServiceError::of_txn(*error, causes))
             }
-            Answered::Reply(other, _) => Err(ServiceError::unexpected(&other)),
-            Answered::Moved => Ok(Read::Moved),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Ok(Read::Moved),
         }
     }
 
@@ -254,7 +254,7 @@ impl Inner {
         o: &CallOptions,
         causes: &mut Causes,
     ) -> Result<Read, ServiceError> {
-        let mut pauses = Pauses::default();
+        let mut pauses = RetryBackoff::default();
         loop {
             let index = match self.leaders_index(anchor, &index_body(command), o, causes).await? {
                 Index::At(index) => index,
@@ -293,13 +293,13 @@ impl Inner {
         causes: &mut Causes,
     ) -> Result<Index, ServiceError> {
         match self.ask(anchor, body, o, causes).await? {
-            Answered::Reply(RegionReply::ReadIndex(index), _) => Ok(Index::At(index)),
-            Answered::Reply(RegionReply::ReadBlocked(lock), _) => Ok(Index::Blocked(lock)),
-            Answered::Reply(RegionReply::ReadRefused(error), _) => {
+            RequestOutcome::Reply(RegionReply::ReadIndex(index), _) => Ok(Index::At(index)),
+            RequestOutcome::Reply(RegionReply::ReadBlocked(lock), _) => Ok(Index::Blocked(lock)),
+            RequestOutcome::Reply(RegionReply::ReadRefused(error), _) => {
                 Err(ServiceError::of_txn(*error, causes))
             }
-            Answered::Reply(other, _) => Err(ServiceError::unexpected(&other)),
-            Answered::Moved => Ok(Index::Moved),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Ok(Index::Moved),
         }
     }
 
@@ -327,8 +327,8 @@ impl Inner {
         };
         match note(&failure, route, peer, false, causes) {
             Reaction::Fail(code) => Err(self.failed(code, &failure, causes)),
-            Reaction::NewShape(shape) => {
-                self.learn_shape(shape);
+            Reaction::NewDescriptor(shape) => {
+                self.learn_descriptor(shape);
                 Ok(None)
             }
             Reaction::AskLeader(_)

@@ -6,7 +6,7 @@ use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId};
 
 /// Number of routes fetched per request to PD: neighbouring Regions are likely to be needed next.
-const ROUTES_AT_ONCE: u32 = 64;
+const ROUTES_PER_FETCH: u32 = 64;
 
 /// A failed route lookup. The reason is recorded in the request's `Causes`.
 pub(super) struct NoRoute;
@@ -32,7 +32,7 @@ impl Inner {
             return Ok(route);
         }
         let range = KeyRange::new(key.clone(), Key::new());
-        self.fill(PdRequest::Regions { range, limit: ROUTES_AT_ONCE }, deadline, causes).await?;
+        self.fill(PdRequest::Regions { range, limit: ROUTES_PER_FETCH }, deadline, causes).await?;
         let found = self.cache().lookup(key);
         found.ok_or_else(|| {
             causes.no_region();
@@ -52,7 +52,7 @@ impl Inner {
             return Ok(route);
         }
         // Start slightly below `end`, then walk forward across any Region boundaries in between.
-        let mut key = a_little_below(end);
+        let mut key = key_just_below(end);
         loop {
             let route = self.route(&key, deadline, causes).await?;
             let range = &route.region.range;
@@ -103,7 +103,7 @@ impl Inner {
         Ok(routes)
     }
 
-    pub(super) fn learn_shape(&self, region: Region) {
+    pub(super) fn learn_descriptor(&self, region: Region) {
         self.cache_mut().insert(region, None);
     }
 
@@ -117,7 +117,7 @@ impl Inner {
 }
 
 /// Returns a key slightly below `end`.
-fn a_little_below(end: &Key) -> Key {
+fn key_just_below(end: &Key) -> Key {
     let mut key = end.to_vec();
     match key.pop() {
         // `k` + 0 is the immediate successor of `k`.

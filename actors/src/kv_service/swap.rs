@@ -4,9 +4,9 @@
 //! therefore first sent with the limit [`SMALL_VALUE`]. If the value is larger, the command has no
 //! effect, and is resent with a higher limit once memory has been reserved for the value.
 use super::api::{CallOptions, Inner, KvService, ServiceError, Swapped};
-use super::ask::Answered;
+use super::ask::RequestOutcome;
 use super::core::Causes;
-use super::reads::COMMANDS_AT_ONCE;
+use super::reads::MAX_CONCURRENT_COMMANDS;
 use futures::StreamExt;
 use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::request::{RegionBody, RegionReply};
@@ -61,7 +61,7 @@ impl KvService {
             let swapped = self.0.swap(&key, &expect, &change, SMALL_VALUE, o).await;
             (key, swapped)
         };
-        let first = futures::stream::iter(keys).map(small).buffered(COMMANDS_AT_ONCE);
+        let first = futures::stream::iter(keys).map(small).buffered(MAX_CONCURRENT_COMMANDS);
         let first: Vec<_> = first.collect().await;
         let (mut done, mut written) = (Vec::with_capacity(first.len()), 0);
         for (key, mut swapped) in first {
@@ -114,7 +114,7 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<Swapped, ServiceError> {
         if max_copied > SMALL_VALUE {
-            self.take_memory(0, max_copied, o).await?;
+            self.reserve_memory(0, max_copied, o).await?;
         }
         let command = WriteCommand::RawCompareAndSwap {
             key: key.clone(),
@@ -127,15 +127,15 @@ impl Inner {
         let mut causes = Causes::default();
         loop {
             match self.ask(key, &body, o, &mut causes).await? {
-                Answered::Reply(
+                RequestOutcome::Reply(
                     RegionReply::Write(WriteReply::Swapped { succeeded, found }),
                     by,
                 ) => {
                     return Ok((succeeded, found, by));
                 }
-                Answered::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
+                RequestOutcome::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
                 // A single key cannot span Regions, so only its route has changed. Retry.
-                Answered::Moved => {}
+                RequestOutcome::Moved => {}
             }
         }
     }

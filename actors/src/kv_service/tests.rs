@@ -5,7 +5,9 @@ mod swap;
 mod tables;
 mod txn;
 
-use super::core::{Causes, Pauses, Reaction, RegionCache, on_region_error, on_transport_error};
+use super::core::{
+    Causes, Reaction, RegionCache, RetryBackoff, on_region_error, on_transport_error,
+};
 use super::{CallOptions, KvService, ScanOptions, ServiceParts, StoppedBy};
 use crate::env::CellOptions;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
@@ -137,7 +139,7 @@ async fn a_swap_with_an_unknown_outcome_is_never_sent_again() {
 }
 
 #[actix::test]
-async fn a_write_is_sent_again_after_errors_that_promise_no_effect() {
+async fn a_write_is_resent_after_errors_that_guarantee_no_effect() {
     let unreachable = TransportError::Unreachable { why: "down".to_owned() };
     let world = Fake::one_region().script([
         region_error(RegionError::StaleCommand),
@@ -159,7 +161,7 @@ async fn reads_are_repeated_after_a_broken_connection() {
 }
 
 #[actix::test]
-async fn without_a_leader_it_tries_until_the_deadline_and_names_the_reason() {
+async fn a_leaderless_region_is_retried_until_the_deadline_then_reports_no_quorum() {
     let world = Fake::new(vec![(region(2, "", "", 1), None)]);
     let service = world.service();
     let o = options(&service, 150);
@@ -174,7 +176,7 @@ async fn without_a_leader_it_tries_until_the_deadline_and_names_the_reason() {
 }
 
 #[actix::test]
-async fn a_passed_deadline_sends_nothing() {
+async fn nothing_is_sent_after_the_deadline() {
     let world = Fake::one_region();
     let service = world.service();
     let error = service.raw_get(key("a"), &options(&service, 0)).await.unwrap_err();
@@ -183,7 +185,7 @@ async fn a_passed_deadline_sends_nothing() {
 }
 
 #[actix::test]
-async fn a_batch_is_cut_by_region_and_answered_in_order() {
+async fn a_batch_is_split_by_region_and_returned_in_order() {
     let world = four_regions();
     let service = world.service();
     let o = options(&service, 5000);
@@ -236,7 +238,7 @@ async fn a_large_page_ends_where_the_next_region_begins() {
 }
 
 #[actix::test]
-async fn a_batch_takes_memory_once_all_regions_have_answered() {
+async fn a_batch_reserves_memory_once_all_regions_have_replied() {
     let names: Vec<String> = (10..50).map(|i| i.to_string()).collect();
     let ends = names.iter().skip(1).map(String::as_str).chain([""]);
     let regions = names.iter().zip(ends).zip(2..);
@@ -290,7 +292,7 @@ async fn the_last_change_of_a_key_in_a_batch_wins() {
 }
 
 #[actix::test]
-async fn a_split_on_the_way_regroups_the_keys() {
+async fn a_concurrent_split_regroups_the_keys() {
     let world = Fake::one_region();
     let service = world.service();
     let o = options(&service, 5000);
@@ -316,7 +318,7 @@ async fn scan_all(service: &KvService, page: ScanOptions) -> Vec<String> {
 }
 
 #[actix::test]
-async fn a_scan_walks_over_regions_both_ways() {
+async fn a_scan_crosses_regions_in_both_directions() {
     let service = four_regions().service();
     let mut expected: Vec<String> = (0..100).map(|i| format!("{i:02}")).collect();
     let page = ScanOptions { limit: 7, max_bytes: 1 << 20, reverse: false, keys_only: false };
@@ -328,7 +330,7 @@ async fn a_scan_walks_over_regions_both_ways() {
 }
 
 #[actix::test]
-async fn a_reverse_scan_finds_its_first_region_without_knowing_any() {
+async fn a_reverse_scan_finds_its_first_region_with_an_empty_cache() {
     let service = four_regions().service();
     let scan = ScanOptions { limit: 2, max_bytes: 1 << 20, reverse: true, keys_only: false };
     let o = options(&service, 5000);
@@ -353,7 +355,7 @@ async fn range_commands_cover_every_region_once() {
 /// Regression (issue 11, 1.3): the first failure was returned immediately. Deletions still in flight
 /// landed later and removed rows written in the meantime.
 #[actix::test]
-async fn a_range_deletion_is_answered_when_all_its_parts_have_ended() {
+async fn a_range_deletion_returns_only_after_all_parts_finish() {
     let full = RegionError::DiskFull { store: StoreId(1) };
     let world = four_regions().script([region_error(busy(50)), region_error(full)]);
     let service = world.service();
@@ -364,7 +366,7 @@ async fn a_range_deletion_is_answered_when_all_its_parts_have_ended() {
 }
 
 #[actix::test]
-async fn a_follower_read_asks_the_leader_for_an_index_and_reads_here() {
+async fn a_follower_read_gets_a_read_index_and_reads_locally() {
     let world = Fake::one_region();
     let service = world.service();
     let o = CallOptions { consistency: Consistency::Follower, ..options(&service, 5000) };
@@ -376,7 +378,7 @@ async fn a_follower_read_asks_the_leader_for_an_index_and_reads_here() {
 /// Found by the simulator: a follower that was ahead of a leader with a slow disk returned a value
 /// that a subsequent lease read did not see.
 #[actix::test]
-async fn a_follower_that_is_ahead_of_the_leader_is_believed_once_the_leader_is_as_far() {
+async fn a_follower_read_waits_for_a_lagging_leader_to_catch_up() {
     let world = Fake::one_region();
     world.0.lock().unwrap().applied_by_replica = 10;
     let service = world.service();
@@ -387,7 +389,7 @@ async fn a_follower_that_is_ahead_of_the_leader_is_believed_once_the_leader_is_a
 }
 
 #[actix::test]
-async fn a_follower_read_goes_to_another_replica_if_the_first_cannot() {
+async fn a_follower_read_falls_back_to_another_replica() {
     let not_ready = RegionError::NotReady { region: RegionId(2), why: NotReadyReason::Restarting };
     let world = Fake::one_region().script([Ok(()), region_error(not_ready)]);
     let service = world.service();
@@ -397,7 +399,7 @@ async fn a_follower_read_goes_to_another_replica_if_the_first_cannot() {
 }
 
 #[actix::test]
-async fn a_traced_request_leaves_the_service_step() {
+async fn a_traced_request_records_a_service_span() {
     let service = Fake::one_region().service();
     let o = CallOptions { tags: TraceTags::start(77), ..options(&service, 5000) };
     service.raw_get(key("a"), &o).await.unwrap();
@@ -409,7 +411,7 @@ async fn a_traced_request_leaves_the_service_step() {
 }
 
 #[actix::test]
-async fn few_traces_are_collected_at_the_same_time() {
+async fn concurrent_trace_fetches_are_limited() {
     let service = Fake::one_region().service();
     let trace = |ms| service.trace(77, options(&service, ms).deadline);
     let others = service.0.traces.acquire_many(2).await.unwrap();

@@ -58,14 +58,14 @@ mod take;
 mod tell;
 pub(super) mod turns;
 
-pub(crate) use collect::ROWS_AT_ONCE;
+pub(crate) use collect::ROWS_PER_SCAN;
 pub use collect::Walked;
 pub use lease_lists::{LeaseList, LeaseRounds};
 pub use leases::{Lease, Revoked};
 
 use self::core::decided::Decided;
 pub(crate) use commit::{Committed, Ended};
-pub(crate) use pessimistic::BEAT_EVERY;
+pub(crate) use pessimistic::HEARTBEAT_INTERVAL;
 pub(crate) use session::{committed, session_key};
 use std::sync::{Arc, Mutex};
 pub(crate) use steps::Transaction;
@@ -77,12 +77,12 @@ pub(super) struct Shared {
     decided: Mutex<Decided>,
     newest: Mutex<Option<oracle::Newest>>,
     /// Ranges recently searched for rows locked by dead workers.
-    searches: take::Lately<Key>,
-    stopped_searches: take::Stops,
+    searches: take::Throttle<Key>,
+    stopped_searches: take::ResumeKeys,
     /// Workers whose status was recently checked, by transaction start timestamp.
-    asked_workers: take::Lately<Timestamp>,
+    asked_workers: take::Throttle<Timestamp>,
     /// Bindings whose keys a deletion is waiting to lock.
-    awaited_keys: take::Lately<Key>,
+    awaited_keys: take::Throttle<Key>,
     retry_limits: aftermath::RetryLimits,
     pub(super) turns: Arc<turns::Turns>,
 }

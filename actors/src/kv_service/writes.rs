@@ -1,8 +1,8 @@
 //! Blind writes of single keys and batches.
 use super::api::{CallOptions, Inner, KvService, ServiceError, WriteOutcome};
-use super::ask::Answered;
+use super::ask::RequestOutcome;
 use super::core::Causes;
-use super::reads::COMMANDS_AT_ONCE;
+use super::reads::MAX_CONCURRENT_COMMANDS;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, VecDeque};
@@ -40,12 +40,12 @@ impl Inner {
         let mut causes = Causes::default();
         let error = loop {
             match self.ask(&key, &body, o, &mut causes).await {
-                Ok(Answered::Reply(RegionReply::Write(WriteReply::Done), by)) => {
+                Ok(RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), by)) => {
                     return WriteOutcome { written: 1, failed: Vec::new(), served_by: Some(by) };
                 }
-                Ok(Answered::Reply(other, _)) => break ServiceError::unexpected(&other),
+                Ok(RequestOutcome::Reply(other, _)) => break ServiceError::unexpected(&other),
                 // A single key cannot span Regions, so only its route has changed. Retry.
-                Ok(Answered::Moved) => {}
+                Ok(RequestOutcome::Moved) => {}
                 Err(error) => break error,
             }
         };
@@ -66,22 +66,22 @@ impl Inner {
         self.group_changes(last.into_iter().collect(), o, &mut groups, &mut outcome).await;
         let mut running = FuturesUnordered::new();
         loop {
-            while running.len() < COMMANDS_AT_ONCE
+            while running.len() < MAX_CONCURRENT_COMMANDS
                 && let Some(group) = groups.pop_front()
             {
                 running.push(self.write_group(group, o));
             }
             let Some((group, answer)) = running.next().await else { break };
             match answer {
-                Ok(Answered::Reply(RegionReply::Write(WriteReply::Done), by)) => {
+                Ok(RequestOutcome::Reply(RegionReply::Write(WriteReply::Done), by)) => {
                     servers.insert(by.region, by);
                     outcome.written +=
                         group.iter().filter_map(|(key, _)| named.get(key)).sum::<u64>();
                 }
-                Ok(Answered::Reply(other, _)) => {
+                Ok(RequestOutcome::Reply(other, _)) => {
                     fail(&mut outcome, group, &ServiceError::unexpected(&other));
                 }
-                Ok(Answered::Moved) => {
+                Ok(RequestOutcome::Moved) => {
                     self.group_changes(group, o, &mut groups, &mut outcome).await;
                 }
                 Err(error) => fail(&mut outcome, group, &error),
@@ -100,7 +100,7 @@ impl Inner {
         &self,
         group: Group,
         o: &CallOptions,
-    ) -> (Group, Result<Answered, ServiceError>) {
+    ) -> (Group, Result<RequestOutcome, ServiceError>) {
         let anchor = group[0].0.clone();
         let body = RegionBody::Write(WriteCommand::RawWrite { changes: group.clone() });
         let answer = self.ask(&anchor, &body, o, &mut Causes::default()).await;

@@ -84,7 +84,7 @@ impl Message for BatchDone {
 }
 
 /// Delay before retrying a batch that failed because the disk was full.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_TOKEN: u64 = 1;
 
 /// The actor that group-commits the Raft log writes of all Regions on a Store.
@@ -131,14 +131,14 @@ impl LogWriter {
             Output::Fenced(reply) => reply.send(()),
             Output::RetryLater => {
                 self.space.set_log_waits(true);
-                cx.wake_after(RETRY, RETRY_TOKEN);
+                cx.wake_after(RETRY_DELAY, RETRY_TOKEN);
             }
         }
     }
 
     fn submit(&self, work: Work) {
         let (log, me) = (self.log.clone(), self.me.clone());
-        let (traces, queued) = (self.core.traces_under_way(), me.env().now());
+        let (traces, queued) = (self.core.traces_in_flight(), me.env().now());
         self.thread.run(essential("the log thread", move || {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
@@ -146,8 +146,8 @@ impl LogWriter {
             let unwritten = run(log.as_ref(), work);
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
-            let told = trace::with_tags(tags, || me.tell(BatchDone { unwritten }));
-            assert!(told.is_ok(), "the log writer outlives its thread's work");
+            let sent = trace::with_tags(tags, || me.tell(BatchDone { unwritten }));
+            assert!(sent.is_ok(), "the log writer outlives its thread's work");
         }));
     }
 }

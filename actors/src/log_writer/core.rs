@@ -86,7 +86,7 @@ pub struct LogWriterCore<F> {
     compact: BTreeMap<RegionId, (LogIndex, Term)>,
     forget: Vec<RegionId>,
     /// Acknowledgements to send when the current round finishes; `None` when idle.
-    under_way: Option<BTreeMap<RegionId, Ack>>,
+    in_flight: Option<BTreeMap<RegionId, Ack>>,
     stalled: Option<LogBatch>,
     fences: Vec<(RegionId, F)>,
 }
@@ -97,7 +97,7 @@ impl<F> Default for LogWriterCore<F> {
             queued: VecDeque::new(),
             compact: BTreeMap::new(),
             forget: Vec::new(),
-            under_way: None,
+            in_flight: None,
             stalled: None,
             fences: Vec::new(),
         }
@@ -122,7 +122,7 @@ impl<F> LogWriterCore<F> {
             Input::Fence(region, waiter) => self.fences.push((region, waiter)),
             Input::Done => self.on_done(out),
             Input::DiskFull(batch) => {
-                assert!(self.under_way.is_some(), "disk full reported with no batch in flight");
+                assert!(self.in_flight.is_some(), "disk full reported with no batch in flight");
                 self.stalled = Some(batch);
                 out.push(Output::RetryLater);
             }
@@ -137,14 +137,14 @@ impl<F> LogWriterCore<F> {
     }
 
     /// Returns the traces waiting for the current round.
-    pub fn traces_under_way(&self) -> TraceTags {
+    pub fn traces_in_flight(&self) -> TraceTags {
         let mut all = TraceTags::NONE;
-        self.under_way.iter().flat_map(BTreeMap::values).for_each(|ack| all.merge(&ack.tags));
+        self.in_flight.iter().flat_map(BTreeMap::values).for_each(|ack| all.merge(&ack.tags));
         all
     }
 
     fn on_done(&mut self, out: &mut Vec<Output<F>>) {
-        let acks = self.under_way.take().expect("invariant: a round ends once");
+        let acks = self.in_flight.take().expect("invariant: a round ends once");
         if !planted!(AckBeforeSync) {
             Self::acknowledge(acks, out);
         }
@@ -159,7 +159,7 @@ impl<F> LogWriterCore<F> {
 
     fn start(&mut self, out: &mut Vec<Output<F>>) {
         let is_idle = self.queued.is_empty() && self.compact.is_empty() && self.forget.is_empty();
-        if self.under_way.is_some() || is_idle {
+        if self.in_flight.is_some() || is_idle {
             return;
         }
         let mut acks: BTreeMap<RegionId, Ack> = BTreeMap::new();
@@ -175,7 +175,7 @@ impl<F> LogWriterCore<F> {
         if planted!(AckBeforeSync) {
             Self::acknowledge(acks.clone(), out);
         }
-        self.under_way = Some(acks);
+        self.in_flight = Some(acks);
         out.push(Output::Write(Work {
             batch: LogBatch { regions: writes.into_iter().collect() },
             compact: std::mem::take(&mut self.compact).into_iter().collect(),
@@ -199,7 +199,7 @@ impl<F> LogWriterCore<F> {
         let mut waiting = Vec::new();
         for (region, waiter) in std::mem::take(&mut self.fences) {
             let is_busy = self.queued.iter().any(|append| append.region == region)
-                || self.under_way.as_ref().is_some_and(|acks| acks.contains_key(&region));
+                || self.in_flight.as_ref().is_some_and(|acks| acks.contains_key(&region));
             if is_busy {
                 waiting.push((region, waiter));
             } else {

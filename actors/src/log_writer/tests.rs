@@ -63,7 +63,7 @@ fn writes_of_all_regions_that_arrive_together_share_a_batch() {
 
 /// Regression: after a stall the whole queue became one batch, which raft-engine rejects at 2 GiB.
 #[test]
-fn a_round_takes_only_so_many_bytes_and_keeps_the_order() {
+fn a_round_respects_its_byte_limit_and_preserves_order() {
     let half = bytes::Bytes::from(vec![0; ROUND_BYTES / 2 - 64]);
     let large = |region, number, index| {
         let entry = Entry { index, term: 6, data: half.clone(), ..Entry::default() };
@@ -97,7 +97,7 @@ fn a_round_takes_only_so_many_bytes_and_keeps_the_order() {
 }
 
 #[test]
-fn a_write_larger_than_a_round_has_one_for_itself() {
+fn an_oversized_write_gets_its_own_round() {
     let data = bytes::Bytes::from(vec![0; ROUND_BYTES + 1]);
     let entry = Entry { index: 6, term: 6, data, ..Entry::default() };
     let mut core = LogWriterCore::default();
@@ -152,7 +152,7 @@ fn writes_of_one_region_merge_as_if_written_in_turn() {
 }
 
 #[test]
-fn traces_of_all_merged_writes_are_told() {
+fn an_acknowledgement_carries_the_traces_of_all_merged_writes() {
     let mut core = LogWriterCore::default();
     for (number, trace) in [(1, 11), (2, 22)] {
         let Input::Append(one) = append(A, number, write(entries(6..=6, 6))) else { return };
@@ -167,7 +167,7 @@ fn traces_of_all_merged_writes_are_told() {
 }
 
 #[test]
-fn a_fence_waits_for_its_region_alone() {
+fn a_fence_waits_only_for_its_region() {
     let mut core = LogWriterCore::default();
     assert_eq!(steps(&mut core, vec![Input::Fence(A, 1)]), [Output::Fenced(1)]);
     steps(&mut core, vec![append(A, 1, write(entries(6..=6, 6)))]);
@@ -199,7 +199,7 @@ fn a_full_disk_keeps_the_batch_and_the_order() {
 }
 
 #[test]
-fn the_furthest_compaction_counts() {
+fn the_furthest_compaction_wins() {
     let mut core = LogWriterCore::default();
     let inputs = vec![
         Input::Compact(A, (LogIndex(9), Term(6))),

@@ -1,5 +1,5 @@
 //! Tests of shares competing for one memory limit.
-use super::{MAY_WAIT, MemoryLimit, SMALL};
+use super::{MAX_WAITER_BYTES, MemoryLimit, SMALL};
 use crate::env::CellOptions;
 use crate::real_env::real_env;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ fn a_small_share_always_fits() {
 }
 
 #[test]
-fn who_can_make_room_is_asked_when_something_does_not_fit() {
+fn memory_is_reclaimed_when_a_share_does_not_fit() {
     let limit = MemoryLimit::new(MAX, "limits.some");
     let slow = Mutex::new(Vec::from([limit.share(), limit.share()]));
     slow.lock().unwrap().iter().for_each(|share| share.resize(MAX / 2).unwrap());
@@ -43,58 +43,59 @@ fn who_can_make_room_is_asked_when_something_does_not_fit() {
 /// Regression test: a slightly larger share than usual was rejected immediately, and any waiter
 /// caused all slow clients to be disconnected.
 #[actix::test]
-async fn who_holds_little_waits_for_room_and_who_holds_much_does_not() {
+async fn only_small_shares_wait_for_memory() {
     let env = real_env(CellOptions::default(), 100);
-    let limit = MemoryLimit::new(4 * MAY_WAIT, "limits.some");
+    let limit = MemoryLimit::new(4 * MAX_WAITER_BYTES, "limits.some");
     let cut_off = Arc::new(AtomicU64::new(0));
     let count = cut_off.clone();
     limit.when_full(move || count.fetch_add(1, Ordering::Relaxed) > 1_000);
     let (first, second, third) = (limit.share(), limit.share(), limit.share());
-    first.resize(2 * MAY_WAIT).unwrap();
-    second.resize(MAY_WAIT + 1).unwrap();
-    third.resize(MAY_WAIT / 2).unwrap();
+    first.resize(2 * MAX_WAITER_BYTES).unwrap();
+    second.resize(MAX_WAITER_BYTES + 1).unwrap();
+    third.resize(MAX_WAITER_BYTES / 2).unwrap();
     let soon = || env.now().after(Duration::from_millis(20));
-    assert!(third.wait_for(2 * MAY_WAIT, &env, soon()).await.is_err());
+    assert!(third.wait_for(2 * MAX_WAITER_BYTES, &env, soon()).await.is_err());
     assert_eq!(cut_off.load(Ordering::Relaxed), 0, "a short wait disconnects no client");
     let late = env.now().after(Duration::from_secs(60));
-    assert!(second.wait_for(3 * MAY_WAIT, &env, late).await.is_err(), "too large to wait");
-    let (waited, ()) = tokio::join!(third.wait_for(2 * MAY_WAIT, &env, late), async {
-        assert!(!second.try_grow(MAY_WAIT + 2), "another share is waiting");
+    assert!(second.wait_for(3 * MAX_WAITER_BYTES, &env, late).await.is_err(), "too large to wait");
+    let (waited, ()) = tokio::join!(third.wait_for(2 * MAX_WAITER_BYTES, &env, late), async {
+        assert!(!second.try_grow(MAX_WAITER_BYTES + 2), "another share is waiting");
         drop(first);
     });
     waited.unwrap();
-    assert!(second.try_grow(MAY_WAIT + 2));
+    assert!(second.try_grow(MAX_WAITER_BYTES + 2));
 }
 
 /// Regression test: the first waiter blocked all later ones, however little they needed.
 #[actix::test]
-async fn who_fits_passes_a_large_one_for_a_while() {
+async fn small_shares_overtake_a_large_waiter_for_a_limited_time() {
     let env = real_env(CellOptions::default(), 100);
-    let limit = MemoryLimit::new(4 * MAY_WAIT, "limits.some");
+    let limit = MemoryLimit::new(4 * MAX_WAITER_BYTES, "limits.some");
     let [held, large, small] = std::array::from_fn(|_| limit.share());
-    held.resize(3 * MAY_WAIT).unwrap();
+    held.resize(3 * MAX_WAITER_BYTES).unwrap();
     let after = |ms| env.now().after(Duration::from_millis(ms));
-    let (waited, ()) = tokio::join!(large.wait_for(2 * MAY_WAIT, &env, after(60_000)), async {
-        small.wait_for(MAY_WAIT / 2, &env, after(500)).await.expect("it fits");
-        small.hold(0);
-        tokio::time::sleep(Duration::from_millis(1200)).await;
-        let late = small.wait_for(MAY_WAIT / 2, &env, after(50)).await;
-        assert!(late.is_err(), "the large share now has priority");
-        drop(held);
-    });
+    let (waited, ()) =
+        tokio::join!(large.wait_for(2 * MAX_WAITER_BYTES, &env, after(60_000)), async {
+            small.wait_for(MAX_WAITER_BYTES / 2, &env, after(500)).await.expect("it fits");
+            small.hold(0);
+            tokio::time::sleep(Duration::from_millis(1200)).await;
+            let late = small.wait_for(MAX_WAITER_BYTES / 2, &env, after(50)).await;
+            assert!(late.is_err(), "the large share now has priority");
+            drop(held);
+        });
     waited.unwrap();
 }
 
 #[actix::test]
-async fn who_waits_does_not_wait_for_others_that_wait() {
+async fn memory_waiters_do_not_deadlock() {
     let env = real_env(CellOptions::default(), 100);
-    let limit = MemoryLimit::new(4 * MAY_WAIT, "limits.some");
+    let limit = MemoryLimit::new(4 * MAX_WAITER_BYTES, "limits.some");
     let waits = (0..4).map(|_| {
         let (share, env) = (limit.share(), env.clone());
-        share.resize(MAY_WAIT).unwrap();
+        share.resize(MAX_WAITER_BYTES).unwrap();
         async move {
             let late = env.now().after(Duration::from_secs(60));
-            share.wait_for(2 * MAY_WAIT, &env, late).await
+            share.wait_for(2 * MAX_WAITER_BYTES, &env, late).await
         }
     });
     let ended = futures::future::join_all(waits).await;

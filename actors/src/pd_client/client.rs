@@ -38,7 +38,7 @@ struct Inner {
 }
 
 /// Timeout for a single attempt, since another node may have become leader in the meantime.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Extra time after the deadline for a merged request to report why it failed.
 const GRACE: Duration = Duration::from_millis(10);
@@ -55,10 +55,10 @@ impl PdClient {
         Self { inner, merger: Merger::start(&*spawner, ask) }
     }
 
-    /// Returns the deadline that is `patience` from now on the node's clock.
+    /// Returns the deadline that is `timeout` from now on the node's clock.
     #[must_use]
-    pub fn deadline_in(&self, patience: Duration) -> Moment {
-        self.inner.parts.env.now().after(patience)
+    pub fn deadline_in(&self, timeout: Duration) -> Moment {
+        self.inner.parts.env.now().after(timeout)
     }
 }
 
@@ -122,7 +122,7 @@ impl Inner {
         request: &PdRequest,
         deadline: Moment,
     ) -> Step {
-        let until = deadline.min(self.parts.env.now().after(PATIENCE));
+        let until = deadline.min(self.parts.env.now().after(ATTEMPT_TIMEOUT));
         let answer = self.ask(&target, request.clone(), until).await;
         let is_from_leader = match &answer {
             Ok(Ok(_) | Err(PdError::Refused { .. })) => true,
@@ -160,7 +160,7 @@ impl Inner {
         }
     }
 
-    /// Returns all known addresses in the order to try them. Each dead node may cost [`PATIENCE`].
+    /// Returns all known addresses in the order to try them. Each dead node may cost [`ATTEMPT_TIMEOUT`].
     fn addresses(&self) -> Vec<String> {
         let directory = self.parts.directory.load();
         let known = directory.in_order().map(|node| node.grpc_address.clone());

@@ -12,14 +12,14 @@ use troupe_types::{Moment, Timestamp};
 const MAX_WAITING: usize = 1 << 16;
 
 /// A caller waiting for a timestamp.
-struct Wish {
+struct Waiter {
     deadline: Moment,
     reply: oneshot::Sender<PdResult>,
 }
 
 /// A handle to the request queue. Cheap to clone; the task exits when the last clone is dropped.
 #[derive(Clone)]
-pub struct Merger(mpsc::Sender<Wish>);
+pub struct Merger(mpsc::Sender<Waiter>);
 
 impl Merger {
     /// Starts the task on the caller's arbiter. `ask` sends a request to the PD leader.
@@ -27,9 +27,9 @@ impl Merger {
         spawner: &dyn Spawner,
         ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult> + 'static,
     ) -> Self {
-        let (wishes, queue) = mpsc::channel(MAX_WAITING);
+        let (waiters, queue) = mpsc::channel(MAX_WAITING);
         spawner.spawn_local(Box::pin(serve(queue, ask)));
-        Self(wishes)
+        Self(waiters)
     }
 
     /// Requests a timestamp allocated after this call. The channel closes without a reply if the
@@ -37,24 +37,24 @@ impl Merger {
     pub fn ask(&self, deadline: Moment) -> oneshot::Receiver<PdResult> {
         let (reply, answer) = oneshot::channel();
         // On failure the sender is dropped, which notifies the caller.
-        let _ = self.0.try_send(Wish { deadline, reply });
+        let _ = self.0.try_send(Waiter { deadline, reply });
         answer
     }
 }
 
 async fn serve(
-    mut queue: mpsc::Receiver<Wish>,
+    mut queue: mpsc::Receiver<Waiter>,
     ask: impl Fn(PdRequest, Moment) -> BoxFuture<'static, PdResult>,
 ) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, MAX_TIMESTAMPS as usize).await > 0 {
-        batch.retain(|wish| !wish.reply.is_closed());
-        let Some(deadline) = batch.iter().map(|wish| wish.deadline).max() else { continue };
+        batch.retain(|waiter| !waiter.reply.is_closed());
+        let Some(deadline) = batch.iter().map(|waiter| waiter.deadline).max() else { continue };
         let count = u32::try_from(batch.len()).unwrap_or(MAX_TIMESTAMPS);
         let answer = ask(PdRequest::Timestamps { count }, deadline).await;
-        for (before, wish) in (0..).zip(batch.drain(..)) {
+        for (before, waiter) in (0..).zip(batch.drain(..)) {
             // The caller may have stopped waiting.
-            let _ = wish.reply.send(share(answer.clone(), before));
+            let _ = waiter.reply.send(share(answer.clone(), before));
         }
     }
 }

@@ -19,7 +19,7 @@ use troupe_types::{Code, Moment, NodeId, RegionId, StoreId, Timestamp, TraceTags
 const HERE: &str = "here:1";
 const THERE: &str = "there:1";
 const FAR: &str = "far:1";
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct World {
@@ -157,7 +157,7 @@ async fn follows_the_hint_and_remembers_the_leader() {
 }
 
 #[actix::test]
-async fn asks_this_node_first_and_finds_a_new_leader() {
+async fn tries_this_node_first_and_finds_a_new_leader() {
     let world = Fake::led_by(HERE);
     let client = world.client();
     assert!(ask(&client, PdRequest::Operators, 2000).await.is_ok());
@@ -181,7 +181,7 @@ async fn waits_for_a_leader_until_the_deadline() {
 }
 
 #[actix::test]
-async fn goes_on_when_a_node_is_down() {
+async fn skips_a_node_that_is_down() {
     let world = Fake::led_by(FAR);
     world.0.lock().unwrap().down.push(THERE);
     assert!(ask(&world.client(), PdRequest::Operators, 5000).await.is_ok());
@@ -189,7 +189,7 @@ async fn goes_on_when_a_node_is_down() {
 
 /// Regression test: nodes were tried in id order, and each dead node could cost two seconds.
 #[actix::test]
-async fn the_nodes_on_which_pd_runs_are_asked_first() {
+async fn nodes_that_run_pd_are_tried_first() {
     let node = |id: u64, address: &str| NodeInfo {
         id: NodeId(id),
         grpc_address: address.to_owned(),
@@ -208,7 +208,7 @@ async fn the_nodes_on_which_pd_runs_are_asked_first() {
 
 /// Regression test (issue 11, 1.4): a change was reported as not applied but took effect.
 #[actix::test]
-async fn a_change_without_an_answer_is_sent_again_and_then_called_unknown() {
+async fn an_unanswered_change_is_retried_then_reported_as_unknown() {
     let world = Fake::led_by(FAR);
     world.0.lock().unwrap().breaks = true;
     let client = world.client();
@@ -220,7 +220,7 @@ async fn a_change_without_an_answer_is_sent_again_and_then_called_unknown() {
 }
 
 #[test]
-fn a_refusal_proves_nothing_after_an_attempt_without_an_answer() {
+fn a_rejection_after_an_unanswered_attempt_is_inconclusive() {
     let refused = || Err(PdError::Refused { code: Code::OperatorConflict, detail: "".to_owned() });
     let mut search = Search::new(&operator(), HERE);
     search.again(None, &[]);
@@ -231,7 +231,7 @@ fn a_refusal_proves_nothing_after_an_attempt_without_an_answer() {
 }
 
 #[actix::test]
-async fn concurrent_timestamp_requests_become_few_and_no_timestamp_is_given_twice() {
+async fn concurrent_timestamp_requests_are_merged_and_get_unique_timestamps() {
     let world = Fake::led_by(THERE);
     let client = world.client();
     let asks = (0..3000).map(|_| ask(&client, PdRequest::Timestamps { count: 1 }, 5000));
@@ -256,10 +256,10 @@ async fn any_number_of_large_timestamp_requests_is_served() {
 }
 
 #[actix::test]
-async fn a_caller_that_goes_away_leaves_the_others_served() {
+async fn a_cancelled_caller_does_not_affect_the_others() {
     let world = Fake::led_by(THERE);
     let client = world.client();
-    let one = || client.call(PdRequest::Timestamps { count: 1 }, client.deadline_in(PATIENCE));
+    let one = || client.call(PdRequest::Timestamps { count: 1 }, client.deadline_in(TIMEOUT));
     let (gone, stays) = (one(), one());
     drop(gone);
     let answer = stays.await;
@@ -276,9 +276,9 @@ async fn a_caller_that_goes_away_leaves_the_others_served() {
 /// Regression test: a caller whose thread was reading a large value stalled every timestamp request
 /// on the node.
 #[actix::test]
-async fn a_caller_whose_thread_is_busy_holds_up_nobody() {
+async fn a_caller_on_a_busy_thread_does_not_block_the_others() {
     let client = Fake::led_by(THERE).client();
-    let one = || client.call(PdRequest::Timestamps { count: 1 }, client.deadline_in(PATIENCE));
+    let one = || client.call(PdRequest::Timestamps { count: 1 }, client.deadline_in(TIMEOUT));
     let mut busy = one();
     assert!(futures::poll!(&mut busy).is_pending());
     assert!(one().await.is_ok());
@@ -286,7 +286,7 @@ async fn a_caller_whose_thread_is_busy_holds_up_nobody() {
 }
 
 #[test]
-fn two_nodes_that_name_each_other_end_a_round() {
+fn circular_leader_hints_end_the_round() {
     let mut search = Search::new(&PdRequest::Operators, HERE);
     let mut step = search.again(None, &[THERE.to_owned(), FAR.to_owned()]);
     let mut asked = 0;

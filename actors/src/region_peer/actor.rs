@@ -84,7 +84,7 @@ pub struct RegionPeer {
     /// The term in which this replica serves as leader, as last reported to the scheduler.
     serves: Option<Term>,
     /// Number of leader transfers waiting for locks to be replicated; see `hand_over.rs`.
-    waiting_orders: usize,
+    pending_transfers: usize,
     traces: EntryTraces,
     out: Vec<Output<Waiter>>,
 }
@@ -109,7 +109,7 @@ impl RegionPeer {
             view,
             parts,
             serves: None,
-            waiting_orders: 0,
+            pending_transfers: 0,
             traces: EntryTraces::default(),
             out: Vec::new(),
         }
@@ -168,7 +168,7 @@ impl RegionPeer {
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
                 self.view.publish(delegate.clone());
-                self.tell_lead(&delegate);
+                self.notify_leader_change(&delegate);
             }
             Output::Lease(until) => self.view.set_lease(until),
             Output::Compact(through) => {
@@ -195,7 +195,7 @@ impl RegionPeer {
     }
 
     /// Notifies the scheduler of a leadership change, for transactional Regions only.
-    fn tell_lead(&mut self, delegate: &Delegate) {
+    fn notify_leader_change(&mut self, delegate: &Delegate) {
         let serves = delegate.may_serve.then_some(delegate.term);
         let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
         if is_txn && serves != self.serves {

@@ -274,7 +274,7 @@ impl Message for StoreUnreachable {
 #[derive(Debug)]
 pub struct StepAside {
     /// Remain leader unless a follower has free disk space.
-    pub only_to_room: bool,
+    pub require_free_space: bool,
 }
 
 impl Message for StepAside {

@@ -45,23 +45,23 @@ pub struct PeerSpec {
     /// Notifies the Store when supervision ends.
     pub ended: Port<PeerEnded>,
     /// Whether there was a previous incarnation.
-    pub has_lived: bool,
+    pub has_started: bool,
     /// The running incarnation.
-    pub life: Option<Life>,
+    pub life: Option<Incarnation>,
     /// The term of the previous incarnation, if it crashed as leader.
     pub led: Option<Term>,
 }
 
 /// The supervisor's record of one incarnation.
-pub struct Life {
+pub struct Incarnation {
     generation: Generation,
     peer: Peer,
     view: Arc<RegionView>,
 }
 
 impl PeerSpec {
-    fn failure(&self, why: String, may_pass: bool) -> StartFailure {
-        StartFailure { name: self.name(), why, may_pass }
+    fn failure(&self, why: String, is_transient: bool) -> StartFailure {
+        StartFailure { name: self.name(), why, is_transient }
     }
 
     /// Passes the recovered state to Apply, clearing any halt so that the entry is retried.
@@ -75,10 +75,10 @@ impl PeerSpec {
     /// Notifies the Store that the next incarnation may have to wait for an installation or for its
     /// predecessor's outstanding work. On a full disk, either can block indefinitely.
     fn announce_wait(&mut self) {
-        let has_lived = std::mem::replace(&mut self.has_lived, true);
+        let has_started = std::mem::replace(&mut self.has_started, true);
         // `build`, which runs next, reports a row that cannot be read.
         let row = read_replica_state(&*self.engine, self.region).ok().flatten();
-        let row = row.filter(|row| has_lived || matches!(row, ReplicaState::Applying { .. }));
+        let row = row.filter(|row| has_started || matches!(row, ReplicaState::Applying { .. }));
         if let Some(replica) = row.and_then(|row| row.member()) {
             self.starting.cast(PeerStarting { region: self.region, replica });
         }
@@ -154,13 +154,13 @@ impl ChildSpec for PeerSpec {
             core.resume_lead(term);
         }
         let view = Arc::new(RegionView::default());
-        self.life = Some(Life { generation, peer, view: view.clone() });
+        self.life = Some(Incarnation { generation, peer, view: view.clone() });
         let who = (self.region, peer, found.state.region.epoch);
         Ok(RegionPeer::new(who, generation, core, view, self.parts.clone()))
     }
 
     fn install(&mut self, mailbox: &Mailbox<RegionPeer>) {
-        let Some(Life { generation, peer, view }) = &self.life else { return };
+        let Some(Incarnation { generation, peer, view }) = &self.life else { return };
         let (generation, peer, view) = (*generation, *peer, view.clone());
         let (region, mailbox) = (self.region, mailbox.clone());
         self.router.install(PeerHandle { region, peer, generation, mailbox, view });
@@ -175,7 +175,7 @@ impl ChildSpec for PeerSpec {
         self.router.remove(self.region, life.generation);
     }
 
-    fn begins_anew(&self) -> bool {
+    fn restarts_after_stop(&self) -> bool {
         true
     }
 
@@ -184,7 +184,7 @@ impl ChildSpec for PeerSpec {
         let is_storm =
             self.storm.lock().map_or(true, |mut meter| meter.on_crash(self.env.now(), children));
         if is_storm {
-            troupe_storage::failure::end_process(
+            troupe_storage::failure::abort_process(
                 "many Regions on one Store are crashing, which indicates a Store-wide fault",
             );
         }

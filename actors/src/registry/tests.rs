@@ -14,7 +14,7 @@ fn record(actor: ActorId, verdict: &'static str) -> RestartRecord {
 }
 
 #[test]
-fn crashes_are_bounded_and_the_newest_stay() {
+fn only_the_newest_crashes_are_kept() {
     let registry = Registry::new();
     for n in 0..300 {
         registry.record_restart(record(ActorId(n), "restart"));
@@ -35,7 +35,7 @@ fn only_restarts_count_as_restarts() {
 }
 
 #[test]
-fn a_new_life_begins_with_an_empty_mailbox() {
+fn a_new_incarnation_starts_with_an_empty_mailbox() {
     let registry = Registry::new();
     let entry = registry.register("kind", "name".to_owned(), ActorId(0), 4);
     entry.depth.store(7, Ordering::Relaxed);
@@ -47,7 +47,7 @@ fn a_new_life_begins_with_an_empty_mailbox() {
 }
 
 #[test]
-fn every_state_comes_back_as_it_was_set() {
+fn every_actor_state_round_trips() {
     let registry = Registry::new();
     let entry = registry.register("kind", "name".to_owned(), ActorId(0), 4);
     assert_eq!(entry.state(), ActorState::Starting);
@@ -58,7 +58,7 @@ fn every_state_comes_back_as_it_was_set() {
 }
 
 #[test]
-fn only_the_quarantined_life_of_a_name_is_forgotten() {
+fn forget_quarantined_removes_only_the_matching_entry() {
     let registry = Registry::new();
     let old = registry.register("kind", "name".to_owned(), ActorId(0), 4);
     let new = registry.register("kind", "name".to_owned(), ActorId(0), 4);
@@ -71,7 +71,7 @@ fn only_the_quarantined_life_of_a_name_is_forgotten() {
 }
 
 #[test]
-fn a_recorder_keeps_the_last_inputs_and_none_without_room() {
+fn a_recorder_keeps_the_last_inputs_up_to_its_capacity() {
     for (capacity, expected) in [(0, vec![]), (2, vec!["c", "d"]), (9, vec!["a", "b", "c", "d"])] {
         let recorder = Recorder::new(capacity);
         for input in ["a", "b", "c", "d"] {

@@ -17,12 +17,12 @@ fn delegate(term: u64, may_serve: bool) -> Delegate {
 }
 
 /// A clock that advances by `step` each time it is read.
-struct Walking {
+struct SteppingClock {
     now: AtomicU64,
     step: u64,
 }
 
-impl Clock for Walking {
+impl Clock for SteppingClock {
     fn now(&self) -> Moment {
         Moment(self.now.fetch_add(self.step, Ordering::SeqCst))
     }
@@ -33,12 +33,12 @@ impl Clock for Walking {
 }
 
 fn reads(view: &RegionView, now: u64, step: u64) -> bool {
-    let clock = Walking { now: AtomicU64::new(now), step };
+    let clock = SteppingClock { now: AtomicU64::new(now), step };
     view.lease_snapshot(&MemoryEngine::new(), &clock).is_some()
 }
 
 #[test]
-fn a_lease_is_good_until_its_end_and_not_at_it() {
+fn a_lease_is_valid_strictly_before_its_expiry() {
     let view = RegionView::default();
     assert!(!reads(&view, 0, 0), "nothing is published");
     view.publish(delegate(6, true));
@@ -52,7 +52,7 @@ fn a_lease_is_good_until_its_end_and_not_at_it() {
 
 /// B1: the process stalls between checking the lease and taking the snapshot.
 #[test]
-fn a_leader_that_slept_over_its_lease_does_not_read() {
+fn a_leader_that_stalled_past_its_lease_does_not_read() {
     let view = RegionView::default();
     view.publish(delegate(6, true));
     view.set_lease(Moment(100));
@@ -61,7 +61,7 @@ fn a_leader_that_slept_over_its_lease_does_not_read() {
 }
 
 #[test]
-fn a_delegate_that_may_not_serve_ends_the_lease() {
+fn a_delegate_that_may_not_serve_revokes_the_lease() {
     let view = RegionView::default();
     view.publish(delegate(6, true));
     view.set_lease(Moment(100));

@@ -186,7 +186,7 @@ impl SnapshotActor {
             Output::Refuse(ticket) => {
                 self.generates.remove(&ticket);
             }
-            Output::Send(ticket, pause) => self.send(ticket, pause, cx),
+            Output::Send(ticket, backoff) => self.send(ticket, backoff, cx),
             Output::Report(ticket, arrived) => {
                 if let Some(ask) = self.sends.remove(&ticket) {
                     ask.reply.send(arrived);
@@ -207,7 +207,7 @@ impl SnapshotActor {
         let Some(ask) = self.generates.remove(&ticket) else { return };
         let GenerateSnapshot { region, to, begun, reply } = ask;
         let (engine, folder) = (self.parts.engine.clone(), self.parts.folder.clone());
-        let back = Back { mailbox: cx.mailbox(), ticket };
+        let back = CompletionGuard { mailbox: cx.mailbox(), ticket };
         self.parts.worker.run(Box::new(move || {
             let _back = back;
             let made = RegionData::of(engine.as_ref(), region).and_then(|data| {
@@ -215,17 +215,17 @@ impl SnapshotActor {
                 begun.send(data.index());
                 data.export(engine.as_ref(), &folder)
             });
-            reply.send(made.map_err(|error| why_none(region, &error)));
+            reply.send(made.map_err(|error| classify_failure(region, &error)));
         }));
     }
 
-    fn send(&mut self, ticket: Ticket, pause: Duration, cx: &mut Cx<'_, Self>) {
+    fn send(&mut self, ticket: Ticket, backoff: Duration, cx: &mut Cx<'_, Self>) {
         let Some(ask) = self.sends.get(&ticket) else { return };
         let (to, snapshot) = (ask.to, ask.snapshot.clone());
         let (env, transport) = (self.parts.env.clone(), self.parts.transport.clone());
         let sending = async move {
-            if !pause.is_zero() {
-                env.spawner.sleep(pause).await;
+            if !backoff.is_zero() {
+                env.spawner.sleep(backoff).await;
             }
             transport.send_snapshot(to, snapshot).await
         };
@@ -238,7 +238,7 @@ impl SnapshotActor {
     }
 }
 
-fn why_none(region: RegionId, error: &GenerateError) -> NoSnapshot {
+fn classify_failure(region: RegionId, error: &GenerateError) -> NoSnapshot {
     if let GenerateError::TooLarge { bytes } = error {
         // Debug level only: this may last for days, and the PD leader and `/v1/regions` report it.
         tracing::debug!(%region, %error, "skipped generating a snapshot");
@@ -250,12 +250,12 @@ fn why_none(region: RegionId, error: &GenerateError) -> NoSnapshot {
 }
 
 /// Notifies the actor on drop that a job has finished, even if the job panics.
-struct Back {
+struct CompletionGuard {
     mailbox: Mailbox<SnapshotActor>,
     ticket: Ticket,
 }
 
-impl Drop for Back {
+impl Drop for CompletionGuard {
     fn drop(&mut self) {
         // This fails only if this incarnation of the actor has stopped.
         let _ = self.mailbox.tell(SnapshotGenerated { ticket: self.ticket });
@@ -269,23 +269,24 @@ impl Acts for SnapshotActor {
     const KIND: &'static str = "snapshot";
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
-        cx.wake_after(self.parts.options.clean_every, CLEAN);
+        cx.wake_after(self.parts.options.cleanup_interval, CLEAN);
     }
 
     fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
         let (engine, folder) = (self.parts.engine.clone(), self.parts.folder.clone());
         let (mailbox, in_use) = (cx.mailbox(), self.in_use.clone());
         self.parts.worker.run(Box::new(move || {
-            let listed = look(engine.as_ref(), &folder, &in_use).unwrap_or_else(|error| {
-                tracing::warn!(error, "cannot scan the snapshot directory");
-                FoldersListed { folders: Vec::new(), needed: BTreeSet::new() }
-            });
+            let listed =
+                scan_directories(engine.as_ref(), &folder, &in_use).unwrap_or_else(|error| {
+                    tracing::warn!(error, "cannot scan the snapshot directory");
+                    FoldersListed { folders: Vec::new(), needed: BTreeSet::new() }
+                });
             let _ = mailbox.tell(listed);
         }));
     }
 }
 
-fn look(
+fn scan_directories(
     engine: &dyn KvEngine,
     parent: &Path,
     in_use: &FoldersInUse,
@@ -331,7 +332,7 @@ impl On<FoldersListed> for SnapshotActor {
     fn on(&mut self, message: FoldersListed, cx: &mut Cx<'_, Self>) {
         let FoldersListed { folders, needed } = message;
         self.step(Input::Listed { folders, needed }, cx);
-        cx.wake_after(self.parts.options.clean_every, CLEAN);
+        cx.wake_after(self.parts.options.cleanup_interval, CLEAN);
     }
 }
 

@@ -16,7 +16,7 @@ pub struct SnapshotOptions {
     /// A received snapshot is removed after this long without growing, unless a replica needs it.
     pub keep_received: Duration,
     /// Interval between cleanup scans.
-    pub clean_every: Duration,
+    pub cleanup_interval: Duration,
 }
 
 impl Default for SnapshotOptions {
@@ -26,14 +26,14 @@ impl Default for SnapshotOptions {
             sending: 4,
             keep_generated: Duration::from_secs(600),
             keep_received: Duration::from_secs(3600),
-            clean_every: Duration::from_secs(60),
+            cleanup_interval: Duration::from_secs(60),
         }
     }
 }
 
 /// Initial backoff before a snapshot is re-sent; doubles with each attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Identifies a request.
 pub type Ticket = u64;
@@ -100,7 +100,7 @@ struct Transfer {
     /// Time of the first failure.
     failed: Option<Moment>,
     /// Backoff before the next attempt.
-    pause: Duration,
+    backoff: Duration,
 }
 
 /// Tracks snapshot generations, transfers and the age of snapshot directories.
@@ -138,7 +138,7 @@ impl SnapshotCore {
                 self.generating.remove(&ticket);
             }
             Input::Send { ticket, to, folder } => {
-                let transfer = Transfer { to, folder, failed: None, pause: FIRST_PAUSE };
+                let transfer = Transfer { to, folder, failed: None, backoff: INITIAL_BACKOFF };
                 self.transfers.insert(ticket, transfer);
                 out.push(Output::Send(ticket, Duration::ZERO));
             }
@@ -166,8 +166,8 @@ impl SnapshotCore {
         let Some(transfer) = self.transfers.get_mut(&ticket) else { return };
         let failed = *transfer.failed.get_or_insert(now);
         if !arrived && now.since(failed) < self.options.keep_generated {
-            out.push(Output::Send(ticket, transfer.pause));
-            transfer.pause = (transfer.pause * 2).min(LONGEST_PAUSE);
+            out.push(Output::Send(ticket, transfer.backoff));
+            transfer.backoff = (transfer.backoff * 2).min(MAX_BACKOFF);
             return;
         }
         out.push(Output::Report(ticket, arrived));

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_storage::StorageError;
-use troupe_storage::engine::{Cf, KvEngine, pause_after_freeing};
+use troupe_storage::engine::{Cf, KvEngine, delay_after_freeing};
 use troupe_storage::region_state::ReplicaState;
 use troupe_storage::space::space_of;
-use troupe_types::pd::{NEEDED_TO_INSTALL, snapshot_fits};
+use troupe_types::pd::{MIN_FREE_BYTES_TO_INSTALL, snapshot_fits};
 use troupe_types::raft_message::SnapshotFile;
 use troupe_types::{KeyRange, LogIndex, RegionId, codec};
 
@@ -101,7 +101,7 @@ pub fn discard(env: &Env, folder: PathBuf) {
 }
 
 /// Bytes freed per step when a large file is deleted.
-const FREED_AT_ONCE: u64 = 8 << 20;
+const TRUNCATE_STEP_BYTES: u64 = 8 << 20;
 
 /// Removes a directory at a throttled rate. A missing directory is not an error; one that cannot be
 /// removed is left for the periodic cleanup.
@@ -134,10 +134,10 @@ const BLOCK_BYTES: u64 = 512;
 /// `bytes` is the allocated size, which exceeds the length of a partly received file.
 fn shorten(path: &Path, mut bytes: u64) -> io::Result<()> {
     let file = std::fs::OpenOptions::new().write(true).open(path)?;
-    while bytes > FREED_AT_ONCE {
-        bytes -= FREED_AT_ONCE;
+    while bytes > TRUNCATE_STEP_BYTES {
+        bytes -= TRUNCATE_STEP_BYTES;
         file.set_len(bytes)?;
-        std::thread::sleep(pause_after_freeing(FREED_AT_ONCE));
+        std::thread::sleep(delay_after_freeing(TRUNCATE_STEP_BYTES));
     }
     Ok(())
 }
@@ -152,7 +152,7 @@ pub fn has_room(path: &Path, bytes: u64) -> bool {
 /// engine; `true` if unknown.
 #[must_use]
 pub fn has_room_to_install(path: &Path) -> bool {
-    space_of(path).is_none_or(|(_, free)| free >= NEEDED_TO_INSTALL)
+    space_of(path).is_none_or(|(_, free)| free >= MIN_FREE_BYTES_TO_INSTALL)
 }
 
 /// Directories of snapshots that are waiting, possibly for hours, to be installed. Cleanup skips

@@ -37,7 +37,7 @@ pub enum GenerateError {
 /// A consistent view of a Region, from which its snapshot is generated.
 pub struct RegionData {
     view: Arc<dyn KvSnapshot>,
-    shape: Region,
+    descriptor: Region,
     applied: ApplyState,
 }
 
@@ -45,9 +45,9 @@ impl RegionData {
     /// Captures the current state of `region`.
     pub fn of(engine: &dyn KvEngine, region: RegionId) -> Result<Self, GenerateError> {
         let view = engine.snapshot();
-        let shape = shape(view.as_ref(), region)?;
+        let descriptor = descriptor(view.as_ref(), region)?;
         let applied = applied(view.as_ref(), region)?;
-        Ok(Self { view, shape, applied })
+        Ok(Self { view, descriptor, applied })
     }
 
     /// Returns the applied index of the view.
@@ -59,7 +59,7 @@ impl RegionData {
     /// Fails with [`GenerateError::TooLarge`] if the estimated size exceeds `room` bytes.
     pub fn check_size(&self, engine: &dyn KvEngine, room: u64) -> Result<(), GenerateError> {
         // Even an empty snapshot cannot go to a full disk.
-        let bytes = engine.approximate_bytes(&self.shape.range.data_range()).max(1);
+        let bytes = engine.approximate_bytes(&self.descriptor.range.data_range()).max(1);
         if bytes > room { Err(GenerateError::TooLarge { bytes }) } else { Ok(()) }
     }
 
@@ -70,12 +70,12 @@ impl RegionData {
         engine: &dyn KvEngine,
         parent: &Path,
     ) -> Result<GeneratedSnapshot, GenerateError> {
-        let Self { view, shape, applied } = self;
+        let Self { view, descriptor, applied } = self;
         let (index, term) = (applied.applied, applied.applied_term);
-        let range = shape.range.data_range();
-        let folder = Folder::create(parent, GENERATED, shape.id, index)?;
+        let range = descriptor.range.data_range();
+        let folder = Folder::create(parent, GENERATED, descriptor.id, index)?;
         if !has_room(folder.path(), engine.approximate_bytes(&range)) {
-            return Err(GenerateError::NoRoom { region: shape.id });
+            return Err(GenerateError::NoRoom { region: descriptor.id });
         }
         // Use a subdirectory, so that the engine's file names cannot collide with ours.
         let raw = folder.path().join("export");
@@ -84,7 +84,7 @@ impl RegionData {
         drop(view);
         let files = number(folder.path(), exported)?;
         std::fs::remove_dir_all(&raw)?;
-        let manifest = SnapshotManifest { region: shape, index, term, files };
+        let manifest = SnapshotManifest { region: descriptor, index, term, files };
         Ok(GeneratedSnapshot { manifest, folder: folder.keep() })
     }
 }
@@ -98,7 +98,7 @@ fn number(folder: &Path, exported: Vec<ExportedFile>) -> std::io::Result<Vec<Sna
     Ok(files)
 }
 
-fn shape(view: &dyn KvSnapshot, region: RegionId) -> Result<Region, GenerateError> {
+fn descriptor(view: &dyn KvSnapshot, region: RegionId) -> Result<Region, GenerateError> {
     let not_serving = |why| GenerateError::NotServing { region, why };
     let row = view.get(Cf::Raft, &replica_key(region))?;
     let row = row.ok_or_else(|| not_serving("it is not on this Store"))?;

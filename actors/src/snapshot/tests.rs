@@ -36,7 +36,7 @@ fn an_idle_bucket_allows_a_burst_and_then_its_rate() {
 }
 
 #[test]
-fn a_bucket_without_rate_never_waits() {
+fn an_unlimited_bucket_never_waits() {
     let mut bucket = TokenBucket::new(0, START);
     assert_eq!(bucket.take(START, u64::MAX), Duration::ZERO);
 }
@@ -67,7 +67,7 @@ fn send_to(ticket: u64, to: u64, folder: &str) -> Input {
 }
 
 #[test]
-fn a_few_snapshots_are_made_at_a_time() {
+fn concurrent_snapshot_generation_is_limited() {
     let mut core = core();
     assert_eq!(step(&mut core, START, wanted_by(1, &[2])), [Output::Generate(1)]);
     assert_eq!(step(&mut core, START, wanted_by(2, &[2])), [Output::Generate(2)]);
@@ -79,7 +79,7 @@ fn a_few_snapshots_are_made_at_a_time() {
 /// Regression: when a node came back, 500 Regions generated snapshots much faster than it could
 /// receive them, filling the leaders' disks.
 #[test]
-fn none_is_made_for_a_store_that_has_not_taken_the_last() {
+fn no_snapshot_is_generated_for_a_store_at_its_transfer_limit() {
     let mut core = core();
     step(&mut core, START, send_to(1, 2, "gen-7-10-0"));
     assert_eq!(step(&mut core, START, wanted_by(2, &[2])), [Output::Refuse(2)]);
@@ -104,15 +104,15 @@ fn an_urgent_snapshot_does_not_wait_for_others() {
 /// Regression: a follower with a full disk rejected its snapshot, and the leader generated a new one
 /// every second.
 #[test]
-fn a_refused_snapshot_is_sent_again_and_not_made_again() {
+fn a_rejected_snapshot_is_resent_without_regenerating() {
     let mut core = core();
     let folder = "gen-7-10-0";
     let mut now = START;
     let mut out = step(&mut core, now, send_to(1, 2, folder));
     let mut attempts = 0;
-    while let [Output::Send(1, pause)] = out[..] {
-        assert!(pause <= Duration::from_secs(10), "the backoff is capped");
-        now = now.after(pause);
+    while let [Output::Send(1, backoff)] = out[..] {
+        assert!(backoff <= Duration::from_secs(10), "the backoff is capped");
+        now = now.after(backoff);
         attempts += 1;
         out = step(&mut core, now, Input::Sent { ticket: 1, arrived: false });
     }
@@ -122,7 +122,7 @@ fn a_refused_snapshot_is_sent_again_and_not_made_again() {
 }
 
 #[test]
-fn a_long_transfer_that_broke_is_tried_again() {
+fn a_long_transfer_is_retried_after_a_failure() {
     let mut core = core();
     step(&mut core, START, send_to(1, 2, "gen-7-10-0"));
     let later = START.after(Duration::from_secs(7200));
@@ -131,7 +131,7 @@ fn a_long_transfer_that_broke_is_tried_again() {
 }
 
 #[test]
-fn a_folder_goes_when_its_last_send_is_over() {
+fn a_directory_is_removed_after_its_last_transfer() {
     let mut core = core();
     let folder = "gen-7-10-0";
     step(&mut core, START, send_to(1, 2, folder));
@@ -143,7 +143,7 @@ fn a_folder_goes_when_its_last_send_is_over() {
 }
 
 #[test]
-fn only_folders_made_here_are_removed_after_a_send() {
+fn only_generated_directories_are_removed_after_a_transfer() {
     let mut core = core();
     step(&mut core, START, send_to(1, 2, ""));
     let out = step(&mut core, START, Input::Sent { ticket: 1, arrived: true });
@@ -158,7 +158,7 @@ fn listed(folders: &[(&str, u64)], needed: &[&str]) -> Input {
 }
 
 #[test]
-fn forgotten_folders_go_by_age_unless_they_are_needed() {
+fn stale_directories_are_removed_unless_needed() {
     let mut core = core();
     let names = ["gen-1-1-0", "recv-2-1-0", "recv-3-1-0", "other"].map(|name| (name, 1));
     let listed = || listed(&names, &["recv-3-1-0"]);
@@ -172,7 +172,7 @@ fn forgotten_folders_go_by_age_unless_they_are_needed() {
 
 /// Regression: a transfer that outlasted the retention time kept losing its files.
 #[test]
-fn a_folder_that_grows_is_not_forgotten() {
+fn a_growing_directory_is_not_removed() {
     let mut core = core();
     let minute = |n: u64| START.after(Duration::from_secs(60 * n));
     for n in 0..200 {
@@ -186,7 +186,7 @@ fn a_folder_that_grows_is_not_forgotten() {
 }
 
 #[test]
-fn a_folder_in_use_is_known_until_its_last_hold_ends() {
+fn a_directory_is_in_use_until_its_hold_is_dropped() {
     let parent = tempfile::tempdir().unwrap();
     let in_use = folders::FoldersInUse::default();
     let hold = in_use.hold(&parent.path().join("recv-2-1-0"));
@@ -196,7 +196,7 @@ fn a_folder_in_use_is_known_until_its_last_hold_ends() {
 }
 
 #[test]
-fn the_size_of_a_folder_counts_files_below_it() {
+fn directory_size_includes_nested_files() {
     let parent = tempfile::tempdir().unwrap();
     assert_eq!(folders::bytes(parent.path()), 0);
     std::fs::create_dir(parent.path().join("export")).unwrap();
@@ -209,7 +209,7 @@ fn the_size_of_a_folder_counts_files_below_it() {
 
 /// Regression: several snapshots arrived concurrently, each counting on all of the free space.
 #[test]
-fn a_snapshot_that_arrives_takes_up_its_room_at_once() {
+fn an_incoming_snapshot_preallocates_its_space() {
     let parent = tempfile::tempdir().unwrap();
     let folder = Folder::create(parent.path(), "recv-", RegionId(7), LogIndex(9)).unwrap();
     let file = |bytes| SnapshotFile { cf: "default".to_owned(), bytes, crc32c: 0, keys: 1 };
@@ -321,7 +321,7 @@ fn engine_with(changes: Vec<Modify>) -> Engine {
 }
 
 #[test]
-fn index_shape_and_data_of_a_snapshot_agree_whatever_is_applied_meanwhile() {
+fn a_snapshot_is_consistent_despite_concurrent_applies() {
     let engine = engine_with(vec![
         replica(&ReplicaState::Normal { peer: PeerId(1), region: region() }),
         applied(10),
@@ -356,7 +356,7 @@ fn a_replica_without_data_gives_no_snapshot_and_leaves_nothing_behind() {
 
 /// Regression: outgoing snapshots filled a leader's disk, so it could no longer store values.
 #[test]
-fn no_snapshot_is_made_without_room_for_it() {
+fn no_snapshot_is_generated_without_free_space() {
     let engine = engine_with(vec![
         replica(&ReplicaState::Normal { peer: PeerId(1), region: region() }),
         applied(10),
@@ -372,7 +372,7 @@ fn no_snapshot_is_made_without_room_for_it() {
 }
 
 #[test]
-fn all_folders_are_left_over_but_those_that_replicas_take_in() {
+fn leftovers_exclude_directories_being_installed() {
     let parent = tempfile::tempdir().unwrap();
     let new = |prefix| Folder::create(parent.path(), prefix, RegionId(7), LogIndex(9)).unwrap();
     let needed = new("recv-").keep();
@@ -388,7 +388,7 @@ fn all_folders_are_left_over_but_those_that_replicas_take_in() {
 
 /// Large files are truncated before removal, but the engine ingests snapshot files by hard link.
 #[test]
-fn removing_a_folder_leaves_the_files_that_the_engine_has_taken_in() {
+fn removing_a_directory_preserves_ingested_files() {
     let parent = tempfile::tempdir().unwrap();
     let (folder, taken_in) = (parent.path().join("recv-7"), parent.path().join("000001.sst"));
     std::fs::create_dir_all(folder.join("export")).unwrap();
@@ -402,7 +402,7 @@ fn removing_a_folder_leaves_the_files_that_the_engine_has_taken_in() {
 }
 
 #[test]
-fn a_folder_that_is_not_kept_goes() {
+fn a_directory_is_removed_on_drop_unless_kept() {
     let parent = tempfile::tempdir().unwrap();
     let folder = Folder::create(parent.path(), "recv-", RegionId(7), LogIndex(9)).unwrap();
     let path = folder.path().to_owned();

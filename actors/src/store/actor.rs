@@ -7,7 +7,7 @@ mod quarantine;
 
 use super::chores;
 use super::collector::Collector;
-use super::core::{Addressee, Chore, HandOvers, Timetable, Unrouted, addressee};
+use super::core::{Addressee, Chore, LeaderTransfers, Timetable, Unrouted, addressee};
 use super::messages::{
     BirthDecided, Bootstrapped, LogsDurable, Measured, PeerDestroyed, PeerEnded, PeerStarting,
     RegionReported, SnapshotArrived, StopStore, UnroutedRaft,
@@ -36,13 +36,13 @@ use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
 /// Interval at which a stopping Store checks on its leader transfers.
-const STOP_STEP: Duration = Duration::from_millis(50);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State of a shutdown in progress.
 struct Stopping {
     until: Moment,
     reply: Option<ReplyTo<()>>,
-    hand_overs: HandOvers,
+    hand_overs: LeaderTransfers,
 }
 
 /// The actor that supervises a Store's replicas, runs its chores and reports to PD.
@@ -65,19 +65,19 @@ pub struct Store {
     bootstrapped: bool,
     bootstrapping: bool,
     reports: BTreeMap<RegionId, RegionReport>,
-    heartbeat_under_way: bool,
+    heartbeat_in_flight: bool,
     reporting: bool,
-    cutting: bool,
+    truncating: bool,
     space: (u64, u64),
     /// When each Region was last seen with a leader.
     led: BTreeMap<RegionId, Moment>,
     stopping: Option<Stopping>,
-    hand_overs: HandOvers,
+    hand_overs: LeaderTransfers,
     collector: Collector,
     /// Whether a scan for expired raw values is running.
-    removing_ended: bool,
+    removing_expired: bool,
     /// Checks free disk space. A dedicated thread, so that a flush cannot delay heartbeats to PD.
-    looks: Arc<dyn Worker>,
+    space_checker: Arc<dyn Worker>,
 }
 
 impl Store {
@@ -87,7 +87,7 @@ impl Store {
         let bootstrapped = parts.ident.bootstrapped;
         let collector = Collector::new(parts.options.collect);
         let memory = EntryMemory::new(parts.options.core.log_memory);
-        let looks = parts.env.spawner.worker(&format!("s{}-look", parts.ident.store), 1);
+        let space_checker = parts.env.spawner.worker(&format!("s{}-look", parts.ident.store), 1);
         let quarantined = parts.found.quarantined.iter().copied().collect();
         Self {
             parts,
@@ -102,16 +102,16 @@ impl Store {
             bootstrapped,
             bootstrapping: false,
             reports: BTreeMap::new(),
-            heartbeat_under_way: false,
+            heartbeat_in_flight: false,
             reporting: false,
-            cutting: false,
+            truncating: false,
             space: (0, 0),
             led: BTreeMap::new(),
             stopping: None,
-            hand_overs: HandOvers::default(),
+            hand_overs: LeaderTransfers::default(),
             collector,
-            removing_ended: false,
-            looks,
+            removing_expired: false,
+            space_checker,
         }
     }
 
@@ -146,7 +146,7 @@ impl Store {
             },
             starting: self.me.port::<PeerStarting>(),
             ended: self.me.port::<PeerEnded>(),
-            has_lived: false,
+            has_started: false,
             life: None,
             led: None,
         };
@@ -164,7 +164,7 @@ impl Store {
             Chore::CheckHealth => self.check_health(),
             Chore::Collect => {
                 self.collect(cx.now());
-                self.remove_ended(cx);
+                self.remove_expired(cx);
             }
         }
     }
@@ -188,13 +188,13 @@ impl Store {
     }
 
     fn measure(&mut self) {
-        if self.heartbeat_under_way {
+        if self.heartbeat_in_flight {
             return;
         }
-        self.heartbeat_under_way = true;
+        self.heartbeat_in_flight = true;
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
         let me = self.me.clone();
-        self.looks.run(essential("the disk space check", move || {
+        self.space_checker.run(essential("the disk space check", move || {
             let space = space.look(chores::or_fatal(engine.adapt_to_disk()));
             tell(&me, Measured { space, reports: Vec::new() });
         }));
@@ -214,10 +214,10 @@ impl Store {
     }
 
     fn cut_logs(&mut self) {
-        if self.cutting {
+        if self.truncating {
             return;
         }
-        self.cutting = true;
+        self.truncating = true;
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         let regions: Vec<_> = self.parts.router.list().into_iter().map(|(id, _)| id).collect();
         self.on_disk("the Store's chores", move || {
@@ -240,7 +240,7 @@ impl Store {
 
     fn check_health(&self) {
         let (space, engine) = (self.parts.space.clone(), self.parts.engine.clone());
-        self.looks.run(essential("the disk space check", move || {
+        self.space_checker.run(essential("the disk space check", move || {
             space.look(chores::or_fatal(engine.adapt_to_disk()));
         }));
         let (engine, health) = (self.parts.engine.clone(), self.parts.health.clone());
@@ -253,10 +253,10 @@ impl Store {
         let Some(stopping) = &mut self.stopping else { return };
         let is_late = cx.now() >= stopping.until;
         if is_late || step_aside(&self.parts.router, &mut stopping.hand_overs, true).is_empty() {
-            self.end_children();
+            self.stop_children();
             return;
         }
-        cx.wake_after(STOP_STEP, STOPPING);
+        cx.wake_after(STOP_POLL_INTERVAL, STOPPING);
     }
 
     /// Transfers leaders away if writes were rejected for lack of disk space.
@@ -264,7 +264,7 @@ impl Store {
         let space = &self.parts.space;
         let (was_refused, log_waits) = (space.take_refused(), space.log_waits());
         if space.room() == Room::Enough && !log_waits {
-            self.hand_overs = HandOvers::default();
+            self.hand_overs = LeaderTransfers::default();
         } else if was_refused {
             // Move the system Region only if the log is blocked on a full disk: it stores no client
             // values, and each move stalls PD for seconds.
@@ -272,13 +272,13 @@ impl Store {
             // If leadership has come back, transfer it again only to a replica with free space.
             for (region, _, handle) in leaders(&self.parts.router) {
                 if !asked.contains(&region) && (log_waits || region != SYSTEM_REGION) {
-                    let _ = handle.mailbox.tell(StepAside { only_to_room: true });
+                    let _ = handle.mailbox.tell(StepAside { require_free_space: true });
                 }
             }
         }
     }
 
-    fn end_children(&mut self) {
+    fn stop_children(&mut self) {
         for child in self.children.values() {
             child.stop();
         }
@@ -303,14 +303,14 @@ impl Store {
 /// Requests a transfer from each local leader that `hand_overs` selects. Returns their Regions.
 fn step_aside(
     router: &Router,
-    hand_overs: &mut HandOvers,
+    hand_overs: &mut LeaderTransfers,
     with_system_region: bool,
 ) -> Vec<RegionId> {
     let leaders = leaders(router);
     let led: Vec<_> = leaders.iter().map(|(region, term, _)| (*region, *term)).collect();
     let chosen = hand_overs.choose(&led, with_system_region);
     for (_, _, handle) in leaders.iter().filter(|led| chosen.contains(&led.0)) {
-        let _ = handle.mailbox.tell(StepAside { only_to_room: false });
+        let _ = handle.mailbox.tell(StepAside { require_free_space: false });
     }
     chosen
 }
@@ -355,7 +355,7 @@ impl Acts for Store {
         for chore in timetable.due(now) {
             self.do_chore(chore, cx);
         }
-        let wait = self.timetable.as_ref().map_or(STOP_STEP, |table| table.wait(cx.now()));
+        let wait = self.timetable.as_ref().map_or(STOP_POLL_INTERVAL, |table| table.wait(cx.now()));
         cx.wake_after(wait, TIMETABLE);
     }
 }
@@ -368,7 +368,7 @@ impl On<UnroutedRaft> for Store {
         if here.is_some_and(|(peer, _)| addressee(*peer, &envelope) == Addressee::Successor) {
             self.stop_starting(region);
         }
-        if self.answer_for_quarantined(&envelope) {
+        if self.reply_for_quarantined(&envelope) {
             return;
         }
         let is_taken = self.children.contains_key(&region) || self.changing.contains(&region);
@@ -378,7 +378,7 @@ impl On<UnroutedRaft> for Store {
         self.changing.insert(region);
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
-            let decision = chores::decide_birth(engine.as_ref(), &envelope);
+            let decision = chores::decide_creation(engine.as_ref(), &envelope);
             tell(&me, BirthDecided { region, decision });
         });
     }
@@ -452,7 +452,7 @@ impl On<PeerEnded> for Store {
         self.children.remove(&region);
         let starting = self.starting.remove(&region).filter(|_| self.stopping.is_none());
         match (verdict, starting) {
-            (Verdict::Stopped, Some((peer, _))) => self.remove_left(region, peer, cx),
+            (Verdict::Stopped, Some((peer, _))) => self.remove_expelled(region, peer, cx),
             (Verdict::Stopped, None) => self.check_stopped(),
             (Verdict::Quarantined { reason }, _) => self.quarantine(region, reason, cx),
         }
@@ -477,7 +477,7 @@ impl On<Bootstrapped> for Store {
 
 impl On<LogsDurable> for Store {
     fn on(&mut self, message: LogsDurable, _cx: &mut Cx<'_, Self>) {
-        self.cutting = false;
+        self.truncating = false;
         let is_nearly_full = self.parts.space.is_nearly_full();
         for (region, durable) in message.indexes {
             if let Some(handle) = self.parts.router.get(region) {
@@ -497,8 +497,8 @@ impl On<Measured> for Store {
                 self.cut_logs();
             }
             self.heartbeat(cx);
-            self.ask_safe_point(cx);
-            self.ask_time(cx);
+            self.refresh_safe_points(cx);
+            self.refresh_oracle_time(cx);
         } else {
             self.send_reports(message.reports, cx);
         }
@@ -508,7 +508,7 @@ impl On<Measured> for Store {
 impl On<StopStore> for Store {
     fn on(&mut self, message: StopStore, cx: &mut Cx<'_, Self>) {
         let until = cx.now().after(message.within);
-        let (reply, hand_overs) = (Some(message.reply), HandOvers::default());
+        let (reply, hand_overs) = (Some(message.reply), LeaderTransfers::default());
         self.stopping = Some(Stopping { until, reply, hand_overs });
         self.hand_over(cx);
     }

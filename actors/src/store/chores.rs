@@ -54,7 +54,7 @@ pub fn bootstrap(engine: &dyn KvEngine, ident: &StoreIdent, regions: &[Region]) 
 
 /// Decides how to handle a message for a replica that is not running here, and writes the replica's
 /// state row if it is to be created.
-pub fn decide_birth(engine: &dyn KvEngine, envelope: &RaftEnvelope) -> Unrouted {
+pub fn decide_creation(engine: &dyn KvEngine, envelope: &RaftEnvelope) -> Unrouted {
     let region = envelope.region;
     let decision = unrouted(or_fatal(recovery::replica_state(engine, region)).as_ref(), envelope);
     if let Unrouted::Create(peer) = decision {

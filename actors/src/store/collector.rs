@@ -27,7 +27,7 @@ pub struct Collector {
     /// The safe point and start time of the current run.
     running: Option<(Timestamp, Moment)>,
     has_more: bool,
-    rests_until: Moment,
+    not_before: Moment,
     ended: Moment,
 }
 
@@ -41,7 +41,7 @@ impl Collector {
             collected: Timestamp::ZERO,
             running: None,
             has_more: false,
-            rests_until: Moment(0),
+            not_before: Moment(0),
             ended: Moment(0),
         }
     }
@@ -53,7 +53,7 @@ impl Collector {
 
     /// Returns whether a run is due, and if so marks it as started.
     pub fn begin(&mut self, now: Moment) -> bool {
-        let is_idle = self.running.is_none() && now >= self.rests_until;
+        let is_idle = self.running.is_none() && now >= self.not_before;
         let is_worth_it = self.has_more
             || self.safe_point > self.collected
             || now.since(self.ended) >= self.options.again_after;
@@ -70,7 +70,7 @@ impl Collector {
         self.collected = safe_point;
         self.has_more = has_more;
         self.ended = now;
-        self.rests_until = now.after(self.options.rest.max(now.since(since)));
+        self.not_before = now.after(self.options.rest.max(now.since(since)));
     }
 }
 

@@ -171,12 +171,12 @@ pub fn addressee(here: PeerId, envelope: &RaftEnvelope) -> Addressee {
 /// Leadership then comes back. It must not keep circulating, because a Region rejects writes during
 /// each transfer, so a Store transfers each Region only once.
 #[derive(Debug, Default)]
-pub struct HandOvers {
+pub struct LeaderTransfers {
     /// The term in which a transfer was last requested for each Region.
     told: BTreeMap<RegionId, Term>,
 }
 
-impl HandOvers {
+impl LeaderTransfers {
     /// Returns the Regions to transfer out of `led`, the locally led Regions and their terms.
     pub fn choose(&mut self, led: &[(RegionId, Term)], with_system_region: bool) -> Vec<RegionId> {
         let mut chosen = Vec::new();

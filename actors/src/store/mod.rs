@@ -44,8 +44,8 @@ pub use messages::{
 pub use oracle_time::OracleTime;
 pub use safe_point::{SafePointRefusal, TxnSafePoint};
 pub use start::{
-    Found, GarbageFigures, StoreDisks, StoreHandle, StoreOptions, StoreParts, StoreSetup,
-    find_replicas, found_system_region, start,
+    Found, GcStats, StoreDisks, StoreHandle, StoreOptions, StoreParts, StoreSetup,
+    create_system_region, find_replicas, start,
 };
 
 #[cfg(test)]

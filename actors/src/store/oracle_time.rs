@@ -16,12 +16,12 @@ use troupe_types::{Moment, Timestamp};
 /// be slightly above the last one that PD issued.
 const SLACK_MS: u64 = 100;
 /// Timeout for a request to PD.
-const PD_PATIENCE: Duration = Duration::from_secs(2);
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
 const UNKNOWN: u64 = u64::MAX;
 
 /// Whether PD has issued a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Given {
+pub enum Issued {
     /// PD may have issued it.
     Possibly,
     /// PD has not issued it.
@@ -53,7 +53,7 @@ impl OracleTime {
     pub async fn ask(&self) -> Option<u64> {
         let asked = self.env.now();
         let request = PdRequest::Timestamps { count: 1 };
-        let answer = self.pd.call(request, asked.after(PD_PATIENCE)).await;
+        let answer = self.pd.call(request, asked.after(PD_TIMEOUT)).await;
         let Ok(PdReply::Timestamps { last, .. }) = answer else { return None };
         let reached = last.physical_ms();
         let ahead = reached.saturating_sub(millis(asked.since(Moment(0))));
@@ -62,17 +62,17 @@ impl OracleTime {
     }
 
     /// Determines whether PD may have issued `ts`, querying it only if `ts` exceeds the estimate.
-    pub async fn judge(&self, ts: Timestamp) -> Given {
+    pub async fn judge(&self, ts: Timestamp) -> Issued {
         let ahead = self.ahead_ms.load(Ordering::Relaxed);
         let here = millis(self.env.now().since(Moment(0)));
         let is_within = |reached: u64| ts.physical_ms() <= reached.saturating_add(SLACK_MS);
         if ahead != UNKNOWN && is_within(ahead.saturating_add(here)) {
-            return Given::Possibly;
+            return Issued::Possibly;
         }
         match self.ask().await {
-            Some(reached) if is_within(reached) => Given::Possibly,
-            Some(_) => Given::Never,
-            None => Given::Unknown,
+            Some(reached) if is_within(reached) => Issued::Possibly,
+            Some(_) => Issued::Never,
+            None => Issued::Unknown,
         }
     }
 }

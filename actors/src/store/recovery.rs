@@ -135,7 +135,7 @@ fn reconcile(
         applied,
         applied_term: apply.applied_term,
     };
-    let new_log = (!fits).then(|| begin_anew(&mut state));
+    let new_log = (!fits).then(|| reset_log(&mut state));
     if planted!(VoteForgotten) {
         state.hard_state.vote = 0;
     }
@@ -146,7 +146,7 @@ fn reconcile(
 
 /// Resets the log to the applied index. A vote from an older term is dropped with that term. No
 /// vote can have been cast in the applied term then, since that term was never made durable.
-fn begin_anew(state: &mut DurableState) -> RegionLogWrite {
+fn reset_log(state: &mut DurableState) -> RegionLogWrite {
     let start = (state.applied, state.applied_term);
     if state.hard_state.term < start.1.get() {
         state.hard_state = HardState { term: start.1.get(), vote: 0, ..HardState::default() };

@@ -68,7 +68,7 @@ impl TxnSafePoint {
 
     /// Records that versions invisible at `gc_safe_point` may be garbage-collected. Call this after
     /// recording the transaction safe point from the same reply, which is at least as high.
-    pub fn heard_gc(&self, gc_safe_point: Timestamp) {
+    pub fn record_gc_safe_point(&self, gc_safe_point: Timestamp) {
         self.0.gc_safe_point.fetch_max(gc_safe_point.get(), Ordering::SeqCst);
     }
 

@@ -35,9 +35,9 @@ mod txn;
 mod tests;
 
 /// Maximum number of keys in a point read that runs on the caller's thread.
-const KEYS_IN_PLACE: usize = 16;
+const MAX_INLINE_KEYS: usize = 16;
 /// Maximum byte limit of a point read that runs on the caller's thread, which has other work.
-const BYTES_IN_PLACE: u64 = 1 << 20;
+const MAX_INLINE_BYTES: u64 = 1 << 20;
 
 impl RegionService for LocalStores {
     fn has_store(&self, store: StoreId) -> bool {
@@ -135,10 +135,10 @@ impl StoreHandle {
         let (reply, answer) = ReplyTo::channel();
         let told = handle.mailbox.tell_by(message(reply), deadline);
         told.map_err(|(refused, _)| refused_by(refused, handle.region))?;
-        self.await_answer(answer, deadline, outcome, handle.region).await
+        self.await_reply(answer, deadline, outcome, handle.region).await
     }
 
-    async fn await_answer<T>(
+    async fn await_reply<T>(
         &self,
         answer: oneshot::Receiver<Result<T, RegionError>>,
         deadline: Moment,
@@ -199,7 +199,7 @@ impl StoreHandle {
         let message = ReleaseReplica { region: target.region, reply };
         let told = self.mailbox.tell_by(message, deadline);
         told.map_err(|_| busy(BusyReason::Mailbox))?;
-        self.await_answer(answer, deadline, Outcome::Unknown, target.region).await
+        self.await_reply(answer, deadline, Outcome::Unknown, target.region).await
     }
 
     async fn read(
@@ -214,8 +214,8 @@ impl StoreHandle {
         if let Some(refusal) = self.refuse_read(target, ts).await? {
             return Ok(RegionReply::ReadRefused(Box::new(refusal)));
         }
-        let in_the_way = self.note_read(&command);
-        let asked = (!in_the_way.is_empty()).then(|| command.clone());
+        let blocking_locks = self.note_read(&command);
+        let asked = (!blocking_locks.is_empty()).then(|| command.clone());
         let by_lease = match consistency {
             Consistency::Leader => handle.view.lease_snapshot(&*self.engine, &*self.env.clock),
             Consistency::Linearizable | Consistency::Follower => None,
@@ -224,12 +224,12 @@ impl StoreHandle {
             Some(snapshot) => snapshot,
             None => {
                 self.read_index(&handle, deadline).await?;
-                self.whole_view(target.region)?
+                self.consistent_view(target.region)?
             }
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         let reply = match asked {
-            Some(command) => in_the_way.merge(&command, reply),
+            Some(command) => blocking_locks.merge(&command, reply),
             None => reply,
         };
         self.check_read(target, ts, reply)
@@ -255,7 +255,7 @@ impl StoreHandle {
         self.ask(&handle, deadline, Outcome::NoEffect, |reply| AppliedQuery { index, reply })
             .await?;
         let region = target.region;
-        let snapshot = self.whole_view(region)?;
+        let snapshot = self.consistent_view(region)?;
         let applied = match apply_state_in(&*snapshot, region) {
             Ok(Some(state)) => state.applied,
             Ok(None) => return Err(RegionError::RegionNotFound { region, store: self.id }),
@@ -273,7 +273,7 @@ impl StoreHandle {
     /// the same view reveals. The replica itself cannot tell: its old applied index still stands.
     ///
     /// A view taken under a lease needs no such check, because a leader never installs a snapshot.
-    fn whole_view(&self, region: RegionId) -> Result<Arc<dyn KvSnapshot>, RegionError> {
+    fn consistent_view(&self, region: RegionId) -> Result<Arc<dyn KvSnapshot>, RegionError> {
         let view = self.engine.snapshot();
         match replica_state_in(&*view, region) {
             Ok(Some(ReplicaState::Normal { .. })) => Ok(view),
@@ -318,7 +318,7 @@ impl StoreHandle {
             | ReadCommand::TxnGet { keys, max_bytes, .. } => Some((keys.len(), *max_bytes)),
             _ => None,
         };
-        let is_small = |(keys, bytes)| keys <= KEYS_IN_PLACE && bytes <= BYTES_IN_PLACE;
+        let is_small = |(keys, bytes)| keys <= MAX_INLINE_KEYS && bytes <= MAX_INLINE_BYTES;
         if points.is_some_and(is_small) {
             let in_memory = snapshot.in_memory();
             let view = in_memory.as_deref().unwrap_or(&*snapshot);
@@ -337,9 +337,9 @@ impl StoreHandle {
         // Many large values would keep small reads waiting.
         let is_short = points.is_some_and(|read| read.0 == 1 || is_small(read));
         let (pool, room) = if is_short {
-            (&self.point_reads, &self.room_for_points)
+            (&self.point_reads, &self.point_read_budget)
         } else {
-            (&self.read_pool, &self.room_for_scans)
+            (&self.read_pool, &self.scan_budget)
         };
         let room = room.clone().try_acquire_many_owned(queued_bytes(&command));
         let room = room.map_err(|_| busy(BusyReason::ReadPool))?;
@@ -352,15 +352,15 @@ impl StoreHandle {
             drop(snapshot);
             reply.send(finish(result));
         }));
-        self.await_answer(answer, deadline, Outcome::NoEffect, region).await
+        self.await_reply(answer, deadline, Outcome::NoEffect, region).await
     }
 }
 
 /// Returns the bytes charged to a queued or running read. A read with no limit of its own is
 /// internal and rarely large.
 fn queued_bytes(command: &ReadCommand) -> u32 {
-    const MOST: u64 = 64 << 20;
-    let bytes = command.max_bytes().unwrap_or(SMALL_READ).clamp(SMALL_READ, MOST);
+    const MAX_BYTES: u64 = 64 << 20;
+    let bytes = command.max_bytes().unwrap_or(SMALL_READ).clamp(SMALL_READ, MAX_BYTES);
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 

@@ -24,7 +24,7 @@
 //!
 //! On the first heartbeat after a rejected write, the Store transfers its leaders away in case
 //! other Stores have space. It does so once per Region until its own disk recovers (see
-//! [`super::core::HandOvers`]).
+//! [`super::core::LeaderTransfers`]).
 //!
 //! A log write may still hit a full disk between two checks. The log then blocks, and all writes
 //! are rejected until it resumes. Engine writes block too (`engine/rocks.rs`).
@@ -45,7 +45,7 @@ const NEARLY_FULL: u64 = 4;
 pub const RESERVE: &str = "RESERVE";
 
 /// The reserve is capped at the disk's capacity divided by this.
-const LARGEST_PART: u64 = 50;
+const MAX_RESERVE_DIVISOR: u64 = 50;
 
 /// What to do with the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum Step {
     /// Do nothing.
     Keep,
     /// Remove the file.
-    GiveBack,
+    Release,
     /// Create the file.
     Take,
 }
@@ -74,7 +74,7 @@ pub fn decide(
         _ if reserve == 0 => (Room::Enough, Step::Keep),
         true if free >= enough => (Room::Enough, Step::Keep),
         true if free >= little.max(wants) => (Room::Short, Step::Keep),
-        true => (Room::Short, Step::GiveBack),
+        true => (Room::Short, Step::Release),
         false if free >= reserve + enough => (Room::Enough, Step::Take),
         false if free >= little => (Room::Short, Step::Keep),
         false => (Room::Exhausted, Step::Keep),
@@ -175,7 +175,7 @@ impl DiskSpace {
     /// are unknown. Blocks.
     pub fn look(&self, wants: u64) -> (u64, u64) {
         let Some((capacity, free)) = (self.space_of)(&self.folder) else { return (0, 0) };
-        let reserve = self.reserve.min(capacity / LARGEST_PART);
+        let reserve = self.reserve.min(capacity / MAX_RESERVE_DIVISOR);
         let file = self.folder.join(RESERVE);
         let before = self.room();
         let is_held = file.exists();
@@ -187,13 +187,13 @@ impl DiskSpace {
         self.is_nearly_full.store(is_nearly_full(free, reserve), Ordering::Relaxed);
         let done = match step {
             Step::Keep => Ok(()),
-            Step::GiveBack => std::fs::remove_file(&file),
+            Step::Release => std::fs::remove_file(&file),
             Step::Take if self.has_no_reserve.load(Ordering::Relaxed) => Ok(()),
             Step::Take => take(&file, reserve),
         };
         if let Err(error) = done {
-            let may_pass = is_disk_full(&error);
-            self.has_no_reserve.store(!may_pass, Ordering::Relaxed);
+            let is_transient = is_disk_full(&error);
+            self.has_no_reserve.store(!is_transient, Ordering::Relaxed);
             tracing::warn!(file = %file.display(), %error, "cannot create or remove the disk reserve");
         }
         // Exclude a released reserve, or PD would immediately move replicas and leaders here.

@@ -6,7 +6,7 @@ use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
 use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
-use crate::apply::executor::{ApplyFigures, Executor};
+use crate::apply::executor::{ApplyStats, Executor};
 use crate::apply::{Apply, ApplyParts};
 use crate::cell::{Acts, Mailbox, Port};
 use crate::deadlock::{DetectorClient, DetectorHost};
@@ -39,7 +39,7 @@ use troupe_storage::region_state::{ReplicaState, StoreIdent};
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
-const CHECKSUMS: usize = 4;
+const MAX_CHECKSUMS: usize = 4;
 /// Maximum total bytes that the reads in one queue may return. Further reads are rejected as busy.
 const QUEUED_READ_BYTES: usize = 1 << 30;
 
@@ -72,7 +72,7 @@ pub struct StoreOptions {
 
 /// Garbage collection statistics since the Store started.
 #[derive(Debug, Default)]
-pub struct GarbageFigures {
+pub struct GcStats {
     /// Completed runs.
     pub runs: AtomicU64,
     /// Records removed.
@@ -136,9 +136,9 @@ pub struct StoreParts {
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
     pub(super) chores: Arc<dyn Worker>,
-    pub(super) collects: Arc<dyn Worker>,
-    pub(super) garbage: Arc<GarbageFigures>,
-    pub(super) figures: Arc<ApplyFigures>,
+    pub(super) gc_worker: Arc<dyn Worker>,
+    pub(super) garbage: Arc<GcStats>,
+    pub(super) figures: Arc<ApplyStats>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
     pub(super) found: Found,
@@ -161,9 +161,9 @@ pub struct StoreHandle {
     /// Runs point reads that may wait for the disk.
     pub point_reads: Arc<dyn Worker>,
     /// Budget for the total bytes that the reads queued for `read_pool` may return.
-    pub room_for_scans: Arc<Semaphore>,
+    pub scan_budget: Arc<Semaphore>,
     /// The equivalent budget for `point_reads`.
-    pub room_for_points: Arc<Semaphore>,
+    pub point_read_budget: Arc<Semaphore>,
     /// Lengths of values that did not fit in a response.
     pub lengths: Arc<Lengths>,
     pub env: Env,
@@ -183,8 +183,8 @@ pub struct StoreHandle {
     pub siblings: WeakStores,
     /// Number of reads served.
     pub reads: Arc<AtomicU64>,
-    pub figures: Arc<ApplyFigures>,
-    pub garbage: Arc<GarbageFigures>,
+    pub figures: Arc<ApplyStats>,
+    pub garbage: Arc<GcStats>,
     /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
 }
@@ -236,7 +236,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let space = Arc::new(space);
     // Check the disk now, or the replicas would initially report plenty of free space.
     space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
-    let figures = Arc::new(ApplyFigures::default());
+    let figures = Arc::new(ApplyStats::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
         LogWriter::new(me, log, thread("log", 1), router.clone(), space.clone())
@@ -260,7 +260,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
     let safe_point = TxnSafePoint::unknown(options.trust);
     let oracle_time = Arc::new(OracleTime::new(env.clone(), setup.pd.clone()));
-    let garbage = Arc::new(GarbageFigures::default());
+    let garbage = Arc::new(GcStats::default());
     let concurrency = Arc::new(ConcurrencyManager::default());
     let siblings = WeakStores::default();
     let (transport, directory) = (setup.transport.clone(), setup.directory.clone());
@@ -302,7 +302,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         oracle_time: oracle_time.clone(),
         router: router.clone(),
         chores: thread("chores", 1),
-        collects: thread("gc", 1),
+        gc_worker: thread("gc", 1),
         garbage: garbage.clone(),
         figures: figures.clone(),
         reads: reads.clone(),
@@ -319,10 +319,10 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         engine: disks.engine.clone(),
         log: disks.log.clone(),
         read_pool: thread("read", options.read_threads),
-        checksums: Arc::new(Semaphore::new(CHECKSUMS)),
+        checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
         point_reads: thread("get", options.read_threads),
-        room_for_scans: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
-        room_for_points: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
+        scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
+        point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
         lengths: Arc::default(),
         env: env.clone(),
         snapshot_folder: setup.snapshot_folder.clone(),
@@ -341,7 +341,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
 }
 
 /// Creates the system Region's first replica on the first Store of a new cluster.
-pub fn found_system_region(
+pub fn create_system_region(
     disks: &StoreDisks,
     store: StoreId,
     region: &troupe_types::Region,

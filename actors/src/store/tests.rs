@@ -1,7 +1,7 @@
 //! Tests of a Store's timetable, its handling of messages for unknown replicas, and recovery.
-use super::chores::decide_birth;
+use super::chores::decide_creation;
 use super::core::{
-    Addressee, Chore, ChoreTimes, HandOvers, Timetable, Unrouted, addressee, unrouted,
+    Addressee, Chore, ChoreTimes, LeaderTransfers, Timetable, Unrouted, addressee, unrouted,
 };
 use super::recovery::{create_replicas, logs_of_destroyed, recover};
 use raft::eraftpb::{Entry, HardState};
@@ -45,7 +45,7 @@ mod timetable {
     }
 
     #[test]
-    fn the_first_heartbeat_comes_at_once_and_the_rest_in_its_time() {
+    fn only_the_first_heartbeat_is_due_immediately() {
         let mut table = Timetable::new(times(), at(100));
         assert_eq!(table.due(at(100)), [Chore::Heartbeat]);
         assert_eq!(table.due(at(100)), []);
@@ -63,7 +63,7 @@ mod timetable {
     }
 
     #[test]
-    fn a_chore_can_be_hurried_and_the_wait_is_never_nothing() {
+    fn a_chore_can_be_expedited_and_the_wait_is_never_zero() {
         let mut table = Timetable::new(times(), at(0));
         table.due(at(0));
         table.hurry(Chore::PurgeLog, at(0));
@@ -79,7 +79,7 @@ mod hand_overs {
 
     /// Three Stores that all reject values, and the leader of each Region.
     struct Cluster {
-        stores: [HandOvers; 3],
+        stores: [LeaderTransfers; 3],
         leaders: BTreeMap<RegionId, (usize, Term)>,
         /// How many times each Store has transferred each Region.
         moves: BTreeMap<(usize, RegionId), u32>,
@@ -108,7 +108,7 @@ mod hand_overs {
 
     /// Regression: every leader, including PD's, moved on each heartbeat while a client kept writing.
     #[test]
-    fn leadership_does_not_go_round_among_stores_that_are_all_full() {
+    fn leadership_does_not_circulate_among_full_stores() {
         for seed in 0..50_usize {
             let mut cluster = Cluster::new();
             for step in 0..200 {
@@ -124,7 +124,7 @@ mod hand_overs {
 
     /// Regression: nodes stopping together passed leadership back and forth until they timed out.
     #[test]
-    fn stores_that_stop_hand_each_region_over_once() {
+    fn stopping_stores_transfer_each_region_once() {
         let mut cluster = Cluster::new();
         for step in 0..30 {
             let store = step % 3;
@@ -142,7 +142,7 @@ mod hand_overs {
     }
 
     #[test]
-    fn the_system_region_goes_if_the_log_waits_and_who_is_not_relieved_is_told_again() {
+    fn a_blocked_log_moves_the_system_region_and_failed_transfers_are_retried() {
         let mut cluster = Cluster::new();
         cluster.heartbeat(1, true, 1);
         assert_eq!(cluster.leaders[&SYSTEM_REGION], (1, Term(7)), "the transfer failed");
@@ -168,7 +168,7 @@ fn envelope(peer: u64, is_tombstone: bool) -> RaftEnvelope {
 /// Found by the simulator: a learner removed during a partition blocked the new replica that PD
 /// added on the same Store, and PD does not destroy orphans while it is adding a replica.
 #[test]
-fn a_message_for_a_newer_replica_says_that_the_one_here_has_left() {
+fn a_message_for_a_newer_replica_implies_the_local_one_was_removed() {
     let to = |peer, is_tombstone| addressee(PeerId(104), &envelope(peer, is_tombstone));
     assert_eq!(to(104, false), Addressee::Here);
     assert_eq!(to(104, true), Addressee::Here);
@@ -210,10 +210,10 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
 /// The worker handles one decision at a time, so the second message for a replica must see the row
 /// written for the first.
 #[test]
-fn a_replica_is_born_once() {
+fn a_replica_is_created_once() {
     let disks = Disks::new();
     let born = |peer, tombstone| {
-        decide_birth(&disks.engine, &envelope(peer, tombstone)) == Unrouted::Create(PeerId(peer))
+        decide_creation(&disks.engine, &envelope(peer, tombstone)) == Unrouted::Create(PeerId(peer))
     };
     assert!(!born(104, true), "a tombstone message creates no replica");
     assert!(born(104, false));
@@ -291,7 +291,7 @@ fn the_log_is_replayed_from_the_applied_index() {
 
 /// A commit index alone is not synced, but an applied entry must have been committed.
 #[test]
-fn what_is_applied_is_committed() {
+fn applied_entries_are_recovered_as_committed() {
     let disks = Disks::new();
     disks.log(6..=12, 6, state(6, 101, 7));
     disks.applied(11, 6, Durability::Synced);
@@ -300,7 +300,7 @@ fn what_is_applied_is_committed() {
 
 /// B10: a power cut between installing a snapshot in the engine and resetting the log.
 #[test]
-fn a_log_that_a_snapshot_has_overtaken_begins_anew() {
+fn a_log_superseded_by_a_snapshot_is_reset() {
     let ends_before = |disks: &Disks| disks.log(6..=12, 6, state(6, 102, 12));
     let other_term = |disks: &Disks| disks.log(6..=60, 6, state(6, 102, 12));
     let newer_vote = |disks: &Disks| disks.log(6..=12, 6, state(9, 103, 12));
@@ -332,7 +332,7 @@ fn a_log_that_a_snapshot_has_overtaken_begins_anew() {
 
 /// The entries between the applied index and the start of the log cannot be recovered locally.
 #[test]
-fn a_log_that_begins_behind_the_applied_index_is_refused() {
+fn a_log_that_starts_after_the_applied_index_is_rejected() {
     let disks = Disks::new();
     disks.log(21..=25, 6, state(6, 0, 25));
     disks.applied(8, 6, Durability::Synced);
@@ -388,7 +388,7 @@ fn a_log_whose_replica_was_destroyed_is_found() {
 }
 
 #[test]
-fn what_is_dead_or_out_of_service_does_not_start() {
+fn destroyed_or_quarantined_replicas_do_not_start() {
     let peer = PeerId(101);
     let reason = "broken".to_owned();
     let rows = [
@@ -427,7 +427,10 @@ fn first_replicas_are_created_once_and_only_where_they_belong() {
 #[test]
 fn a_vote_from_before_the_bootstrap_is_kept() {
     let disks = Disks::new();
-    assert_eq!(decide_birth(&disks.engine, &envelope(101, false)), Unrouted::Create(PeerId(101)));
+    assert_eq!(
+        decide_creation(&disks.engine, &envelope(101, false)),
+        Unrouted::Create(PeerId(101))
+    );
     let vote = RegionLogWrite { hard_state: Some(state(6, 102, 0)), ..RegionLogWrite::default() };
     disks.log.append(LogBatch { regions: vec![(REGION, vote)] }).unwrap();
     disks.engine.crash();

@@ -20,11 +20,11 @@ pub struct StartFailure {
     pub name: String,
     pub why: String,
     /// Whether the cause is external and may be transient, such as a full disk.
-    pub may_pass: bool,
+    pub is_transient: bool,
 }
 
 /// Delay before retrying a build that failed for a transient reason.
-const OUTSIDE_PAUSE: Duration = Duration::from_secs(1);
+const BUILD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How the supervision of a child ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub trait ChildSpec: 'static {
     fn fence(&mut self);
 
     /// Returns whether to restart a child that stops itself. Otherwise supervision ends.
-    fn begins_anew(&self) -> bool {
+    fn restarts_after_stop(&self) -> bool {
         false
     }
 
@@ -104,13 +104,13 @@ pub fn supervise<S: ChildSpec>(env: &Env, parent: ActorId, spec: S) -> ChildHand
         tokio::select! {
             biased;
             () = until_cut => {}
-            () = lives(env, entry, spec, stopped) => {}
+            () = supervision_loop(env, entry, spec, stopped) => {}
         }
     }));
     ChildHandle { stop, id }
 }
 
-async fn lives<S: ChildSpec>(
+async fn supervision_loop<S: ChildSpec>(
     env: Env,
     entry: Arc<ActorEntry>,
     mut spec: S,
@@ -129,17 +129,17 @@ async fn lives<S: ChildSpec>(
         let built = catch_unwind(AssertUnwindSafe(|| spec.build(generation)));
         let built = built.unwrap_or_else(|panic| {
             let why = panic_message(panic.as_ref());
-            Err(StartFailure { name: entry.name.clone(), why, may_pass: false })
+            Err(StartFailure { name: entry.name.clone(), why, is_transient: false })
         });
         let actor = match built {
             Ok(actor) => actor,
-            Err(failure) if failure.may_pass => {
+            Err(failure) if failure.is_transient => {
                 entry.set_state(ActorState::BackingOff);
                 record(&env, &entry, "wait", &failure.why);
                 tokio::select! {
                     biased;
                     () = until_stopped(&mut stopped) => break Verdict::Stopped,
-                    () = env.spawner.sleep(OUTSIDE_PAUSE) => continue,
+                    () = env.spawner.sleep(BUILD_RETRY_DELAY) => continue,
                 }
             }
             Err(failure) => {
@@ -147,8 +147,9 @@ async fn lives<S: ChildSpec>(
                 break Verdict::Quarantined { reason: failure.why };
             }
         };
-        let Some(panic) = one_life(&env, &entry, &mut spec, actor, &mut stopped).await else {
-            if spec.begins_anew() && !*stopped.borrow() {
+        let Some(panic) = run_incarnation(&env, &entry, &mut spec, actor, &mut stopped).await
+        else {
+            if spec.restarts_after_stop() && !*stopped.borrow() {
                 continue;
             }
             break Verdict::Stopped;
@@ -182,7 +183,7 @@ async fn lives<S: ChildSpec>(
 }
 
 /// Runs one incarnation. Returns the panic message, or `None` if it stopped normally.
-async fn one_life<S: ChildSpec>(
+async fn run_incarnation<S: ChildSpec>(
     env: &Env,
     entry: &Arc<ActorEntry>,
     spec: &mut S,
@@ -279,7 +280,7 @@ pub fn start_essential_as<A: Acts>(
             Exit::Stopped => entry.set_state(ActorState::Stopped),
             Exit::Panicked(panic) => {
                 record(&env, &entry, "escalate", &panic);
-                troupe_storage::failure::end_process(&format!("{} crashed: {panic}", entry.name));
+                troupe_storage::failure::abort_process(&format!("{} crashed: {panic}", entry.name));
             }
         }
     }));

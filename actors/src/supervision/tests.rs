@@ -33,8 +33,8 @@ struct Spec {
 }
 
 impl Spec {
-    fn failure(&self, why: &str, may_pass: bool) -> StartFailure {
-        StartFailure { name: self.name(), why: why.to_owned(), may_pass }
+    fn failure(&self, why: &str, is_transient: bool) -> StartFailure {
+        StartFailure { name: self.name(), why: why.to_owned(), is_transient }
     }
 }
 
@@ -125,7 +125,7 @@ impl Child {
 }
 
 #[test]
-fn a_panic_fences_first_drops_then_and_starts_a_new_life() {
+fn a_panicked_child_is_fenced_then_dropped_then_restarted() {
     for (word, panic) in [
         ("break in handler", "planted in a handler"),
         ("break in flush", "planted in flush"),
@@ -153,7 +153,7 @@ fn a_panic_fences_first_drops_then_and_starts_a_new_life() {
 }
 
 #[test]
-fn what_was_queued_is_not_handled_by_the_broken_struct() {
+fn queued_messages_are_not_handled_after_a_panic() {
     run(|env| async move {
         let child = Child::running(&env).await;
         for word in ["break in handler", "queued"] {
@@ -186,7 +186,7 @@ fn the_fourth_crash_in_the_window_is_the_last() {
 }
 
 #[test]
-fn crashes_that_lie_far_apart_do_not_add_up() {
+fn crashes_outside_the_window_do_not_add_up() {
     run(|env| async move {
         let child = Child::running(&env).await;
         for life in 2..=8 {
@@ -201,7 +201,7 @@ fn crashes_that_lie_far_apart_do_not_add_up() {
 }
 
 #[test]
-fn a_child_that_cannot_be_built_is_quarantined_at_once() {
+fn a_child_that_cannot_be_built_is_quarantined_immediately() {
     run(|env| async move {
         let child = Child::start(&env, Building::Fails);
         until("quarantine", || child.entry.state() == ActorState::Quarantined).await;
@@ -211,7 +211,7 @@ fn a_child_that_cannot_be_built_is_quarantined_at_once() {
 
 /// Found by the simulator: a replica that started on a full disk was quarantined permanently.
 #[test]
-fn a_child_that_waits_for_the_world_outside_is_built_until_it_works() {
+fn a_transient_build_failure_is_retried_until_it_succeeds() {
     run(|env| async move {
         let child = Child::start(&env, Building::FailsAtFirst);
         until("running", || child.entry.state() == ActorState::Running).await;
@@ -221,7 +221,7 @@ fn a_child_that_waits_for_the_world_outside_is_built_until_it_works() {
 
 /// Unreadable durable state would cause the same panic on every start.
 #[test]
-fn a_child_whose_building_panics_is_quarantined_at_once() {
+fn a_child_whose_build_panics_is_quarantined_immediately() {
     run(|env| async move {
         let child = Child::start(&env, Building::Panics);
         until("quarantine", || child.entry.state() == ActorState::Quarantined).await;
@@ -247,7 +247,7 @@ fn a_stopped_child_handles_nothing_more_and_stays_down() {
 
 /// Regression test: if a child was stopped before its first poll, actix started it during the drop.
 #[test]
-fn a_child_that_is_stopped_at_once_never_starts() {
+fn a_child_stopped_immediately_never_starts() {
     run(|env| async move {
         let child = Child::start(&env, Building::Works);
         child.handle.stop();
@@ -257,7 +257,7 @@ fn a_child_that_is_stopped_at_once_never_starts() {
 }
 
 #[test]
-fn a_child_that_is_stopped_while_it_waits_is_not_started_again() {
+fn a_child_stopped_during_backoff_is_not_restarted() {
     run(|env| async move {
         let child = Child::running(&env).await;
         child.tell("break in handler");
@@ -270,7 +270,7 @@ fn a_child_that_is_stopped_while_it_waits_is_not_started_again() {
 }
 
 #[test]
-fn a_power_cut_ends_everything_as_it_stands() {
+fn a_power_cut_drops_the_child_without_running_hooks() {
     run(|env| async move {
         let child = Child::running(&env).await;
         child.tell("queued");
@@ -284,7 +284,7 @@ fn a_power_cut_ends_everything_as_it_stands() {
 /// Regression test: a stale mailbox accepted messages that were never handled, and each permanently
 /// inflated the new incarnation's mailbox depth.
 #[test]
-fn the_mailbox_of_an_earlier_life_takes_nothing() {
+fn an_earlier_incarnations_mailbox_rejects_messages() {
     run(|env| async move {
         let child = Child::running(&env).await;
         let earlier = child.mailbox();
@@ -301,7 +301,7 @@ fn second(n: u64) -> Moment {
 }
 
 #[test]
-fn waits_double_up_to_their_limit_and_crashes_are_forgotten() {
+fn backoff_doubles_up_to_its_limit_and_old_crashes_expire() {
     let policy = Policy {
         restarts: 5,
         window: Duration::from_secs(100),
@@ -330,7 +330,7 @@ fn waits_double_up_to_their_limit_and_crashes_are_forgotten() {
 }
 
 #[test]
-fn a_storm_is_more_than_the_minimum_and_more_than_one_in_a_hundred() {
+fn a_storm_must_exceed_both_the_minimum_and_one_percent() {
     let minute = Duration::from_secs(60);
     for (children, calm) in [(10, 5), (500, 5), (2000, 20)] {
         let mut storm = StormMeter::new(5, minute);

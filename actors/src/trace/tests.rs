@@ -35,7 +35,7 @@ fn the_ring_is_bounded_and_keeps_the_newest_in_order() {
 /// Regression test: if a client used one trace id for all its requests, each query for that trace
 /// copied every span on every node.
 #[test]
-fn a_node_gives_a_limited_number_of_spans_of_a_trace() {
+fn a_node_returns_a_limited_number_of_spans_per_trace() {
     let ring = TraceRing::new(20_000, 1);
     let most = MAX_TRACE_SPANS as u64;
     (0..most + 10).for_each(|number| ring.push(span(1, number)));
@@ -48,7 +48,7 @@ fn a_node_gives_a_limited_number_of_spans_of_a_trace() {
 }
 
 #[test]
-fn what_acts_is_put_back_even_after_a_panic() {
+fn the_trace_context_is_restored_after_a_panic() {
     let outer = Current { actor: ActorId(1), tags: TraceTags::start(5) };
     with(outer, || {
         let inner = Current { actor: ActorId(2), tags: TraceTags::NONE };

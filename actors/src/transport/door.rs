@@ -20,7 +20,7 @@ use tonic::server::NamedService;
 use tonic::transport::server::TcpConnectInfo;
 
 /// Maximum size of a message from a non-member.
-const STRANGERS_BYTES: usize = 64 << 10;
+const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that have not yet carried a member's request.
 const MAX_GUESTS: usize = 64;
 
@@ -62,7 +62,7 @@ pub(super) struct Door {
     identity: Identity,
     guests: Arc<Guests>,
     members: NodeServer<NodeService>,
-    strangers: NodeServer<NodeService>,
+    non_members: NodeServer<NodeService>,
 }
 
 impl Door {
@@ -71,8 +71,8 @@ impl Door {
         let members = NodeServer::new(service.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let strangers = NodeServer::new(service).max_decoding_message_size(STRANGERS_BYTES);
-        Self { identity, guests, members, strangers }
+        let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
+        Self { identity, guests, members, non_members }
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
@@ -97,7 +97,7 @@ impl Service<http::Request<Body>> for Door {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if !self.is_member(&request) {
-            return self.strangers.call(request);
+            return self.non_members.call(request);
         }
         let connection = request.extensions().get::<TcpConnectInfo>();
         if let Some(address) = connection.and_then(TcpConnectInfo::remote_addr) {

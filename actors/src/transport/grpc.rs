@@ -160,7 +160,7 @@ impl Transport for GrpcTransport {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
         };
         let work = self.snapshots.send(node.grpc_address.clone(), to, snapshot);
-        self.run(self.parts.env.now().after(send_snapshot::LONGEST), work)
+        self.run(self.parts.env.now().after(send_snapshot::TRANSFER_TIMEOUT), work)
     }
 
     fn call_region(

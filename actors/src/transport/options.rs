@@ -20,7 +20,7 @@ pub struct LinkOptions {
     pub backoff_min: Duration,
     pub backoff_max: Duration,
     /// Minimum interval between unreachable reports for a Store.
-    pub unreachable_every: Duration,
+    pub unreachable_interval: Duration,
 }
 
 impl Default for LinkOptions {
@@ -34,7 +34,7 @@ impl Default for LinkOptions {
             frames_ahead: 4,
             backoff_min: Duration::from_millis(100),
             backoff_max: Duration::from_secs(3),
-            unreachable_every: Duration::from_secs(1),
+            unreachable_interval: Duration::from_secs(1),
         }
     }
 }
@@ -82,7 +82,7 @@ pub struct ServerOptions {
     /// Maximum number of snapshots received concurrently. Others wait briefly or are rejected.
     pub snapshots_in_flight: usize,
     /// Upper bound on the timeout that a request may specify.
-    pub longest_call: Duration,
+    pub max_call_timeout: Duration,
     /// The same connection settings as on the client.
     pub transport: TransportOptions,
 }
@@ -94,7 +94,7 @@ impl Default for ServerOptions {
             header_list_bytes: 16 << 10,
             calls_in_flight: 4096,
             snapshots_in_flight: 32,
-            longest_call: Duration::from_secs(300),
+            max_call_timeout: Duration::from_secs(300),
             transport: TransportOptions::default(),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Status, Streaming};
-use troupe_storage::engine::SYNC_EVERY_BYTES;
+use troupe_storage::engine::BYTES_PER_SYNC;
 use troupe_types::StoreId;
 use troupe_types::codec;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotFile, SnapshotManifest};
@@ -33,12 +33,12 @@ impl Slots {
     }
 
     /// Waits briefly for a slot, so small snapshots can follow one another without a backoff.
-    async fn take(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
+    async fn take(&self, timeout: Duration) -> Option<SemaphorePermit<'_>> {
         if let Ok(slot) = self.free.try_acquire() {
             return Some(slot);
         }
         let _place = self.places.try_acquire().ok()?;
-        tokio::time::timeout(patience, self.free.acquire()).await.ok()?.ok()
+        tokio::time::timeout(timeout, self.free.acquire()).await.ok()?.ok()
     }
 }
 
@@ -140,7 +140,7 @@ async fn write_file(
         }
         crc = crc32c::crc32c_append(crc, &chunk.data);
         file.write_all(&chunk.data).await.map_err(|e| disk("write a file", &e))?;
-        if bytes >= synced + SYNC_EVERY_BYTES {
+        if bytes >= synced + BYTES_PER_SYNC {
             file.sync_data().await.map_err(|e| disk("sync a file", &e))?;
             synced = bytes;
         }

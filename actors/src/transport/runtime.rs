@@ -13,7 +13,7 @@ pub struct NetRuntime(Arc<Place>);
 
 enum Place {
     Own(Option<tokio::runtime::Runtime>),
-    Beside(tokio::runtime::Handle),
+    Shared(tokio::runtime::Handle),
 }
 
 impl NetRuntime {
@@ -23,7 +23,7 @@ impl NetRuntime {
     /// Fails if the OS cannot create a thread.
     pub fn start(threads: usize) -> std::io::Result<Self> {
         if threads == 0 {
-            return Ok(Self(Arc::new(Place::Beside(tokio::runtime::Handle::current()))));
+            return Ok(Self(Arc::new(Place::Shared(tokio::runtime::Handle::current()))));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
@@ -41,7 +41,7 @@ impl NetRuntime {
             Place::Own(runtime) => {
                 runtime.as_ref().expect("invariant: only drop takes the runtime").handle().clone()
             }
-            Place::Beside(handle) => handle.clone(),
+            Place::Shared(handle) => handle.clone(),
         }
     }
 }

@@ -21,7 +21,7 @@ use tonic::Status;
 use troupe_types::StoreId;
 
 /// Overall timeout for a transfer, however slow the network. A stalled one is aborted much sooner.
-pub(super) const LONGEST: Duration = Duration::from_secs(24 * 3600);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of chunks queued for the stream. Bounds the memory used per snapshot.
 const CHUNKS_AHEAD: usize = 4;
 
@@ -87,8 +87,8 @@ impl SnapshotSender {
             Either::Left((answer, _)) => answer,
             Either::Right((fed, call)) => {
                 fed?;
-                let patience = self.options.snapshot_stall * LAST_CHUNKS;
-                let answer = tokio::time::timeout(patience, call).await;
+                let timeout = self.options.snapshot_stall * LAST_CHUNKS;
+                let answer = tokio::time::timeout(timeout, call).await;
                 answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the receiver stalled")))
             }
         };

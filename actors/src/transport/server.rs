@@ -54,13 +54,13 @@ pub struct ServerHandle {
 }
 
 impl ServerHandle {
-    /// Stops accepting connections and requests, waits up to `patience` for in-flight requests, then
+    /// Stops accepting connections and requests, waits up to `timeout` for in-flight requests, then
     /// aborts any that remain.
-    pub async fn stop(mut self, env: &Env, patience: std::time::Duration) {
+    pub async fn stop(mut self, env: &Env, timeout: std::time::Duration) {
         self.phase.send_replace(Phase::Draining);
         tokio::select! {
             _ = &mut self.task => {}
-            () = env.spawner.sleep(patience) => {}
+            () = env.spawner.sleep(timeout) => {}
         }
     }
 }

@@ -70,12 +70,12 @@ const MAX_UNREAD_LARGE: usize = 60 << 20;
 /// Maximum bytes of unread small responses per stream. Beyond this, all requests are held back.
 const MAX_UNREAD_SMALL: usize = 4 << 20;
 /// Maximum size of a small response: the data of a small read plus its metadata.
-const SMALL_ANSWER: usize = 2 * SMALL_READ as usize;
+const SMALL_RESPONSE_BYTES: usize = 2 * SMALL_READ as usize;
 /// Size of a response in bytes, excluding its payload.
-const ANSWER_OVERHEAD: usize = 256;
+const RESPONSE_OVERHEAD: usize = 256;
 /// Limits on the number and total size of responses in one frame.
-const ANSWERS_A_FRAME: usize = 512;
-const ANSWER_FRAME_BYTES: usize = 2 << 20;
+const MAX_RESPONSES_PER_FRAME: usize = 512;
+const MAX_RESPONSE_FRAME_BYTES: usize = 2 << 20;
 
 #[tonic::async_trait]
 impl proto::node_server::Node for NodeService {
@@ -181,7 +181,7 @@ impl NodeService {
     }
 
     fn deadline(&self, timeout_us: u64) -> Moment {
-        let left = Duration::from_micros(timeout_us).min(self.parts.options.longest_call);
+        let left = Duration::from_micros(timeout_us).min(self.parts.options.max_call_timeout);
         self.parts.env.now().after(left)
     }
 
@@ -216,9 +216,9 @@ impl NodeService {
 
     /// Serves one stream's requests concurrently.
     async fn take_calls(self, frames: Streaming<proto::RegionCalls>, lanes: Lanes) {
-        let most = self.parts.options.calls_in_flight;
-        let in_flight = Arc::new(Semaphore::new(most));
-        let sessions = Arc::new(Semaphore::new(most / SESSIONS_SHARE));
+        let max_in_flight = self.parts.options.calls_in_flight;
+        let in_flight = Arc::new(Semaphore::new(max_in_flight));
+        let sessions = Arc::new(Semaphore::new(max_in_flight / SESSIONS_SHARE));
         let shared = Shared { lanes, sessions, reads: Reads::default() };
         let mut frames = frames.take_until(self.reached(Phase::Draining));
         while let Some(Ok(frame)) = frames.next().await {
@@ -240,7 +240,8 @@ impl NodeService {
                     let Some(result) = served.await else { return };
                     let Some(answer) = wire::encode_answer(result).await else { return };
                     let trace = service.postmark(arrival);
-                    let lane = if answer.len() > SMALL_ANSWER { lanes.large } else { lanes.small };
+                    let lane =
+                        if answer.len() > SMALL_RESPONSE_BYTES { lanes.large } else { lanes.small };
                     lane.send(proto::RegionAnswer { id: call.id, answer, trace }).await;
                 });
             }
@@ -377,7 +378,7 @@ impl Lane {
     }
 
     async fn send(self, answer: proto::RegionAnswer) {
-        let bytes = (answer.answer.len() + ANSWER_OVERHEAD).min(MAX_UNREAD_LARGE);
+        let bytes = (answer.answer.len() + RESPONSE_OVERHEAD).min(MAX_UNREAD_LARGE);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let Ok(room) = self.room.acquire_many_owned(bytes).await else { return };
         // If the stream is closed, the caller's own link reports the failure.
@@ -395,7 +396,7 @@ async fn next_answers((small, large): &mut (Answers, Answers)) -> Option<proto::
     };
     let mut bytes = first.answer.len();
     let mut answers = vec![first];
-    while answers.len() < ANSWERS_A_FRAME && bytes < ANSWER_FRAME_BYTES {
+    while answers.len() < MAX_RESPONSES_PER_FRAME && bytes < MAX_RESPONSE_FRAME_BYTES {
         let Ok((next, _)) = small.try_recv() else { break };
         bytes += next.answer.len();
         answers.push(next);

@@ -39,11 +39,11 @@ impl<A: Acts> MailboxSlot<A> {
             let found = changes.wait_for(Option::is_some).await;
             found.ok().and_then(|mailbox| mailbox.clone())
         };
-        let patience = env.spawner.sleep(Duration::from_millis(250));
+        let timeout = env.spawner.sleep(Duration::from_millis(250));
         tokio::select! {
             biased;
             mailbox = some => mailbox,
-            () = patience => None,
+            () = timeout => None,
         }
     }
 }

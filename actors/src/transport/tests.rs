@@ -243,15 +243,15 @@ impl Net {
         Arc::strong_count(&self.there.serving) - 1
     }
 
-    fn wrong(&self, name: &str) -> u64 {
+    fn counter(&self, name: &str) -> u64 {
         self.counters_there.list().into_iter().find(|(n, _)| *n == name).unwrap().1
     }
 }
 
-/// Waits a few seconds at most for `is_so` to return true.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Waits a few seconds at most for `condition` to return true.
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1000 {
-        if is_so() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -274,7 +274,7 @@ fn envelope(cluster: ClusterId, store: StoreId, number: u64) -> RaftEnvelope {
 }
 
 #[actix::test]
-async fn raft_messages_arrive_whole_and_in_order() {
+async fn raft_messages_arrive_intact_and_in_order() {
     let net = Net::start();
     net.connect().await;
     for batch in 0..50 {
@@ -285,12 +285,12 @@ async fn raft_messages_arrive_whole_and_in_order() {
     until("5000 messages", || net.there.raft.lock().unwrap().len() == 5000).await;
     let expected = (0..5000).map(|n| (REMOTE, envelope(CLUSTER, REMOTE, n)));
     assert!(expected.eq(net.there.raft.lock().unwrap().iter().cloned()));
-    let frames = net.wrong("raft_frames_received");
+    let frames = net.counter("raft_frames_received");
     assert!(frames < 200, "messages were not batched: {frames} frames");
 }
 
 #[actix::test]
-async fn raft_messages_for_others_are_dropped_and_counted() {
+async fn misdirected_raft_messages_are_dropped_and_counted() {
     let net = Net::start();
     net.connect().await;
     let odd = vec![
@@ -300,18 +300,18 @@ async fn raft_messages_for_others_are_dropped_and_counted() {
     ];
     net.transport.send_raft(REMOTE, odd, TraceTags::NONE);
     net.transport.send_raft(StoreId(3), vec![envelope(CLUSTER, StoreId(3), 4)], TraceTags::NONE);
-    until("two misdirected messages", || net.wrong("wrong_store") == 2).await;
-    assert_eq!(net.wrong("wrong_cluster"), 1);
+    until("two misdirected messages", || net.counter("wrong_store") == 2).await;
+    assert_eq!(net.counter("wrong_cluster"), 1);
     let taken = net.there.raft.lock().unwrap().clone();
     assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
 }
 
 #[actix::test]
-async fn another_cluster_gets_nothing_done() {
+async fn traffic_from_another_cluster_is_rejected() {
     let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
     assert_eq!(net.call(2, 5000).await, Ok(Err(RegionError::WrongRecipient)));
     net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
-    until("call and frame counted", || net.wrong("wrong_cluster") == 2).await;
+    until("call and frame counted", || net.counter("wrong_cluster") == 2).await;
     assert!(net.there.raft.lock().unwrap().is_empty());
     let asked = net.transport.call_pd(&net.address, PdRequest::Cluster, net.deadline(5000)).await;
     assert!(matches!(asked, Err(TransportError::Refused { .. })), "{asked:?}");
@@ -322,7 +322,7 @@ async fn another_cluster_gets_nothing_done() {
 
 /// Regression test: memory was allocated for a message before its sender was checked.
 #[actix::test]
-async fn a_stranger_sends_only_small_messages() {
+async fn a_non_member_may_send_only_small_messages() {
     let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
     let write = |bytes: usize| {
         let change = RawChange::Put { value: vec![b'x'; bytes].into(), expires_at: None };
@@ -335,11 +335,11 @@ async fn a_stranger_sends_only_small_messages() {
 }
 
 #[actix::test]
-async fn strangers_leave_room_for_members() {
+async fn non_members_cannot_crowd_out_members() {
     let net = Net::start();
-    let strangers: Vec<_> = (0..100).map(|_| TcpStream::connect(&net.address).unwrap()).collect();
+    let non_members: Vec<_> = (0..100).map(|_| TcpStream::connect(&net.address).unwrap()).collect();
     net.connect().await;
-    let mut first = &strangers[0];
+    let mut first = &non_members[0];
     first.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     first.read_to_end(&mut Vec::new()).expect("the oldest connection is closed");
 }
@@ -397,7 +397,7 @@ const LARGE_ANSWERS: u64 = 5;
 
 /// Regression test: responses piled up without limit for a client that never read them.
 #[actix::test]
-async fn who_takes_no_answers_is_not_served_any_more() {
+async fn a_client_that_does_not_read_responses_gets_backpressure() {
     let net = Net::start();
     let mut client = Lazy::of(&net).await;
     client.ask_for_too_much().await;
@@ -426,7 +426,7 @@ async fn who_takes_no_answers_is_not_served_any_more() {
 
 /// Regression test: small requests waited until all earlier large responses had been read.
 #[actix::test]
-async fn small_answers_overtake_large_ones() {
+async fn small_responses_overtake_large_ones() {
     let command = ReadCommand::RawGet { keys: vec![Bytes::new()], max_bytes: SMALL_READ };
     let read = RegionBody::Read { command, consistency: Consistency::Leader };
     for body in [RegionBody::ReadIndex, read] {
@@ -449,7 +449,7 @@ async fn small_answers_overtake_large_ones() {
 /// Regression test: encoding and decoding large responses blocked keepalives and Raft messages. On a
 /// busy machine this took seconds, and the connection timed out.
 #[actix::test]
-async fn large_answers_leave_the_thread_of_the_network_to_others() {
+async fn large_responses_do_not_block_the_network_thread() {
     let small: RegionResult = Ok(RegionReply::ReadIndex(LogIndex(1)));
     let bytes = wire::encode_answer(small.clone()).now_or_never().expect("inline").unwrap();
     assert_eq!(wire::decode_answer(bytes).now_or_never().expect("inline").unwrap(), small);
@@ -464,7 +464,7 @@ async fn large_answers_leave_the_thread_of_the_network_to_others() {
 /// Regression test: steps blocked on locks used every in-flight slot, cutting off the calling node
 /// for a minute.
 #[actix::test]
-async fn steps_that_wait_for_locks_leave_room_for_other_requests() {
+async fn steps_blocked_on_locks_do_not_starve_other_requests() {
     let net = Net::with(CLUSTER, CLUSTER, |_, server| server.calls_in_flight = 4);
     net.connect().await;
     let id = TxnId { store: REMOTE, start_ts: Timestamp(1), nonce: 1 };
@@ -489,7 +489,7 @@ async fn steps_that_wait_for_locks_leave_room_for_other_requests() {
 }
 
 #[actix::test]
-async fn a_node_without_cluster_may_only_join() {
+async fn a_node_without_a_cluster_may_only_join() {
     let net = Net::with(ClusterId(0), CLUSTER, |_, _| {});
     let node = NodeInfo {
         id: NodeId(0),
@@ -526,7 +526,7 @@ async fn forwarded_requests_overtake_each_other() {
 /// Regression test: an oversized response closed the connection, failing all other requests and the
 /// Raft stream.
 #[actix::test]
-async fn the_largest_answer_arrives_and_breaks_nothing() {
+async fn the_largest_response_arrives_without_breaking_the_connection() {
     let net = Net::start();
     net.connect().await;
     let (large, small) = futures::join!(net.call(LARGE, 60_000), net.call(200, 60_000));
@@ -536,7 +536,7 @@ async fn the_largest_answer_arrives_and_breaks_nothing() {
 
 /// Regression test: an oversized message closed a connection that carried other clients' writes.
 #[actix::test]
-async fn what_is_too_large_to_send_is_refused_and_breaks_nothing() {
+async fn oversized_messages_are_rejected_without_breaking_the_connection() {
     let net = Net::start();
     net.connect().await;
     let (huge, small) = futures::join!(net.call(HUGE, 60_000), net.call(200, 60_000));
@@ -551,7 +551,7 @@ async fn what_is_too_large_to_send_is_refused_and_breaks_nothing() {
 }
 
 #[actix::test]
-async fn a_request_in_flight_breaks_and_a_later_one_does_not_reach() {
+async fn shutdown_fails_in_flight_requests_as_broken_and_later_ones_as_unreachable() {
     let mut net = Net::start();
     net.connect().await;
     let before = net.there.served.load(Ordering::SeqCst);
@@ -570,7 +570,7 @@ async fn a_request_in_flight_breaks_and_a_later_one_does_not_reach() {
 }
 
 #[actix::test]
-async fn a_request_without_answer_ends_at_its_deadline_as_broken() {
+async fn an_unanswered_request_fails_as_broken_at_its_deadline() {
     let net = Net::start();
     net.connect().await;
     let late = net.call(1, 100).await;
@@ -586,7 +586,7 @@ async fn an_unknown_store_has_no_address() {
 }
 
 #[actix::test]
-async fn timestamps_travel_on_one_stream() {
+async fn timestamp_requests_share_one_stream() {
     let net = Net::start();
     let asks = (0..50).map(|_| {
         let request = PdRequest::Timestamps { count: 10 };

@@ -25,7 +25,7 @@ pub const MAX_CALL_BYTES: usize = MAX_MESSAGE_BYTES - (4 << 20);
 
 /// Larger responses are encoded and decoded off the network thread. Blocking that thread delays Raft
 /// messages, and a connection that misses its keepalives is closed.
-const LARGE_ANSWER: usize = 1 << 20;
+const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The request header with the sender's cluster id, which the receiver checks before reading the body.
 pub const CLUSTER_HEADER: &str = "troupe-cluster";
@@ -94,7 +94,7 @@ pub async fn encode_answer(result: RegionResult) -> Option<Bytes> {
     if bytes > MAX_CALL_BYTES {
         return Some(to_bytes(&RegionResult::Err(too_large(&result, bytes))));
     }
-    if bytes <= LARGE_ANSWER {
+    if bytes <= LARGE_RESPONSE_BYTES {
         return Some(to_bytes(&result));
     }
     tokio::task::spawn_blocking(move || to_bytes(&result)).await.ok()
@@ -112,7 +112,7 @@ fn too_large(result: &RegionResult, bytes: usize) -> RegionError {
 /// Reverses [`encode_answer`].
 pub async fn decode_answer(answer: Bytes) -> Result<RegionResult, String> {
     let decode = |answer: &Bytes| codec::decode(answer).map_err(|error| error.to_string());
-    if answer.len() <= LARGE_ANSWER {
+    if answer.len() <= LARGE_RESPONSE_BYTES {
         return decode(&answer);
     }
     let decoded = tokio::task::spawn_blocking(move || decode(&answer)).await;

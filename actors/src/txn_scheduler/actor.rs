@@ -31,11 +31,11 @@ use troupe_types::{Generation, Moment, RegionId, StoreId, Term};
 const WAKE: u64 = 1;
 const DOUBTS: u64 = 2;
 /// Interval between checks of in-doubt commands.
-pub(super) const DOUBT_STEP: Duration = Duration::from_millis(50);
+pub(super) const DOUBT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a PD request.
-const PD_PATIENCE: Duration = Duration::from_secs(2);
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a report to the deadlock detector. Waits are re-sent periodically anyway.
-const DETECT_PATIENCE: Duration = Duration::from_secs(1);
+const DETECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of commands per worker job.
 const JOB_COMMANDS: usize = 16;
 
@@ -118,7 +118,7 @@ pub struct TxnScheduler {
     wait_changes: Vec<WaitChange>,
     /// The earliest scheduled wake-up.
     wake_at: Option<Moment>,
-    looks_at_doubts: bool,
+    doubt_check_scheduled: bool,
     /// Sequence number of the last report to the deadlock detector.
     reports_sent: u64,
 }
@@ -170,14 +170,14 @@ impl TxnScheduler {
     }
 
     /// Reports all of this batch's wait changes in one request.
-    fn tell_detector(&mut self, cx: &mut Cx<'_, Self>) {
+    fn report_waits(&mut self, cx: &mut Cx<'_, Self>) {
         if self.wait_changes.is_empty() {
             return;
         }
         self.reports_sent += 1;
         let changes = std::mem::take(&mut self.wait_changes);
         let report = WaitReport { changes, store: self.parts.store, number: self.reports_sent };
-        let deadline = cx.now().after(DETECT_PATIENCE);
+        let deadline = cx.now().after(DETECT_TIMEOUT);
         let asked = self.parts.detector.detect(DetectRequest::Report(report), deadline);
         let found = port::<DeadlockFound>(&self.slot);
         cx.env().spawner.spawn_local(Box::pin(async move {
@@ -188,7 +188,7 @@ impl TxnScheduler {
     }
 
     fn ask_timestamp(&self, cx: &mut Cx<'_, Self>) {
-        let deadline = cx.now().after(PD_PATIENCE);
+        let deadline = cx.now().after(PD_TIMEOUT);
         let asked = self.parts.pd.call(PdRequest::Timestamps { count: 1 }, deadline);
         cx.spawn(asked, |scheduler, answer, cx| {
             let is_raised = match answer {
@@ -209,8 +209,8 @@ impl TxnScheduler {
         });
     }
 
-    fn look_at_doubts(&mut self, cx: &mut Cx<'_, Self>) {
-        self.looks_at_doubts = false;
+    fn check_doubts(&mut self, cx: &mut Cx<'_, Self>) {
+        self.doubt_check_scheduled = false;
         let router = self.parts.router.clone();
         let over = self
             .executor
@@ -220,8 +220,8 @@ impl TxnScheduler {
             self.step(Input::NoEffect(id), cx);
         }
         if self.executor.flights.has_doubts() {
-            self.looks_at_doubts = true;
-            cx.wake_after(DOUBT_STEP, DOUBTS);
+            self.doubt_check_scheduled = true;
+            cx.wake_after(DOUBT_CHECK_INTERVAL, DOUBTS);
         }
     }
 
@@ -254,7 +254,7 @@ impl Acts for TxnScheduler {
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
-        self.tell_detector(cx);
+        self.report_waits(cx);
         let mut jobs = std::mem::take(&mut self.jobs);
         let share = jobs.len().div_ceil(self.parts.threads.max(1)).clamp(1, JOB_COMMANDS);
         while !jobs.is_empty() {
@@ -267,7 +267,7 @@ impl Acts for TxnScheduler {
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
         if token == DOUBTS {
-            self.look_at_doubts(cx);
+            self.check_doubts(cx);
             return;
         }
         self.wake_at = None;
@@ -297,8 +297,8 @@ impl On<CommandExecuted> for TxnScheduler {
                 self.step(Input::NotSynced { region, term }, cx);
             }
             Report::Blocked(task, lock) => self.step(Input::Blocked(id, task, lock), cx),
-            Report::InDoubt if self.looks_at_doubts => {}
-            Report::InDoubt => self.look_at_doubts(cx),
+            Report::InDoubt if self.doubt_check_scheduled => {}
+            Report::InDoubt => self.check_doubts(cx),
         }
     }
 }
@@ -359,7 +359,7 @@ impl ChildSpec for Spec {
             flights.until_landed().await;
             while flights.has_doubts() {
                 flights.settle_doubts(concurrency, |region, term| is_over(router, region, term));
-                env.spawner.sleep(DOUBT_STEP).await;
+                env.spawner.sleep(DOUBT_CHECK_INTERVAL).await;
             }
         })
     }
@@ -376,7 +376,7 @@ impl ChildSpec for Spec {
             jobs: Vec::new(),
             wait_changes: Vec::new(),
             wake_at: None,
-            looks_at_doubts: false,
+            doubt_check_scheduled: false,
             // Start above the numbers used by earlier incarnations, even across node restarts.
             reports_sent: self.parts.env.clock.unix().get() << 20,
         })
@@ -395,7 +395,7 @@ impl ChildSpec for Spec {
         // The Store cannot serve transactions without a scheduler. Exit so that others take over.
         if let Verdict::Quarantined { reason } = verdict {
             let store = self.parts.store;
-            troupe_storage::failure::end_process(&format!(
+            troupe_storage::failure::abort_process(&format!(
                 "the transaction scheduler of Store {store} keeps crashing: {reason}"
             ));
         }

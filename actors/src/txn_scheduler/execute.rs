@@ -317,7 +317,7 @@ impl Executor {
         }
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
         let (epoch, term) = (task.target.epoch, Some(place.term));
-        let reply = ReplyTo::calling(move |fate| landing.on_fate(fate, answer));
+        let reply = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
         let told = place
             .handle
             .mailbox
@@ -361,8 +361,8 @@ impl Landing {
         self.executor.end(self.id, self.waiter, Report::NoEffect, Err(error));
     }
 
-    fn on_fate(self, fate: Option<RegionResult>, answer: RegionResult) {
-        match fate {
+    fn on_outcome(self, outcome: Option<RegionResult>, answer: RegionResult) {
+        match outcome {
             Some(Ok(_)) => self.with_effect(answer),
             Some(Err(RegionError::OutcomeUnknown { why })) => self.in_doubt(why),
             Some(Err(error)) => self.without_effect(error),

@@ -114,11 +114,11 @@ impl Flights {
         self.until(|state| state.flying.first().is_none_or(|first| *first >= next)).await;
     }
 
-    async fn until(&self, is_so: impl Fn(&State) -> bool) {
+    async fn until(&self, condition: impl Fn(&State) -> bool) {
         loop {
             // Register before checking, so a concurrent completion is not missed.
             let landed = self.landed.notified();
-            if is_so(&self.lock()) {
+            if condition(&self.lock()) {
                 return;
             }
             landed.await;

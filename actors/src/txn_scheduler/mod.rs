@@ -77,7 +77,7 @@ impl SchedulerHandle {
         self.flights.until_earlier_landed().await;
         let doubtful = self.flights.doubts_of(region);
         while self.flights.doubts_of(region).iter().any(|id| doubtful.contains(id)) {
-            env.spawner.sleep(actor::DOUBT_STEP).await;
+            env.spawner.sleep(actor::DOUBT_CHECK_INTERVAL).await;
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The actor that runs one interactive transaction.
-use super::core::{CommitEnd, Figures, Input, Output, SessionCore, Ticket};
+use super::core::{CommitEnd, Input, Output, SessionCore, SessionStats, Ticket};
 use super::{GiveWay, SessionCall, SessionOver};
 use crate::cell::{Acts, Cx, Mailbox, On, Port, ReplyTo};
 use crate::kv_service::txn::{Committed, Ended, Transaction};
@@ -21,7 +21,7 @@ use troupe_types::{Code, Generation, Moment, Timestamp};
 /// How long the actor outlives its transaction, to serve requests that were already in flight.
 const LINGER: Duration = Duration::from_secs(5);
 /// Timeout for a heartbeat.
-const BEAT_PATIENCE: Duration = Duration::from_secs(3);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The wake-up token that stops the actor.
 const LEAVE: u64 = 1;
 
@@ -66,7 +66,7 @@ impl TxnActor {
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         match output {
             Output::RunSteps(ticket) => self.run_steps(ticket, cx),
-            Output::CutShort => self.cut = None,
+            Output::CancelSteps => self.cut = None,
             Output::RunCommit(ticket) => self.run_commit(ticket, cx),
             Output::RollBack => {
                 if let Some(txn) = self.txn.take() {
@@ -125,7 +125,7 @@ impl TxnActor {
         cx: &mut Cx<'_, Self>,
     ) {
         self.cut = None;
-        let figures = figures_of(&txn);
+        let figures = stats_of(&txn);
         self.txn = Some(txn);
         self.step(Input::StepsDone(ran, figures), cx);
     }
@@ -141,7 +141,7 @@ impl TxnActor {
         let (first, at_first) = oneshot::channel();
         let (last, at_last) = oneshot::channel();
         let owner = service.clone();
-        owner.run_beside(async move {
+        owner.spawn_detached(async move {
             let Ended { outcome, then } =
                 service.session_commit(&mut txn, &id, idempotency.as_ref(), &o).await;
             let is_known = !matches!(&outcome, Err(error) if error.code == Code::TxnOutcomeUnknown);
@@ -188,23 +188,23 @@ impl TxnActor {
     fn beat(&mut self, cx: &mut Cx<'_, Self>) {
         let Some(mut txn) = self.txn.take() else { return };
         let service = self.service.clone();
-        let deadline = cx.now().after(BEAT_PATIENCE);
+        let deadline = cx.now().after(HEARTBEAT_TIMEOUT);
         let o = service.session_options(deadline, troupe_types::TraceTags::NONE);
         let work = async move {
-            let beaten = service.session_beat(&mut txn, &o).await;
+            let beaten = service.session_heartbeat(&mut txn, &o).await;
             // An unresponsive Region does not mean that the transaction was rolled back.
             let is_lost = beaten.is_err_and(|error| error.txn.is_some());
             (txn, !is_lost)
         };
         cx.spawn(work, |actor, (txn, is_alive), cx| {
             actor.txn = Some(txn);
-            actor.step(Input::Beaten(is_alive), cx);
+            actor.step(Input::HeartbeatDone(is_alive), cx);
         });
     }
 }
 
-fn figures_of(txn: &Transaction) -> Figures {
-    Figures { keys: txn.buffer.len() as u64, holds_locks: !txn.locked.is_empty() }
+fn stats_of(txn: &Transaction) -> SessionStats {
+    SessionStats { keys: txn.buffer.len() as u64, holds_locks: !txn.locked.is_empty() }
 }
 
 fn end_of(outcome: Result<Committed, ServiceError>) -> CommitEnd {
@@ -303,7 +303,7 @@ impl ChildSpec for Spec {
     fn build(&mut self, _: Generation) -> Result<TxnActor, StartFailure> {
         let Some((core, txn)) = self.core.take().zip(self.txn.take()) else {
             let why = "a transaction's actor cannot be restarted".to_owned();
-            return Err(StartFailure { name: self.name(), why, may_pass: false });
+            return Err(StartFailure { name: self.name(), why, is_transient: false });
         };
         Ok(TxnActor {
             core,

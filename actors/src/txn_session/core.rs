@@ -25,11 +25,11 @@ pub type Ticket = u64;
 /// queued requests fit in the share that `transport/service.rs` gives to sessions.
 const QUEUE: usize = 7;
 /// Interval between heartbeats for the locks of an open transaction.
-pub const BEAT_EVERY: Duration = crate::kv_service::txn::BEAT_EVERY;
+pub const HEARTBEAT_INTERVAL: Duration = crate::kv_service::txn::HEARTBEAT_INTERVAL;
 
 /// A summary of the keys and locks that a transaction holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct SessionStats {
     /// Keys written or guarded.
     pub keys: u64,
     /// If set, the transaction needs heartbeats.
@@ -54,10 +54,10 @@ pub enum CommitEnd {
 pub enum Input<'a> {
     /// A request from the client.
     Call(Ticket, &'a SessionRequest),
-    StepsDone(Result<Vec<TxnOpResult>, SessionError>, Figures),
+    StepsDone(Result<Vec<TxnOpResult>, SessionError>, SessionStats),
     CommitDone(CommitEnd),
     /// A heartbeat completed. `false` means that another request rolled the transaction back.
-    Beaten(bool),
+    HeartbeatDone(bool),
     /// A new transaction needs this one's slot. Roll back if idle for at least this long.
     GiveWay(Duration),
     /// A timer set by [`Output::WakeAt`] fired.
@@ -70,12 +70,12 @@ pub enum Output {
     /// Run this request's steps, then report [`Input::StepsDone`].
     RunSteps(Ticket),
     /// Cancel the running steps. [`Input::StepsDone`] still follows.
-    CutShort,
+    CancelSteps,
     /// Commit, then report [`Input::CommitDone`].
     RunCommit(Ticket),
     /// Release all locks. Completion is not reported.
     RollBack,
-    /// Send a heartbeat, then report [`Input::Beaten`].
+    /// Send a heartbeat, then report [`Input::HeartbeatDone`].
     Beat,
     Answer(Ticket, SessionResult),
     /// Deliver [`Input::Woken`] at this time.
@@ -101,10 +101,10 @@ pub struct SessionCore {
     began_at: UnixMillis,
     idle: Duration,
     phase: Phase,
-    figures: Figures,
+    figures: SessionStats,
     /// The request whose steps are running.
     running: Option<Ticket>,
-    is_beating: bool,
+    heartbeat_in_flight: bool,
     queue: VecDeque<(Ticket, SessionRequest)>,
     idle_until: Moment,
     beat_at: Moment,
@@ -126,12 +126,12 @@ impl SessionCore {
             began_at,
             idle,
             phase: Phase::Open,
-            figures: Figures::default(),
+            figures: SessionStats::default(),
             running: None,
-            is_beating: false,
+            heartbeat_in_flight: false,
             queue: VecDeque::new(),
             idle_until: now.after(idle),
-            beat_at: now.after(BEAT_EVERY),
+            beat_at: now.after(HEARTBEAT_INTERVAL),
             wakes_at: None,
         }
     }
@@ -171,7 +171,7 @@ impl SessionCore {
             Input::Call(ticket, request) => self.call(now, ticket, request, out),
             Input::StepsDone(answer, figures) => self.steps_done(now, answer, figures, out),
             Input::CommitDone(end) => self.commit_done(now, end, out),
-            Input::Beaten(is_alive) => self.beaten(now, is_alive, out),
+            Input::HeartbeatDone(is_alive) => self.beaten(now, is_alive, out),
             Input::GiveWay(idle) => self.give_way(now, idle, out),
             Input::Woken => self.woken(now, out),
         }
@@ -189,8 +189,8 @@ impl SessionCore {
             out.push(Output::Answer(ticket, ended.answer(request)));
             return;
         }
-        let is_question = matches!(request, SessionRequest::Status { .. });
-        if self.phase == Phase::Open && !is_question {
+        let is_status_query = matches!(request, SessionRequest::Status { .. });
+        if self.phase == Phase::Open && !is_status_query {
             self.idle_until = now.after(self.idle);
         }
         match request {
@@ -260,7 +260,7 @@ impl SessionCore {
 
     /// Starts the next queued request if nothing is running.
     fn go_on(&mut self, out: &mut Vec<Output>) {
-        if self.running.is_some() || self.is_beating || self.phase != Phase::Open {
+        if self.running.is_some() || self.heartbeat_in_flight || self.phase != Phase::Open {
             return;
         }
         let Some((ticket, request)) = self.queue.pop_front() else { return };
@@ -277,7 +277,7 @@ impl SessionCore {
         &mut self,
         now: Moment,
         answer: Result<Vec<TxnOpResult>, SessionError>,
-        figures: Figures,
+        figures: SessionStats,
         out: &mut Vec<Output>,
     ) {
         self.figures = figures;
@@ -296,7 +296,7 @@ impl SessionCore {
             Ok(results) => out.push(Output::Answer(ticket, Ok(SessionReply::Results(results)))),
             Err(error) => {
                 out.push(Output::Answer(ticket, Err(error.clone())));
-                if ends_it(error.code) {
+                if aborts_txn(error.code) {
                     self.give_up(error, out);
                     return;
                 }
@@ -337,8 +337,8 @@ impl SessionCore {
     }
 
     fn beaten(&mut self, now: Moment, is_alive: bool, out: &mut Vec<Output>) {
-        self.is_beating = false;
-        self.beat_at = now.after(BEAT_EVERY);
+        self.heartbeat_in_flight = false;
+        self.beat_at = now.after(HEARTBEAT_INTERVAL);
         match self.phase.clone() {
             Phase::Open if is_alive => self.go_on(out),
             Phase::Open => {
@@ -370,7 +370,7 @@ impl SessionCore {
 
     fn woken(&mut self, now: Moment, out: &mut Vec<Output>) {
         self.wakes_at = self.wakes_at.filter(|at| *at > now);
-        if self.phase != Phase::Open || self.running.is_some() || self.is_beating {
+        if self.phase != Phase::Open || self.running.is_some() || self.heartbeat_in_flight {
             return;
         }
         if now >= self.idle_until {
@@ -380,9 +380,9 @@ impl SessionCore {
             );
             self.give_up(SessionError { code: Code::TxnExpired, detail, txn: None }, out);
         } else if now >= self.beat_at {
-            self.beat_at = now.after(BEAT_EVERY);
+            self.beat_at = now.after(HEARTBEAT_INTERVAL);
             if self.figures.holds_locks {
-                self.is_beating = true;
+                self.heartbeat_in_flight = true;
                 out.push(Output::Beat);
             }
         }
@@ -394,8 +394,8 @@ impl SessionCore {
         let Phase::Over(ended) = self.phase.clone() else { return };
         self.answer_queued(&ended, out);
         if self.running.is_some() {
-            out.push(Output::CutShort);
-        } else if !self.is_beating {
+            out.push(Output::CancelSteps);
+        } else if !self.heartbeat_in_flight {
             out.push(Output::RollBack);
             out.push(Output::Over(ended));
         }
@@ -413,7 +413,7 @@ impl SessionCore {
     }
 
     fn plan_wake(&mut self, now: Moment, out: &mut Vec<Output>) {
-        if self.phase != Phase::Open || self.running.is_some() || self.is_beating {
+        if self.phase != Phase::Open || self.running.is_some() || self.heartbeat_in_flight {
             return;
         }
         let next = if self.figures.holds_locks {
@@ -436,7 +436,7 @@ fn too_many() -> SessionError {
 
 /// Returns whether a step error aborts the transaction. After any other error, the transaction
 /// continues as if the steps had never been sent.
-fn ends_it(code: Code) -> bool {
+fn aborts_txn(code: Code) -> bool {
     matches!(
         code,
         Code::Deadlock

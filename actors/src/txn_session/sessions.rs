@@ -26,7 +26,7 @@ use troupe_types::txn::session::{
 use troupe_types::{Code, Generation, Moment, RegionError, SYSTEM_REGION, StoreId, UnixMillis};
 
 /// Number of finished transactions whose outcomes are kept in memory.
-const REMEMBERED: usize = 4096;
+const MAX_REMEMBERED_OUTCOMES: usize = 4096;
 
 /// Limits on a node's interactive transactions.
 #[derive(Clone, Copy, Debug)]
@@ -207,7 +207,7 @@ impl TxnSessions {
         let store = self.parts.store;
         let id = TxnId { store, start_ts: txn.start_ts, nonce: self.nonces.next_u64() };
         txn.primary = Some(session_key(&id));
-        txn.most_bytes = self.parts.options.bytes;
+        txn.size_limit = self.parts.options.bytes;
         txn.share = Some(self.memory.share());
         let clocks = (cx.now(), cx.env().clock.unix());
         let core = SessionCore::new((id, txn.settings), idle, clocks);
@@ -355,7 +355,7 @@ impl ChildSpec for SessionsSpec {
             memory: self.memory.clone(),
             open: BTreeMap::new(),
             beginning: 0,
-            ended: EndedLog::new(REMEMBERED),
+            ended: EndedLog::new(MAX_REMEMBERED_OUTCOMES),
         })
     }
 

@@ -1,5 +1,7 @@
 //! Tests of the session core: request order, phases, idle timeout and heartbeats.
-use super::core::{BEAT_EVERY, CommitEnd, Figures, Input, Output, SessionCore, Ticket};
+use super::core::{
+    CommitEnd, HEARTBEAT_INTERVAL, Input, Output, SessionCore, SessionStats, Ticket,
+};
 use super::ended::{Ended, EndedLog};
 use std::time::Duration;
 use troupe_types::txn::session::{
@@ -10,8 +12,8 @@ use troupe_types::{Code, Moment, StoreId, Timestamp, UnixMillis};
 
 const ID: TxnId = TxnId { store: StoreId(1), start_ts: Timestamp(7), nonce: 9 };
 const IDLE: Duration = Duration::from_secs(30);
-const LOCKS: Figures = Figures { keys: 1, holds_locks: true };
-const NO_LOCKS: Figures = Figures { keys: 1, holds_locks: false };
+const LOCKS: SessionStats = SessionStats { keys: 1, holds_locks: true };
+const NO_LOCKS: SessionStats = SessionStats { keys: 1, holds_locks: false };
 const COMMIT: SessionRequest = SessionRequest::Commit { id: ID, idempotency: None };
 const ROLLBACK: SessionRequest = SessionRequest::Rollback { id: ID };
 const STATUS: SessionRequest = SessionRequest::Status { id: ID };
@@ -48,7 +50,7 @@ impl Bench {
         self.step(Input::Call(ticket, request))
     }
 
-    fn steps_done(&mut self, figures: Figures) -> Vec<Output> {
+    fn steps_done(&mut self, figures: SessionStats) -> Vec<Output> {
         self.step(Input::StepsDone(Ok(Vec::new()), figures))
     }
 
@@ -109,14 +111,14 @@ fn steps_run_one_request_at_a_time_and_the_commit_waits_for_them() {
 }
 
 #[test]
-fn a_rollback_cuts_short_what_runs_and_takes_its_locks_away_when_it_has_ended() {
+fn a_rollback_cancels_running_steps_then_releases_their_locks() {
     let mut bench = Bench::new();
     bench.call(&ops());
     bench.call(&ops());
     let out = bench.call(&ROLLBACK);
     assert_eq!(answer(&out, 2), Err(Code::TxnRolledBack), "the queued request fails");
     assert_eq!(answer(&out, 3), ROLLED_BACK);
-    assert!(out.contains(&Output::CutShort) && !out.contains(&Output::RollBack), "{out:?}");
+    assert!(out.contains(&Output::CancelSteps) && !out.contains(&Output::RollBack), "{out:?}");
     let out = bench.step(Input::StepsDone(Err(error(Code::TxnRolledBack)), LOCKS));
     assert_eq!(answer(&out, 1), Err(Code::TxnRolledBack));
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
@@ -125,7 +127,7 @@ fn a_rollback_cuts_short_what_runs_and_takes_its_locks_away_when_it_has_ended() 
 }
 
 #[test]
-fn nobody_asks_and_it_is_rolled_back_and_says_so_later() {
+fn an_idle_transaction_rolls_back_and_reports_txn_expired() {
     let mut bench = Bench::new();
     assert_eq!(bench.pass(IDLE / 2), []);
     bench.call(&KEEPALIVE);
@@ -142,7 +144,7 @@ fn nobody_asks_and_it_is_rolled_back_and_says_so_later() {
 }
 
 #[test]
-fn it_asks_to_be_woken_when_its_time_is_up() {
+fn wake_ups_are_scheduled_for_the_idle_timeout_and_heartbeats() {
     let mut bench = Bench::new();
     let mut out = Vec::new();
     bench.core.step(bench.now, Input::Woken, &mut out);
@@ -151,11 +153,11 @@ fn it_asks_to_be_woken_when_its_time_is_up() {
     out.clear();
     let done = Input::StepsDone(Ok(Vec::new()), LOCKS);
     bench.core.step(bench.now, done, &mut out);
-    assert_eq!(out.last(), Some(&Output::WakeAt(bench.now.after(BEAT_EVERY))));
+    assert_eq!(out.last(), Some(&Output::WakeAt(bench.now.after(HEARTBEAT_INTERVAL))));
 }
 
 #[test]
-fn time_that_steps_take_is_not_idle() {
+fn running_steps_do_not_count_as_idle_time() {
     let mut bench = Bench::new();
     bench.call(&ops());
     assert_eq!(bench.pass(IDLE * 2), []);
@@ -165,7 +167,7 @@ fn time_that_steps_take_is_not_idle() {
 }
 
 #[test]
-fn it_goes_on_after_steps_that_were_refused_but_not_after_a_conflict() {
+fn a_transaction_survives_rejected_steps_but_not_a_conflict() {
     let goes_on = [Code::LockWaitTimeout, Code::AlreadyExists, Code::NotAnInteger, Code::TooLarge];
     for code in goes_on {
         let mut bench = Bench::new();
@@ -186,37 +188,37 @@ fn it_goes_on_after_steps_that_were_refused_but_not_after_a_conflict() {
 }
 
 #[test]
-fn locks_are_kept_alive_and_what_others_rolled_back_is_over() {
+fn heartbeats_keep_locks_alive_and_detect_a_rollback() {
     let mut bench = Bench::new();
-    assert_eq!(bench.pass(BEAT_EVERY), [], "nothing to keep alive");
+    assert_eq!(bench.pass(HEARTBEAT_INTERVAL), [], "nothing to keep alive");
     bench.call(&ops());
-    assert_eq!(bench.pass(BEAT_EVERY), [], "steps send heartbeats themselves");
+    assert_eq!(bench.pass(HEARTBEAT_INTERVAL), [], "steps send heartbeats themselves");
     bench.steps_done(LOCKS);
-    assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
+    assert_eq!(bench.pass(HEARTBEAT_INTERVAL), [Output::Beat]);
     assert_eq!(bench.call(&ops()), [], "steps wait for the heartbeat");
-    assert_eq!(bench.step(Input::Beaten(true)), [Output::RunSteps(2)]);
+    assert_eq!(bench.step(Input::HeartbeatDone(true)), [Output::RunSteps(2)]);
     bench.steps_done(LOCKS);
-    assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
-    let out = bench.step(Input::Beaten(false));
+    assert_eq!(bench.pass(HEARTBEAT_INTERVAL), [Output::Beat]);
+    let out = bench.step(Input::HeartbeatDone(false));
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
     assert_eq!(answer(&bench.call(&COMMIT), 3), Err(Code::TxnRolledBack));
 }
 
 #[test]
-fn a_rollback_during_a_heartbeat_takes_the_locks_away_after_it() {
+fn a_rollback_during_a_heartbeat_releases_locks_afterwards() {
     let mut bench = Bench::new();
     bench.call(&ops());
     bench.steps_done(LOCKS);
-    assert_eq!(bench.pass(BEAT_EVERY), [Output::Beat]);
+    assert_eq!(bench.pass(HEARTBEAT_INTERVAL), [Output::Beat]);
     let out = bench.call(&ROLLBACK);
     assert_eq!(answer(&out, 2), ROLLED_BACK);
     assert!(!out.contains(&Output::RollBack), "the heartbeat task still owns the transaction");
-    let out = bench.step(Input::Beaten(true));
+    let out = bench.step(Input::HeartbeatDone(true));
     assert!(out.contains(&Output::RollBack) && is_over(&out), "{out:?}");
 }
 
 #[test]
-fn a_commit_without_an_answer_is_unknown_until_it_is_settled() {
+fn an_unanswered_commit_is_unknown_until_it_is_settled() {
     for (end, later) in [
         (
             CommitEnd::Committed { commit_ts: Timestamp(9), by: CommittedBy::TwoPhase },
@@ -246,7 +248,7 @@ fn a_commit_without_an_answer_is_unknown_until_it_is_settled() {
 }
 
 #[test]
-fn a_commit_that_was_refused_answers_all_who_wait_and_says_why_again() {
+fn a_rejected_commit_replies_to_all_waiters_and_repeats_its_error() {
     let mut bench = Bench::new();
     bench.call(&COMMIT);
     bench.call(&COMMIT);
@@ -259,7 +261,7 @@ fn a_commit_that_was_refused_answers_all_who_wait_and_says_why_again() {
 }
 
 #[test]
-fn only_an_idle_transaction_gives_way_to_another() {
+fn only_an_idle_transaction_can_be_evicted() {
     let mut bench = Bench::new();
     let wanted = IDLE / 3;
     let give_way = |bench: &mut Bench| {
@@ -279,7 +281,7 @@ fn only_an_idle_transaction_gives_way_to_another() {
 }
 
 #[test]
-fn requests_beyond_a_bound_are_refused() {
+fn requests_beyond_the_queue_limit_are_rejected() {
     let mut bench = Bench::new();
     bench.call(&ops());
     let refused = (0..100)
@@ -296,7 +298,7 @@ fn requests_beyond_a_bound_are_refused() {
 }
 
 #[test]
-fn only_the_latest_ends_are_remembered() {
+fn only_the_latest_outcomes_are_remembered() {
     let mut log = EndedLog::new(2);
     let bench = Bench::new();
     let ended = |start_ts| {
@@ -315,19 +317,19 @@ fn only_the_latest_ends_are_remembered() {
 
 /// Regression: lock heartbeats were mistaken for client activity.
 #[test]
-fn a_transaction_that_holds_locks_ends_when_nobody_asks() {
+fn an_idle_transaction_expires_even_if_it_holds_locks() {
     let mut bench = Bench::new();
     bench.call(&ops());
     bench.steps_done(LOCKS);
     let mut idle = Duration::ZERO;
     while idle <= IDLE {
-        idle += BEAT_EVERY;
-        let out = bench.pass(BEAT_EVERY);
+        idle += HEARTBEAT_INTERVAL;
+        let out = bench.pass(HEARTBEAT_INTERVAL);
         if is_over(&out) {
             return;
         }
         if out.contains(&Output::Beat) {
-            bench.step(Input::Beaten(true));
+            bench.step(Input::HeartbeatDone(true));
         }
     }
     panic!("still open after {idle:?}; the idle timeout is {IDLE:?}");

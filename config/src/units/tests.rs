@@ -20,7 +20,7 @@ fn sizes_are_read_with_and_without_units() {
 }
 
 #[test]
-fn what_is_no_size_says_why() {
+fn invalid_sizes_are_rejected_with_a_reason() {
     assert_eq!("".parse::<ByteSize>(), Err(SizeError::NoNumber(String::new())));
     assert_eq!("-1".parse::<ByteSize>(), Err(SizeError::NoNumber("-1".into())));
     assert_eq!("MiB".parse::<ByteSize>(), Err(SizeError::NoNumber("MiB".into())));
@@ -36,7 +36,7 @@ fn sizes_are_printed_in_the_largest_unit_that_divides_them() {
 }
 
 #[test]
-fn what_is_no_duration_says_why() {
+fn invalid_durations_are_rejected_with_a_reason() {
     for text in ["", "5", "5 parsecs", "-1s"] {
         let error = duration::from_text(text).unwrap_err();
         assert!(error.contains("is not a duration"), "{error}");

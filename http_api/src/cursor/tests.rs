@@ -1,12 +1,12 @@
 //! Cursors round-trip, and any modification is detected.
-use super::{Place, Question, decode, encode, flags};
+use super::{ListingParams, Place, decode, encode, flags};
 use proptest::prelude::*;
 use troupe_types::{ClusterId, Code, KeyRange, Timestamp};
 
 proptest! {
     #[test]
-    fn what_is_left_comes_back(start: Vec<u8>, end: Vec<u8>, a: Vec<u8>, b: Vec<u8>, flag in 0_u8..8, ts: u64) {
-        let question = Question { range: KeyRange::new(a, b), flags: flag };
+    fn a_cursor_round_trips(start: Vec<u8>, end: Vec<u8>, a: Vec<u8>, b: Vec<u8>, flag in 0_u8..8, ts: u64) {
+        let question = ListingParams { range: KeyRange::new(a, b), flags: flag };
         let rest = Place { rest: KeyRange::new(start, end), read_ts: Timestamp(ts) };
         let cursor = encode(ClusterId(7), &question, &rest);
         prop_assert_eq!(decode(ClusterId(7), &question, &cursor).unwrap(), rest);
@@ -14,8 +14,8 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_cursor_is_refused(at in 0_usize..60, to in "[A-Za-z0-9_-]") {
-        let question = Question { range: KeyRange::new(&b"a"[..], &b"z"[..]), flags: 0 };
+    fn a_modified_cursor_is_rejected(at in 0_usize..60, to in "[A-Za-z0-9_-]") {
+        let question = ListingParams { range: KeyRange::new(&b"a"[..], &b"z"[..]), flags: 0 };
         let rest = Place::new(KeyRange::new(&b"mmmmmmmmmmmmmmmm"[..], &b"z"[..]));
         let cursor = encode(ClusterId(7), &question, &rest);
         let at = at % cursor.len();
@@ -26,21 +26,21 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text: String) {
-        let question = Question { range: KeyRange::default(), flags: 0 };
+    fn arbitrary_text_does_not_panic(text: String) {
+        let question = ListingParams { range: KeyRange::default(), flags: 0 };
         let _ = decode(ClusterId(7), &question, &text);
     }
 }
 
 #[test]
-fn a_cursor_belongs_to_its_question() {
+fn a_cursor_is_bound_to_its_parameters() {
     let range = KeyRange::new(&b"a"[..], &b"z"[..]);
-    let question = Question { range: range.clone(), flags: 0 };
+    let question = ListingParams { range: range.clone(), flags: 0 };
     let cursor = encode(ClusterId(7), &question, &Place::new(range.clone()));
     let others = [
-        Question { range: range.clone(), flags: flags::REVERSE },
-        Question { range: range.clone(), flags: flags::REGIONS },
-        Question { range: KeyRange::new(&b"a"[..], &b"y"[..]), flags: 0 },
+        ListingParams { range: range.clone(), flags: flags::REVERSE },
+        ListingParams { range: range.clone(), flags: flags::REGIONS },
+        ListingParams { range: KeyRange::new(&b"a"[..], &b"y"[..]), flags: 0 },
     ];
     for other in others {
         assert_eq!(decode(ClusterId(7), &other, &cursor).unwrap_err().code, Code::BadCursor);

@@ -5,7 +5,7 @@ use troupe_types::{Class, Code};
 /// How a client should retry after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum How {
+pub enum RetryAdvice {
     /// The same request may succeed later, unchanged.
     SameRequest,
     /// The transaction has ended: begin a new one and repeat its steps. A one-shot request starts a
@@ -16,7 +16,7 @@ pub enum How {
 }
 
 /// Codes that end the transaction, although its work may succeed in a new one.
-const OVER: [Code; 5] = [
+const TXN_ENDING_CODES: [Code; 5] = [
     Code::WriteConflict,
     Code::Deadlock,
     Code::TxnRolledBack,
@@ -42,19 +42,19 @@ const TIKV: [(Code, &str); 12] = [
 
 /// Returns how to retry after `code`.
 #[must_use]
-pub fn how(code: Code) -> How {
-    if OVER.contains(&code) {
-        How::NewTransaction
+pub fn how(code: Code) -> RetryAdvice {
+    if TXN_ENDING_CODES.contains(&code) {
+        RetryAdvice::NewTransaction
     } else if code.is_retryable() {
-        How::SameRequest
+        RetryAdvice::SameRequest
     } else {
-        How::None
+        RetryAdvice::None
     }
 }
 
 /// Returns the default retry delay: long enough for the usual cause of `code` to clear.
 #[must_use]
-pub fn usual_pause_ms(code: Code) -> u64 {
+pub fn default_delay_ms(code: Code) -> u64 {
     match code.class() {
         Class::Retry => 1000,
         // Moving replicas takes a while.

@@ -1,12 +1,12 @@
 //! Every code has a status and retry advice that match its class.
-use super::retry::{How, how};
+use super::retry::{RetryAdvice, how};
 use super::{Effect, Problem, status_of};
 use actix_web::http::StatusCode;
 use serde_json::{Value, json};
 use troupe_types::{Class, Code};
 
 #[test]
-fn the_status_fits_the_class() {
+fn the_status_matches_the_class() {
     for code in Code::ALL {
         let status = status_of(code);
         let fits = match code.class() {
@@ -26,7 +26,7 @@ fn the_status_fits_the_class() {
         ]
         .contains(&code);
         assert_eq!(
-            how(code) == How::SameRequest,
+            how(code) == RetryAdvice::SameRequest,
             code.class() == Class::Retry || waits,
             "{code:?}"
         );
@@ -34,7 +34,7 @@ fn the_status_fits_the_class() {
 }
 
 #[test]
-fn statuses_are_those_of_the_published_table() {
+fn statuses_match_the_published_table() {
     let table = [
         (
             400,

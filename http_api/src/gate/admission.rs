@@ -25,7 +25,7 @@ pub struct Admission {
     refused: AtomicU64,
     pub(super) waiting: Arc<Waiting>,
     /// Limits the concurrency of expensive work, such as encoding a large response.
-    pub(crate) making: Arc<Semaphore>,
+    pub(crate) offload_permits: Arc<Semaphore>,
 }
 
 impl Admission {
@@ -41,7 +41,7 @@ impl Admission {
             memory,
             refused: AtomicU64::new(0),
             waiting,
-            making: Arc::new(Semaphore::new(
+            offload_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
             )),
         }

@@ -2,9 +2,9 @@
 //! flight. A stream holds only one page at a time, so its client may pause for longer.
 use super::body::Pace;
 use super::call::Call;
-use super::connection::{Phase, Turn};
-use super::waiting::{PATIENCE, Wait};
-use super::{Passport, effect_of, is_probe};
+use super::connection::{Phase, RequestGuard};
+use super::waiting::{EVICTION_GRACE, Wait};
+use super::{RequestContext, effect_of, is_probe};
 use crate::error::{Effect, Problem};
 use crate::json::reply::Hex64;
 use crate::state::HttpState;
@@ -28,7 +28,7 @@ struct Parts {
     /// The unsent remainder of the last piece that `body` yielded.
     piece: Bytes,
     pace: Pace,
-    turn: Turn,
+    turn: RequestGuard,
     state: web::Data<HttpState>,
     /// Accounts for the response, or a stream's current piece, until the client has read it.
     memory: Arc<MemoryShare>,
@@ -42,7 +42,7 @@ impl Parts {
         let limits = &self.state.parts.config.limits;
         if matches!(self.body.size(), BodySize::Stream) {
             let until = now.after(limits.body_base.max(limits.export_pause));
-            return Phase::Sending { late: now.after(PATIENCE), until };
+            return Phase::Sending { late: now.after(EVICTION_GRACE), until };
         }
         let until = now.after(self.pace.left(limits, now));
         Phase::Sending { late: self.pace.late(limits), until }
@@ -94,22 +94,22 @@ impl MessageBody for Parts {
 /// Sends `response`, in chunks if it is large. Rejects a read if the memory budget is exhausted.
 pub(super) fn send(
     response: ServiceResponse<BoxBody>,
-    turn: Option<Turn>,
+    turn: Option<RequestGuard>,
     state: &web::Data<HttpState>,
-    passport: &Passport,
+    context: &RequestContext,
 ) -> ServiceResponse<BoxBody> {
     let size = response.response().body().size();
     let is_small = matches!(size, BodySize::None)
         || matches!(size, BodySize::Sized(bytes) if bytes <= PART_BYTES as u64);
     let Some(turn) = turn.filter(|_| !is_small) else { return response };
-    let memory = passport.memory.clone();
+    let memory = context.memory.clone();
     if let BodySize::Sized(bytes) = size
         && memory.resize(bytes).is_err()
     {
         let request = response.request();
         if effect_of(request) == Effect::ReadOnly && !is_probe(request.path()) {
             let problem = state.admission.refuse_bytes();
-            let refusal = problem.response(&Hex64(passport.id).to_string(), Effect::ReadOnly);
+            let refusal = problem.response(&Hex64(context.id).to_string(), Effect::ReadOnly);
             return response.into_response(refusal);
         }
         // The request has been executed, so the client must get its response.
@@ -126,8 +126,8 @@ pub(super) fn send(
 ///
 /// # Errors
 /// `SERVER_BUSY` if the deadline passes first.
-pub async fn wait_for_room(call: &Call, bytes: u64) -> Result<(), Problem> {
-    let memory = &call.passport.memory;
+pub async fn wait_for_memory(call: &Call, bytes: u64) -> Result<(), Problem> {
+    let memory = &call.context.memory;
     let room = memory.wait_for(bytes, &call.state.parts.env, call.deadline()).await;
     room.map_err(|_| call.state.admission.refuse_bytes())
 }
@@ -147,7 +147,7 @@ where
     R: Footprint + Send + 'static,
     T: Send + 'static,
 {
-    let (admission, memory) = (&call.state.admission, &call.passport.memory);
+    let (admission, memory) = (&call.state.admission, &call.context.memory);
     let bytes = rows.footprint();
     if memory.grow(bytes).is_err() {
         if !call.writes {
@@ -159,17 +159,17 @@ where
     if bytes <= PART_BYTES as u64 {
         return work(rows);
     }
-    aside(call, move || work(rows)).await
+    offload(call, move || work(rows)).await
 }
 
 /// Runs `work` on the blocking pool, with limited concurrency, so that it does not stall the
 /// worker's other connections.
-pub async fn aside<T: Send + 'static>(
+pub async fn offload<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let turn = call.state.admission.making.clone().acquire_owned().await;
-    let memory = call.passport.memory.clone();
+    let turn = call.state.admission.offload_permits.clone().acquire_owned().await;
+    let memory = call.context.memory.clone();
     let done = web::block(move || {
         // The work continues if the client disconnects, so hold both until it finishes.
         let _held = (turn, memory);

@@ -4,9 +4,9 @@
 //! `limits.body-min-rate` bytes per second. Only time spent waiting for the client counts, so it is
 //! not penalised when a slow cluster stalls a streamed body. The same rules apply to responses.
 use crate::error::Problem;
-use crate::gate::call::{passport_of, state_of};
+use crate::gate::call::{context_of, state_of};
 use crate::gate::connection::{BodyWait, Connection};
-use crate::gate::waiting::{PATIENCE, Wait};
+use crate::gate::waiting::{EVICTION_GRACE, Wait};
 use crate::routes::ResourceOps;
 use crate::state::HttpState;
 use actix_web::dev::Payload;
@@ -48,8 +48,8 @@ impl Pace {
 
     /// Returns the time after which this client's connection may be evicted in favour of another.
     pub(super) fn late(&self, limits: &LimitsConfig) -> Moment {
-        let patience = PATIENCE + self.by_size(limits);
-        self.since(self.waited).map_or(Moment::NEVER, |since| since.after(patience))
+        let grace = EVICTION_GRACE + self.by_size(limits);
+        self.since(self.waited).map_or(Moment::NEVER, |since| since.after(grace))
     }
 
     /// Returns the start of the current wait, backdated by earlier waits. The time that a typical
@@ -109,7 +109,7 @@ impl PacedBody {
     ///
     /// # Errors
     /// `REQUEST_TIMEOUT`, `SERVER_BUSY`, or `BAD_PARAMETER` for a truncated or malformed body.
-    pub async fn next_with_room(&mut self, kept: usize) -> Result<Option<Bytes>, Problem> {
+    pub async fn reserve_and_read(&mut self, kept: usize) -> Result<Option<Bytes>, Problem> {
         self.keep(kept);
         let (env, limits) = (&self.state.parts.env, &self.state.parts.config.limits);
         let deadline = env.now().after(limits.deadline_default);
@@ -160,7 +160,7 @@ impl PacedBody {
     }
 
     fn broken(&self, error: &PayloadError) -> Problem {
-        if !self.connection.as_ref().is_some_and(|connection| connection.is_displaced()) {
+        if !self.connection.as_ref().is_some_and(|connection| connection.is_evicted()) {
             return Problem::new(Code::BadParameter, format!("the body cannot be read: {error}"));
         }
         let detail = "another client needed the connection while the node waited for this body";
@@ -226,8 +226,8 @@ impl Limit {
 
     /// Returns how much to preallocate. Capped, because the declared bytes may never arrive.
     fn size_hint(&self) -> u64 {
-        const AT_ONCE: u64 = 1 << 20;
-        self.announced.unwrap_or(0).min(self.max).min(AT_ONCE)
+        const MAX_PREALLOCATION: u64 = 1 << 20;
+        self.announced.unwrap_or(0).min(self.max).min(MAX_PREALLOCATION)
     }
 }
 
@@ -251,7 +251,7 @@ impl FromRequest for Body {
     type Future = LocalBoxFuture<'static, Result<Self, Problem>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let memory = passport_of(request).memory.clone();
+        let memory = context_of(request).memory.clone();
         let body = PacedBody::new(request, payload, memory);
         let limit = limit_of(request, &body.state);
         Box::pin(async move { body.read(&limit).await.map(Self) })

@@ -2,12 +2,12 @@
 //!
 //! Each `Kv-…` header has an equivalent query parameter for browsers, which takes precedence.
 use crate::error::Problem;
-use crate::gate::Passport;
-use crate::gate::answer::{PART_BYTES, aside};
+use crate::gate::RequestContext;
+use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::Body;
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, not_one_of, shortened, unknown};
-use crate::routes::operation::{Holds, Param};
+use crate::routes::operation::{Param, ParamType};
 use crate::routes::{Operation, Place, ResourceOps};
 use crate::state::HttpState;
 use crate::txn::idempotency;
@@ -40,15 +40,15 @@ pub(crate) fn state_of(request: &HttpRequest) -> web::Data<HttpState> {
 }
 
 /// Returns the context that the gate attached to `request`.
-pub(crate) fn passport_of(request: &HttpRequest) -> Rc<Passport> {
-    let passport = request.extensions().get::<Rc<Passport>>().cloned();
-    passport.expect("invariant: the gate wraps every handler")
+pub(crate) fn context_of(request: &HttpRequest) -> Rc<RequestContext> {
+    let context = request.extensions().get::<Rc<RequestContext>>().cloned();
+    context.expect("invariant: the gate wraps every handler")
 }
 
 /// An admitted request whose common options have been validated.
 pub struct Call {
     pub state: web::Data<HttpState>,
-    pub passport: Rc<Passport>,
+    pub context: Rc<RequestContext>,
     pub query: Query,
     /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
@@ -58,26 +58,26 @@ pub struct Call {
 
 impl Call {
     fn read(request: &HttpRequest) -> Result<Self, Problem> {
-        let (state, passport) = (state_of(request), passport_of(request));
+        let (state, context) = (state_of(request), context_of(request));
         let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
         let placed = placed.ok_or_else(|| Problem::internal("the handler has no operation"))?;
         let query = read_query(request.query_string(), placed.operation)?;
-        check_forms(&query, placed.operation)?;
+        check_param_types(&query, placed.operation)?;
         check_headers(request.headers())?;
         check_idempotency_key(request.headers(), placed.operation)?;
-        let given = Given { query: &query, headers: request.headers() };
+        let given = OptionSources { query: &query, headers: request.headers() };
         let timeout = given.timeout(&state)?;
         let consistency = given.consistency()?;
-        let trace = given.trace(&state, passport.id)?;
-        passport.trace.replace(trace.and_then(|id| {
+        let trace = given.trace(&state, context.id)?;
+        context.trace.replace(trace.and_then(|id| {
             let (env, name) = (&state.parts.env, placed.operation.name);
             let causes = TraceTags::start(id);
             let mut open = OpenSpan::begin(env, &causes, SpanKind::Request, name, "http")?;
-            (open.span.sent, open.span.began) = (passport.started, passport.started);
+            (open.span.sent, open.span.began) = (context.started, context.started);
             Some((id, open))
         }));
-        passport.admitted.set(state.parts.env.now());
-        Ok(Self { state, passport, query, writes: placed.operation.writes, timeout, consistency })
+        context.admitted.set(state.parts.env.now());
+        Ok(Self { state, context, query, writes: placed.operation.writes, timeout, consistency })
     }
 
     /// Returns the service that executes data requests.
@@ -95,13 +95,13 @@ impl Call {
     /// Returns this request's options for the service layer.
     #[must_use]
     pub fn options(&self) -> CallOptions {
-        let trace = self.passport.trace.borrow();
+        let trace = self.context.trace.borrow();
         let tags = trace::tags_of(trace.as_ref().map(|(_, span)| span));
         CallOptions {
             deadline: self.deadline(),
             consistency: self.consistency,
             tags,
-            memory: self.passport.memory.clone(),
+            memory: self.context.memory.clone(),
         }
     }
 
@@ -119,8 +119,8 @@ impl Call {
         let most = limits.batch_keys.max(limits.txn_ops.saturating_mul(2));
         let is_large = body.0.len() > PART_BYTES;
         let decode = move || from_json_within(&body.0, most);
-        let (read, bytes) = if is_large { aside(self, decode).await? } else { decode()? };
-        self.passport.memory.hold(bytes);
+        let (read, bytes) = if is_large { offload(self, decode).await? } else { decode()? };
+        self.context.memory.hold(bytes);
         Ok(read)
     }
 
@@ -199,16 +199,16 @@ fn read_query(text: &str, operation: &Operation) -> Result<Query, Problem> {
 
 /// Validates parameters even if the handler will not use them, such as `limit` when a single row is
 /// requested.
-fn check_forms(query: &Query, operation: &Operation) -> Result<(), Problem> {
+fn check_param_types(query: &Query, operation: &Operation) -> Result<(), Problem> {
     for Param { name, holds, .. } in operation.params {
         match holds {
-            Holds::Number => query.number(name, 0, u64::MAX).map(drop)?,
-            Holds::Range(low, high) => query.number(name, *low, *high).map(drop)?,
-            Holds::Switch => query.switch(name).map(drop)?,
-            Holds::Choice(known) => {
+            ParamType::Number => query.number(name, 0, u64::MAX).map(drop)?,
+            ParamType::Range(low, high) => query.number(name, *low, *high).map(drop)?,
+            ParamType::Switch => query.switch(name).map(drop)?,
+            ParamType::Choice(known) => {
                 query.choice(name, known, |text| known.contains(&text).then_some(()))?;
             }
-            Holds::Text | Holds::Like(_) | Holds::Duration | Holds::Time => {}
+            ParamType::Text | ParamType::Like(_) | ParamType::Duration | ParamType::Time => {}
         }
     }
     Ok(())
@@ -226,7 +226,7 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 fn check_idempotency_key(headers: &HeaderMap, operation: &Operation) -> Result<(), Problem> {
-    if !headers.contains_key(idempotency::NAME) || !operation.refuses_idempotency_key() {
+    if !headers.contains_key(idempotency::NAME) || !operation.rejects_idempotency_key() {
         return Ok(());
     }
     let detail = "this operation does not support Idempotency-Key, so a retry would be applied again; omit \
@@ -235,12 +235,12 @@ fn check_idempotency_key(headers: &HeaderMap, operation: &Operation) -> Result<(
 }
 
 /// Options that can be given as a query parameter or as a header.
-struct Given<'a> {
+struct OptionSources<'a> {
     query: &'a Query,
     headers: &'a HeaderMap,
 }
 
-impl Given<'_> {
+impl OptionSources<'_> {
     /// Parses the parameter, or else the header. An invalid header is rejected even if overridden.
     fn read<T>(
         &self,

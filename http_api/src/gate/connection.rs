@@ -5,7 +5,7 @@
 //! not the time for later headers or for reading a response. The gate therefore records each
 //! connection's phase, and a periodic sweep closes those that are too slow. When all slots are
 //! taken, a new connection evicts one that is idle or has stalled on a request or response body.
-use super::places::{Place, Places};
+use super::places::{Slot, Slots};
 use actix_web::dev::ServiceRequest;
 use actix_web::rt::net::TcpStream;
 use std::io;
@@ -18,10 +18,10 @@ use troupe_actors::env::Env;
 use troupe_config::HttpConfig;
 use troupe_types::Moment;
 
-const SWEEP_EVERY: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long an evicted connection has to close by itself.
-const DISPLACED_PATIENCE: Duration = Duration::from_secs(2);
+const EVICTED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of probe-only connections that can be open before new ones evict them.
 const MAX_PROBING: usize = 32;
@@ -58,7 +58,7 @@ pub struct Connection {
     /// Serves only probes, because all other connections were busy when it was accepted.
     is_extra: bool,
     /// `None` once the connection has been evicted.
-    place: Mutex<Option<Place>>,
+    place: Mutex<Option<Slot>>,
 }
 
 impl Connection {
@@ -66,7 +66,7 @@ impl Connection {
         self.phase.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn place(&self) -> MutexGuard<'_, Option<Place>> {
+    fn place(&self) -> MutexGuard<'_, Option<Slot>> {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,12 +84,12 @@ impl Connection {
         self.client
     }
 
-    pub(super) fn is_displaced(&self) -> bool {
+    pub(super) fn is_evicted(&self) -> bool {
         self.place().is_none()
     }
 
     /// Evicts this connection to free its slot.
-    pub(super) fn displace(&self) {
+    pub(super) fn evict(&self) {
         drop(self.place().take());
         let how = match *self.phase() {
             Phase::Sending { .. } => Shutdown::Both,
@@ -100,10 +100,10 @@ impl Connection {
     }
 
     /// Returns whether the client has timed out.
-    fn is_late(&self, now: Moment, patience: Duration) -> bool {
-        let patience = if self.is_displaced() { DISPLACED_PATIENCE } else { patience };
+    fn is_late(&self, now: Moment, timeout: Duration) -> bool {
+        let timeout = if self.is_evicted() { EVICTED_CLOSE_TIMEOUT } else { timeout };
         match *self.phase() {
-            Phase::Idle(since) => now.since(since) > patience,
+            Phase::Idle(since) => now.since(since) > timeout,
             Phase::Working => false,
             Phase::Sending { until, .. } => now > until,
         }
@@ -133,9 +133,9 @@ impl Drop for BodyWait<'_> {
 }
 
 /// A guard that marks a connection as in use until the response has been sent.
-pub struct Turn(Arc<Connection>);
+pub struct RequestGuard(Arc<Connection>);
 
-impl Turn {
+impl RequestGuard {
     /// Marks the request's connection as busy. Returns `None` if there is no socket, as in tests.
     #[must_use]
     pub fn begin(request: &ServiceRequest) -> Option<Self> {
@@ -160,7 +160,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.enter(Phase::Idle(self.0.env.now()));
     }
@@ -171,11 +171,11 @@ pub struct Connections {
     /// Beyond this limit, a new connection evicts an idle or slow one.
     pub max: usize,
     /// Maximum time between two requests, including the second request's headers.
-    patience: Duration,
+    timeout: Duration,
     env: Env,
-    usual: Arc<Places>,
-    spare: Arc<Places>,
-    probing: Arc<Places>,
+    usual: Arc<Slots>,
+    spare: Arc<Slots>,
+    probing: Arc<Slots>,
 }
 
 impl Connections {
@@ -183,12 +183,12 @@ impl Connections {
     #[must_use]
     pub fn new(config: &HttpConfig, env: Env) -> Self {
         let max = config.max_connections * config.workers;
-        let patience = config.keep_alive + config.header_timeout;
-        let [usual, spare, probing] = [max, MAX_SPARE, MAX_PROBING].map(Places::new);
-        Self { max, patience, env, usual, spare, probing }
+        let timeout = config.keep_alive + config.header_timeout;
+        let [usual, spare, probing] = [max, MAX_SPARE, MAX_PROBING].map(Slots::new);
+        Self { max, timeout, env, usual, spare, probing }
     }
 
-    fn place(&self, client: Option<IpAddr>, now: Moment) -> Place {
+    fn place(&self, client: Option<IpAddr>, now: Moment) -> Slot {
         let spare = || {
             let may_have_more = self.spare.of_client(client) < MAX_SPARE_EACH;
             may_have_more.then(|| self.spare.take(now)).flatten()
@@ -222,12 +222,12 @@ impl Connections {
 
     /// Periodically closes connections that have timed out. Runs for as long as the server does.
     pub async fn sweep(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(SWEEP_EVERY);
+        let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             ticks.tick().await;
             let now = self.env.now();
             let end_late = |connection: &Connection| {
-                let is_late = connection.is_late(now, self.patience);
+                let is_late = connection.is_late(now, self.timeout);
                 if is_late {
                     connection.shut_down();
                 }

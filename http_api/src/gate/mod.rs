@@ -23,7 +23,7 @@ mod waiting;
 
 use crate::error::{Effect, Problem, problem_of_status, status_of};
 use crate::json::reply::Hex64;
-use crate::routes::{self, Placed, ResourceOps, txns};
+use crate::routes::{self, IndexedOp, ResourceOps, txns};
 use crate::state::HttpState;
 use crate::txn::idempotency;
 use actix_web::body::{BoxBody, MessageBody};
@@ -33,7 +33,7 @@ use actix_web::http::{ConnectionType, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use bytes::Bytes;
-use connection::Turn;
+use connection::RequestGuard;
 use futures::FutureExt;
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -53,7 +53,7 @@ static TRACE_URL: HeaderName = HeaderName::from_static("kv-trace-url");
 static SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
 /// Per-request state, created by the gate and passed to handlers in the request's extensions.
-pub struct Passport {
+pub struct RequestContext {
     pub id: u64,
     /// When the headers arrived.
     pub started: Moment,
@@ -76,8 +76,8 @@ pub async fn gate<B: MessageBody + 'static>(
     let state = request.app_data::<web::Data<HttpState>>().cloned();
     let state = state.expect("invariant: the app has its state");
     let (id, started) = (state.next_request(), state.parts.env.now());
-    let turn = Turn::begin(&request);
-    let is_extra = turn.as_ref().is_some_and(Turn::is_extra);
+    let turn = RequestGuard::begin(&request);
+    let is_extra = turn.as_ref().is_some_and(RequestGuard::is_extra);
     let memory = match pass(&request, &state, is_extra) {
         Ok(memory) => memory,
         Err(problem) => {
@@ -92,15 +92,15 @@ pub async fn gate<B: MessageBody + 'static>(
         }
     };
     let (admitted, trace) = (Cell::new(started), RefCell::default());
-    let passport = Rc::new(Passport { id, started, admitted, trace, memory });
-    request.extensions_mut().insert(passport.clone());
+    let context = Rc::new(RequestContext { id, started, admitted, trace, memory });
+    request.extensions_mut().insert(context.clone());
     let outcome = AssertUnwindSafe(next.call(request)).catch_unwind().await;
     let Ok(response) = outcome else {
         state.metrics.refused(StatusCode::INTERNAL_SERVER_ERROR);
         return Err(Crashed { id }.into());
     };
-    let mut response = answer::send(render_problem(response?, id), turn, &state, &passport);
-    finish(&state, &passport, &mut response);
+    let mut response = answer::send(render_problem(response?, id), turn, &state, &context);
+    finish(&state, &context, &mut response);
     Ok(response)
 }
 
@@ -154,7 +154,7 @@ fn effect_of(request: &HttpRequest) -> Effect {
     } else if operation.name == txns::OPS {
         Effect::Steps
     } else if request.headers().contains_key(idempotency::NAME)
-        && !operation.refuses_idempotency_key()
+        && !operation.rejects_idempotency_key()
     {
         Effect::KeyedWrite
     } else {
@@ -162,28 +162,28 @@ fn effect_of(request: &HttpRequest) -> Effect {
     }
 }
 
-fn operation_of<B>(response: &ServiceResponse<B>) -> Option<Placed> {
+fn operation_of<B>(response: &ServiceResponse<B>) -> Option<IndexedOp> {
     let request = response.request();
     request.app_data::<ResourceOps>()?.find(request.method())
 }
 
 /// Sets the response headers, records metrics and closes the request's span.
-fn finish(state: &HttpState, passport: &Passport, response: &mut ServiceResponse<BoxBody>) {
+fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceResponse<BoxBody>) {
     let now = state.parts.env.now();
     let placed = operation_of(response);
-    let total = now.since(passport.started);
+    let total = now.since(context.started);
     let status = response.status();
     match placed {
         Some(placed) => state.metrics.served(placed.index, status, total),
         None => state.metrics.refused(status),
     }
-    let admit = passport.admitted.get().since(passport.started);
+    let admit = context.admitted.get().since(context.started);
     let headers = response.headers_mut();
-    set_hex(headers, &REQUEST_ID, passport.id);
+    set_hex(headers, &REQUEST_ID, context.id);
     if let Ok(timing) = HeaderValue::from_maybe_shared(server_timing(admit, total)) {
         headers.insert(SERVER_TIMING.clone(), timing);
     }
-    if let Some((trace, span)) = passport.trace.take() {
+    if let Some((trace, span)) = context.trace.take() {
         drop(span);
         if let Ok(url) = HeaderValue::try_from(format!("/v1/traces/{trace:016x}")) {
             headers.insert(TRACE_URL.clone(), url);

@@ -13,52 +13,52 @@ use std::time::Duration;
 use troupe_types::Moment;
 
 /// Delay before a busy connection is checked again.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
 /// The last time a connection was known to be busy, and its memory address.
-type Note = (Moment, usize);
+type EvictionKey = (Moment, usize);
 
 /// Connections that share a limit.
-pub(super) struct Places {
+pub(super) struct Slots {
     max: usize,
     taken: AtomicUsize,
     /// All open connections, including evicted ones.
-    open: Mutex<BTreeMap<Note, Weak<Connection>>>,
+    open: Mutex<BTreeMap<EvictionKey, Weak<Connection>>>,
 }
 
 /// A connection's slot, released on drop.
-pub(super) struct Place(pub(super) Arc<Places>);
+pub(super) struct Slot(pub(super) Arc<Slots>);
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.0.taken.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Places {
+impl Slots {
     pub(super) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max, taken: AtomicUsize::new(0), open: Mutex::default() })
     }
 
-    fn open(&self) -> MutexGuard<'_, BTreeMap<Note, Weak<Connection>>> {
+    fn open(&self) -> MutexGuard<'_, BTreeMap<EvictionKey, Weak<Connection>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a slot, evicting another connection if necessary. Returns `None` if all are busy.
-    pub(super) fn take(self: &Arc<Self>, now: Moment) -> Option<Place> {
+    pub(super) fn take(self: &Arc<Self>, now: Moment) -> Option<Slot> {
         let grown = |taken: usize| (taken < self.max).then_some(taken + 1);
         while self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown).is_err() {
-            if !self.displace_one(now) {
+            if !self.evict_one(now) {
                 return None;
             }
         }
-        Some(Place(self.clone()))
+        Some(Slot(self.clone()))
     }
 
     /// Takes a slot regardless of the limit.
-    pub(super) fn add(self: &Arc<Self>) -> Place {
+    pub(super) fn add(self: &Arc<Self>) -> Slot {
         self.taken.fetch_add(1, Ordering::Relaxed);
-        Place(self.clone())
+        Slot(self.clone())
     }
 
     /// Registers a new connection.
@@ -68,7 +68,7 @@ impl Places {
     }
 
     /// Evicts the connection that has kept the node waiting longest. Returns `false` if none has.
-    fn displace_one(&self, now: Moment) -> bool {
+    fn evict_one(&self, now: Moment) -> bool {
         let mut open = self.open();
         while let Some(first) = open.first_entry().filter(|first| first.key().0 <= now) {
             let ((noted, address), weak) = first.remove_entry();
@@ -76,11 +76,11 @@ impl Places {
             let waits_since = connection.waits_since(now);
             let is_longest = waits_since.is_some_and(|since| since <= noted);
             if is_longest {
-                connection.displace();
+                connection.evict();
                 open.insert((Moment::NEVER, address), weak);
                 return true;
             }
-            let at_work_until = waits_since.unwrap_or_else(|| now.after(LOOK_AGAIN));
+            let at_work_until = waits_since.unwrap_or_else(|| now.after(RECHECK_DELAY));
             open.insert((at_work_until, address), weak);
         }
         false
@@ -90,7 +90,7 @@ impl Places {
     pub(super) fn of_client(&self, client: Option<IpAddr>) -> usize {
         let open = self.open();
         let connections = open.values().filter_map(Weak::upgrade);
-        connections.filter(|it| it.client() == client && !it.is_displaced()).count()
+        connections.filter(|it| it.client() == client && !it.is_evicted()).count()
     }
 
     /// Removes closed connections, and those for which `ends` returns true.

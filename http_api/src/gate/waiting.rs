@@ -8,10 +8,10 @@ use troupe_actors::memory::MemoryShare;
 use troupe_types::Moment;
 
 /// A client must have stalled for at least this long before it can be evicted.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const EVICTION_GRACE: Duration = Duration::from_secs(1);
 
 /// The start of the wait, and the address of the client's memory share.
-type Since = (Moment, usize);
+type WaitKey = (Moment, usize);
 
 struct Client {
     memory: Arc<MemoryShare>,
@@ -21,10 +21,10 @@ struct Client {
 
 /// Stalled clients, longest wait first.
 #[derive(Default)]
-pub(super) struct Waiting(Mutex<BTreeMap<Since, Client>>);
+pub(super) struct Waiting(Mutex<BTreeMap<WaitKey, Client>>);
 
 impl Waiting {
-    fn clients(&self) -> MutexGuard<'_, BTreeMap<Since, Client>> {
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<WaitKey, Client>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -34,7 +34,7 @@ impl Waiting {
             let mut clients = self.clients();
             let Some(first) = clients.first_entry() else { return false };
             let (since, _) = *first.key();
-            if now.since(since) < PATIENCE {
+            if now.since(since) < EVICTION_GRACE {
                 return false;
             }
             first.remove()
@@ -50,7 +50,7 @@ impl Waiting {
 /// A guard held while the node waits for a client.
 pub(super) struct Wait {
     waiting: Arc<Waiting>,
-    since: Since,
+    since: WaitKey,
 }
 
 impl Wait {

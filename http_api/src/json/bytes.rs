@@ -251,17 +251,17 @@ impl BytesOut {
     }
 
     /// Returns the error message for bytes that `encoding` cannot represent.
-    fn misfit(&self, encoding: &str) -> String {
+    fn encoding_error(&self, encoding: &str) -> String {
         match &self.of {
-            Some(key) => format!("value of {} is not {encoding}; use enc=auto", key_in_words(key)),
-            None => format!("key {} is not {encoding}; use enc=auto", key_in_words(&self.bytes)),
+            Some(key) => format!("value of {} is not {encoding}; use enc=auto", display_key(key)),
+            None => format!("key {} is not {encoding}; use enc=auto", display_key(&self.bytes)),
         }
     }
 }
 
 /// Formats a user key for a message: bare if unambiguous, otherwise as JSON, and truncated if long.
 #[must_use]
-pub fn key_in_words(key: &Key) -> String {
+pub fn display_key(key: &Key) -> String {
     let is_word = |text: &&str| {
         !text.is_empty() && !text.contains(|c: char| c.is_control() || c.is_whitespace())
     };
@@ -290,12 +290,12 @@ impl Serialize for BytesOut {
             Enc::Utf8 | Enc::Utf8OrAuto => match std::str::from_utf8(&self.bytes) {
                 Ok(text) => serializer.serialize_str(text),
                 Err(_) if self.enc == Enc::Utf8OrAuto => self.serialize_auto(serializer),
-                Err(_) => Err(S::Error::custom(self.misfit("UTF-8"))),
+                Err(_) => Err(S::Error::custom(self.encoding_error("UTF-8"))),
             },
             Enc::Json | Enc::JsonOrAuto => match serde_json::from_slice::<&RawValue>(&self.bytes) {
                 Ok(raw) => tagged(serializer, "json", raw),
                 Err(_) if self.enc == Enc::JsonOrAuto => self.serialize_auto(serializer),
-                Err(_) => Err(S::Error::custom(self.misfit("JSON"))),
+                Err(_) => Err(S::Error::custom(self.encoding_error("JSON"))),
             },
         }
     }

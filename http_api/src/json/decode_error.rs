@@ -17,7 +17,7 @@ const ARRAYS: [(&[&str], &str); 4] = [
 /// Fields that hold keys.
 const KEYS: [&str; 5] = ["key", "keys", "prefix", "start", "end"];
 /// Maximum length of a client's string that is echoed in an error.
-const LONGEST: usize = 40;
+const MAX_QUOTED_LEN: usize = 40;
 
 /// Converts `error`, which occurred at the JSON path `place`.
 pub(super) fn problem(error: &serde_json::Error, place: &str) -> Problem {
@@ -100,7 +100,7 @@ fn given(found: &str) -> String {
         "sequence" => "an array".to_owned(),
         "unit value" | "null" => "null".to_owned(),
         _ => match found.strip_prefix("string ") {
-            Some(text) if text.len() <= LONGEST => text.to_owned(),
+            Some(text) if text.len() <= MAX_QUOTED_LEN => text.to_owned(),
             Some(_) => "a string".to_owned(),
             None => found.to_owned(),
         },

@@ -19,7 +19,7 @@ pub(super) const ONE_FIELD: &str = "must have exactly one field";
 
 /// The decoder's current JSON path and size counters. After an error, the path is its location.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct DecodeState {
     path: RefCell<String>,
     /// Remaining budget of array elements. Decoding fails when it reaches 0.
     left: Cell<usize>,
@@ -30,7 +30,7 @@ pub(super) struct Place {
 /// Estimated size of an array element, excluding its strings.
 const ELEMENT_BYTES: usize = 128;
 
-impl Place {
+impl DecodeState {
     /// Starts a document that may contain at most `max` array elements in total.
     pub(super) fn new(max: usize) -> Self {
         let left = Cell::new(max.saturating_add(1));
@@ -79,7 +79,7 @@ impl Place {
 }
 
 /// Wraps a deserialiser and everything it produces, so that the rules apply at every depth.
-pub(super) struct AsJson<'p, T>(pub(super) T, pub(super) &'p Place);
+pub(super) struct AsJson<'p, T>(pub(super) T, pub(super) &'p DecodeState);
 
 macro_rules! forward {
     ($($method:ident($($name:ident: $of:ty),*))*) => {$(
@@ -181,7 +181,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for AsJson<'_, S> {
 }
 
 /// Feeds a single-field object to an enum's visitor.
-struct OneField<'p, V>(V, &'p Place);
+struct OneField<'p, V>(V, &'p DecodeState);
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for OneField<'_, V> {
     type Value = V::Value;
@@ -205,7 +205,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for OneField<'_, V> {
 /// The items of an array or the fields of an object.
 struct Inside<'p, A> {
     inner: A,
-    place: &'p Place,
+    place: &'p DecodeState,
     /// Length of the enclosing path.
     outside: usize,
     /// Number of items read so far.
@@ -213,7 +213,7 @@ struct Inside<'p, A> {
 }
 
 impl<'p, A> Inside<'p, A> {
-    fn new(inner: A, place: &'p Place) -> Self {
+    fn new(inner: A, place: &'p DecodeState) -> Self {
         Self { inner, place, outside: place.len(), count: 0 }
     }
 }
@@ -266,7 +266,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Inside<'_, A> {
 }
 
 /// Reads a field name and appends it to the path.
-struct Name<'p>(&'p Place);
+struct Name<'p>(&'p DecodeState);
 
 impl<'de> DeserializeSeed<'de> for Name<'_> {
     type Value = ();

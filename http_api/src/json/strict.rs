@@ -2,23 +2,23 @@
 use crate::error::Problem;
 use crate::json::bytes::percent_decode;
 use crate::json::decode_error;
-use crate::json::objects::{AsJson, Place};
+use crate::json::objects::{AsJson, DecodeState};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use troupe_types::Code;
 
 /// Minimum similarity (0 to 1) for a name to be suggested.
-const SIMILAR: f64 = 0.7;
+const MIN_SIMILARITY: f64 = 0.7;
 
 /// Maximum number of array elements in a line.
-const FEW_ELEMENTS: usize = 1024;
+const MAX_LINE_ELEMENTS: usize = 1024;
 
 /// Decodes a line of JSON. For bodies see [`crate::gate::call::Call::json`].
 ///
 /// # Errors
 /// `BAD_JSON`, `UNKNOWN_FIELD` or `TOO_LARGE`.
 pub fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
-    from_json_within(body, FEW_ELEMENTS).map(|(read, _)| read)
+    from_json_within(body, MAX_LINE_ELEMENTS).map(|(read, _)| read)
 }
 
 /// Decodes a JSON body with at most `max` array elements in total. Also returns the result's
@@ -34,7 +34,7 @@ pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<
         ));
     }
     let mut json = serde_json::Deserializer::from_slice(body);
-    let place = Place::new(max);
+    let place = DecodeState::new(max);
     let read = T::deserialize(AsJson(&mut json, &place));
     if place.is_full() {
         let detail = format!("the body has more than {max} array elements");
@@ -66,8 +66,8 @@ pub fn unknown(what: &'static str, name: &str, known: &[&str]) -> Problem {
 /// Truncates client input for quoting in an error message.
 #[must_use]
 pub fn shortened(text: &str) -> Cow<'_, str> {
-    const LONGEST: usize = 100;
-    match text.char_indices().nth(LONGEST) {
+    const MAX_QUOTED_LEN: usize = 100;
+    match text.char_indices().nth(MAX_QUOTED_LEN) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
         None => text.into(),
     }
@@ -76,7 +76,7 @@ pub fn shortened(text: &str) -> Cow<'_, str> {
 fn similar<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let scored = known.iter().map(|other| (strsim::jaro_winkler(name, other), *other));
     let best = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    (best.0 >= SIMILAR).then_some(best.1)
+    (best.0 >= MIN_SIMILARITY).then_some(best.1)
 }
 
 /// A URL's query parameters, without duplicates.

@@ -53,7 +53,7 @@ fn references(value: &Value, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn every_reference_leads_somewhere() {
+fn every_reference_resolves() {
     let document = json();
     let mut found = BTreeSet::new();
     references(&document, &mut found);
@@ -66,7 +66,7 @@ fn every_reference_leads_somewhere() {
 
 /// Each concept has one name in every response, so the retired synonyms must not reappear.
 #[test]
-fn fields_have_the_names_that_were_agreed() {
+fn field_names_are_consistent() {
     let document = json();
     let schemas = document["components"]["schemas"].as_object().unwrap();
     let mut names = BTreeSet::new();
@@ -91,7 +91,7 @@ fn properties(schema: &Value, names: &mut BTreeSet<String>) {
 
 /// Regression test: transaction steps got the schema of operator steps, which had the same name.
 #[test]
-fn a_name_stands_for_one_schema() {
+fn schema_names_are_unique() {
     let mut schemas = Vec::new();
     for operation in routes::all() {
         described(operation, &mut schemas);
@@ -105,7 +105,7 @@ fn a_name_stands_for_one_schema() {
 
 /// Generators then emit one class per enum, with optional fields.
 #[test]
-fn objects_of_which_one_holds_are_one_object() {
+fn a_one_of_is_merged_into_one_object() {
     let schemas = &json()["components"]["schemas"];
     let fields = |name: &str| -> Vec<String> {
         schemas[name]["properties"].as_object().unwrap().keys().cloned().collect()

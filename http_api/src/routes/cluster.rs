@@ -1,6 +1,8 @@
 //! `/v1/cluster`, `/v1/stores`, `/v1/ts`: the cluster as the Placement Driver sees it.
-use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, path, query, schema};
-use super::{Answer, json, ok, path_id};
+use super::operation::{
+    Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
+};
+use super::{HandlerResult, json, ok, path_id};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -14,7 +16,7 @@ use actix_web::{HttpRequest, web};
 use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest};
 use troupe_types::{Code, StoreId};
 
-const STORE: Param = path("id", Holds::Number, "Id of the Store.");
+const STORE: Param = path("id", ParamType::Number, "Id of the Store.");
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {
@@ -116,7 +118,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Timestamps are strictly increasing, even across a failover.",
         params: &[query(
             "count",
-            Holds::Range(1, 1024),
+            ParamType::Range(1, 1024),
             "Number of timestamps, up to 1024. Default: 1.",
         )],
         replies: &[Reply {
@@ -131,7 +133,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn cluster(call: Call) -> Answer {
+async fn cluster(call: Call) -> HandlerResult {
     ok(&ClusterOut::from(&pd::cluster(&call).await?))
 }
 
@@ -141,12 +143,12 @@ fn silence_ms(call: &Call) -> u64 {
     u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn stores(call: Call) -> Answer {
+async fn stores(call: Call) -> HandlerResult {
     let (view, silence) = (pd::cluster(&call).await?, silence_ms(&call));
     ok(&StoresOut { items: view.stores.iter().map(|s| StoreOut::new(s, silence)).collect() })
 }
 
-async fn store(request: HttpRequest, call: Call) -> Answer {
+async fn store(request: HttpRequest, call: Call) -> HandlerResult {
     let id = store_id(&request)?;
     let view = pd::cluster(&call).await?;
     let store = view.stores.iter().find(|store| store.info.id == id);
@@ -161,7 +163,7 @@ fn store_id(request: &HttpRequest) -> Result<StoreId, Problem> {
     path_id(request, "id", Code::StoreNotFound).map(StoreId)
 }
 
-async fn patch(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = store_id(&request)?;
     let (state, change) = match call.json::<StorePatch>(body).await?.state.as_str() {
         "leaving" => ("leaving", PdRequest::DrainStore { store }),
@@ -172,13 +174,13 @@ async fn patch(request: HttpRequest, call: Call, body: Body) -> Answer {
     json(StatusCode::ACCEPTED, &StoreChanged { id: store.get(), state })
 }
 
-async fn remove(request: HttpRequest, call: Call) -> Answer {
+async fn remove(request: HttpRequest, call: Call) -> HandlerResult {
     let store = store_id(&request)?;
     pd::command(&call, PdRequest::RemoveStore { store }).await?;
     ok(&StoreChanged { id: store.get(), state: "removed" })
 }
 
-async fn timestamps(call: Call) -> Answer {
+async fn timestamps(call: Call) -> HandlerResult {
     let count = call.query.number("count", 1, u64::from(MAX_TIMESTAMPS))?.unwrap_or(1);
     let count = u32::try_from(count).unwrap_or(1);
     let last = pd::timestamps(&call, count).await?;

@@ -1,6 +1,6 @@
 //! Offline documentation: the OpenAPI document, Swagger UI and a page for each error code.
-use super::Answer;
-use super::operation::{Content, Holds, Operation, READ, Reply, path};
+use super::HandlerResult;
+use super::operation::{Content, Operation, ParamType, READ, Reply, path};
 use crate::error::Problem;
 use crate::error_pages;
 use crate::gate::call::Call;
@@ -76,7 +76,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "docs",
         summary: "Explain an error code",
         about: "The `type` of every error links to this page.",
-        params: &[path("code", Holds::Text, "Error code, e.g. `KEY_NOT_FOUND`.")],
+        params: &[path("code", ParamType::Text, "Error code, e.g. `KEY_NOT_FOUND`.")],
         replies: &[PAGE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/errors/KEY_NOT_FOUND",
@@ -89,7 +89,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "docs",
         summary: "Browse the documentation",
         about: "Swagger UI, served from the binary, so it works offline.",
-        params: &[path("file", Holds::Text, "Name of an asset; empty for the page itself.")],
+        params: &[path("file", ParamType::Text, "Name of an asset; empty for the page itself.")],
         replies: &[FILE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/",
@@ -98,12 +98,12 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn openapi(call: Call) -> Answer {
+async fn openapi(call: Call) -> HandlerResult {
     let document = call.state.openapi.clone();
     Ok(HttpResponse::Ok().content_type("application/json").body(document))
 }
 
-async fn to_docs(_call: Call) -> Answer {
+async fn to_docs(_call: Call) -> HandlerResult {
     Ok(HttpResponse::PermanentRedirect().insert_header((header::LOCATION, "/docs/")).finish())
 }
 
@@ -117,11 +117,11 @@ fn page(policy: &'static str) -> HttpResponseBuilder {
     reply
 }
 
-async fn all_errors(_call: Call) -> Answer {
+async fn all_errors(_call: Call) -> HandlerResult {
     Ok(page(CSP_PLAIN).content_type("text/html; charset=utf-8").body(error_pages::index()))
 }
 
-async fn one_error(request: HttpRequest, _call: Call) -> Answer {
+async fn one_error(request: HttpRequest, _call: Call) -> HandlerResult {
     let name = request.match_info().get("code").unwrap_or_default();
     let code = Code::ALL.into_iter().find(|code| code.as_str() == name);
     let missing = || {
@@ -132,7 +132,7 @@ async fn one_error(request: HttpRequest, _call: Call) -> Answer {
     Ok(page(CSP_PLAIN).content_type("text/html; charset=utf-8").body(html))
 }
 
-async fn swagger(request: HttpRequest, _call: Call) -> Answer {
+async fn swagger(request: HttpRequest, _call: Call) -> HandlerResult {
     let file = request.match_info().get("file").unwrap_or_default();
     let config = utoipa_swagger_ui::Config::new(["/openapi.json"]).validator_url("none");
     let served = utoipa_swagger_ui::serve(file, Arc::new(config))

@@ -1,6 +1,6 @@
 //! `/v1/gc`: the safe points and barriers that control garbage collection.
-use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, path, schema};
-use super::{Answer, ok};
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
+use super::{HandlerResult, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, read_duration};
@@ -17,10 +17,10 @@ use troupe_types::{Code, UnixMillis};
 
 const SERVICE: Param = path(
     "service",
-    Holds::Like("^[A-Za-z0-9._-]{1,64}$"),
+    ParamType::Like("^[A-Za-z0-9._-]{1,64}$"),
     "Name of the service. Each service has one barrier.",
 );
-const LONGEST_NAME: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 const STATE: &[Reply] = &[Reply {
     status: 200,
     about: "Safe points and barriers.",
@@ -94,11 +94,11 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn show(call: Call) -> Answer {
+async fn show(call: Call) -> HandlerResult {
     ok(&GcOut::from(pd::gc(&call, PdRequest::GcState).await?))
 }
 
-async fn advance(call: Call, body: Body) -> Answer {
+async fn advance(call: Call, body: Body) -> HandlerResult {
     let text = call.json::<GcBody>(body).await?.safe_point;
     let when = When::parse("safe_point", &text)?;
     let options = call.options();
@@ -111,7 +111,7 @@ async fn advance(call: Call, body: Body) -> Answer {
     ok(&GcOut { requested: Some(Decimal(target.get())), ..GcOut::from(state) })
 }
 
-async fn keep(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let service = service_of(&request)?;
     let body = call.json::<BarrierBody>(body).await?;
     let when = When::parse("at", &body.at)?;
@@ -130,7 +130,7 @@ async fn keep(request: HttpRequest, call: Call, body: Body) -> Answer {
     ok(&GcOut::from(set.map_err(refused)?))
 }
 
-async fn release(request: HttpRequest, call: Call) -> Answer {
+async fn release(request: HttpRequest, call: Call) -> HandlerResult {
     let service = service_of(&request)?;
     ok(&GcOut::from(pd::gc(&call, PdRequest::RemoveGcBarrier { service }).await?))
 }
@@ -138,7 +138,7 @@ async fn release(request: HttpRequest, call: Call) -> Answer {
 fn service_of(request: &HttpRequest) -> Result<String, Problem> {
     let name = request.match_info().get("service").unwrap_or_default();
     let plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.');
-    if (1..=LONGEST_NAME).contains(&name.len()) && name.bytes().all(plain) {
+    if (1..=MAX_NAME_LEN).contains(&name.len()) && name.bytes().all(plain) {
         return Ok(name.to_owned());
     }
     let detail = "a service name must consist of 1 to 64 letters, digits, `-`, `_` or `.`";

@@ -1,7 +1,7 @@
 //! `/v1/kv/{get,put,delete,import}`: batch operations on the transactional space.
 use super::kv_key::{IDEMPOTENCY, TXN_ERRORS};
 use super::operation::{Content, ENC, Operation, READ, Reply, Verb, schema};
-use super::{Answer, VERSION, decimal, json_rows, json_with, raw_import};
+use super::{HandlerResult, VERSION, decimal, json_rows, json_with, raw_import};
 use crate::gate::body::{Body, BodyKind, BodyStream};
 use crate::gate::call::Call;
 use crate::json::lines::ImportLine;
@@ -113,7 +113,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn get(call: Call, body: Body) -> Answer {
+async fn get(call: Call, body: Body) -> HandlerResult {
     let (enc, body) = (call.enc()?, call.json::<KvGetBody>(body).await?);
     let keys = stored_keys(&call, Space::Txn, body.keys)?;
     let options = call.options();
@@ -128,7 +128,7 @@ async fn get(call: Call, body: Body) -> Answer {
     json_rows(&call, HttpResponse::Ok(), (keys, rows), show).await
 }
 
-async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let idempotency = idempotency::of_request(&request, &body.0)?;
     let items = call.json::<PutBody>(body).await?.items;
     check_count(&call, items.len())?;
@@ -146,7 +146,7 @@ async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
     json_with(reply, &KvBatchWritten { written, version: Decimal(at.get()) })
 }
 
-async fn delete(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn delete(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let idempotency = idempotency::of_request(&request, &body.0)?;
     let keys = stored_keys(&call, Space::Txn, call.json::<KeysBody>(body).await?.keys)?;
     let count = keys.len();
@@ -158,6 +158,6 @@ async fn delete(request: HttpRequest, call: Call, body: Body) -> Answer {
     json_with(reply, &KvBatchDeleted { keys: count, version: Decimal(at.get()) })
 }
 
-async fn import(call: Call, body: BodyStream) -> Answer {
+async fn import(call: Call, body: BodyStream) -> HandlerResult {
     raw_import::answer(call, Space::Txn, body).await
 }

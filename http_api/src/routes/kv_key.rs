@@ -1,9 +1,9 @@
 //! `/v1/kv/keys/{key}`: a single key in the transactional space. Each write is its own transaction.
 use super::operation::{
-    Content, ENC, Holds, Operation, Param, READ, Reply, Verb, header_like as head, path, query,
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, header_like as head, path, query,
     schema,
 };
-use super::{Answer, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
+use super::{HandlerResult, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, header_text};
@@ -23,25 +23,28 @@ use troupe_types::txn::session::{
 use troupe_types::{Code, Key, Timestamp};
 
 pub(super) const PATH: &str = "/v1/kv/keys/{key:.*}";
-pub(super) const BEFORE_KEY: &str = "/v1/kv/keys/";
+pub(super) const PATH_PREFIX: &str = "/v1/kv/keys/";
 
 pub(super) const KEY: Param =
-    path("key", Holds::Text, "The key, percent-encoded UTF-8. `/` need not be encoded.");
+    path("key", ParamType::Text, "The key, percent-encoded UTF-8. `/` need not be encoded.");
 pub(super) const KENC: Param = query(
     "kenc",
-    Holds::Choice(KEY_ENCODINGS),
+    ParamType::Choice(KEY_ENCODINGS),
     "Encoding of the key, if not percent-encoded UTF-8.",
 );
 /// Matches `*` or a version, optionally quoted.
-const A_VERSION: &str = r#"^(\*|"?[0-9]{1,20}"?)$"#;
+const VERSION_PATTERN: &str = r#"^(\*|"?[0-9]{1,20}"?)$"#;
 /// Matches an idempotency key, optionally quoted.
-const KEY_ONCE: &str = r#"^("[!#-~]{1,255}"|[!#-~]{1,255})$"#;
-pub(super) const IF_MATCH: Param =
-    head("If-Match", A_VERSION, "Require the key to have this version or, with `*`, to exist.");
+const IDEMPOTENCY_KEY_PATTERN: &str = r#"^("[!#-~]{1,255}"|[!#-~]{1,255})$"#;
+pub(super) const IF_MATCH: Param = head(
+    "If-Match",
+    VERSION_PATTERN,
+    "Require the key to have this version or, with `*`, to exist.",
+);
 /// Listed by the operations that deduplicate retries.
 pub(super) const IDEMPOTENCY: Param = head(
     "Idempotency-Key",
-    KEY_ONCE,
+    IDEMPOTENCY_KEY_PATTERN,
     "Makes the request take effect only once, even if it is retried with the same key within 24 hours.",
 );
 /// Codes that any transaction may fail with.
@@ -109,12 +112,12 @@ pub const OPERATIONS: &[Operation] = &[
             KENC,
             query(
                 "at",
-                Holds::Time,
+                ParamType::Time,
                 "Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`.",
             ),
-            query("raw", Holds::Switch, "Return the bytes of the value instead of JSON."),
+            query("raw", ParamType::Switch, "Return the bytes of the value instead of JSON."),
             ENC,
-            head("If-None-Match", A_VERSION, "Return 304 if the key still has this version."),
+            head("If-None-Match", VERSION_PATTERN, "Return 304 if the key still has this version."),
         ],
         replies: &[
             Reply {
@@ -157,11 +160,19 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             KEY,
             KENC,
-            query("ttl", Holds::Duration, "Time to live, e.g. `30s`."),
-            query("lease", Holds::Text, "Id of a lease. The row is deleted along with the lease."),
-            query("created", Holds::Switch, "Return 201 if the key is new. This costs a read."),
+            query("ttl", ParamType::Duration, "Time to live, e.g. `30s`."),
+            query(
+                "lease",
+                ParamType::Text,
+                "Id of a lease. The row is deleted along with the lease.",
+            ),
+            query("created", ParamType::Switch, "Return 201 if the key is new. This costs a read."),
             IF_MATCH,
-            head("If-None-Match", A_VERSION, "With `*`, write only if the key does not exist."),
+            head(
+                "If-None-Match",
+                VERSION_PATTERN,
+                "With `*`, write only if the key does not exist.",
+            ),
             IDEMPOTENCY,
         ],
         body: BodyKind::Value,
@@ -202,8 +213,8 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn get(request: HttpRequest, call: Call) -> Answer {
-    let (key, enc) = (key_in_path(&request, &call, BEFORE_KEY)?, call.enc()?);
+async fn get(request: HttpRequest, call: Call) -> HandlerResult {
+    let (key, enc) = (key_in_path(&request, &call, PATH_PREFIX)?, call.enc()?);
     let raw = call.query.switch("raw")? || accepts(&request, "application/octet-stream");
     let known = read_version(request.headers(), "if-none-match")?;
     let options = call.options();
@@ -231,8 +242,8 @@ async fn get(request: HttpRequest, call: Call) -> Answer {
     json_rows(&call, reply, row, show).await
 }
 
-async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
-    let key = key_in_path(&request, &call, BEFORE_KEY)?;
+async fn put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let key = key_in_path(&request, &call, PATH_PREFIX)?;
     let stored = Space::Txn.key(&key);
     let ttl_ms = call.query.get("ttl").map(ttl_ms).transpose()?;
     let look = call.query.switch("created")?;
@@ -252,8 +263,8 @@ async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
     written(reply, key, outcome.commit_ts)
 }
 
-async fn delete(request: HttpRequest, call: Call) -> Answer {
-    let key = key_in_path(&request, &call, BEFORE_KEY)?;
+async fn delete(request: HttpRequest, call: Call) -> HandlerResult {
+    let key = key_in_path(&request, &call, PATH_PREFIX)?;
     let stored = Space::Txn.key(&key);
     let idempotency = idempotency::of_request(&request, b"")?;
     let then = vec![TxnOp::Delete { key: stored.clone() }];
@@ -266,7 +277,7 @@ pub(super) fn written(
     mut reply: actix_web::HttpResponseBuilder,
     key: Key,
     at: Timestamp,
-) -> Answer {
+) -> HandlerResult {
     reply.insert_header((VERSION.clone(), decimal(at)));
     let (key, version) = (BytesOut::key(key, Enc::Auto), Decimal(at.get()));
     json_with(reply, &KvWritten { key, version, committed_at: at.into() })
@@ -303,27 +314,27 @@ fn quoted(version: Timestamp) -> HeaderValue {
 
 /// The value of an `If-Match` or `If-None-Match` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Named {
+enum VersionMatch {
     Any,
     Version(Timestamp),
 }
 
-impl Named {
+impl VersionMatch {
     fn is(self, version: Timestamp) -> bool {
         self == Self::Any || self == Self::Version(version)
     }
 }
 
 /// Parses a header that holds `*` or a single version, optionally quoted.
-fn read_version(headers: &HeaderMap, name: &'static str) -> Result<Option<Named>, Problem> {
+fn read_version(headers: &HeaderMap, name: &'static str) -> Result<Option<VersionMatch>, Problem> {
     let Some(text) = header_text(headers, name)? else { return Ok(None) };
     let bare = text.trim();
     if bare == "*" {
-        return Ok(Some(Named::Any));
+        return Ok(Some(VersionMatch::Any));
     }
     let bare = bare.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(bare);
     let version = digits(bare).filter(|version| *version > 0);
-    version.map(|version| Some(Named::Version(Timestamp(version)))).ok_or_else(|| {
+    version.map(|version| Some(VersionMatch::Version(Timestamp(version)))).ok_or_else(|| {
         let detail = format!("`{name}` must be * or one version: a decimal number in quotes");
         Problem::bad_parameter(name, detail)
     })
@@ -334,10 +345,10 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Option<Condition>, Proble
     let differs = read_version(headers, "if-none-match")?;
     match (matches, differs) {
         (None, None) => Ok(None),
-        (Some(Named::Any), None) => Ok(Some(Condition::Exists(true))),
-        (Some(Named::Version(at)), None) => Ok(Some(Condition::Version(Comparison::Eq, at))),
-        (None, Some(Named::Any)) => Ok(Some(Condition::Exists(false))),
-        (None, Some(Named::Version(at))) => Ok(Some(Condition::Version(Comparison::Ne, at))),
+        (Some(VersionMatch::Any), None) => Ok(Some(Condition::Exists(true))),
+        (Some(VersionMatch::Version(at)), None) => Ok(Some(Condition::Version(Comparison::Eq, at))),
+        (None, Some(VersionMatch::Any)) => Ok(Some(Condition::Exists(false))),
+        (None, Some(VersionMatch::Version(at))) => Ok(Some(Condition::Version(Comparison::Ne, at))),
         (Some(_), Some(_)) => {
             let detail = "specify either If-Match or If-None-Match, not both";
             Err(Problem::bad_parameter("if-match", detail))

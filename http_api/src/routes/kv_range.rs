@@ -1,9 +1,11 @@
 //! `/v1/kv/delete-range` and `/v1/kv/history/{key}`.
-use super::operation::{Content, ENC, Holds, Operation, READ, Reply, Verb, path, query, schema};
+use super::operation::{
+    Content, ENC, Operation, ParamType, READ, Reply, Verb, path, query, schema,
+};
 use super::raw_batch::{batch_reply, status};
 use super::raw_range::range_to_delete;
-use super::{Answer, json, json_rows, ok};
-use crate::cursor::{self, Place, Question, flags};
+use super::{HandlerResult, json, json_rows, ok};
+use crate::cursor::{self, ListingParams, Place, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -19,7 +21,7 @@ use troupe_types::key::successor;
 use troupe_types::txn::MvccHistory;
 use troupe_types::{Code, KeyRange, Timestamp};
 
-const BEFORE_KEY: &str = "/v1/kv/history/";
+const PATH_PREFIX: &str = "/v1/kv/history/";
 /// Rows counted at a time.
 const PAGE_ROWS: u32 = 10_000;
 
@@ -73,13 +75,13 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns everything stored for the key: its lock, and the commit records that have not been \
                 garbage-collected, newest first.",
         params: &[
-            path("key", Holds::Text, "The key, as in `/v1/kv/keys/{key}`."),
+            path("key", ParamType::Text, "The key, as in `/v1/kv/keys/{key}`."),
             query(
                 "kenc",
-                Holds::Choice(KEY_ENCODINGS),
+                ParamType::Choice(KEY_ENCODINGS),
                 "Encoding of the key, if not percent-encoded UTF-8.",
             ),
-            query("cursor", Holds::Text, "`next_cursor` of the previous page."),
+            query("cursor", ParamType::Text, "`next_cursor` of the previous page."),
             ENC,
         ],
         replies: &[Reply {
@@ -101,7 +103,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn delete_range(call: Call, body: Body) -> Answer {
+async fn delete_range(call: Call, body: Body) -> HandlerResult {
     let (range, dry_run) = range_to_delete(&call, Space::Txn, body).await?;
     if dry_run {
         return ok(&KvRangeDeleted { rows: count(&call, range).await?, failed: Vec::new() });
@@ -130,11 +132,11 @@ async fn count(call: &Call, mut range: KeyRange) -> Result<u64, Problem> {
     }
 }
 
-async fn history(request: HttpRequest, call: Call) -> Answer {
-    let (key, enc) = (key_in_path(&request, &call, BEFORE_KEY)?, call.enc()?);
+async fn history(request: HttpRequest, call: Call) -> HandlerResult {
+    let (key, enc) = (key_in_path(&request, &call, PATH_PREFIX)?, call.enc()?);
     let (stored, cluster) = (Space::Txn.key(&key), call.state.parts.cluster);
     let range = KeyRange::new(stored.clone(), successor(&stored));
-    let question = Question { range, flags: flags::HISTORY };
+    let question = ListingParams { range, flags: flags::HISTORY };
     let newest = match call.query.get("cursor") {
         Some(text) => cursor::decode(cluster, &question, text)?.read_ts,
         None => Timestamp::MAX,

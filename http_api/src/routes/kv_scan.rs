@@ -1,7 +1,9 @@
 //! `/v1/kv/scan`: reads a range of the transactional space from one snapshot, paged or streamed.
-use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, query, schema};
+use super::operation::{
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
 use super::raw_scan::NDJSON;
-use super::{Answer, READ_TS, accepts, decimal, json_rows};
+use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::export;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -13,7 +15,7 @@ use crate::json::txn::request::KvScanBody;
 use crate::json::txn::row::{KvPage, KvRow, RowStyle};
 use crate::json::txn::when::When;
 use crate::range::{Bounds, BoundsIn};
-use crate::scan::{Asked, Row, Scan};
+use crate::scan::{Row, Scan, ScanParams};
 use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;
@@ -47,21 +49,21 @@ const REPLIES: &[Reply] = &[Reply {
 }];
 
 const PARAMS: &[Param] = &[
-    query("prefix", Holds::Text, "Only keys with this prefix."),
-    query("start", Holds::Text, "Start of the range, inclusive."),
-    query("end", Holds::Text, "End of the range, exclusive."),
-    query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
-    query("limit", Holds::Number, "Maximum number of rows."),
-    query("reverse", Holds::Switch, "Scan in descending key order."),
-    query("keys_only", Holds::Switch, "Return keys without values."),
+    query("prefix", ParamType::Text, "Only keys with this prefix."),
+    query("start", ParamType::Text, "Start of the range, inclusive."),
+    query("end", ParamType::Text, "End of the range, exclusive."),
+    query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+    query("limit", ParamType::Number, "Maximum number of rows."),
+    query("reverse", ParamType::Switch, "Scan in descending key order."),
+    query("keys_only", ParamType::Switch, "Return keys without values."),
     query(
         "at",
-        Holds::Time,
+        ParamType::Time,
         "Time to read at: a timestamp, an RFC 3339 time, or an age such as `-5s`. Default: now.",
     ),
     query(
         "cursor",
-        Holds::Text,
+        ParamType::Text,
         "`next_cursor` of the previous page. The other parameters must stay the same.",
     ),
     ENC,
@@ -101,8 +103,8 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn by_query(request: HttpRequest, call: Call) -> Answer {
-    let asked = Asked {
+async fn by_query(request: HttpRequest, call: Call) -> HandlerResult {
+    let asked = ScanParams {
         reverse: call.query.switch("reverse")?,
         keys_only: call.query.switch("keys_only")?,
         cursor: call.query.get("cursor").map(str::to_owned),
@@ -115,10 +117,10 @@ async fn by_query(request: HttpRequest, call: Call) -> Answer {
     answer(&request, call, scan).await
 }
 
-async fn by_body(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn by_body(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let body = call.json::<KvScanBody>(body).await?;
     let named = |name: &str| Enc::from_name(name).ok_or_else(|| not_one_of("enc", name, ENCODINGS));
-    let asked = Asked {
+    let asked = ScanParams {
         reverse: body.reverse,
         keys_only: body.keys_only,
         cursor: body.cursor,
@@ -132,7 +134,7 @@ async fn by_body(request: HttpRequest, call: Call, body: Body) -> Answer {
     answer(&request, call, scan).await
 }
 
-async fn answer(request: &HttpRequest, call: Call, scan: Scan) -> Answer {
+async fn answer(request: &HttpRequest, call: Call, scan: Scan) -> HandlerResult {
     if accepts(request, NDJSON) {
         return export::answer(call, scan).await;
     }

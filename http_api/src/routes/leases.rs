@@ -1,8 +1,10 @@
 //! `/v1/leases`: groups of keys that expire together.
-use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, path, schema};
+use super::operation::{
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
 use super::pages::{CURSOR, LIMIT, Page};
-use super::{Answer, json_rows, json_with, ok};
-use crate::cursor::{Question, flags};
+use super::{HandlerResult, json_rows, json_with, ok};
+use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -16,7 +18,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::key::txn_key;
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
-const ID: Param = path("id", Holds::Text, "Id of the lease.");
+const ID: Param = path("id", ParamType::Text, "Id of the lease.");
 const LEASE: &[Reply] =
     &[Reply { status: 200, about: "The lease.", content: Content::Json(schema::<LeaseOut>) }];
 const WRITE_ERRORS: &[Code] =
@@ -140,12 +142,12 @@ fn id_of(request: &HttpRequest) -> Result<Timestamp, Problem> {
 }
 
 /// Identifies the listing that a cursor is bound to: the keys of lease `id`, or all leases if 0.
-fn list_of(id: Timestamp) -> Question {
+fn list_of(id: Timestamp) -> ListingParams {
     let name = txn_key(0, id.to_string().as_bytes());
-    Question { range: KeyRange::prefix(&name), flags: flags::LEASES }
+    ListingParams { range: KeyRange::prefix(&name), flags: flags::LEASES }
 }
 
-async fn grant(call: Call, body: Body) -> Answer {
+async fn grant(call: Call, body: Body) -> HandlerResult {
     let ttl_ms = ttl_ms(&call.json::<LeaseBody>(body).await?.ttl)?;
     let lease = call.service().grant_lease(ttl_ms, &call.options()).await?;
     let mut reply = HttpResponse::Created();
@@ -153,7 +155,7 @@ async fn grant(call: Call, body: Body) -> Answer {
     json_with(reply, &LeaseOut::from(&lease))
 }
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let page = Page::requested(&call, list_of(Timestamp::ZERO))?;
     let (leases, rest) =
         call.service().leases(page.rest.clone(), page.limit, &call.options()).await?;
@@ -163,23 +165,23 @@ async fn list(call: Call) -> Answer {
     })
 }
 
-async fn get(request: HttpRequest, call: Call) -> Answer {
+async fn get(request: HttpRequest, call: Call) -> HandlerResult {
     let lease = call.service().lease(id_of(&request)?, &call.options()).await?;
     ok(&LeaseOut::from(&lease))
 }
 
-async fn keepalive(request: HttpRequest, call: Call) -> Answer {
+async fn keepalive(request: HttpRequest, call: Call) -> HandlerResult {
     let lease = call.service().keep_lease(id_of(&request)?, &call.options()).await?;
     ok(&LeaseOut::from(&lease))
 }
 
-async fn revoke(request: HttpRequest, call: Call) -> Answer {
+async fn revoke(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
     let revoked = call.service().revoke_lease(id, &call.options()).await?;
     ok(&RevokedOut { lease: Decimal(id.get()), deleted: revoked.deleted, done: revoked.is_done })
 }
 
-async fn keys(request: HttpRequest, call: Call) -> Answer {
+async fn keys(request: HttpRequest, call: Call) -> HandlerResult {
     let (id, enc) = (id_of(&request)?, call.enc()?);
     let page = Page::requested(&call, list_of(id))?;
     let wanted = (page.rest.clone(), page.limit);

@@ -1,8 +1,8 @@
 //! `/v1/locks` and `/v1/deadlocks`: the locks that transactions hold and wait for.
-use super::operation::{Content, Holds, Operation, READ, Reply, Verb, query, schema};
+use super::operation::{Content, Operation, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
-use super::{Answer, json_rows, ok};
-use crate::cursor::{Question, flags};
+use super::{HandlerResult, json_rows, ok};
+use crate::cursor::{ListingParams, flags};
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
 use crate::json::bytes::KEY_ENCODINGS;
@@ -26,13 +26,13 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists transaction locks in key order, including pessimistic locks that a leader holds only \
                 in memory. `GET /v1/deadlocks` shows which transactions are waiting for them.",
         params: &[
-            query("prefix", Holds::Text, "Only keys with this prefix."),
-            query("start", Holds::Text, "Start of the range, inclusive."),
-            query("end", Holds::Text, "End of the range, exclusive."),
-            query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+            query("prefix", ParamType::Text, "Only keys with this prefix."),
+            query("start", ParamType::Text, "Start of the range, inclusive."),
+            query("end", ParamType::Text, "End of the range, exclusive."),
+            query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
             query(
                 "began_by",
-                Holds::Time,
+                ParamType::Time,
                 "Only locks of transactions that began by this time: a timestamp, an \
                                             RFC 3339 time, or an age such as `-10s`.",
             ),
@@ -97,9 +97,9 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let range = Bounds::from_query(&call)?.stored(&call, Space::Txn)?;
-    let page = Page::requested(&call, Question { range, flags: flags::LOCKS })?;
+    let page = Page::requested(&call, ListingParams { range, flags: flags::LOCKS })?;
     let options = call.options();
     let text = call.query.get("began_by");
     let max_ts = moment::optional(&call, "began_by", text, &options).await?;
@@ -114,7 +114,7 @@ async fn list(call: Call) -> Answer {
     json_rows(&call, HttpResponse::Ok(), locks, show).await
 }
 
-async fn resolve(call: Call, body: Body) -> Answer {
+async fn resolve(call: Call, body: Body) -> HandlerResult {
     let body = call.json::<ResolveBody>(body).await?;
     let bounds = BoundsIn { prefix: body.prefix, start: body.start, end: body.end };
     let range = Bounds::from_body(bounds)?.stored(&call, Space::Txn)?;
@@ -124,7 +124,7 @@ async fn resolve(call: Call, body: Body) -> Answer {
     ok(&ResolvedOut { resolved: done.resolved, alive: done.alive })
 }
 
-async fn deadlocks(call: Call) -> Answer {
+async fn deadlocks(call: Call) -> HandlerResult {
     let options = call.options();
     let known = call.service().deadlocks(&options).await?;
     let waits = call.service().lock_waits(&options).await?;

@@ -47,7 +47,7 @@ pub mod traces;
 pub mod txn;
 pub mod txns;
 
-pub use operation::{Operation, Place, Placed, ResourceOps, Verb};
+pub use operation::{IndexedOp, Operation, Place, ResourceOps, Verb};
 
 use crate::error::Problem;
 use crate::gate::answer;
@@ -70,7 +70,7 @@ static VERSION: HeaderName = HeaderName::from_static("kv-version");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// The return type of every handler.
-pub type Answer = Result<HttpResponse, Problem>;
+pub type HandlerResult = Result<HttpResponse, Problem>;
 
 /// Returns every operation, in the order in which paths are matched.
 #[must_use]
@@ -124,9 +124,9 @@ pub fn configure(config: &mut web::ServiceConfig) {
 }
 
 fn by_path() -> Vec<ResourceOps> {
-    let mut groups: Vec<(&str, Vec<Placed>)> = Vec::new();
+    let mut groups: Vec<(&str, Vec<IndexedOp>)> = Vec::new();
     for (index, operation) in all().into_iter().enumerate() {
-        let placed = Placed { index, operation };
+        let placed = IndexedOp { index, operation };
         match groups.iter_mut().find(|(path, _)| *path == operation.path) {
             Some((_, group)) => group.push(placed),
             None => groups.push((operation.path, vec![placed])),
@@ -151,18 +151,18 @@ async fn other_method(request: HttpRequest) -> HttpResponse {
     reply
 }
 
-async fn other_path(request: HttpRequest) -> Answer {
+async fn other_path(request: HttpRequest) -> HandlerResult {
     let detail =
         format!("there is nothing at {}; GET / has links to start from", shortened(request.path()));
     Err(Problem::new(Code::NotFound, detail))
 }
 
-fn json<T: Serialize>(status: StatusCode, reply: &T) -> Answer {
+fn json<T: Serialize>(status: StatusCode, reply: &T) -> HandlerResult {
     json_with(HttpResponse::build(status), reply)
 }
 
 /// Builds a JSON response with the status and headers in `builder`.
-fn json_with<T: Serialize>(builder: HttpResponseBuilder, reply: &T) -> Answer {
+fn json_with<T: Serialize>(builder: HttpResponseBuilder, reply: &T) -> HandlerResult {
     Ok(json_body(builder, to_body(reply)?))
 }
 
@@ -172,11 +172,11 @@ async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
     builder: HttpResponseBuilder,
     rows: R,
     show: impl FnOnce(R) -> T + Send + 'static,
-) -> Answer {
+) -> HandlerResult {
     let body = answer::make(call, rows, |rows| to_body(&show(rows))).await?;
     // Hex encoding doubles the size, so a response up to twice the memory held for its rows is always
     // sent. A larger one is subject to the usual memory limit.
-    let (memory, bytes) = (&call.passport.memory, body.len() as u64);
+    let (memory, bytes) = (&call.context.memory, body.len() as u64);
     if bytes > memory.bytes() && bytes / 2 <= memory.bytes() {
         memory.hold(bytes);
     }
@@ -184,11 +184,11 @@ async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
 }
 
 /// Builds a JSON response from `look`, which scans node-wide state and so runs on another thread.
-async fn json_found<T: Serialize>(
+async fn json_offloaded<T: Serialize>(
     call: &Call,
     look: impl FnOnce() -> T + Send + 'static,
-) -> Answer {
-    let body = answer::aside(call, move || to_body(&look())).await?;
+) -> HandlerResult {
+    let body = answer::offload(call, move || to_body(&look())).await?;
     Ok(json_body(HttpResponse::Ok(), body))
 }
 
@@ -196,7 +196,7 @@ fn json_body(mut builder: HttpResponseBuilder, body: Bytes) -> HttpResponse {
     builder.insert_header((header::CONTENT_TYPE, JSON)).body(body)
 }
 
-fn ok<T: Serialize>(reply: &T) -> Answer {
+fn ok<T: Serialize>(reply: &T) -> HandlerResult {
     json(StatusCode::OK, reply)
 }
 

@@ -1,6 +1,6 @@
 //! `/v1/actors`: the actors on this node.
-use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
-use super::{Answer, json_found, ok, path_id};
+use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::node::{ActorDetail, ActorOut, ActorsOut, RestartOut, RestartsOut};
@@ -23,16 +23,16 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "List actors",
         about: "Lists the actors on this node, with their state and mailbox statistics.",
         params: &[
-            query("kind", Holds::Text, "Only actors of this kind, e.g. `region_peer`."),
-            query("state", Holds::Choice(STATES), "Only actors in this state."),
+            query("kind", ParamType::Text, "Only actors of this kind, e.g. `region_peer`."),
+            query("state", ParamType::Choice(STATES), "Only actors in this state."),
             query(
                 "sort",
-                Holds::Choice(ORDERS),
+                ParamType::Choice(ORDERS),
                 "Sort by this statistic, largest first. Default: by id.",
             ),
             query(
                 "limit",
-                Holds::Range(1, 10_000),
+                ParamType::Range(1, 10_000),
                 "Maximum number of actors, up to 10000. Default: 200.",
             ),
         ],
@@ -66,7 +66,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "node",
         summary: "Get an actor",
         about: "Returns the actor and its most recent inputs.",
-        params: &[path("id", Holds::Number, "Id of the actor on this node.")],
+        params: &[path("id", ParamType::Number, "Id of the actor on this node.")],
         replies: &[Reply {
             status: 200,
             about: "The actor.",
@@ -79,7 +79,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let kind = call.query.get("kind").map(str::to_owned);
     let state = call.query.choice("state", STATES, |name| {
         Some(name).filter(|n| STATES.contains(n)).map(str::to_owned)
@@ -94,14 +94,14 @@ async fn list(call: Call) -> Answer {
             kind.as_ref().is_none_or(|kind| actor.kind == kind)
                 && state.as_ref().is_none_or(|state| actor.state().as_str() == state)
         });
-        if let Some(figure) = sort {
+        if let Some(sort_key) = sort {
             // The statistics can change during the sort, so read each one only once.
-            all.sort_by_cached_key(|actor| Reverse(figure(actor)));
+            all.sort_by_cached_key(|actor| Reverse(sort_key(actor)));
         }
         let items = all.iter().take(limit).map(|actor| ActorOut::from(&**actor)).collect();
         ActorsOut { node, items, total: all.len() }
     };
-    json_found(&call, look).await
+    json_offloaded(&call, look).await
 }
 
 /// Returns the sort key called `name`.
@@ -115,7 +115,7 @@ fn order(name: &str) -> Option<fn(&ActorEntry) -> u64> {
     }
 }
 
-async fn one(request: HttpRequest, call: Call) -> Answer {
+async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let id = ActorId(path_id(&request, "id", Code::NotFound)?);
     let entry = call.state.parts.env.registry.get(id);
     let missing = || Problem::new(Code::NotFound, format!("there is no actor {id} on this node"));
@@ -123,7 +123,7 @@ async fn one(request: HttpRequest, call: Call) -> Answer {
     ok(&ActorDetail { actor: ActorOut::from(&*entry), recording: entry.recorder.lines() })
 }
 
-async fn restarts(call: Call) -> Answer {
+async fn restarts(call: Call) -> HandlerResult {
     let all = call.state.parts.env.registry.restarts();
     ok(&RestartsOut { items: all.iter().map(RestartOut::from).collect() })
 }

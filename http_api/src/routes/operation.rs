@@ -48,7 +48,7 @@ pub enum Place {
 
 /// The type of a parameter's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holds {
+pub enum ParamType {
     Text,
     /// Text that matches a regular expression.
     Like(&'static str),
@@ -71,34 +71,34 @@ pub enum Holds {
 pub struct Param {
     pub name: &'static str,
     pub place: Place,
-    pub holds: Holds,
+    pub holds: ParamType,
     /// Description, including any default.
     pub about: &'static str,
 }
 
 /// Declares a query parameter.
 #[must_use]
-pub const fn query(name: &'static str, holds: Holds, about: &'static str) -> Param {
+pub const fn query(name: &'static str, holds: ParamType, about: &'static str) -> Param {
     Param { name, place: Place::Query, holds, about }
 }
 
 /// How the reply encodes bytes.
 pub const ENC: Param = query(
     "enc",
-    Holds::Choice(ENCODINGS),
+    ParamType::Choice(ENCODINGS),
     "Encoding of keys and values in the reply. Default: auto.",
 );
 
 /// Declares a path parameter.
 #[must_use]
-pub const fn path(name: &'static str, holds: Holds, about: &'static str) -> Param {
+pub const fn path(name: &'static str, holds: ParamType, about: &'static str) -> Param {
     Param { name, place: Place::Path, holds, about }
 }
 
 /// Declares a request header.
 #[must_use]
 pub const fn header(name: &'static str, about: &'static str) -> Param {
-    Param { name, place: Place::Header, holds: Holds::Text, about }
+    Param { name, place: Place::Header, holds: ParamType::Text, about }
 }
 
 /// Registers the schemas that a type needs and returns a reference to the type's own.
@@ -114,7 +114,7 @@ pub fn schema<T: ToSchema>(all: &mut Vec<(String, RefOr<Schema>)>) -> RefOr<Sche
 /// Declares a request header whose value matches a regular expression.
 #[must_use]
 pub const fn header_like(name: &'static str, pattern: &'static str, about: &'static str) -> Param {
-    Param { name, place: Place::Header, holds: Holds::Like(pattern), about }
+    Param { name, place: Place::Header, holds: ParamType::Like(pattern), about }
 }
 
 /// The format of a request or response body.
@@ -178,7 +178,7 @@ pub struct Operation {
 impl Operation {
     /// Returns whether this is a write that cannot honour `Idempotency-Key`, and so must reject it.
     #[must_use]
-    pub fn refuses_idempotency_key(&self) -> bool {
+    pub fn rejects_idempotency_key(&self) -> bool {
         let takes = |param: &Param| param.name.eq_ignore_ascii_case(idempotency::NAME);
         self.writes && !self.params.iter().any(takes)
     }
@@ -205,7 +205,7 @@ pub const READ: Operation = Operation {
 
 /// An operation and its index.
 #[derive(Clone, Copy)]
-pub struct Placed {
+pub struct IndexedOp {
     /// Position in [`super::all`].
     pub index: usize,
     pub operation: &'static Operation,
@@ -213,24 +213,24 @@ pub struct Placed {
 
 /// The operations that share a path.
 #[derive(Clone)]
-pub struct ResourceOps(Arc<[Placed]>);
+pub struct ResourceOps(Arc<[IndexedOp]>);
 
 impl ResourceOps {
     /// Groups `operations`, which must share a path.
     #[must_use]
-    pub fn new(operations: Vec<Placed>) -> Self {
+    pub fn new(operations: Vec<IndexedOp>) -> Self {
         Self(operations.into())
     }
 
     /// Returns every operation on this path.
     #[must_use]
-    pub fn all(&self) -> &[Placed] {
+    pub fn all(&self) -> &[IndexedOp] {
         &self.0
     }
 
     /// Returns the operation that handles `method`.
     #[must_use]
-    pub fn find(&self, method: &Method) -> Option<Placed> {
+    pub fn find(&self, method: &Method) -> Option<IndexedOp> {
         self.0.iter().copied().find(|placed| placed.operation.verb.answers(method))
     }
 

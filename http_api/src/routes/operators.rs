@@ -1,6 +1,6 @@
 //! `/v1/operators`: running and recent replica changes.
-use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
-use super::{Answer, json_with, ok, path_id};
+use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::{HandlerResult, json_with, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::cluster::{OperatorOut, OperatorsOut};
@@ -13,7 +13,7 @@ use troupe_types::pd::{OperatorState, OperatorView};
 use troupe_types::{Code, RegionId};
 
 /// How often to poll PD while waiting for an operator.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {
@@ -22,7 +22,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "regions",
         summary: "List operators",
         about: "Lists running and recent replica changes, newest first.",
-        params: &[query("region", Holds::Number, "Only operators for this Region.")],
+        params: &[query("region", ParamType::Number, "Only operators for this Region.")],
         replies: &[Reply {
             status: 200,
             about: "The operators.",
@@ -39,7 +39,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "regions",
         summary: "Get an operator",
         about: "Returns the operator's state and the progress of each step.",
-        params: &[path("id", Holds::Number, "Id of the operator.")],
+        params: &[path("id", ParamType::Number, "Id of the operator.")],
         replies: &[Reply {
             status: 200,
             about: "The operator.",
@@ -52,14 +52,14 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
     let all = pd::operators(&call).await?;
     let wanted = all.iter().filter(|view| region.is_none_or(|region| view.region == region));
     ok(&OperatorsOut { items: wanted.map(OperatorOut::from).collect() })
 }
 
-async fn one(request: HttpRequest, call: Call) -> Answer {
+async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let id = path_id(&request, "id", Code::NotFound)?;
     let found = find(&call, id).await?;
     let missing = || Problem::new(Code::NotFound, format!("there is no operator {id}"));
@@ -86,11 +86,11 @@ pub fn wait_of(call: &Call) -> Result<Duration, Problem> {
 
 /// Waits up to `wait` for a new operator to finish, then responds. If polling PD fails, the response
 /// has the last known state rather than an error, because the operator has been created.
-pub async fn added(call: &Call, mut operator: OperatorView, wait: Duration) -> Answer {
+pub async fn added(call: &Call, mut operator: OperatorView, wait: Duration) -> HandlerResult {
     let env = &call.state.parts.env;
     let until = env.now().after(wait);
     while operator.state == OperatorState::Running && env.now() < until {
-        env.spawner.sleep(LOOK_EVERY.min(until.since(env.now()))).await;
+        env.spawner.sleep(POLL_INTERVAL.min(until.since(env.now()))).await;
         operator = find(call, operator.id).await.ok().flatten().unwrap_or(operator);
     }
     let mut reply = match operator.state {

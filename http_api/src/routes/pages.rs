@@ -1,6 +1,6 @@
 //! Pagination for lists: `limit` and `cursor` in the request, `next_cursor` in the response.
-use super::operation::{Holds, Param, query};
-use crate::cursor::{self, Place, Question};
+use super::operation::{Param, ParamType, query};
+use crate::cursor::{self, ListingParams, Place};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use troupe_types::{ClusterId, KeyRange};
@@ -10,16 +10,16 @@ const MAX_LIMIT: u64 = 1000;
 
 pub(super) const LIMIT: Param = query(
     "limit",
-    Holds::Range(1, MAX_LIMIT),
+    ParamType::Range(1, MAX_LIMIT),
     "Maximum number of items, up to 1000. Default: 100.",
 );
 pub(super) const CURSOR: Param =
-    query("cursor", Holds::Text, "`next_cursor` of the previous page.");
+    query("cursor", ParamType::Text, "`next_cursor` of the previous page.");
 
 /// The requested page of a list.
 pub(super) struct Page {
     cluster: ClusterId,
-    list: Question,
+    list: ListingParams,
     /// Maximum number of items.
     pub(super) limit: u32,
     /// The range remaining after earlier pages; `None` for the first page.
@@ -28,7 +28,7 @@ pub(super) struct Page {
 
 impl Page {
     /// Parses `limit` and `cursor`. The cursor must have been issued for the same `list`.
-    pub(super) fn requested(call: &Call, list: Question) -> Result<Self, Problem> {
+    pub(super) fn requested(call: &Call, list: ListingParams) -> Result<Self, Problem> {
         let limit = call.query.number("limit", 1, MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT);
         let cluster = call.state.parts.cluster;
         let place = call.query.get("cursor").map(|text| cursor::decode(cluster, &list, text));

@@ -1,6 +1,6 @@
 //! `/v1/raw/{get,put,delete,cas}`: batch operations and compare-and-swap on the raw space.
 use super::operation::{Content, ENC, Operation, READ, Reply, Verb, schema};
-use super::{Answer, json, json_rows, served_by};
+use super::{HandlerResult, json, json_rows, served_by};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -119,7 +119,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn get(call: Call, body: Body) -> Answer {
+async fn get(call: Call, body: Body) -> HandlerResult {
     let enc = call.enc()?;
     let keys = stored_keys(&call, Space::Raw, call.json::<KeysBody>(body).await?.keys)?;
     let rows = call.service().raw_batch_get(keys.clone(), &call.options()).await?;
@@ -134,7 +134,7 @@ async fn get(call: Call, body: Body) -> Answer {
     json_rows(&call, HttpResponse::Ok(), (keys, rows), show).await
 }
 
-async fn put(call: Call, body: Body) -> Answer {
+async fn put(call: Call, body: Body) -> HandlerResult {
     let items = call.json::<PutBody>(body).await?.items;
     check_count(&call, items.len())?;
     let checked = items.into_iter().map(|item| row(&call, Space::Raw, item));
@@ -145,7 +145,7 @@ async fn put(call: Call, body: Body) -> Answer {
     batch_reply(outcome, |written, failed| json(status(&failed), &WrittenOut { written, failed }))
 }
 
-async fn delete(call: Call, body: Body) -> Answer {
+async fn delete(call: Call, body: Body) -> HandlerResult {
     let keys = stored_keys(&call, Space::Raw, call.json::<KeysBody>(body).await?.keys)?;
     let changes = keys.into_iter().map(|key| (key, RawChange::Delete)).collect();
     let outcome = call.service().raw_write(changes, &call.options()).await;
@@ -159,8 +159,8 @@ pub(crate) fn status(failed: &[FailedKey]) -> StatusCode {
 /// Returns an error if every key failed; otherwise reports both successes and failures.
 pub(crate) fn batch_reply(
     outcome: WriteOutcome,
-    show: impl FnOnce(u64, Vec<FailedKey>) -> Answer,
-) -> Answer {
+    show: impl FnOnce(u64, Vec<FailedKey>) -> HandlerResult,
+) -> HandlerResult {
     if outcome.written == 0 && !outcome.failed.is_empty() {
         return Err(worst(outcome.failed).into());
     }
@@ -174,7 +174,7 @@ pub(crate) fn worst(mut failed: Vec<(Key, ServiceError)>) -> ServiceError {
     failed.swap_remove(unknown.unwrap_or(0)).1
 }
 
-async fn cas(call: Call, body: Body) -> Answer {
+async fn cas(call: Call, body: Body) -> HandlerResult {
     let (enc, body) = (call.enc()?.or_auto(), call.json::<CasBody>(body).await?);
     let (expect, change) =
         (expectation(&call, body.expect)?, cas_change(&call, &body.ttl, (body.put, body.delete))?);

@@ -1,6 +1,6 @@
 //! `/v1/raw/import`: streams rows in and progress lines out.
-use super::Answer;
-use super::operation::{Content, Holds, Operation, Param, Reply, Verb, query, schema};
+use super::HandlerResult;
+use super::operation::{Content, Operation, Param, ParamType, Reply, Verb, query, schema};
 use super::raw_scan::NDJSON;
 use crate::error::Effect;
 use crate::export::error_line;
@@ -20,11 +20,14 @@ use tokio::sync::mpsc;
 use troupe_types::Code;
 use troupe_types::command::RawChecksum;
 
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes a missing closing line an error.
-pub(crate) const VERIFY: Param =
-    query("verify", Holds::Switch, "Fail unless the body ends with the closing line of an export.");
+pub(crate) const VERIFY: Param = query(
+    "verify",
+    ParamType::Switch,
+    "Fail unless the body ends with the closing line of an export.",
+);
 
 pub const OPERATIONS: &[Operation] = &[Operation {
     verb: Verb::Post,
@@ -54,7 +57,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     route: || web::post().to(import),
 }];
 
-async fn import(call: Call, body: BodyStream) -> Answer {
+async fn import(call: Call, body: BodyStream) -> HandlerResult {
     answer(call, Space::Raw, body).await
 }
 
@@ -62,8 +65,8 @@ async fn import(call: Call, body: BodyStream) -> Answer {
 ///
 /// # Errors
 /// Fails if the first line does. Later errors are reported in the last line of the response.
-pub(crate) async fn answer(call: Call, space: Space, body: BodyStream) -> Answer {
-    let request = call.passport.id;
+pub(crate) async fn answer(call: Call, space: Space, body: BodyStream) -> HandlerResult {
+    let request = call.context.id;
     let import = Import::start(call, space, body.0).await?;
     // Run in a separate task: most clients do not read the response until they finish sending.
     let (lines, receiver) = mpsc::channel(4);
@@ -85,7 +88,7 @@ async fn run(mut import: Import, lines: mpsc::Sender<Bytes>, request: u64) {
         last_line(done.get(), ended, request)
     };
     tokio::pin!(work);
-    let mut ticks = tokio::time::interval(PROGRESS_EVERY);
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.tick().await;
     loop {
         tokio::select! {

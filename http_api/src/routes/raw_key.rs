@@ -1,9 +1,10 @@
 //! `/v1/raw/keys/{key}`: a single raw key. The body is the value, regardless of content type.
 use super::kv_key::{KENC, KEY};
 use super::operation::{
-    Content, ENC, Holds, Operation, Param, READ, Reply, Verb, header_like as head, query, schema,
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, header_like as head, query,
+    schema,
 };
-use super::{Answer, accepts, json_rows, json_with, served_by};
+use super::{HandlerResult, accepts, json_rows, json_with, served_by};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, header_text};
@@ -19,7 +20,7 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::{Code, Key};
 
 pub(super) const PATH: &str = "/v1/raw/keys/{key:.*}";
-pub(super) const BEFORE_KEY: &str = "/v1/raw/keys/";
+pub(super) const PATH_PREFIX: &str = "/v1/raw/keys/";
 
 /// Matches `*` or an etag, optionally quoted.
 const ETAG: &str = r#"^(\*|"?[0-9a-fA-F]{16}"?)$"#;
@@ -38,7 +39,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             KEY,
             KENC,
-            query("raw", Holds::Switch, "Return the bytes of the value instead of JSON."),
+            query("raw", ParamType::Switch, "Return the bytes of the value instead of JSON."),
             ENC,
             head("If-None-Match", ETAG, "Return 304 if the value still has this etag."),
         ],
@@ -71,7 +72,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             KEY,
             KENC,
-            query("ttl", Holds::Duration, "Time to live, e.g. `30s`."),
+            query("ttl", ParamType::Duration, "Time to live, e.g. `30s`."),
             IF_MATCH,
             head("If-None-Match", ETAG, "With `*`, write only if the key does not exist."),
         ],
@@ -117,8 +118,8 @@ fn reads() -> impl actix_web::guard::Guard {
     actix_web::guard::Any(actix_web::guard::Get()).or(actix_web::guard::Head())
 }
 
-async fn get(request: HttpRequest, call: Call) -> Answer {
-    let (key, enc) = (key_in_path(&request, &call, BEFORE_KEY)?, call.enc()?);
+async fn get(request: HttpRequest, call: Call) -> HandlerResult {
+    let (key, enc) = (key_in_path(&request, &call, PATH_PREFIX)?, call.enc()?);
     let raw = call.query.switch("raw")? || accepts(&request, "application/octet-stream");
     let known = read_etag(request.headers(), "if-none-match")?;
     let (row, by) = call.service().raw_get(raw_key(0, &key), &call.options()).await?;
@@ -140,8 +141,8 @@ async fn get(request: HttpRequest, call: Call) -> Answer {
     json_rows(&call, reply, row, move |row| RowOut::new(row, enc, false, now)).await
 }
 
-async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
-    let key = key_in_path(&request, &call, BEFORE_KEY)?;
+async fn put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let key = key_in_path(&request, &call, PATH_PREFIX)?;
     let expires_at = call.query.get("ttl").map(ttl_ms).transpose()?;
     let expires_at = expires_at.map(|ttl| expiry(&call, ttl));
     let expect = condition(request.headers())?;
@@ -154,8 +155,8 @@ async fn put(request: HttpRequest, call: Call, body: Body) -> Answer {
     written(reply, by, &KeyWritten { key: BytesOut::key(key, Enc::Auto), etag: Some(Hex64(etag)) })
 }
 
-async fn delete(request: HttpRequest, call: Call) -> Answer {
-    let key = key_in_path(&request, &call, BEFORE_KEY)?;
+async fn delete(request: HttpRequest, call: Call) -> HandlerResult {
+    let key = key_in_path(&request, &call, PATH_PREFIX)?;
     let expect = condition(request.headers())?;
     let by = write(&call, (key.clone(), RawChange::Delete), expect).await?;
     let key = BytesOut::key(key, Enc::Auto);
@@ -166,7 +167,7 @@ pub(super) fn written(
     mut reply: actix_web::HttpResponseBuilder,
     by: Option<ServedBy>,
     body: &KeyWritten,
-) -> Answer {
+) -> HandlerResult {
     if let Some(by) = by {
         served_by(&mut reply, by);
     }

@@ -1,7 +1,7 @@
 //! `/v1/raw/delete-range` and `/v1/raw/checksum`: operations on whole ranges.
 use super::operation::{Content, Operation, READ, Reply, Verb, schema};
 use super::raw_batch::{batch_reply, status};
-use super::{Answer, json, ok};
+use super::{HandlerResult, json, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -74,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn delete_range(call: Call, body: Body) -> Answer {
+async fn delete_range(call: Call, body: Body) -> HandlerResult {
     let (range, dry_run) = range_to_delete(&call, Space::Raw, body).await?;
     if dry_run {
         return count(&call, range).await;
@@ -144,13 +144,13 @@ async fn confirmed(call: &Call, space: Space, confirm: Option<String>) -> Result
     Err(Problem::new(Code::ConfirmationNeeded, detail))
 }
 
-async fn count(call: &Call, range: KeyRange) -> Answer {
+async fn count(call: &Call, range: KeyRange) -> HandlerResult {
     let regions = pd::count_regions(call, range.clone()).await?;
     let sum = call.service().raw_checksum(range, &call.options()).await?;
     ok(&RangeDeletedOut { regions, rows: Some(sum.rows), failed: Vec::new() })
 }
 
-async fn checksum(call: Call, body: Body) -> Answer {
+async fn checksum(call: Call, body: Body) -> HandlerResult {
     let body = call.json::<RangeBody>(body).await?;
     let bounds = BoundsIn { prefix: body.prefix, start: body.start, end: body.end };
     let range = Bounds::from_body(bounds)?.stored(&call, Space::Raw)?;

@@ -1,7 +1,9 @@
 //! `/v1/raw/scan`: reads a range in pages or, with `Accept: application/x-ndjson`, as a single
 //! stream (an export).
-use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, query, schema};
-use super::{Answer, accepts, json_rows};
+use super::operation::{
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, query, schema,
+};
+use super::{HandlerResult, accepts, json_rows};
 use crate::export;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -11,7 +13,7 @@ use crate::json::reply::{PageOut, RowOut};
 use crate::json::request::ScanBody;
 use crate::json::strict::{in_range, not_one_of};
 use crate::range::{Bounds, BoundsIn};
-use crate::scan::{Asked, Row, Scan};
+use crate::scan::{Row, Scan, ScanParams};
 use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use troupe_types::Code;
@@ -45,16 +47,16 @@ const REPLIES: &[Reply] = &[Reply {
 }];
 
 const PARAMS: &[Param] = &[
-    query("prefix", Holds::Text, "Only keys with this prefix."),
-    query("start", Holds::Text, "Start of the range, inclusive."),
-    query("end", Holds::Text, "End of the range, exclusive."),
-    query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
-    query("limit", Holds::Number, "Maximum number of rows."),
-    query("reverse", Holds::Switch, "Scan in descending key order."),
-    query("keys_only", Holds::Switch, "Return keys without values."),
+    query("prefix", ParamType::Text, "Only keys with this prefix."),
+    query("start", ParamType::Text, "Start of the range, inclusive."),
+    query("end", ParamType::Text, "End of the range, exclusive."),
+    query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+    query("limit", ParamType::Number, "Maximum number of rows."),
+    query("reverse", ParamType::Switch, "Scan in descending key order."),
+    query("keys_only", ParamType::Switch, "Return keys without values."),
     query(
         "cursor",
-        Holds::Text,
+        ParamType::Text,
         "`next_cursor` of the previous page. The other parameters must stay the same.",
     ),
     ENC,
@@ -94,8 +96,8 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn by_query(request: HttpRequest, call: Call) -> Answer {
-    let asked = Asked {
+async fn by_query(request: HttpRequest, call: Call) -> HandlerResult {
+    let asked = ScanParams {
         reverse: call.query.switch("reverse")?,
         keys_only: call.query.switch("keys_only")?,
         cursor: call.query.get("cursor").map(str::to_owned),
@@ -107,13 +109,13 @@ async fn by_query(request: HttpRequest, call: Call) -> Answer {
     answer(&request, call, scan).await
 }
 
-async fn by_body(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn by_body(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let body = call.json::<ScanBody>(body).await?;
     let enc = body
         .enc
         .as_deref()
         .map(|name| Enc::from_name(name).ok_or_else(|| not_one_of("enc", name, ENCODINGS)));
-    let asked = Asked {
+    let asked = ScanParams {
         reverse: body.reverse,
         keys_only: body.keys_only,
         cursor: body.cursor,
@@ -126,7 +128,7 @@ async fn by_body(request: HttpRequest, call: Call, body: Body) -> Answer {
     answer(&request, call, scan).await
 }
 
-async fn answer(request: &HttpRequest, call: Call, scan: Scan) -> Answer {
+async fn answer(request: &HttpRequest, call: Call, scan: Scan) -> HandlerResult {
     if accepts(request, NDJSON) {
         return export::answer(call, scan).await;
     }

@@ -1,9 +1,11 @@
 //! `/v1/regions`: inspecting Regions and changing their replicas.
-use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, path, query, schema};
+use super::operation::{
+    Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
+};
 use super::operators::{added, wait_of};
 use super::pages::{CURSOR, LIMIT, Page};
-use super::{Answer, json_rows, ok, path_id};
-use crate::cursor::{Question, flags};
+use super::{HandlerResult, json_rows, ok, path_id};
+use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -20,12 +22,12 @@ use troupe_types::pd::{OperatorRequest, RegionRoute};
 use troupe_types::{Code, KeyRange, RegionId, StoreId};
 
 /// Maximum number of pages fetched from PD to fill one response.
-const PAGES_OF_PD: usize = 10;
+const MAX_PD_PAGES: usize = 10;
 
-const REGION: Param = path("id", Holds::Number, "Id of the Region.");
+const REGION: Param = path("id", ParamType::Number, "Id of the Region.");
 const WAIT: Param = query(
     "wait",
-    Holds::Duration,
+    ParamType::Duration,
     "How long to wait for the change to finish, e.g. `10s`. The status is 200 if it does, otherwise 202.",
 );
 const CHANGE_ERRORS: &[Code] = &[
@@ -73,20 +75,20 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Regions are listed in key order. Their ranges are shown as stored keys: a 4-byte prefix \
                 followed by the user key.",
         params: &[
-            query("start", Holds::Text, "Start at the Region that contains this key."),
-            query("kenc", Holds::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+            query("start", ParamType::Text, "Start at the Region that contains this key."),
+            query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
             LIMIT,
             CURSOR,
             query(
                 "store",
-                Holds::Number,
+                ParamType::Number,
                 "Only Regions with a replica on this Store. With this filter, a short or empty page is not \
                  necessarily the last.",
             ),
-            query("key", Holds::Text, "Only the Region that contains this key."),
+            query("key", ParamType::Text, "Only the Region that contains this key."),
             query(
                 "space",
-                Holds::Choice(Space::NAMES),
+                ParamType::Choice(Space::NAMES),
                 "Key space of `key` and `start`. Default: kv.",
             ),
         ],
@@ -176,7 +178,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let space = call.query.choice("space", Space::NAMES, Space::from_name)?.unwrap_or(Space::Txn);
     if let Some(key) = call.query_key("key")? {
         let found = pd::region_by_key(&call, space.key(&key)).await?;
@@ -185,7 +187,7 @@ async fn list(call: Call) -> Answer {
     }
     let store = call.query.number("store", 0, u64::MAX)?.map(StoreId);
     let start = call.query_key("start")?.map(|key| space.key(&key)).unwrap_or_default();
-    let list = Question { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
+    let list = ListingParams { range: KeyRange::new(start, &b""[..]), flags: flags::REGIONS };
     let page = Page::requested(&call, list)?;
     let (found, rest) = find(&call, (page.range(), store), page.limit).await?;
     let next_cursor = page.next_cursor(rest);
@@ -197,7 +199,7 @@ async fn list(call: Call) -> Answer {
 }
 
 /// Returns up to `limit` Regions, optionally only those with a replica on `store`, and the
-/// remaining range. Stops early after `PAGES_OF_PD` pages.
+/// remaining range. Stops early after `MAX_PD_PAGES` pages.
 async fn find(
     call: &Call,
     (mut range, store): (KeyRange, Option<StoreId>),
@@ -205,7 +207,7 @@ async fn find(
 ) -> Result<(Vec<RegionRoute>, Option<KeyRange>), Problem> {
     let deadline = call.deadline();
     let mut found: Vec<RegionRoute> = Vec::new();
-    for _ in 0..PAGES_OF_PD {
+    for _ in 0..MAX_PD_PAGES {
         // A filter may match few Regions, so fetch full pages.
         let asked = if store.is_some() { pd::PAGE } else { limit };
         let routes = pd::regions(call, range.clone(), asked, deadline).await?;
@@ -233,7 +235,7 @@ fn region_id(request: &HttpRequest) -> Result<RegionId, Problem> {
     path_id(request, "id", Code::RegionNotFound).map(RegionId)
 }
 
-async fn one(request: HttpRequest, call: Call) -> Answer {
+async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let route = pd::region(&call, region_id(&request)?).await?;
     let options = call.options();
     let ask = async |store: StoreId| match call
@@ -248,34 +250,34 @@ async fn one(request: HttpRequest, call: Call) -> Answer {
     ok(&RegionDetail { region: RegionOut::from(&route), replicas })
 }
 
-async fn add_peer(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn add_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = StoreId(call.json::<StoreBody>(body).await?.store);
     change(&request, &call, OperatorRequest::AddPeer { store }).await
 }
 
-async fn remove_peer(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn remove_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = StoreId(call.json::<StoreBody>(body).await?.store);
     change(&request, &call, OperatorRequest::RemovePeer { store }).await
 }
 
-async fn move_peer(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn move_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let MoveBody { from, to } = call.json(body).await?;
     let asked = OperatorRequest::MovePeer { from: StoreId(from), to: StoreId(to) };
     change(&request, &call, asked).await
 }
 
-async fn transfer_leader(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn transfer_leader(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = StoreId(call.json::<StoreBody>(body).await?.store);
     change(&request, &call, OperatorRequest::TransferLeader { store }).await
 }
 
-async fn change(request: &HttpRequest, call: &Call, asked: OperatorRequest) -> Answer {
+async fn change(request: &HttpRequest, call: &Call, asked: OperatorRequest) -> HandlerResult {
     let (region, wait) = (region_id(request)?, wait_of(call)?);
     let operator = pd::add_operator(call, region, asked).await?;
     added(call, operator, wait).await
 }
 
-async fn release(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn release(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let region = region_id(&request)?;
     let store = call.json::<StoreBody>(body).await?.store;
     call.service().release(region, StoreId(store), &call.options()).await?;

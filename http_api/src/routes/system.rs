@@ -1,6 +1,6 @@
 //! Health, metrics, limits and version endpoints.
-use super::operation::{Content, Holds, Operation, READ, Reply, query, schema};
-use super::{Answer, ok};
+use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema};
+use super::{HandlerResult, ok};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, VersionOut};
@@ -51,7 +51,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "Check readiness",
         about: "Returns 503 and the failing checks if the node is starting, stopping or otherwise not ready.",
-        params: &[query("verbose", Holds::Switch, "List all checks.")],
+        params: &[query("verbose", ParamType::Switch, "List all checks.")],
         replies: &[Reply {
             status: 200,
             about: "The node is ready.",
@@ -109,7 +109,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn root(call: Call) -> Answer {
+async fn root(call: Call) -> HandlerResult {
     let links = [
         ("docs", "/docs/"),
         ("openapi", "/openapi.json"),
@@ -125,11 +125,11 @@ async fn root(call: Call) -> Answer {
     ok(&RootOut { name: NAME, version, links: BTreeMap::from(links) })
 }
 
-async fn livez(_call: Call) -> Answer {
+async fn livez(_call: Call) -> HandlerResult {
     ok(&LiveOut { live: true })
 }
 
-async fn readyz(call: Call) -> Answer {
+async fn readyz(call: Call) -> HandlerResult {
     let verbose = call.query.switch("verbose")?;
     let checks = (call.state.parts.ready)();
     let failing = |(name, held): &(String, Result<(), String>)| {
@@ -144,7 +144,7 @@ async fn readyz(call: Call) -> Answer {
     ok(&ReadyOut { ready: true, checks: shown.collect() })
 }
 
-async fn metrics(call: Call) -> Answer {
+async fn metrics(call: Call) -> HandlerResult {
     let text = call.state.metrics.render(&call.state);
     Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, PROMETHEUS)).body(text))
 }
@@ -153,7 +153,7 @@ fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn limits(call: Call) -> Answer {
+async fn limits(call: Call) -> HandlerResult {
     let limits = &call.state.parts.config.limits;
     ok(&LimitsOut {
         key_bytes: limits.key.bytes(),
@@ -183,7 +183,7 @@ async fn limits(call: Call) -> Answer {
     })
 }
 
-async fn version(call: Call) -> Answer {
+async fn version(call: Call) -> HandlerResult {
     let version = call.state.parts.node.version.clone();
     ok(&VersionOut { name: NAME, version, api: "v1" })
 }

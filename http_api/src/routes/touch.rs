@@ -1,7 +1,7 @@
 //! Updates the TTL of keys without changing their values.
-use super::operation::{Content, Holds, Operation, Param, READ, Reply, Verb, query, schema};
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
 use super::raw_batch::{status, worst};
-use super::{Answer, json, kv_key, ok, raw_key};
+use super::{HandlerResult, json, kv_key, ok, raw_key};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -21,12 +21,12 @@ use troupe_types::{Code, Key};
 
 const TTL: Param = query(
     "ttl",
-    Holds::Text,
+    ParamType::Text,
     "New time to live, measured from now, e.g. `30s`, or `none` for no expiry. Required.",
 );
 const LEASE: Param = query(
     "lease",
-    Holds::Text,
+    ParamType::Text,
     "Id of a lease. The row is deleted along with the lease. If omitted, the row is detached from any lease.",
 );
 
@@ -127,8 +127,8 @@ fn ttl_in_query(call: &Call) -> Result<Option<u64>, Problem> {
     new_ttl_ms(text)
 }
 
-async fn kv_key_touch(request: HttpRequest, call: Call) -> Answer {
-    let key = key_in_path(&request, &call, kv_key::BEFORE_KEY)?;
+async fn kv_key_touch(request: HttpRequest, call: Call) -> HandlerResult {
+    let key = key_in_path(&request, &call, kv_key::PATH_PREFIX)?;
     let (stored, ttl_ms) = (Space::Txn.key(&key), ttl_in_query(&call)?);
     let idempotency = idempotency::of_request(&request, b"")?;
     let condition = kv_key::condition(request.headers())?;
@@ -142,7 +142,7 @@ async fn kv_key_touch(request: HttpRequest, call: Call) -> Answer {
     kv_key::written(HttpResponse::Ok(), key, outcome.commit_ts)
 }
 
-async fn kv_touch(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn kv_touch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let idempotency = idempotency::of_request(&request, &body.0)?;
     let KvTouchBody { keys, ttl, lease } = call.json(body).await?;
     let (keys, ttl_ms) = (distinct(stored_keys(&call, Space::Txn, keys)?), new_ttl_ms(&ttl)?);
@@ -158,8 +158,8 @@ async fn kv_touch(request: HttpRequest, call: Call, body: Body) -> Answer {
     ok(&TouchedOut { touched, missing, version, failed: Vec::new() })
 }
 
-async fn raw_key_touch(request: HttpRequest, call: Call) -> Answer {
-    let key = key_in_path(&request, &call, raw_key::BEFORE_KEY)?;
+async fn raw_key_touch(request: HttpRequest, call: Call) -> HandlerResult {
+    let key = key_in_path(&request, &call, raw_key::PATH_PREFIX)?;
     let expires_at = ttl_in_query(&call)?.map(|ttl_ms| expiry(&call, ttl_ms));
     let condition = raw_key::condition(request.headers())?;
     let expect = condition.clone().unwrap_or(RawExpectation::Present);
@@ -173,7 +173,7 @@ async fn raw_key_touch(request: HttpRequest, call: Call) -> Answer {
     raw_key::written(HttpResponse::Ok(), by, &KeyWritten { key, etag: None })
 }
 
-async fn raw_touch(call: Call, body: Body) -> Answer {
+async fn raw_touch(call: Call, body: Body) -> HandlerResult {
     let TouchBody { keys, ttl } = call.json(body).await?;
     let keys = distinct(stored_keys(&call, Space::Raw, keys)?);
     let expires_at = new_ttl_ms(&ttl)?.map(|ttl_ms| expiry(&call, ttl_ms));

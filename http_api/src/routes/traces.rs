@@ -1,6 +1,6 @@
 //! `/v1/traces`: the messages and work that a request caused.
-use super::operation::{Content, Holds, Operation, READ, Reply, path, query, schema};
-use super::{Answer, json_found, json_rows};
+use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::{HandlerResult, json_offloaded, json_rows};
 use crate::error::Problem;
 use crate::gate::answer;
 use crate::gate::call::{Call, trace_id};
@@ -29,7 +29,7 @@ pub const OPERATIONS: &[Operation] = &[
                 `?trace`), or if it is sampled.",
         params: &[query(
             "limit",
-            Holds::Range(1, 1000),
+            ParamType::Range(1, 1000),
             "Maximum number of traces, up to 1000. Default: 100.",
         )],
         replies: &[Reply {
@@ -52,17 +52,17 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             path(
                 "id",
-                Holds::Like("^[0-9a-fA-F]{16}$"),
+                ParamType::Like("^[0-9a-fA-F]{16}$"),
                 "16 hexadecimal digits, from the Kv-Trace-Url header.",
             ),
             query(
                 "format",
-                Holds::Choice(FORMATS),
+                ParamType::Choice(FORMATS),
                 "`text`: an indented tree with times. `mermaid`: a sequence diagram. Default: `json`.",
             ),
             query(
                 "all",
-                Holds::Switch,
+                ParamType::Switch,
                 "In the text or diagram, include messages that only forward other messages.",
             ),
         ],
@@ -81,12 +81,12 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     let limit = call.query.number("limit", 1, 1000)?.unwrap_or(LIMIT_DEFAULT);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let env = call.state.parts.env.clone();
     let look = move || summaries(&env.traces.all(), env.clock.as_ref(), limit);
-    json_found(&call, move || TracesOut { items: look() }).await
+    json_offloaded(&call, move || TracesOut { items: look() }).await
 }
 
 /// Summarises the newest `limit` traces.
@@ -116,7 +116,7 @@ fn summaries(spans: &[Arc<Span>], clock: &dyn Clock, limit: usize) -> Vec<TraceS
     traces.into_iter().take(limit).map(summary).collect()
 }
 
-async fn one(request: HttpRequest, call: Call) -> Answer {
+async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let text = request.match_info().get("id").unwrap_or_default();
     let bad = || Problem::bad_parameter("id", "a trace id must be 16 hexadecimal digits");
     let id = trace_id(text).ok_or_else(bad)?;

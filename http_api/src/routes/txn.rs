@@ -1,7 +1,7 @@
 //! `/v1/txn`: single-request transactions.
 use super::kv_key::{IDEMPOTENCY, TXN_ERRORS};
 use super::operation::{Content, ENC, Operation, Reply, Verb, schema};
-use super::{Answer, READ_TS, VERSION, decimal, json_rows};
+use super::{HandlerResult, READ_TS, VERSION, decimal, json_rows};
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
 use crate::json::txn::outcome::{TxnOut, wrote};
@@ -41,7 +41,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     route: || web::post().to(run),
 }];
 
-async fn run(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn run(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let idempotency = idempotency::of_request(&request, &body.0)?;
     let (enc, body) = (call.enc()?.or_auto(), call.json::<TxnBody>(body).await?);
     let TxnBody { mode, isolation, commit, lock_wait, .. } = body;

@@ -1,8 +1,10 @@
 //! `/v1/txns`: interactive transactions. Each is owned by the node that began it; other nodes
 //! forward requests to the owner.
 use super::kv_key::IDEMPOTENCY;
-use super::operation::{Content, ENC, Holds, Operation, Param, READ, Reply, Verb, path, schema};
-use super::{Answer, VERSION, decimal, json_rows, json_with, ok};
+use super::operation::{
+    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
+};
+use super::{HandlerResult, VERSION, decimal, json_rows, json_with, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::{Call, read_duration};
@@ -20,7 +22,8 @@ use troupe_config::units::duration;
 use troupe_types::txn::session::{SessionReply, SessionRequest, SessionState, TxnId};
 use troupe_types::{Code, Timestamp};
 
-const ID: Param = path("id", Holds::Like("^tx_[0-9]+-[0-9]+-[0-9a-z]+$"), "Id of the transaction.");
+const ID: Param =
+    path("id", ParamType::Like("^tx_[0-9]+-[0-9]+-[0-9a-z]+$"), "Id of the transaction.");
 const STATE: &[Reply] = &[Reply {
     status: 200,
     about: "State of the transaction.",
@@ -217,7 +220,7 @@ async fn ask(call: &Call, request: SessionRequest) -> Result<SessionState, Probl
     }
 }
 
-async fn begin(call: Call, body: Body) -> Answer {
+async fn begin(call: Call, body: Body) -> HandlerResult {
     let body = call.json::<BeginBody>(body).await?;
     let BeginBody { mode, isolation, commit, lock_wait, ttl } = body;
     let settings = SettingsIn { mode, isolation, commit, lock_wait }.read()?;
@@ -238,7 +241,7 @@ async fn begin(call: Call, body: Body) -> Answer {
     json_with(reply, &SessionOut::from(&state))
 }
 
-async fn list(call: Call) -> Answer {
+async fn list(call: Call) -> HandlerResult {
     match call.service().session(SessionRequest::List, &call.options()).await? {
         SessionReply::Open(open) => ok(&SessionsOut {
             node: call.state.parts.node.id.get(),
@@ -248,22 +251,22 @@ async fn list(call: Call) -> Answer {
     }
 }
 
-async fn status(request: HttpRequest, call: Call) -> Answer {
+async fn status(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
     ok(&SessionOut::from(&ask(&call, SessionRequest::Status { id }).await?))
 }
 
-async fn rollback(request: HttpRequest, call: Call) -> Answer {
+async fn rollback(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
     ok(&SessionOut::from(&ask(&call, SessionRequest::Rollback { id }).await?))
 }
 
-async fn keepalive(request: HttpRequest, call: Call) -> Answer {
+async fn keepalive(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
     ok(&SessionOut::from(&ask(&call, SessionRequest::KeepAlive { id }).await?))
 }
 
-async fn ops(request: HttpRequest, call: Call, body: Body) -> Answer {
+async fn ops(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (id, enc) = (id_of(&request)?, call.enc()?.or_auto());
     let steps = Steps::read(&call, call.json::<OpsBody>(body).await?.ops)?;
     check_size(&call, &[], &[&steps])?;
@@ -278,7 +281,7 @@ async fn ops(request: HttpRequest, call: Call, body: Body) -> Answer {
     }
 }
 
-async fn commit(request: HttpRequest, call: Call) -> Answer {
+async fn commit(request: HttpRequest, call: Call) -> HandlerResult {
     let id = id_of(&request)?;
     let idempotency = idempotency::of_request(&request, b"")?;
     let state = ask(&call, SessionRequest::Commit { id, idempotency }).await;

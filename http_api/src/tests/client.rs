@@ -22,13 +22,13 @@ fn operation_of(request: &HttpRequest) -> Option<&'static Operation> {
 }
 
 /// A fully read response.
-pub struct Seen {
+pub struct TestResponse {
     pub status: StatusCode,
     pub headers: actix_web::http::header::HeaderMap,
     pub body: Bytes,
 }
 
-impl Seen {
+impl TestResponse {
     /// Parses the body as JSON, asserting that it ends with a newline.
     pub fn json(&self) -> Value {
         assert!(self.body.ends_with(b"\n"), "{:?}", self.body);
@@ -87,7 +87,7 @@ pub(crate) use app;
 /// Sends a request to an app.
 macro_rules! send {
     ($app:expr, $request:expr) => {
-        crate::tests::client::Seen::of(
+        crate::tests::client::TestResponse::of(
             actix_web::test::try_call_service(&$app, $request.to_request()).await,
         )
         .await

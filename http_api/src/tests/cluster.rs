@@ -26,7 +26,7 @@ async fn the_cluster_and_its_stores_are_shown() {
 
 /// Regression test: such a Store showed zero Regions and could be mistaken for a drained one.
 #[test]
-fn figures_of_a_store_that_has_not_reported_are_unknown() {
+fn store_statistics_are_null_until_reported() {
     let view = Fake::store(StoreStats::default());
     let shown = json!(StoreOut::new(&view, 1000));
     assert_eq!((&shown["alive"], &shown["regions"]), (&json!(true), &json!(null)));
@@ -108,7 +108,7 @@ async fn a_region_is_shown_with_its_replicas() {
 }
 
 #[actix_web::test]
-async fn changes_of_replicas_become_operators() {
+async fn replica_changes_create_operators() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let add = request("POST", "/v1/regions/2/add-peer").set_payload("{\"store\":4}");
@@ -140,7 +140,7 @@ async fn changes_of_replicas_become_operators() {
 
 /// Issue 11, 1.4: changes that took effect were reported as not applied.
 #[actix_web::test]
-async fn a_change_is_never_called_undone_when_it_may_be_done() {
+async fn a_possibly_applied_change_is_never_reported_as_not_applied() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     *fake.pd_fails.lock().unwrap() = Some(|request| match request {

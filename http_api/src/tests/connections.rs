@@ -80,7 +80,7 @@ pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 
 /// Regression test: only the first request on a connection had a header timeout.
 #[actix_web::test]
-async fn a_request_that_stops_in_its_head_is_cut_off() {
+async fn incomplete_headers_time_out() {
     let server = server(|config| {
         (config.http.keep_alive, config.http.header_timeout) =
             (Duration::from_millis(100), Duration::from_millis(100));
@@ -94,7 +94,7 @@ async fn a_request_that_stops_in_its_head_is_cut_off() {
 
 /// Regression test: 1,024 idle connections locked out all other clients.
 #[actix_web::test]
-async fn idle_connections_make_room_for_new_ones() {
+async fn new_connections_evict_idle_ones() {
     let server = server(|_| {});
     let mut held = Vec::new();
     for _ in 0..100 {
@@ -107,7 +107,7 @@ async fn idle_connections_make_room_for_new_ones() {
 }
 
 #[actix_web::test]
-async fn an_answer_that_is_not_taken_counts_and_is_cut_off() {
+async fn an_unread_response_is_charged_and_times_out() {
     let server = server(|config| {
         config.limits.body_base = Duration::from_secs(2);
         config.limits.body_min_rate = ByteSize::mib(1000);
@@ -145,7 +145,7 @@ fn export_begun(server: &HttpServer) -> Client {
 
 /// Regression test: `troupe kv export | less` was disconnected after ten seconds.
 #[actix_web::test]
-async fn an_export_may_pause_for_longer_than_an_answer() {
+async fn an_export_may_pause_longer_than_other_responses() {
     let server = server(|config| config.limits.body_base = Duration::from_millis(300));
     let mut client = export_begun(&server);
     let env = &server.state().parts.env;
@@ -162,7 +162,7 @@ async fn an_export_may_pause_for_longer_than_an_answer() {
 }
 
 #[actix_web::test]
-async fn a_paused_export_ends_at_its_limit_or_when_others_need_its_place() {
+async fn a_paused_export_times_out_or_is_evicted() {
     let bounded = server(|config| {
         config.limits.body_base = Duration::from_millis(500);
         config.limits.export_pause = Duration::from_millis(500);
@@ -185,7 +185,7 @@ async fn a_paused_export_ends_at_its_limit_or_when_others_need_its_place() {
 
 /// Regression test: eleven requests that merely declared 24 MB bodies blocked all other writes.
 #[actix_web::test]
-async fn a_body_that_is_only_announced_takes_no_room() {
+async fn content_length_alone_reserves_no_memory() {
     let server = server(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let mut held = Client::connect(&server);
     held.send("PUT /v1/raw/keys/a HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 6000000\r\n");
@@ -197,7 +197,7 @@ async fn a_body_that_is_only_announced_takes_no_room() {
 }
 
 #[actix_web::test]
-async fn a_client_that_keeps_the_node_waiting_makes_room_for_others() {
+async fn a_stalled_client_is_evicted_to_free_memory() {
     let server = server(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let (admission, env) = (&server.state().admission, &server.state().parts.env);
     let mut held = Client::connect(&server);
@@ -214,7 +214,7 @@ async fn a_client_that_keeps_the_node_waiting_makes_room_for_others() {
 }
 
 #[actix_web::test]
-async fn an_export_that_is_not_taken_counts() {
+async fn an_unread_export_is_charged() {
     let server = server(|_| {});
     let mut client = Client::connect(&server);
     for key in ["a", "b", "c", "d"] {
@@ -235,7 +235,7 @@ async fn an_export_that_is_not_taken_counts() {
 /// Regression test: responses filled the socket and only its read half was shut down, so the
 /// connection stayed open forever.
 #[actix_web::test]
-async fn a_displaced_connection_ends_although_its_answers_are_not_taken() {
+async fn an_evicted_connection_closes_despite_unread_responses() {
     let server = server(|_| {});
     let mut greedy = Client::connect(&server);
     greedy.put(60_000, 60_000);
@@ -257,7 +257,7 @@ async fn a_displaced_connection_ends_although_its_answers_are_not_taken() {
 
 /// Regression test: each byte reset the wait, so slow bodies blocked other writes for minutes.
 #[actix_web::test]
-async fn a_client_that_sends_a_byte_now_and_then_makes_room_for_others() {
+async fn a_trickling_client_is_evicted_to_free_memory() {
     let server = server(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let (admission, env) = (&server.state().admission, &server.state().parts.env);
     let mut held = Client::connect(&server);
@@ -277,7 +277,7 @@ async fn a_client_that_sends_a_byte_now_and_then_makes_room_for_others() {
 
 /// Regression test: eight such clients exhausted the memory for transactions for minutes.
 #[actix_web::test]
-async fn a_client_that_does_not_take_what_a_transaction_read_makes_room_for_others() {
+async fn an_unread_transaction_result_is_evicted_to_free_memory() {
     let server = server(|_| {});
     let mut slow = Client::connect(&server);
     slow.put_in("kv", 6 * MIB);
@@ -300,7 +300,7 @@ async fn a_client_that_does_not_take_what_a_transaction_read_makes_room_for_othe
 
 /// Regression test: all waiting time counted against an import, however much data it had sent.
 #[actix_web::test]
-async fn a_long_import_is_not_the_first_to_be_cut_off() {
+async fn a_long_import_is_not_evicted_first() {
     let server = server(|config| {
         config.limits.in_flight_bytes = ByteSize::mib(5);
         config.http.max_connections = 3;

@@ -97,7 +97,7 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
 }
 
 /// Operations that may be partly applied, row by row or Region by Region.
-const IN_PARTS: [&str; 9] = [
+const NON_ATOMIC: [&str; 9] = [
     "kv_import",
     "kv_delete_range",
     "raw_batch_put",
@@ -196,7 +196,7 @@ fn flaw(
     (was, answer, is): &(Value, Answer, Value),
     done: &Value,
 ) -> Option<String> {
-    let in_parts = IN_PARTS.contains(&operation);
+    let in_parts = NON_ATOMIC.contains(&operation);
     let is_true = match (&answer.outcome, answer.status) {
         (None, 207) => in_parts,
         // A lease's remaining keys are deleted later.
@@ -212,7 +212,7 @@ fn flaw(
 }
 
 #[actix_web::test]
-async fn what_is_answered_is_true_wherever_an_operation_is_cut() {
+async fn interrupted_operations_report_accurate_outcomes() {
     let operations = routes::all().into_iter().filter(|operation| operation.writes);
     let checked = operations.map(|operation| async move {
         let (name, mut flaws) = (operation.name, Vec::new());

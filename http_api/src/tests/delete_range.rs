@@ -8,7 +8,7 @@ use troupe_types::key::txn_key;
 use troupe_types::txn::TxnCommand;
 
 #[actix_web::test]
-async fn a_bound_is_left_out_only_on_purpose() {
+async fn an_unbounded_deletion_needs_confirmation() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for space in ["raw", "kv"] {
@@ -52,7 +52,7 @@ async fn a_bound_is_left_out_only_on_purpose() {
 
 /// Issue 11, 1.3: a failure in the second Region hid what had been deleted in the first.
 #[actix_web::test]
-async fn a_deletion_that_fails_in_one_region_says_what_is_gone() {
+async fn a_deletion_that_fails_in_one_region_reports_its_progress() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     for key in ["a", "z"] {
@@ -81,7 +81,7 @@ async fn a_deletion_that_fails_in_one_region_says_what_is_gone() {
 }
 
 #[actix_web::test]
-async fn a_deletion_that_fails_in_a_later_transaction_says_what_is_gone() {
+async fn a_deletion_that_fails_in_a_later_transaction_reports_its_progress() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let rows: Vec<Value> =

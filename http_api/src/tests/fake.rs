@@ -1,5 +1,5 @@
 //! An in-memory cluster: one node, one Store, a PD, and two Regions per space, split at key `m`.
-pub(crate) use super::client::{Seen, app, request, send};
+pub(crate) use super::client::{TestResponse, app, request, send};
 use super::txn_world::TxnWorld;
 use crate::state::{HttpParts, HttpState};
 use crate::{Sample, SampleKind};
@@ -86,7 +86,7 @@ pub struct Fake {
     /// Interactive transactions, if enabled.
     sessions: OnceLock<Arc<Sessions>>,
     /// Number of upcoming session replies to drop.
-    pub lost_answers: AtomicU64,
+    pub lost_replies: AtomicU64,
     /// The latest GC round.
     pub gc_round: Mutex<Option<GcRound>>,
     last_ts: AtomicU64,
@@ -383,7 +383,7 @@ impl RegionService for Shared {
                 let result = sessions.serve(*session, far).await?;
                 let lose = |left: u64| left.checked_sub(1);
                 let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
-                if fake.lost_answers.fetch_update(set, fetch, lose).is_ok() {
+                if fake.lost_replies.fetch_update(set, fetch, lose).is_ok() {
                     return Err(RegionError::OutcomeUnknown { why: UnknownReason::ConnectionLost });
                 }
                 Ok(RegionReply::Session(Box::new(result)))

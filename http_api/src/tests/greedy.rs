@@ -13,7 +13,7 @@ use troupe_types::txn::{Prewrite, TxnCommand};
 use troupe_types::{RegionError, Timestamp};
 
 /// Maximum number of busy connections for one client: two regular and four spare.
-const MOST: usize = 6;
+const MAX_PER_CLIENT: usize = 6;
 
 /// Sends a transaction that blocks on a lock. Its body is padded with `spaces` leading spaces.
 fn wait_for_lock(server: &HttpServer, fake: &Fake, spaces: usize) -> Client {
@@ -30,18 +30,18 @@ fn wait_for_lock(server: &HttpServer, fake: &Fake, spaces: usize) -> Client {
 }
 
 /// Waits until the requests arrive. Until then, their connections are idle and could be evicted.
-async fn wait_until_at_work(server: &HttpServer, requests: usize) {
+async fn wait_until_in_flight(server: &HttpServer, requests: usize) {
     let admission = &server.state().admission;
     until("all requests have arrived", || admission.memory.requests() == requests as u64).await;
 }
 
 #[actix_web::test]
-async fn others_and_probes_are_served_when_one_client_has_all_connections_at_work() {
+async fn one_busy_client_cannot_lock_out_others_or_probes() {
     let (server, fake) = server_over_fake(|_| {});
     let mut waiting = Vec::new();
-    for _ in 0..MOST {
+    for _ in 0..MAX_PER_CLIENT {
         waiting.push(wait_for_lock(&server, &fake, 0));
-        wait_until_at_work(&server, waiting.len()).await;
+        wait_until_in_flight(&server, waiting.len()).await;
     }
     assert!(Client::connect(&server).get("/livez").contains("200 OK"));
     let mut refused = Client::connect(&server);
@@ -58,10 +58,10 @@ async fn others_and_probes_are_served_when_one_client_has_all_connections_at_wor
 
 /// Each uses little memory, so only the request limit bounds their total.
 #[actix_web::test]
-async fn small_transactions_that_wait_for_locks_count() {
+async fn lock_waiters_count_towards_the_request_limit() {
     let (server, fake) = server_over_fake(|config| config.limits.in_flight_requests = 3);
     let mut waiting: Vec<Client> = (0..3).map(|_| wait_for_lock(&server, &fake, 0)).collect();
-    wait_until_at_work(&server, 3).await;
+    wait_until_in_flight(&server, 3).await;
     until("all three hit the lock", || fake.writes.load(Ordering::Relaxed) >= 3).await;
     let steps = r#"{"then":[{"put":{"key":"free","value":"1"}}]}"#;
     let small = || {
@@ -85,11 +85,11 @@ async fn small_transactions_that_wait_for_locks_count() {
 async fn a_client_that_does_not_send_its_body_loses_its_connection_to_others() {
     let (server, _fake) = server_over_fake(|_| {});
     let mut waiting = Vec::new();
-    for _ in 0..MOST {
+    for _ in 0..MAX_PER_CLIENT {
         let mut client = Client::connect(&server);
         client.put(1, 0);
         waiting.push(client);
-        wait_until_at_work(&server, waiting.len()).await;
+        wait_until_in_flight(&server, waiting.len()).await;
     }
     let get_in = || Client::connect(&server).get("/v1/version").contains("200 OK");
     until("a new client gets in", get_in).await;
@@ -112,7 +112,7 @@ async fn a_client_that_does_not_send_its_body_loses_its_connection_to_others() {
 
 /// Regression test: sixteen such requests stopped other clients from sending bodies for a minute.
 #[actix_web::test]
-async fn a_body_counts_only_for_what_is_left_of_it() {
+async fn a_decoded_body_is_charged_at_its_decoded_size() {
     let (server, fake) =
         server_over_fake(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let _waiting = wait_for_lock(&server, &fake, 6 * MIB);
@@ -125,7 +125,7 @@ async fn a_body_counts_only_for_what_is_left_of_it() {
 }
 
 #[actix_web::test]
-async fn a_small_body_needs_no_room() {
+async fn a_small_body_bypasses_the_memory_limit() {
     let (server, _fake) =
         server_over_fake(|config| config.limits.in_flight_bytes = ByteSize::mib(7));
     let admission = &server.state().admission;
@@ -141,7 +141,7 @@ async fn a_small_body_needs_no_room() {
 
 /// Regression test: a partial line was charged as 1 MiB, although a line can reach 13 MiB.
 #[actix_web::test]
-async fn the_line_of_an_import_counts_before_it_ends() {
+async fn a_partial_import_line_is_charged() {
     let (server, _fake) = server_over_fake(|_| {});
     let mut import = Client::connect(&server);
     import.send("POST /v1/raw/import HTTP/1.1\r\ncontent-length: 100000000\r\n");
@@ -155,7 +155,7 @@ async fn the_line_of_an_import_counts_before_it_ends() {
 
 /// Regression test: each of an import's transactions counted as a separate request.
 #[actix_web::test]
-async fn an_import_is_one_request_whose_rows_count() {
+async fn an_import_is_one_request_and_its_rows_are_charged() {
     let (server, fake) = server_over_fake(|_| {});
     *fake.txn.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
         TxnCommand::Prewrite(_) => {
@@ -178,7 +178,7 @@ async fn an_import_is_one_request_whose_rows_count() {
 
 /// Regression test: a control character takes six bytes in JSON, which were never reserved.
 #[actix_web::test]
-async fn an_answer_that_takes_far_more_than_its_value_must_find_room() {
+async fn a_response_much_larger_than_its_value_needs_more_memory() {
     let (server, _fake) = server_over_fake(|_| {});
     let admission = &server.state().admission;
     let mut client = Client::connect(&server);
@@ -196,7 +196,7 @@ async fn an_answer_that_takes_far_more_than_its_value_must_find_room() {
 
 /// The read has reserved memory for its value, but hex encoding needs twice as much.
 #[actix_web::test]
-async fn a_read_that_got_its_memory_is_answered() {
+async fn a_read_that_reserved_its_memory_succeeds() {
     let (server, _fake) = server_over_fake(|_| {});
     let admission = &server.state().admission;
     let mut client = Client::connect(&server);

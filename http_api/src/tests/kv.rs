@@ -86,7 +86,7 @@ async fn conditions_hold_or_nothing_is_written() {
 }
 
 #[actix_web::test]
-async fn batches_are_of_one_moment() {
+async fn a_batch_is_written_at_one_version() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let items = json!({"items": [
@@ -105,7 +105,7 @@ async fn batches_are_of_one_moment() {
 }
 
 #[actix_web::test]
-async fn pages_are_of_one_snapshot_whatever_is_written_meanwhile() {
+async fn pages_share_a_snapshot_despite_concurrent_writes() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let keys = ["a", "f", "m", "t", "z"];
@@ -135,7 +135,7 @@ async fn pages_are_of_one_snapshot_whatever_is_written_meanwhile() {
 }
 
 #[actix_web::test]
-async fn an_export_is_imported_as_it_is() {
+async fn an_export_can_be_imported_unchanged() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/kv/keys/a").set_payload("1"));

@@ -42,7 +42,7 @@ async fn small_and_large_rows() -> (Arc<HttpState>, Arc<Fake>) {
 /// Regression test: empty rows, histories and exports were not accounted for. One response could
 /// occupy an HTTP worker for up to a second, blocking even `/livez`.
 #[actix_web::test]
-async fn large_answers_are_not_made_by_a_worker_of_http() {
+async fn encoding_large_responses_is_offloaded() {
     let (state, _fake) = small_and_large_rows().await;
     let app = app!(state);
     let begun = send!(app, request("POST", "/v1/txns").set_payload("{}")).json();
@@ -72,9 +72,9 @@ async fn large_answers_are_not_made_by_a_worker_of_http() {
 async fn waits_for_others(state: &Arc<HttpState>, asked: impl Fn() -> TestRequest) {
     let app = app!(state);
     let name = asked().to_request().uri().to_string();
-    let making = &state.admission.making;
-    let permits = u32::try_from(making.available_permits()).unwrap();
-    let others = making.clone().acquire_many_owned(permits).await.unwrap();
+    let offload_permits = &state.admission.offload_permits;
+    let permits = u32::try_from(offload_permits.available_permits()).unwrap();
+    let others = offload_permits.clone().acquire_many_owned(permits).await.unwrap();
     let made = timeout(Duration::from_millis(300), async { send!(app, asked()) }).await;
     assert!(made.is_err(), "{name} did not wait for a permit");
     drop(others);
@@ -84,7 +84,7 @@ async fn waits_for_others(state: &Arc<HttpState>, asked: impl Fn() -> TestReques
 
 /// Regression test: a few clients sending multi-megabyte bodies tied up the HTTP workers.
 #[actix_web::test]
-async fn large_bodies_are_not_decoded_by_a_worker_of_http() {
+async fn decoding_large_bodies_is_offloaded() {
     let (state, _fake) = gateway(Config::default());
     let body = json!({"items": [{"key": "a", "value": "x".repeat(100_000)}]}).to_string();
     let put = || request("POST", "/v1/raw/put").set_payload(body.clone());
@@ -93,7 +93,7 @@ async fn large_bodies_are_not_decoded_by_a_worker_of_http() {
 
 /// Regression test: to return one row, an HTTP worker copied and sorted the node's entire list.
 #[actix_web::test]
-async fn traces_and_actors_are_not_listed_by_a_worker_of_http() {
+async fn listing_traces_and_actors_is_offloaded() {
     let (state, _fake) = gateway(Config::default());
     for path in ["/v1/traces?limit=1", "/v1/actors?limit=1"] {
         waits_for_others(&state, || request("GET", path)).await;
@@ -102,7 +102,7 @@ async fn traces_and_actors_are_not_listed_by_a_worker_of_http() {
 
 /// Regression test: responses held up to twice the memory they needed, but were charged by length.
 #[actix_web::test]
-async fn an_answer_has_no_more_memory_than_it_needs() {
+async fn a_response_has_no_spare_capacity() {
     let (state, _fake) = small_and_large_rows().await;
     let app = app!(state);
     for accept in [("accept", "application/json"), NDJSON] {
@@ -121,7 +121,7 @@ async fn an_answer_has_no_more_memory_than_it_needs() {
 
 /// Regression test: 1,000 clients reading one row each made the leader hold every row in memory.
 #[actix_web::test]
-async fn nobody_reads_a_large_value_without_memory_for_it() {
+async fn reading_a_large_value_requires_free_memory() {
     let (state, _fake) = small_and_large_rows().await;
     let app = app!(state);
     let paths = [

@@ -4,7 +4,7 @@ use serde_json::json;
 use troupe_config::Config;
 
 #[actix_web::test]
-async fn keys_end_with_their_lease() {
+async fn keys_are_deleted_with_their_lease() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let granted = send!(app, request("POST", "/v1/leases").set_payload("{\"ttl\":\"30s\"}"));
@@ -71,7 +71,7 @@ async fn a_counter_may_keep_its_lease() {
 }
 
 #[actix_web::test]
-async fn an_ended_lease_takes_no_keys() {
+async fn a_missing_lease_accepts_no_keys() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let put = send!(app, request("PUT", "/v1/kv/keys/a?lease=77").set_payload("1"));

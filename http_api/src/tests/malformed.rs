@@ -209,7 +209,7 @@ const URLS: &[Row] = &[
 ];
 
 #[actix_web::test]
-async fn malformed_requests_are_problems_of_the_client() {
+async fn malformed_requests_are_client_errors() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     for (method, path, body, code) in BODIES.iter().chain(URLS) {
@@ -263,7 +263,7 @@ const HEADERS: &[(&str, &str, &str, &str, &str)] = &[
 ];
 
 #[actix_web::test]
-async fn bad_headers_are_problems_of_the_client() {
+async fn bad_headers_are_client_errors() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let cas = "{\"key\":\"a\",\"expect\":{\"absent\":true},\"put\":\"b\"}";
@@ -287,7 +287,7 @@ async fn bad_headers_are_problems_of_the_client() {
 }
 
 #[actix_web::test]
-async fn our_own_hosts_and_origins_are_let_in() {
+async fn allowed_hosts_and_origins_are_accepted() {
     let mut config = Config::default();
     config.http.allowed_hosts = vec!["db.example".to_owned()];
     let (state, _fake) = gateway(config);
@@ -310,7 +310,7 @@ async fn our_own_hosts_and_origins_are_let_in() {
 }
 
 #[actix_web::test]
-async fn a_page_of_another_origin_changes_nothing_and_exports_nothing() {
+async fn a_cross_origin_page_cannot_write_or_export() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     assert_eq!(send!(app, request("PUT", "/v1/raw/keys/a").set_payload("x")).status, 200);
@@ -342,7 +342,7 @@ async fn a_page_of_another_origin_changes_nothing_and_exports_nothing() {
 }
 
 #[actix_web::test]
-async fn deep_and_wide_bodies_are_refused_in_time() {
+async fn deep_and_wide_bodies_are_rejected_early() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let deep = format!("{{\"keys\":{}", "[".repeat(1_000_000));
@@ -402,7 +402,7 @@ async fn limits_are_exact() {
 
 /// The bodies are truncated, so decoding one to its end would give `BAD_JSON` instead.
 #[actix_web::test]
-async fn no_operation_decodes_more_elements_than_it_may_take() {
+async fn decoding_stops_at_the_element_limit() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for (path, list, element) in [

@@ -9,7 +9,7 @@ use troupe_config::{ByteSize, Config};
 use troupe_types::{Generation, UnixMillis};
 
 #[actix_web::test]
-async fn health_is_told() {
+async fn health_is_reported() {
     let (mut parts, _fake) = parts(Config::default());
     let ready = HttpState::new(parts.clone()).unwrap();
     let ready = app!(ready);
@@ -27,7 +27,7 @@ async fn health_is_told() {
 }
 
 #[actix_web::test]
-async fn limits_version_and_links_are_told() {
+async fn limits_version_and_links_are_served() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let limits = send!(app, request("GET", "/v1/limits")).json();
@@ -72,7 +72,7 @@ async fn actors_are_listed() {
 }
 
 #[actix_web::test]
-async fn a_request_that_asks_for_it_is_traced() {
+async fn a_request_can_enable_tracing() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let traced = request("PUT", "/v1/raw/keys/a").insert_header(("kv-trace", "1"));
@@ -134,7 +134,7 @@ async fn two_nodes_share_nothing() {
 }
 
 #[actix_web::test]
-async fn pages_work_offline_and_are_framed_by_nobody() {
+async fn pages_work_offline_and_cannot_be_framed() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     assert_eq!(send!(app, request("GET", "/docs")).header("location"), "/docs/");
@@ -169,7 +169,7 @@ async fn a_panic_is_500_and_the_next_request_is_served() {
 }
 
 #[actix_web::test]
-async fn what_does_not_fit_is_refused_and_given_back() {
+async fn excess_requests_are_rejected_and_release_their_memory() {
     let mut config = Config::default();
     config.limits.in_flight_bytes = ByteSize::kib(100);
     config.limits.in_flight_requests = 1;

@@ -1,5 +1,5 @@
 //! A golden test of invalid requests and the errors that users see: `testdata/problems.txt`.
-use super::fake::{Seen, app, gateway_with_sessions, request, send};
+use super::fake::{TestResponse, app, gateway_with_sessions, request, send};
 use actix_web::test::TestRequest;
 use troupe_config::Config;
 
@@ -18,7 +18,7 @@ fn parse(line: &str) -> Option<TestRequest> {
     })
 }
 
-fn answer(seen: &Seen) -> String {
+fn answer(seen: &TestResponse) -> String {
     let status = seen.status.as_u16();
     if status < 400 {
         return status.to_string();
@@ -40,7 +40,7 @@ fn without_timestamps(text: &str) -> String {
 }
 
 #[actix_web::test]
-async fn a_problem_names_the_thing_and_the_way_out() {
+async fn errors_name_the_cause_and_the_remedy() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let (mut printed, mut refused) = (String::new(), 0);

@@ -50,7 +50,7 @@ async fn a_key_is_put_read_and_deleted() {
 }
 
 #[actix_web::test]
-async fn any_key_can_be_named() {
+async fn any_key_can_be_used_in_a_path() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let same = [
@@ -76,7 +76,7 @@ async fn any_key_can_be_named() {
 }
 
 #[actix_web::test]
-async fn values_are_shown_as_asked() {
+async fn values_use_the_requested_encoding() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/raw/keys/text").set_payload("{\"n\":1e400}"));
@@ -121,7 +121,7 @@ async fn conditions_hold_or_nothing_is_written() {
 }
 
 #[actix_web::test]
-async fn rows_end_when_their_time_has_come() {
+async fn rows_expire_after_their_ttl() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/raw/keys/a?ttl=1h").set_payload("x"));
@@ -177,7 +177,7 @@ async fn a_batch_says_which_regions_failed() {
 }
 
 #[actix_web::test]
-async fn an_unknown_outcome_is_told_as_such() {
+async fn an_unknown_outcome_is_reported_as_unknown() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let why = troupe_types::error::UnknownReason::ActorCrashed;
@@ -190,7 +190,7 @@ async fn an_unknown_outcome_is_told_as_such() {
 }
 
 #[actix_web::test]
-async fn a_region_that_does_not_serve_is_503_with_a_pause() {
+async fn an_unavailable_region_is_503_with_retry_after() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     *fake.refuse_right.lock().unwrap() = Some(RegionError::RegionHalted {
@@ -209,7 +209,7 @@ async fn a_region_that_does_not_serve_is_503_with_a_pause() {
 }
 
 #[actix_web::test]
-async fn compare_and_swap_tells_what_was_there() {
+async fn compare_and_swap_returns_the_previous_value() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let steps = [
@@ -290,7 +290,7 @@ async fn a_scan_reads_a_range_by_query_and_by_body() {
 }
 
 #[actix_web::test]
-async fn pages_add_up_to_the_whole() {
+async fn pages_cover_the_whole_range() {
     let (state, _fake) = filled().await;
     let app = app!(state);
     for order in ["", "&reverse=true"] {

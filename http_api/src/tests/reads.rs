@@ -6,7 +6,7 @@ use troupe_config::{ByteSize, Config};
 
 /// Regression test: a 2 KB request for 100 copies of a large value returned hundreds of megabytes.
 #[actix_web::test]
-async fn what_one_request_reads_has_a_limit() {
+async fn bytes_read_per_request_are_limited() {
     let mut config = Config::default();
     config.limits.read_bytes = ByteSize::kib(10);
     let (state, _fake) = gateway_with_sessions(config);
@@ -39,7 +39,7 @@ async fn what_one_request_reads_has_a_limit() {
 
 /// Regression test: a write's response was sent whether or not there was memory for it.
 #[actix_web::test]
-async fn a_swap_that_returns_a_large_value_needs_room_for_it_first() {
+async fn a_swap_reserves_memory_for_a_large_previous_value() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let value = "x".repeat(2 << 20);
@@ -60,7 +60,7 @@ async fn a_swap_that_returns_a_large_value_needs_room_for_it_first() {
 
 /// Regression test: the value was rewritten once for every occurrence of the key.
 #[actix_web::test]
-async fn a_key_that_is_named_often_gets_its_time_to_live_once() {
+async fn a_repeated_key_is_touched_once() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     for space in ["raw", "kv"] {

@@ -1,6 +1,6 @@
 //! Checks every response in these tests against the OpenAPI document: status, media type, error
 //! code and each field of the body.
-use super::client::Seen;
+use super::client::TestResponse;
 use super::fake::{app, gateway, request, send};
 use crate::openapi::{document, problems, shown_path};
 use crate::routes::Operation;
@@ -15,7 +15,7 @@ fn openapi() -> &'static Value {
 }
 
 /// Panics unless `seen` is a documented response of `operation`.
-pub fn check(operation: &Operation, seen: &Seen) {
+pub fn check(operation: &Operation, seen: &TestResponse) {
     let name = operation.name;
     let paths = &openapi()["paths"][shown_path(operation.path)];
     let replies = &paths[operation.verb.as_str().to_lowercase()]["responses"];
@@ -42,7 +42,7 @@ pub fn check(operation: &Operation, seen: &Seen) {
         _ => return,
     };
     for body in &bodies {
-        assert_eq!(misfit(schema, body), None, "{name}: {body}");
+        assert_eq!(violation(schema, body), None, "{name}: {body}");
     }
     if media == "application/problem+json" {
         let known = |code: &Code| code.as_str() == bodies[0]["code"];
@@ -52,17 +52,17 @@ pub fn check(operation: &Operation, seen: &Seen) {
 }
 
 /// Describes how `value` violates `schema`, if it does. Unlike JSON Schema, rejects unknown fields.
-fn misfit(schema: &Value, value: &Value) -> Option<String> {
+fn violation(schema: &Value, value: &Value) -> Option<String> {
     if let Some(reference) = schema["$ref"].as_str() {
-        return misfit(openapi().pointer(&reference[1..]).unwrap(), value);
+        return violation(openapi().pointer(&reference[1..]).unwrap(), value);
     }
     if let Some(parts) = schema["allOf"].as_array() {
-        return misfit(&all_of(parts), value);
+        return violation(&all_of(parts), value);
     }
     if let Some(items) = schema["oneOf"].as_array() {
-        let misfits: Vec<_> = items.iter().filter_map(|item| misfit(item, value)).collect();
-        let fits = items.len() - misfits.len();
-        return (fits != 1).then(|| format!("{fits} oneOf variants match {value}: {misfits:?}"));
+        let violations: Vec<_> = items.iter().filter_map(|item| violation(item, value)).collect();
+        let fits = items.len() - violations.len();
+        return (fits != 1).then(|| format!("{fits} oneOf variants match {value}: {violations:?}"));
     }
     if let Some(names) = schema["enum"].as_array().filter(|names| !names.contains(value)) {
         return Some(format!("{value} is not one of {names:?}"));
@@ -73,8 +73,8 @@ fn misfit(schema: &Value, value: &Value) -> Option<String> {
         return Some(format!("{value} is not of type {kinds:?}"));
     }
     match value {
-        Value::Array(items) => items.iter().find_map(|item| misfit(&schema["items"], item)),
-        Value::Object(fields) => misfit_object(schema, fields),
+        Value::Array(items) => items.iter().find_map(|item| violation(&schema["items"], item)),
+        Value::Object(fields) => object_violation(schema, fields),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
     }
 }
@@ -92,7 +92,7 @@ fn is_a(kind: &Value, value: &Value) -> bool {
     }
 }
 
-fn misfit_object(schema: &Value, fields: &Map<String, Value>) -> Option<String> {
+fn object_violation(schema: &Value, fields: &Map<String, Value>) -> Option<String> {
     let required = schema["required"].as_array().into_iter().flatten();
     let missing = required.filter_map(Value::as_str).find(|name| !fields.contains_key(*name));
     if let Some(name) = missing {
@@ -104,10 +104,10 @@ fn misfit_object(schema: &Value, fields: &Map<String, Value>) -> Option<String> 
     }
     let Some(known) = schema["properties"].as_object() else {
         let values = &schema["additionalProperties"];
-        return fields.values().filter(|_| values.is_object()).find_map(|v| misfit(values, v));
+        return fields.values().filter(|_| values.is_object()).find_map(|v| violation(values, v));
     };
     fields.iter().find_map(|(name, field)| match known.get(name) {
-        Some(schema) => misfit(schema, field).map(|why| format!("{name}: {why}")),
+        Some(schema) => violation(schema, field).map(|why| format!("{name}: {why}")),
         None => Some(format!("`{name}` is not documented")),
     })
 }
@@ -126,22 +126,22 @@ fn all_of(parts: &[Value]) -> Value {
 }
 
 #[test]
-fn what_does_not_fit_is_noticed() {
+fn schema_violations_are_detected() {
     let at = |name: &str| &openapi()["components"]["schemas"][name];
     let row = serde_json::json!({"key": {"b64": "AA=="}, "value": "v", "version": "7"});
-    assert_eq!(misfit(at("StepOut"), &row), None);
+    assert_eq!(violation(at("StepOut"), &row), None);
     for (field, wrong) in [("version", 7.into()), ("key", Value::Null), ("valeu", "v".into())] {
         let mut wrong_row = row.clone();
         wrong_row[field] = wrong;
-        assert!(misfit(at("StepOut"), &wrong_row).is_some(), "{wrong_row}");
+        assert!(violation(at("StepOut"), &wrong_row).is_some(), "{wrong_row}");
     }
     let both = serde_json::json!({"key": {"b64": "AA==", "hex": "00"}});
-    assert!(misfit(at("StepOut"), &both).is_some());
+    assert!(violation(at("StepOut"), &both).is_some());
 }
 
 /// Regression test: a header was not validated if a parameter overrode it.
 #[actix_web::test]
-async fn a_wrong_header_is_refused_beside_a_right_parameter() {
+async fn an_invalid_header_is_rejected_even_if_overridden() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for (parameter, header) in [
@@ -156,7 +156,7 @@ async fn a_wrong_header_is_refused_beside_a_right_parameter() {
 
 /// Regression test: parameters that did not affect the response were not validated.
 #[actix_web::test]
-async fn a_wrong_parameter_is_refused_where_it_has_no_effect() {
+async fn an_invalid_parameter_is_rejected_even_if_unused() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for wrong in ["limit=many", "store=-1", "kenc=hax", "space=kvv"] {

@@ -13,7 +13,7 @@ fn keyed(method: &str, uri: &str) -> TestRequest {
 /// Regression test: a payment retried with a `timeout` got `IDEMPOTENCY_MISMATCH`, and was then
 /// made a second time under a new key.
 #[actix_web::test]
-async fn a_request_is_the_same_with_another_time_out_or_spelling() {
+async fn the_fingerprint_ignores_timeout_and_url_encoding() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let first = send!(app, keyed("POST", "/v1/txn").set_payload(ADD)).json();
@@ -70,7 +70,7 @@ async fn a_mismatch_warns_that_the_work_may_be_done() {
 
 /// Regression test: a commit retried with a mistyped parameter was reported as not applied.
 #[actix_web::test]
-async fn a_wrong_request_says_nothing_of_an_earlier_sending() {
+async fn an_invalid_retry_has_an_unknown_outcome() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let begun = send!(app, request("POST", "/v1/txns").set_payload("{}"));
@@ -94,7 +94,7 @@ async fn a_wrong_request_says_nothing_of_an_earlier_sending() {
 
 /// A recorded outcome applies to every attempt.
 #[actix_web::test]
-async fn a_recorded_refusal_is_not_applied() {
+async fn a_recorded_rejection_is_reported_as_not_applied() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/kv/keys/a").set_payload("text"));

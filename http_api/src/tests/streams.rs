@@ -32,7 +32,7 @@ fn many_rows() -> (String, RawChecksum) {
 }
 
 #[actix_web::test]
-async fn many_rows_go_in_and_come_out_the_same() {
+async fn many_rows_round_trip_through_import_and_export() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let (text, sum) = many_rows();
@@ -59,7 +59,7 @@ async fn many_rows_go_in_and_come_out_the_same() {
 }
 
 #[actix_web::test]
-async fn an_export_is_limited_and_ordered_as_asked() {
+async fn an_export_honours_limit_and_order() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let rows = "{\"key\":\"a\",\"value\":{\"hex\":\"ff\"},\"ttl\":\"1h\"}\n{\"key\":\"b\",\"value\":\"2\"}\n\n";
@@ -84,7 +84,7 @@ async fn an_export_is_limited_and_ordered_as_asked() {
 
 /// With `enc=hex` a line is twice as long as its row, and text may take up to six times its length.
 #[actix_web::test]
-async fn the_largest_rows_come_back_from_any_export() {
+async fn the_largest_rows_round_trip_in_every_encoding() {
     let mut config = Config::default();
     config.limits.value = ByteSize::kib(64);
     let least = (64..200).find(|kib| {
@@ -111,7 +111,7 @@ async fn the_largest_rows_come_back_from_any_export() {
 }
 
 #[actix_web::test]
-async fn an_import_that_breaks_off_says_where() {
+async fn a_failed_import_reports_the_line() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let import = |text: &str| request("POST", "/v1/raw/import").set_payload(text.to_owned());
@@ -138,7 +138,7 @@ async fn an_import_that_breaks_off_says_where() {
 
 /// Regression test: a truncated file was indistinguishable from a complete one.
 #[actix_web::test]
-async fn a_file_that_was_cut_off_is_noticed() {
+async fn a_truncated_import_is_detected() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let rows = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n";
@@ -174,7 +174,7 @@ async fn a_file_that_was_cut_off_is_noticed() {
 
 /// Regression test: importing an old export gave expired sessions their full TTL again.
 #[actix_web::test]
-async fn an_import_does_not_revive_what_has_expired() {
+async fn an_import_does_not_revive_expired_rows() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     // The transactional space uses PD's clock, which differs from the node's in this test.
@@ -237,7 +237,7 @@ async fn a_failed_write_ends_an_import() {
 /// Regression test: multi-line JSON was exported verbatim, so the file could not be imported, and a
 /// trailing newline was lost.
 #[actix_web::test]
-async fn an_export_as_json_gives_every_byte_back() {
+async fn a_json_export_preserves_every_byte() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let long = format!("[{}0]", "0,".repeat(5000));
@@ -297,7 +297,7 @@ async fn an_import_waits_while_memory_is_short() {
 
 /// Regression test: such rows were rejected and retried repeatedly, their memory unaccounted for.
 #[actix_web::test]
-async fn rows_that_have_arrived_need_no_more_room() {
+async fn received_rows_are_not_charged_twice() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let row = format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "x".repeat(1 << 20));
@@ -329,7 +329,7 @@ fn read_until(stream: &mut TcpStream, wanted: &str) -> String {
 }
 
 #[actix_web::test]
-async fn a_body_that_does_not_come_is_408() {
+async fn a_stalled_body_is_408() {
     let mut config = Config::default();
     config.limits.body_base = Duration::from_millis(200);
     let (server, mut stream) = connected(config);
@@ -342,7 +342,7 @@ async fn a_body_that_does_not_come_is_408() {
 }
 
 #[actix_web::test]
-async fn an_import_tells_its_progress_while_the_body_still_comes() {
+async fn an_import_reports_progress_during_the_upload() {
     let (server, mut stream) = connected(Config::default());
     let head =
         "POST /v1/raw/import HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n";

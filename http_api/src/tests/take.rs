@@ -41,7 +41,7 @@ async fn the_first_rows_of_a_range_are_taken_in_one_step() {
 }
 
 #[actix_web::test]
-async fn a_take_begins_where_it_is_told_to() {
+async fn a_take_begins_at_its_start_key() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for job in ["1", "2", "3"] {
@@ -60,7 +60,7 @@ async fn a_take_begins_where_it_is_told_to() {
 }
 
 #[actix_web::test]
-async fn a_take_without_bounds_is_refused() {
+async fn an_unbounded_take_is_rejected() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     for bounds in

@@ -10,7 +10,7 @@ const PAY: &str = "{\"if\":[{\"key\":\"acct/a\",\"value\":{\"ge_int\":100}},\
     {\"add\":{\"key\":\"z/b\",\"by\":100}}],\"else\":[{\"get\":{\"key\":\"acct/a\"}}]}";
 
 #[actix_web::test]
-async fn money_moves_or_does_not() {
+async fn a_transfer_runs_only_if_its_conditions_hold() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let pay = || request("POST", "/v1/txn").set_payload(PAY);
@@ -33,7 +33,7 @@ async fn money_moves_or_does_not() {
 }
 
 #[actix_web::test]
-async fn only_what_was_written_has_a_version() {
+async fn only_a_writing_transaction_has_a_version() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let run = |body: &'static str| request("POST", "/v1/txn").set_payload(body);
@@ -49,7 +49,7 @@ async fn only_what_was_written_has_a_version() {
 }
 
 #[actix_web::test]
-async fn a_scan_step_goes_on_with_its_cursor() {
+async fn a_scan_step_resumes_from_its_cursor() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let rows = json!({"items": [{"key": "a", "value": "1"}, {"key": "n", "value": "2"}]});
@@ -87,7 +87,7 @@ async fn a_keyed_request_takes_effect_once() {
 /// Regression test: the response needs only the version, but the old value was recorded too, and
 /// could overflow the record.
 #[actix_web::test]
-async fn a_keyed_write_does_not_record_the_value_that_was_there() {
+async fn a_keyed_write_does_not_record_the_previous_value() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let keyed = |uri: &str, key: &str| {
@@ -103,7 +103,7 @@ async fn a_keyed_write_does_not_record_the_value_that_was_there() {
 /// Regression test: a committed transaction was reported as not applied because a value it had read
 /// was not JSON, so the client paid twice.
 #[actix_web::test]
-async fn a_change_is_answered_although_a_value_does_not_fit_the_encoding() {
+async fn a_write_response_falls_back_to_auto_encoding() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/kv/keys/a").set_payload("world"));
@@ -127,7 +127,7 @@ async fn a_change_is_answered_although_a_value_does_not_fit_the_encoding() {
 /// Regression test: a payment committed but its response was lost. A busy node reported the retry
 /// as not applied, so the client paid twice.
 #[actix_web::test]
-async fn a_busy_node_does_not_say_that_an_earlier_sending_had_no_effect() {
+async fn a_busy_node_reports_an_unknown_outcome_for_a_retry() {
     let mut config = Config::default();
     config.limits.in_flight_requests = 2;
     let (state, _fake) = gateway(config);
@@ -155,7 +155,7 @@ async fn a_busy_node_does_not_say_that_an_earlier_sending_had_no_effect() {
 }
 
 #[actix_web::test]
-async fn refusals_say_what_is_in_the_way() {
+async fn transaction_errors_name_their_cause() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let run = |body: serde_json::Value| request("POST", "/v1/txn").set_payload(body.to_string());
@@ -190,7 +190,7 @@ async fn refusals_say_what_is_in_the_way() {
 }
 
 #[actix_web::test]
-async fn a_lock_in_the_way_is_shown_with_its_holder() {
+async fn a_conflicting_lock_is_reported_with_its_holder() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let key = troupe_types::key::txn_key(0, b"held");
@@ -224,7 +224,7 @@ async fn a_lock_in_the_way_is_shown_with_its_holder() {
 }
 
 #[actix_web::test]
-async fn malformed_transactions_are_problems_of_the_client() {
+async fn malformed_transactions_are_client_errors() {
     let mut config = Config::default();
     config.limits.txn_ops = 2;
     let (state, fake) = gateway(config);

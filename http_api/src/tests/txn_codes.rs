@@ -1,7 +1,7 @@
 //! Transaction errors that need outside interference: other transactions, readers, lost replies or
 //! safe points. `tests/src/tidy/codes.rs` lists which test triggers each code.
-use super::fake::{Fake, Seen, app, gateway, request, send};
-use super::txn_world::{Instead, TxnWorld};
+use super::fake::{Fake, TestResponse, app, gateway, request, send};
+use super::txn_world::{CommandHook, TxnWorld};
 use futures::join;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn instead(
     fake: &Arc<Fake>,
     what: impl FnMut(&TxnWorld, &TxnCommand) -> Option<RegionResult> + Send + 'static,
 ) {
-    let what: Instead = Box::new(what);
+    let what: CommandHook = Box::new(what);
     *fake.txn.instead.lock().unwrap() = Some(what);
 }
 
@@ -63,7 +63,7 @@ pub(super) fn put_of(key: &Key, start_ts: Timestamp) -> Prewrite {
 async fn problem_of(state: &Arc<crate::state::HttpState>, body: &str) -> (String, Value) {
     let app = app!(state);
     let path = "/v1/txn?timeout=400ms";
-    let seen: Seen = send!(app, request("POST", path).set_payload(body.to_owned()));
+    let seen: TestResponse = send!(app, request("POST", path).set_payload(body.to_owned()));
     (seen.code(), seen.json())
 }
 
@@ -85,7 +85,7 @@ async fn write_conflict_names_the_commit_that_came_first() {
 
 /// Another transaction is already waiting for this one, and the real detector finds the cycle.
 #[actix_web::test]
-async fn deadlock_lists_the_circle() {
+async fn deadlock_lists_the_cycle() {
     let (state, fake) = gateway(Config::default());
     instead(&fake, |_, command| {
         let TxnCommand::PessimisticLock(lock) = command else { return None };
@@ -145,7 +145,7 @@ async fn commit_ts_expired_says_when_it_may_commit() {
 }
 
 #[actix_web::test]
-async fn txn_rolled_back_tells_of_locks_that_somebody_took_away() {
+async fn txn_rolled_back_reports_lost_locks() {
     let (state, fake) = gateway(Config::default());
     instead(&fake, |world, command| {
         let TxnCommand::Commit { keys, start_ts, .. } = command else { return None };
@@ -160,7 +160,7 @@ async fn txn_rolled_back_tells_of_locks_that_somebody_took_away() {
 }
 
 #[actix_web::test]
-async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
+async fn idempotent_in_progress_reports_a_running_first_attempt() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let keyed = |timeout: &str| {
@@ -183,12 +183,12 @@ async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
         *fake.txn.instead.lock().unwrap() = None;
         second
     };
-    let (first, second): (Seen, Seen) = join!(first, second);
+    let (first, second): (TestResponse, TestResponse) = join!(first, second);
     assert_eq!(second.code(), "IDEMPOTENT_IN_PROGRESS");
     assert_eq!(second.json()["retry"]["how"], "same_request");
     assert_eq!(second.json()["outcome"], "unknown", "the first may still commit, and does");
     assert_eq!(first.status, 200, "{:?}", first.body);
-    let third: Seen = send!(app, keyed("5s"));
+    let third: TestResponse = send!(app, keyed("5s"));
     assert_eq!(third.json()["repeated"], true);
     assert!(third.json().get("committed_by").is_none(), "a replay has no `committed_by`");
 }
@@ -196,7 +196,7 @@ async fn idempotent_in_progress_is_for_the_second_while_the_first_runs() {
 /// Issue 11, 1.6: a retry was told that the first request was still running, even if that request
 /// had been acknowledged.
 #[actix_web::test]
-async fn a_request_that_is_sent_again_waits_for_the_outcome_of_the_first() {
+async fn a_retry_waits_for_the_outcome_of_the_first_attempt() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     let keyed = || {
@@ -221,7 +221,7 @@ async fn a_request_that_is_sent_again_waits_for_the_outcome_of_the_first() {
         }
         send!(app, keyed())
     };
-    let (first, second): (Seen, Seen) = join!(first, second);
+    let (first, second): (TestResponse, TestResponse) = join!(first, second);
     assert_eq!((first.status.as_u16(), second.status.as_u16()), (200, 200), "{:?}", second.body);
     assert_eq!(second.json()["repeated"], true);
     assert_eq!(second.json()["version"], first.json()["version"]);
@@ -232,32 +232,32 @@ fn app_has_no_lock(fake: &Fake) -> bool {
 }
 
 #[actix_web::test]
-async fn snapshot_gone_is_for_what_lies_below_the_safe_point() {
+async fn snapshot_gone_rejects_reads_below_the_safe_point() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
-    let put: Seen = send!(app, request("PUT", "/v1/kv/keys/a").set_payload("1"));
+    let put: TestResponse = send!(app, request("PUT", "/v1/kv/keys/a").set_payload("1"));
     let version = put.json()["version"].as_str().unwrap().to_owned();
     send!(app, request("PUT", "/v1/kv/keys/a").set_payload("2"));
-    let page: Seen = send!(app, request("GET", "/v1/kv/scan?limit=1"));
+    let page: TestResponse = send!(app, request("GET", "/v1/kv/scan?limit=1"));
     assert_eq!(page.status, 200);
     let at = format!("/v1/kv/keys/a?at={version}");
     assert_eq!(send!(app, request("GET", &at)).json()["value"], "1");
     let now = send!(app, request("GET", "/v1/ts")).json()["ts"].as_str().unwrap().to_owned();
     let moved = json!({ "safe_point": now }).to_string();
-    let moved: Seen = send!(app, request("POST", "/v1/gc").set_payload(moved));
+    let moved: TestResponse = send!(app, request("POST", "/v1/gc").set_payload(moved));
     assert_eq!(moved.status, 200, "{:?}", moved.body);
-    let gone: Seen = send!(app, request("GET", &at));
+    let gone: TestResponse = send!(app, request("GET", &at));
     assert_eq!((gone.code(), gone.status.as_u16()), ("SNAPSHOT_GONE".to_owned(), 410));
     assert_eq!(gone.json()["context"]["safe_point"], now);
     assert_eq!(gone.json()["retryable"], false, "the snapshot is gone permanently");
-    let scan: Seen = send!(app, request("GET", &format!("/v1/kv/scan?at={version}")));
+    let scan: TestResponse = send!(app, request("GET", &format!("/v1/kv/scan?at={version}")));
     assert_eq!(scan.code(), "SNAPSHOT_GONE");
     let keys = json!({"keys": ["a"], "at": version}).to_string();
-    let batch: Seen = send!(app, request("POST", "/v1/kv/get").set_payload(keys));
+    let batch: TestResponse = send!(app, request("POST", "/v1/kv/get").set_payload(keys));
     assert_eq!(batch.code(), "SNAPSHOT_GONE");
     let barrier =
         request("PUT", "/v1/gc/barriers/late").set_payload(json!({"at": version}).to_string());
-    let barrier: Seen = send!(app, barrier);
+    let barrier: TestResponse = send!(app, barrier);
     assert_eq!(
         (barrier.code(), barrier.json()["retryable"].clone()),
         ("SNAPSHOT_GONE".into(), json!(false))
@@ -267,12 +267,12 @@ async fn snapshot_gone_is_for_what_lies_below_the_safe_point() {
 }
 
 #[actix_web::test]
-async fn bad_consistency_is_for_a_level_that_is_not_known() {
+async fn bad_consistency_rejects_an_unknown_level() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let paths = ["/v1/kv/keys/a?consistency=snapshot", "/v1/kv/scan?consistency=snapshot"];
     for path in paths {
-        let seen: Seen = send!(app, request("GET", path));
+        let seen: TestResponse = send!(app, request("GET", path));
         assert_eq!(seen.code(), "BAD_CONSISTENCY", "{path}");
     }
 }
@@ -291,7 +291,7 @@ async fn deadline_exceeded_promises_that_nothing_was_done() {
 }
 
 #[actix_web::test]
-async fn server_busy_says_when_to_come_back() {
+async fn server_busy_advises_a_retry() {
     let (state, fake) = gateway(Config::default());
     let busy = RegionError::ServerIsBusy { what: BusyReason::TxnScheduler, backoff_ms: 20 };
     *fake.txn.refuse.lock().unwrap() = Some(busy);
@@ -302,7 +302,7 @@ async fn server_busy_says_when_to_come_back() {
 }
 
 #[actix_web::test]
-async fn pd_unavailable_ends_what_needs_a_timestamp() {
+async fn pd_unavailable_fails_requests_that_need_a_timestamp() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     send!(app, request("PUT", "/v1/kv/keys/a").set_payload("1"));

@@ -11,7 +11,7 @@ use troupe_types::txn::{TxnCommand, TxnError, TxnResult};
 use troupe_types::{ReadCommand, ReadReply, RegionError, Timestamp};
 
 /// A hook that sees each command first. If it returns a result, the command is not executed.
-pub type Instead = Box<dyn FnMut(&TxnWorld, &TxnCommand) -> Option<RegionResult> + Send>;
+pub type CommandHook = Box<dyn FnMut(&TxnWorld, &TxnCommand) -> Option<RegionResult> + Send>;
 
 /// Versions, locks and the highest read timestamp.
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub struct TxnWorld {
     /// The error to inject for every command.
     pub refuse: Mutex<Option<RegionError>>,
     /// Runs before each command.
-    pub instead: Mutex<Option<Instead>>,
+    pub instead: Mutex<Option<CommandHook>>,
 }
 
 impl TxnWorld {

@@ -40,7 +40,7 @@ macro_rules! commit {
 }
 
 #[actix_web::test]
-async fn a_transaction_from_its_begin_to_its_commit_and_beyond() {
+async fn an_interactive_transaction_commits_exactly_once() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     for mode in ["optimistic", "pessimistic"] {
@@ -88,7 +88,7 @@ async fn a_transaction_from_its_begin_to_its_commit_and_beyond() {
 }
 
 #[actix_web::test]
-async fn a_transaction_that_is_rolled_back() {
+async fn a_rolled_back_transaction_rejects_further_work() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({"mode": "pessimistic"}));
@@ -107,7 +107,7 @@ async fn a_transaction_that_is_rolled_back() {
 
 /// Regression test: the OpenAPI document did not list these codes.
 #[actix_web::test]
-async fn steps_and_commits_that_come_too_late() {
+async fn a_missing_lease_or_snapshot_fails_the_request() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({}));
@@ -123,19 +123,19 @@ async fn steps_and_commits_that_come_too_late() {
 /// Regression test: the client resent its steps, took a second job and committed, so the first job
 /// was deleted without being seen.
 #[actix_web::test]
-async fn a_transaction_is_rolled_back_when_the_answer_to_steps_is_lost() {
+async fn a_lost_step_reply_rolls_back_the_transaction() {
     for (lost, code) in [(1, "TXN_ROLLED_BACK"), (u64::MAX, "TXN_OUTCOME_UNKNOWN")] {
         let (state, fake) = gateway_with_sessions(Config::default());
         let app = app!(state);
         send!(app, request("PUT", "/v1/kv/keys/jobs/1").set_payload("x"));
         let path = begin!(app, json!({}));
-        fake.lost_answers.store(lost, Ordering::Relaxed);
+        fake.lost_replies.store(lost, Ordering::Relaxed);
         let take = json!({"ops": [{"take": {"prefix": "jobs/"}}]}).to_string();
         let steps = request("POST", &format!("{path}/ops?timeout=300ms")).set_payload(take);
         let told = send!(app, steps);
         assert_eq!(told.code(), code);
         assert!(told.json()["detail"].as_str().unwrap().contains("begin again"));
-        fake.lost_answers.store(0, Ordering::Relaxed);
+        fake.lost_replies.store(0, Ordering::Relaxed);
         assert_eq!(send!(app, request("GET", &path)).json()["state"], "rolled_back");
         assert_eq!(commit!(app, path).code(), "TXN_ROLLED_BACK");
         assert_eq!(send!(app, request("GET", "/v1/kv/keys/jobs/1")).json()["value"], "x");
@@ -143,7 +143,7 @@ async fn a_transaction_is_rolled_back_when_the_answer_to_steps_is_lost() {
 }
 
 #[actix_web::test]
-async fn a_transaction_that_nobody_asks_for_any_more() {
+async fn an_abandoned_transaction_expires() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({"ttl": "1ms"}));
@@ -161,7 +161,7 @@ async fn a_transaction_that_nobody_asks_for_any_more() {
 }
 
 #[actix_web::test]
-async fn ids_that_were_never_given() {
+async fn unknown_transaction_ids_cannot_commit() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({}));
@@ -181,7 +181,7 @@ async fn ids_that_were_never_given() {
 }
 
 #[actix_web::test]
-async fn bounds_are_kept() {
+async fn session_limits_are_enforced() {
     let (state, _fake) = gateway_with_sessions(config(2));
     let app = app!(state);
     let first = begin!(app, json!({}));
@@ -216,7 +216,7 @@ async fn an_idle_transaction_gives_way_to_a_new_one() {
 }
 
 #[actix_web::test]
-async fn a_transaction_has_a_largest_size_and_goes_on_below_it() {
+async fn a_transaction_survives_an_oversized_step() {
     let mut config = Config::default();
     config.limits.txn_session_bytes = troupe_config::units::ByteSize::kib(4);
     let (state, _fake) = gateway_with_sessions(config);
@@ -252,7 +252,7 @@ async fn open_transactions_share_a_limit_in_bytes() {
 
 /// Regression test: steps ran but their results were dropped, so retrying a `take` lost a job.
 #[actix_web::test]
-async fn steps_that_are_done_are_answered_although_memory_is_short() {
+async fn step_results_are_returned_even_when_memory_is_short() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({}));
@@ -265,7 +265,7 @@ async fn steps_that_are_done_are_answered_although_memory_is_short() {
 }
 
 #[actix_web::test]
-async fn what_is_in_the_way_of_a_pessimistic_transaction() {
+async fn a_pessimistic_transaction_survives_failed_steps() {
     let (state, _fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let holder = begin!(app, json!({"mode": "pessimistic"}));
@@ -287,7 +287,7 @@ async fn what_is_in_the_way_of_a_pessimistic_transaction() {
 
 /// Regression test: the transaction had ended, but the error kept advising a retry of the commit.
 #[actix_web::test]
-async fn a_refused_commit_asks_for_a_new_transaction() {
+async fn a_rejected_commit_advises_a_new_transaction() {
     let lock_of_another = |key: &Key| {
         let prewrite = put_of(key, Timestamp(1));
         TxnCommand::Prewrite(Prewrite { lock_ttl_ms: 1 << 44, try_one_pc: false, ..prewrite })
@@ -329,7 +329,7 @@ async fn a_refused_commit_asks_for_a_new_transaction() {
 
 /// Issue 11, 1.8: the error advised a new transaction, which could not commit under that key either.
 #[actix_web::test]
-async fn a_commit_under_a_key_that_another_one_has_just_used_is_a_mismatch() {
+async fn a_commit_that_races_for_an_idempotency_key_is_a_mismatch() {
     let (state, fake) = gateway_with_sessions(Config::default());
     let app = app!(state);
     let path = begin!(app, json!({}));

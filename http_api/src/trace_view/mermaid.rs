@@ -162,8 +162,8 @@ fn is_shown_already(line: &Line<'_>, lines: &[Line<'_>], arrow: &Arrow) -> bool 
         SpanKind::Call => stays,
         SpanKind::Message | SpanKind::EngineRead => {
             let parent = line.parent.map(|parent| &lines[parent]);
-            let is_way = |parent: &Line<'_>| parent.span.kind == SpanKind::Network;
-            (line.span.kind == SpanKind::Message && stays) || parent.is_some_and(is_way)
+            let is_hop = |parent: &Line<'_>| parent.span.kind == SpanKind::Network;
+            (line.span.kind == SpanKind::Message && stays) || parent.is_some_and(is_hop)
         }
         SpanKind::Request
         | SpanKind::Network

@@ -3,7 +3,7 @@ use troupe_actors::trace::assemble::{Party, TraceSpan};
 use troupe_actors::trace::{SpanKind, Trace};
 
 /// Messages that only relay what another span shows: a network hop, a disk sync or a write.
-const PASSED_ON: &[&str] = &[
+const RELAY_MESSAGES: &[&str] = &[
     "SendRaft",
     "Forward",
     "RaftReceived",
@@ -45,15 +45,15 @@ impl Line<'_> {
     /// Returns the start time. A network hop starts when the message is sent.
     #[must_use]
     pub fn at_us(&self) -> u64 {
-        let is_way = self.span.kind == SpanKind::Network;
-        if is_way { self.span.sent_us } else { self.span.began_us }
+        let is_hop = self.span.kind == SpanKind::Network;
+        if is_hop { self.span.sent_us } else { self.span.began_us }
     }
 
     /// Returns the duration in microseconds.
     #[must_use]
     pub fn took_us(&self) -> u64 {
-        let is_way = self.span.kind == SpanKind::Network;
-        let end = if is_way { self.span.began_us } else { self.span.done_us };
+        let is_hop = self.span.kind == SpanKind::Network;
+        let end = if is_hop { self.span.began_us } else { self.span.done_us };
         end.saturating_sub(self.at_us())
     }
 }
@@ -74,7 +74,7 @@ pub fn outline(trace: &Trace, all: bool) -> Vec<Line<'_>> {
     for span in spans {
         let (parent, waits) = span.parent.map_or((None, None), |parent| stands[parent - 1]);
         let is_lost = first_effects[span.id - 1].is_none() && is_helper(&span.to);
-        if !all && PASSED_ON.contains(&span.name.as_str()) && !is_lost {
+        if !all && RELAY_MESSAGES.contains(&span.name.as_str()) && !is_lost {
             stands.push((parent, Some(waits.unwrap_or(span.sent_us))));
             continue;
         }

@@ -6,16 +6,16 @@ use troupe_actors::trace::{Place, SpanKind, Trace};
 use troupe_types::NodeId;
 
 /// Node, kind and name.
-type Who = (u64, &'static str, &'static str);
+type Participant = (u64, &'static str, &'static str);
 
-const CLIENT: Who = (0, "client", "client");
-const HTTP: Who = (1, "http", "http");
-const SERVICE: Who = (1, "kv_service", "kv_service");
-const LEADER: Who = (1, "region_peer", "store-1/region-7");
-const FOLLOWER: Who = (2, "region_peer", "store-2/region-7");
-const LINK: Who = (1, "peer_link", "link-2");
+const CLIENT: Participant = (0, "client", "client");
+const HTTP: Participant = (1, "http", "http");
+const SERVICE: Participant = (1, "kv_service", "kv_service");
+const LEADER: Participant = (1, "region_peer", "store-1/region-7");
+const FOLLOWER: Participant = (2, "region_peer", "store-2/region-7");
+const LINK: Participant = (1, "peer_link", "link-2");
 
-fn party((node, kind, name): Who) -> Party {
+fn party((node, kind, name): Participant) -> Party {
     let node = Some(NodeId(node)).filter(|_| node > 0);
     Party { node, place: Place { kind: kind.into(), name: name.into() } }
 }
@@ -28,7 +28,7 @@ impl Builder {
         &mut self,
         parent: usize,
         (kind, name, about): (SpanKind, &str, &str),
-        (from, to): (Who, Who),
+        (from, to): (Participant, Participant),
         [sent_us, began_us, done_us]: [u64; 3],
     ) -> usize {
         let id = self.0.spans.len() + 1;
@@ -129,7 +129,7 @@ sequenceDiagram
 }
 
 #[test]
-fn what_runs_side_by_side_and_looks_alike_is_one_arrow() {
+fn identical_concurrent_steps_share_one_arrow() {
     let mut t = Builder(Trace::default());
     let pd = (1, "pd", "pd");
     let ask = (SpanKind::Call, "Regions", "");

@@ -10,11 +10,11 @@ use troupe_types::txn::session::Idempotency;
 
 /// Name of the HTTP header.
 pub const NAME: &str = "idempotency-key";
-const LONGEST: usize = 255;
+const MAX_KEY_LEN: usize = 255;
 /// Parameters that change how a request is served or rendered, but not what it does.
-const WITHOUT_EFFECT: &[&str] = &["timeout", "trace", "consistency", "enc"];
+const IGNORED_PARAMS: &[&str] = &["timeout", "trace", "consistency", "enc"];
 /// Headers that change what a request does.
-const WITH_EFFECT: &[&str] = &["if-match", "if-none-match"];
+const FINGERPRINTED_HEADERS: &[&str] = &["if-match", "if-none-match"];
 
 /// Returns the request's idempotency key and fingerprint, if it has a key.
 ///
@@ -24,7 +24,7 @@ pub fn of_request(request: &HttpRequest, body: &[u8]) -> Result<Option<Idempoten
     let Some(text) = header_text(request.headers(), NAME)? else { return Ok(None) };
     let text = text.trim();
     let key = text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(text);
-    if !(1..=LONGEST).contains(&key.len()) || key.contains('"') {
+    if !(1..=MAX_KEY_LEN).contains(&key.len()) || key.contains('"') {
         let detail = "Idempotency-Key must be 1 to 255 characters long, optionally in quotes";
         return Err(Problem::bad_parameter(NAME, detail));
     }
@@ -42,7 +42,7 @@ fn fingerprint(request: &HttpRequest, body: &[u8]) -> u64 {
     add(request.method().as_str().as_bytes());
     add(&Vec::from_iter(percent_decode_str(request.uri().path())));
     add(parameters(request).as_bytes());
-    WITH_EFFECT.iter().for_each(|name| add(header_bytes(request.headers(), name)));
+    FINGERPRINTED_HEADERS.iter().for_each(|name| add(header_bytes(request.headers(), name)));
     add(body);
     value_hash(&asked)
 }
@@ -52,7 +52,7 @@ fn parameters(request: &HttpRequest) -> String {
     let all = web::Query::<Vec<(String, String)>>::from_query(request.query_string());
     // The gate has already rejected any query that cannot be decoded.
     let mut all = all.map(web::Query::into_inner).unwrap_or_default();
-    all.retain(|(name, _)| !WITHOUT_EFFECT.contains(&name.as_str()));
+    all.retain(|(name, _)| !IGNORED_PARAMS.contains(&name.as_str()));
     all.sort_unstable();
     let all = all.into_iter().map(|(name, value)| format!("{name}={value}"));
     all.collect::<Vec<_>>().join("&")

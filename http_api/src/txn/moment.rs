@@ -7,7 +7,7 @@ use troupe_types::{Timestamp, UnixMillis};
 
 /// Returns whether `ts` matches `when`. An age always does, as it resolves differently each time.
 #[must_use]
-pub fn is_of(ts: Timestamp, when: When) -> bool {
+pub fn matches_time(ts: Timestamp, when: When) -> bool {
     match when {
         When::At(at) => at == ts,
         When::Wall(at) => at.get() == ts.physical_ms(),

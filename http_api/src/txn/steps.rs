@@ -1,13 +1,13 @@
 //! Decodes a transaction's steps and conditions and checks them against the limits.
 use super::settings::wait_ms;
-use crate::cursor::{self, Question, flags};
+use crate::cursor::{self, ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::bytes::BytesIn;
 use crate::json::strict::in_range;
 use crate::json::txn::lease;
 use crate::json::txn::numbers::{BareOr, DecimalIn, IntegerIn};
-use crate::json::txn::outcome::Asked;
+use crate::json::txn::outcome::StepInfo;
 use crate::json::txn::request::{CompareIn, ScanStep, StepIn, TakeStep, ValueIs, VersionIs};
 use crate::range::{Bounds, BoundsIn};
 use crate::rows;
@@ -20,7 +20,7 @@ use troupe_types::{Code, Key, Timestamp};
 pub struct Steps {
     pub ops: Vec<TxnOp>,
     /// One entry per element of `ops`.
-    pub asked: Vec<Asked>,
+    pub asked: Vec<StepInfo>,
 }
 
 impl Steps {
@@ -109,7 +109,7 @@ fn operand(compare: &TxnCompare) -> usize {
     }
 }
 
-fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, Asked), Problem> {
+fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, StepInfo), Problem> {
     let key_of = |key: BytesIn| rows::stored_key(call, Space::Txn, key);
     let ttl_of = |ttl: Option<String>| ttl.as_deref().map(rows::ttl_ms).transpose();
     let value_of = |value: BytesIn| rows::value(call, value);
@@ -160,21 +160,21 @@ pub fn leased(op: TxnOp, text: Option<&str>) -> Result<TxnOp, Problem> {
     Ok(TxnOp::Leased { lease: lease::id(text)?, op: Box::new(op) })
 }
 
-fn asked_of(op: &TxnOp) -> Asked {
-    match op.written_as() {
+fn asked_of(op: &TxnOp) -> StepInfo {
+    match op.without_lease() {
         TxnOp::Get { key, .. }
         | TxnOp::Put { key, .. }
         | TxnOp::Insert { key, .. }
         | TxnOp::Delete { key }
-        | TxnOp::Add { key, .. } => Asked { key: key.clone(), ..Asked::default() },
-        TxnOp::Touch { key, .. } => Asked { key: key.clone(), keys_only: true, scan: None },
+        | TxnOp::Add { key, .. } => StepInfo { key: key.clone(), ..StepInfo::default() },
+        TxnOp::Touch { key, .. } => StepInfo { key: key.clone(), keys_only: true, scan: None },
         TxnOp::Scan { .. } | TxnOp::Lock { .. } | TxnOp::Take { .. } | TxnOp::Leased { .. } => {
-            Asked::default()
+            StepInfo::default()
         }
     }
 }
 
-fn scan_of(call: &Call, scan: ScanStep) -> Result<(TxnOp, Asked), Problem> {
+fn scan_of(call: &Call, scan: ScanStep) -> Result<(TxnOp, StepInfo), Problem> {
     let limits = &call.state.parts.config.limits;
     let limit = match scan.limit {
         Some(limit) => in_range("limit", Some(limit), 1, limits.scan_rows_max as u64)?,
@@ -182,7 +182,8 @@ fn scan_of(call: &Call, scan: ScanStep) -> Result<(TxnOp, Asked), Problem> {
     };
     let bounds = BoundsIn { prefix: scan.prefix, start: scan.start, end: scan.end };
     let range = Bounds::from_body(bounds)?.stored(call, Space::Txn)?;
-    let question = Question { range, flags: flags::STEP | flags::of(scan.reverse, scan.keys_only) };
+    let question =
+        ListingParams { range, flags: flags::STEP | flags::of(scan.reverse, scan.keys_only) };
     let cluster = call.state.parts.cluster;
     let op = TxnOp::Scan {
         range: match scan.cursor {
@@ -194,7 +195,7 @@ fn scan_of(call: &Call, scan: ScanStep) -> Result<(TxnOp, Asked), Problem> {
         keys_only: scan.keys_only,
     };
     let keys_only = scan.keys_only;
-    Ok((op, Asked { key: Key::new(), keys_only, scan: Some((cluster, question)) }))
+    Ok((op, StepInfo { key: Key::new(), keys_only, scan: Some((cluster, question)) }))
 }
 
 fn take_of(call: &Call, take: TakeStep) -> Result<TxnOp, Problem> {

@@ -267,7 +267,7 @@ fn leadership_follows_the_system_region() {
 }
 
 #[test]
-fn a_crash_revokes_the_window_and_the_next_life_starts_above_it() {
+fn a_crash_revokes_the_window_and_the_restarted_actor_starts_above_it() {
     run(async {
         let region = SystemRegion::new();
         let node = Node::start(1, &region);

@@ -60,11 +60,11 @@ pub fn initial_ranges(space: &KeyRange, count: u32) -> Vec<KeyRange> {
         let prefix = u16::try_from(prefix).expect("invariant: i < count");
         [&space.start[..], &prefix.to_be_bytes()[..]].concat().into()
     };
-    cut_space(space, (1..count).map(cut))
+    split_space(space, (1..count).map(cut))
 }
 
 /// Splits `space` at the ascending `keys`, skipping duplicates and keys outside the space.
-pub fn cut_space(space: &KeyRange, keys: impl Iterator<Item = Key>) -> Vec<KeyRange> {
+pub fn split_space(space: &KeyRange, keys: impl Iterator<Item = Key>) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     let mut start = space.start.clone();
     for key in keys.filter(|key| space.contains(key)) {
@@ -151,7 +151,7 @@ impl Serving {
             if cluster.split_keys.is_empty() {
                 initial_ranges(&space, cluster.bootstrap_regions.max(1))
             } else {
-                cut_space(&space, cluster.split_keys.iter().cloned())
+                split_space(&space, cluster.split_keys.iter().cloned())
             }
         };
         let ranges = [cut(KeyRange::raw_space()), cut(KeyRange::txn_space())].concat();

@@ -38,7 +38,7 @@ impl Serving {
         turn: &Turn<'_>,
     ) -> PdResult {
         self.check_change(target, turn)?;
-        let mut next = self.living(turn);
+        let mut next = self.live_gc_state(turn);
         let barrier = next.barriers.iter().map(|barrier| barrier.ts).min();
         let reached = barrier.map_or(target, |barrier| barrier.min(target));
         next.txn_safe_point = next.txn_safe_point.max(reached);
@@ -51,7 +51,7 @@ impl Serving {
         turn: &Turn<'_>,
     ) -> PdResult {
         self.check_change(target, turn)?;
-        let mut next = self.living(turn);
+        let mut next = self.live_gc_state(turn);
         if target > next.txn_safe_point {
             let detail = format!(
                 "the GC safe point cannot pass the transaction safe point {}; \
@@ -74,7 +74,7 @@ impl Serving {
         if !is_alive(&barrier, self.oracle_clock(turn)) {
             return refuse(Code::BadParameter, "the barrier has already expired");
         }
-        let mut next = self.living(turn);
+        let mut next = self.live_gc_state(turn);
         if barrier.ts < next.txn_safe_point {
             let detail = format!(
                 "versions at {} may have been garbage-collected: the safe point is {}",
@@ -94,7 +94,7 @@ impl Serving {
     /// Removes the barrier of a service, if it has one.
     pub(super) fn on_remove_gc_barrier(&mut self, service: &str, turn: &Turn<'_>) -> PdResult {
         self.check_change(Timestamp::ZERO, turn)?;
-        let mut next = self.living(turn);
+        let mut next = self.live_gc_state(turn);
         next.barriers.retain(|barrier| barrier.service != service);
         self.put_gc(next, turn)
     }
@@ -105,7 +105,7 @@ impl Serving {
     }
 
     /// Returns the GC state without expired barriers.
-    fn living(&self, turn: &Turn<'_>) -> GcState {
+    fn live_gc_state(&self, turn: &Turn<'_>) -> GcState {
         let now = self.oracle_clock(turn);
         let mut next = self.state.gc.clone();
         next.barriers.retain(|barrier| is_alive(barrier, now));

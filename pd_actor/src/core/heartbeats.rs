@@ -12,7 +12,7 @@ use troupe_types::{Moment, Peer, PeerId, RegionId, StoreId};
 
 /// What Stores have reported during this leadership term.
 #[derive(Clone, Debug, Default)]
-pub struct Heard {
+pub struct StoreReports {
     /// The time of last contact and the latest statistics of each Store.
     stores: BTreeMap<StoreId, (Moment, Option<StoreStats>)>,
     /// Stores that have been sent their initial Regions.
@@ -21,7 +21,7 @@ pub struct Heard {
     orphans: BTreeMap<StoreId, BTreeMap<(RegionId, PeerId), Moment>>,
 }
 
-impl Heard {
+impl StoreReports {
     /// Records contact with `store`.
     pub fn touch(&mut self, store: StoreId, now: Moment) {
         self.stores.entry(store).or_default().0 = now;
@@ -141,7 +141,7 @@ impl Serving {
             }
             self.operators.on_report(&report);
             self.place(&report, turn);
-            let command = self.lead_where_room_is(&report, turn).or_else(|| {
+            let command = self.move_leader_off_full_disk(&report, turn).or_else(|| {
                 let burden = |store| self.burden(&report, store);
                 self.operators.command(&report, &burden)
             });

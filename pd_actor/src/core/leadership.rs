@@ -32,7 +32,7 @@ pub struct LocalStatus {
 
 /// A leadership term, or an attempt to start one.
 #[derive(Debug)]
-struct Reign {
+struct Tenure {
     store: StoreId,
     term: Term,
     stage: Stage,
@@ -60,12 +60,12 @@ pub struct Core {
     options: PdOptions,
     plan: Option<BootstrapPlan>,
     oracle: Arc<TsoOracle>,
-    reign: Option<Reign>,
+    tenure: Option<Tenure>,
     leader: Option<String>,
     last_claim: Option<LastClaim>,
     next_effect: EffectId,
     /// Set on stepping down; delays the next attempt until the next tick.
-    is_resting: bool,
+    is_backing_off: bool,
 }
 
 impl Core {
@@ -83,18 +83,18 @@ impl Core {
             options,
             plan,
             oracle,
-            reign: None,
+            tenure: None,
             leader: None,
             last_claim: None,
             next_effect: 1,
-            is_resting: false,
+            is_backing_off: false,
         }
     }
 
     /// Returns whether this node leads PD and is serving requests.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        matches!(self.reign, Some(Reign { stage: Stage::Serving(_), .. }))
+        matches!(self.tenure, Some(Tenure { stage: Stage::Serving(_), .. }))
     }
 
     /// Handles one input and appends the resulting outputs to `out`.
@@ -107,14 +107,16 @@ impl Core {
             Input::WriteDone { id, outcome } => self.on_write_done(id, outcome, &mut turn),
             Input::Request { id, request } => self.on_request(id, request, &mut turn),
         }
-        if let Some(Stage::Serving(serving)) = self.reign.as_mut().map(|reign| &mut reign.stage) {
+        if let Some(Stage::Serving(serving)) = self.tenure.as_mut().map(|tenure| &mut tenure.stage)
+        {
             serving.finish(&mut turn);
         }
     }
 
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        self.is_resting = false;
-        if let Some(Stage::Serving(serving)) = self.reign.as_mut().map(|reign| &mut reign.stage) {
+        self.is_backing_off = false;
+        if let Some(Stage::Serving(serving)) = self.tenure.as_mut().map(|tenure| &mut tenure.stage)
+        {
             serving.on_tick(turn);
         }
     }
@@ -123,23 +125,23 @@ impl Core {
         if status.leader.is_some() {
             self.leader.clone_from(&status.leader);
         }
-        let Some(reign) = &mut self.reign else {
+        let Some(tenure) = &mut self.tenure else {
             if let Some((term, true)) = status.leads
-                && !self.is_resting
+                && !self.is_backing_off
             {
                 self.begin(status.store, term, turn);
             }
             return;
         };
-        if reign.store != status.store {
+        if tenure.store != status.store {
             return;
         }
         match status.leads {
-            Some((term, _)) if term != reign.term => self.step_down(true, turn),
+            Some((term, _)) if term != tenure.term => self.step_down(true, turn),
             None => self.step_down(true, turn),
             Some((_, false)) => {}
             Some((_, true)) => {
-                if let Stage::Serving(serving) = &mut reign.stage {
+                if let Stage::Serving(serving) = &mut tenure.stage {
                     serving.confirm(status.asked, turn.now);
                 }
             }
@@ -153,7 +155,7 @@ impl Core {
 
     fn begin(&mut self, store: StoreId, term: Term, turn: &mut Turn<'_>) {
         let id = self.effect();
-        self.reign = Some(Reign { store, term, stage: Stage::ReadClaim { id } });
+        self.tenure = Some(Tenure { store, term, stage: Stage::ReadClaim { id } });
         turn.out.push(Output::LoadRows { id, store, range: rows::leader_range() });
     }
 
@@ -163,8 +165,8 @@ impl Core {
         rows: Result<Vec<(Key, Bytes)>, String>,
         turn: &mut Turn<'_>,
     ) {
-        let Some(reign) = &self.reign else { return };
-        match (&reign.stage, rows) {
+        let Some(tenure) = &self.tenure else { return };
+        match (&tenure.stage, rows) {
             (Stage::ReadClaim { id: mine } | Stage::Load { id: mine, .. }, _) if *mine != id => {}
             (Stage::ReadClaim { .. } | Stage::Load { .. }, Err(why)) => {
                 turn.note(format!("failed to load PD's rows: {why}"));
@@ -188,22 +190,22 @@ impl Core {
             }
         };
         let id = self.effect();
-        let Some(reign) = &mut self.reign else { return };
+        let Some(tenure) = &mut self.tenure else { return };
         let number = before.as_ref().map_or(0, |(claim, _)| claim.number) + 1;
         let claim = Claim { node: self.node.id, number };
         turn.out.push(Output::WriteRows {
             id,
-            store: reign.store,
+            store: tenure.store,
             expect: vec![(LEADER.into(), before.as_ref().map(|(_, row)| row.clone()))],
             rows: vec![rows::put(LEADER, &claim)],
         });
         let before = before.map(|(claim, _)| claim);
-        reign.stage = Stage::WriteClaim { id, claim, before };
+        tenure.stage = Stage::WriteClaim { id, claim, before };
     }
 
     fn on_write_done(&mut self, id: EffectId, outcome: WriteOutcome, turn: &mut Turn<'_>) {
-        let Some(reign) = &mut self.reign else { return };
-        match &mut reign.stage {
+        let Some(tenure) = &mut self.tenure else { return };
+        match &mut tenure.stage {
             Stage::ReadClaim { .. } | Stage::Load { .. } => {}
             Stage::WriteClaim { id: mine, claim, before } => {
                 if *mine == id {
@@ -242,9 +244,9 @@ impl Core {
         };
         self.last_claim = Some(LastClaim { number: claim.number, opens_at });
         let id = self.effect();
-        let Some(reign) = &mut self.reign else { return };
-        let store = reign.store;
-        reign.stage = Stage::Load { id, claim, opens_at };
+        let Some(tenure) = &mut self.tenure else { return };
+        let store = tenure.store;
+        tenure.stage = Stage::Load { id, claim, opens_at };
         turn.out.push(Output::LoadRows { id, store, range: KeyRange::system() });
     }
 
@@ -263,17 +265,17 @@ impl Core {
             }
         };
         let first_effect = self.next_effect;
-        let Some(reign) = &mut self.reign else { return };
-        let writer = Writer::new(reign.store, codec::encode(&claim).into(), first_effect);
+        let Some(tenure) = &mut self.tenure else { return };
+        let writer = Writer::new(tenure.store, codec::encode(&claim).into(), first_effect);
         let mut serving = Serving::new(&self.node, self.options, state, writer, &self.oracle);
         serving.start(opens_at, self.plan.as_ref(), turn);
-        reign.stage = Stage::Serving(Box::new(serving));
+        tenure.stage = Stage::Serving(Box::new(serving));
         self.leader = Some(self.node.grpc_address.clone());
         turn.note(format!("this node leads the Placement Driver (claim {})", claim.number));
     }
 
     fn on_request(&mut self, id: RequestId, request: PdRequest, turn: &mut Turn<'_>) {
-        match self.reign.as_mut().map(|reign| &mut reign.stage) {
+        match self.tenure.as_mut().map(|tenure| &mut tenure.stage) {
             Some(Stage::Serving(serving)) => serving.on_request(id, request, turn),
             Some(Stage::ReadClaim { .. } | Stage::WriteClaim { .. } | Stage::Load { .. }) => {
                 let why = "this node is still taking over as leader".to_owned();
@@ -287,13 +289,13 @@ impl Core {
 
     /// Stops leading or trying to lead. `is_unknown` means an in-flight write may still take effect.
     fn step_down(&mut self, is_unknown: bool, turn: &mut Turn<'_>) {
-        self.is_resting = true;
+        self.is_backing_off = true;
         self.oracle.revoke();
         if self.leader.as_ref() == Some(&self.node.grpc_address) {
             self.leader = None;
         }
         let refusal = PdError::NotLeader { leader: self.leader.clone() };
-        if let Some(Reign { stage: Stage::Serving(serving), .. }) = self.reign.take() {
+        if let Some(Tenure { stage: Stage::Serving(serving), .. }) = self.tenure.take() {
             self.next_effect = serving.next_effect();
             turn.note("this node no longer leads the Placement Driver");
             serving.abandon(&refusal, is_unknown, turn);

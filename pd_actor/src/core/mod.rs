@@ -141,7 +141,7 @@ pub struct PdOptions {
     /// An operator that takes longer is abandoned.
     pub operator_timeout: Duration,
     /// Maximum number of concurrent automatic operators, excluding leader transfers.
-    pub operators_at_once: usize,
+    pub max_concurrent_operators: usize,
 }
 
 impl PdOptions {
@@ -156,7 +156,7 @@ impl PdOptions {
             replace_down_after: Duration::from_secs(1800),
             learner_grace: Duration::from_secs(60),
             operator_timeout: Duration::from_secs(600),
-            operators_at_once: 4,
+            max_concurrent_operators: 4,
         }
     }
 }

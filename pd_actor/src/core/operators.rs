@@ -18,10 +18,10 @@ use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionId, Store
 const HISTORY: usize = 100;
 
 /// The slowest snapshot transfer that deadlines allow for, in bytes per second.
-const SLOWEST_COPY: u64 = 8 << 20;
+const MIN_COPY_RATE: u64 = 8 << 20;
 
 fn time_to_copy(bytes: u64) -> Duration {
-    Duration::from_secs(bytes / SLOWEST_COPY)
+    Duration::from_secs(bytes / MIN_COPY_RATE)
 }
 
 /// A Region's members, in the form used to detect changes.
@@ -90,7 +90,7 @@ impl Operator {
         }
     }
 
-    /// Returns whether the operator counts towards [`super::PdOptions::operators_at_once`].
+    /// Returns whether the operator counts towards [`super::PdOptions::max_concurrent_operators`].
     fn takes_slot(&self) -> bool {
         let changes_members = !matches!(self.request, OperatorRequest::TransferLeader { .. });
         self.origin == Origin::Placement && changes_members
@@ -239,7 +239,7 @@ impl Operators {
 
     /// Returns whether a manual request may pre-empt the operator of `region`. Only automatic leader
     /// transfers qualify: other operators may already have a membership change in flight.
-    fn gives_way(&self, region: RegionId) -> bool {
+    fn is_preemptible(&self, region: RegionId) -> bool {
         let moves_lead =
             |it: &Operator| matches!(it.request, OperatorRequest::TransferLeader { .. });
         let operator = self.running.get(&region).filter(|it| it.origin == Origin::Placement);
@@ -353,7 +353,7 @@ impl Serving {
             }
             OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
         }
-        if self.operators.gives_way(region) {
+        if self.operators.is_preemptible(region) {
             self.operators.cancel(region, "superseded by a manual operator".to_owned());
         }
         self.make_operator(&report, request, Origin::Manual, now).map(PdReply::Operator)

@@ -45,7 +45,7 @@ struct Down {
 /// the next attempt doubles with each such Store, up to this limit.
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 /// Failures are forgotten after this time.
-const FORGET_FAILURES: Duration = Duration::from_secs(6 * 3600);
+const FAILURE_RETENTION: Duration = Duration::from_secs(6 * 3600);
 
 impl Placement {
     fn note(
@@ -94,19 +94,19 @@ impl Placement {
         self.down.contains_key(&(region, peer))
     }
 
-    /// Returns whether the replica is down and has been for longer than `patience`.
-    fn is_down_for(&self, peer: (RegionId, PeerId), patience: Duration, now: Moment) -> bool {
+    /// Returns whether the replica is down and has been for longer than `timeout`.
+    fn is_down_for(&self, peer: (RegionId, PeerId), timeout: Duration, now: Moment) -> bool {
         let down = self.down.get(&peer).filter(|down| down.not_reported.is_none());
-        down.is_some_and(|down| now.since(down.since) > patience)
+        down.is_some_and(|down| now.since(down.since) > timeout)
     }
 
     fn note_failure(&mut self, region: RegionId, store: StoreId, now: Moment) {
-        self.failed.retain(|_, at| now.since(*at) < FORGET_FAILURES);
+        self.failed.retain(|_, at| now.since(*at) < FAILURE_RETENTION);
         self.failed.insert((region, store), now);
     }
 
     fn has_failed(&self, region: RegionId, store: StoreId, now: Moment) -> bool {
-        self.failed.get(&(region, store)).is_some_and(|at| now.since(*at) < FORGET_FAILURES)
+        self.failed.get(&(region, store)).is_some_and(|at| now.since(*at) < FAILURE_RETENTION)
     }
 
     fn is_backing_off(&self, region: RegionId, first_pause: Duration, now: Moment) -> bool {
@@ -152,27 +152,27 @@ impl Serving {
             return;
         }
         let is_free = region == SYSTEM_REGION
-            || self.operators.slots_taken() < self.options.operators_at_once;
+            || self.operators.slots_taken() < self.options.max_concurrent_operators;
         let backs_off = self.placement.is_backing_off(region, self.options.silent_after, turn.now);
         let wanted = match (is_free, backs_off) {
             (true, false) => self.wanted(report, turn.now),
             (true, true) => {
-                self.remove_dead_learner(report, turn.now).or_else(|| self.lead_elsewhere(report))
+                self.remove_dead_learner(report, turn.now).or_else(|| self.evict_leader(report))
             }
-            (false, _) => self.lead_elsewhere(report),
+            (false, _) => self.evict_leader(report),
         };
         let Some((request, why)) = wanted else { return };
         match self.make_operator(report, request, Origin::Placement, turn.now) {
             Ok(made) => {
                 turn.note(format!("operator {} for Region {region}: {why}", made.id));
-                self.note_little_room(report, &made.request, turn.now);
+                self.note_low_space(report, &made.request, turn.now);
             }
             Err(error) => turn.note(format!("no operator for Region {region} ({why}): {error}")),
         }
     }
 
     /// Counts an in-place rebuild caused by lack of space as a failure: the disk may soon fill again.
-    fn note_little_room(&mut self, report: &RegionReport, request: &OperatorRequest, now: Moment) {
+    fn note_low_space(&mut self, report: &RegionReport, request: &OperatorRequest, now: Moment) {
         if let OperatorRequest::MovePeer { from, to } = request
             && from == to
             && !report.without_room.is_empty()
@@ -209,7 +209,7 @@ impl Serving {
     fn wanted(&self, report: &RegionReport, now: Moment) -> Option<(OperatorRequest, String)> {
         self.remove_dead_learner(report, now)
             .or_else(|| self.leave_draining(report, now))
-            .or_else(|| self.lead_elsewhere(report))
+            .or_else(|| self.evict_leader(report))
             .or_else(|| self.replace_down(report, now))
             .or_else(|| self.add_missing(report, now))
             .or_else(|| self.remove_idle_learner(report, now))
@@ -222,9 +222,9 @@ impl Serving {
         role: PeerRole,
         now: Moment,
     ) -> impl Iterator<Item = Peer> {
-        let (region, patience) = (report.region.id, self.options.replace_down_after);
+        let (region, timeout) = (report.region.id, self.options.replace_down_after);
         let peers = report.region.peers.iter().copied().filter(move |peer| peer.role == role);
-        peers.filter(move |peer| self.placement.is_down_for((region, peer.id), patience, now))
+        peers.filter(move |peer| self.placement.is_down_for((region, peer.id), timeout, now))
     }
 
     fn remove_dead_learner(
@@ -260,7 +260,7 @@ impl Serving {
         })
     }
 
-    fn lead_elsewhere(&self, report: &RegionReport) -> Option<(OperatorRequest, String)> {
+    fn evict_leader(&self, report: &RegionReport) -> Option<(OperatorRequest, String)> {
         let from = report.leader.store;
         if !self.is_leaving(from) {
             return None;
@@ -286,7 +286,7 @@ impl Serving {
 
     /// Moves leadership off a Store that has no space to create a snapshot, even while an operator is
     /// running. Without snapshots, no other replica could catch up or be replaced.
-    pub(super) fn lead_where_room_is(
+    pub(super) fn move_leader_off_full_disk(
         &self,
         report: &RegionReport,
         turn: &mut Turn<'_>,
@@ -329,14 +329,14 @@ impl Serving {
                     && self.state.stores.get(&peer.store).is_some_and(is_elsewhere)
             };
             let has_successor = report.region.peers.iter().any(can_take_over);
-            let is_built_anew = !has_successor && self.can_be_built_anew(report, peer, now);
-            is_built_anew.then_some((OperatorRequest::MovePeer { from, to: from }, why))
+            let is_rebuilt = !has_successor && self.can_rebuild_in_place(report, peer, now);
+            is_rebuilt.then_some((OperatorRequest::MovePeer { from, to: from }, why))
         })
     }
 
     /// Returns whether `peer`, which is down, can be rebuilt on its own Store. It is removed first,
     /// so the new replica must be certain to fit and the Region must cope without it meanwhile.
-    fn can_be_built_anew(&self, report: &RegionReport, peer: Peer, now: Moment) -> bool {
+    fn can_rebuild_in_place(&self, report: &RegionReport, peer: Peer, now: Moment) -> bool {
         let (store, bytes) = (peer.store, report.approximate_bytes);
         let is_there = !self.is_leaving(store)
             && self.heard.is_alive(store, now, self.options.silent_after)

@@ -186,7 +186,7 @@ pub fn plan(
     }
     match request {
         OperatorRequest::AddPeer { store } => {
-            let (mut steps, new) = arrive(region, *store, new_peer)?;
+            let (mut steps, new) = plan_add(region, *store, new_peer)?;
             steps.push(Step::Promote(new));
             Ok(steps)
         }
@@ -209,7 +209,7 @@ pub fn plan(
 }
 
 /// Plans adding a replica to `store`, reusing any learner left there by an earlier operator.
-fn arrive(
+fn plan_add(
     region: &Region,
     store: StoreId,
     new_peer: PeerId,
@@ -231,9 +231,9 @@ fn plan_move(
 ) -> Result<Vec<Step>, PlanError> {
     let old = report.region.peer_on(from).ok_or(PlanError::NoReplica(from))?;
     if from == to {
-        return plan_anew(report, old, new_peer);
+        return plan_rebuild(report, old, new_peer);
     }
-    let (mut steps, new) = arrive(&report.region, to, new_peer)?;
+    let (mut steps, new) = plan_add(&report.region, to, new_peer)?;
     let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
     match (old.role, voters) {
         (PeerRole::Learner, _) => {}
@@ -248,7 +248,11 @@ fn plan_move(
 }
 
 /// Plans an in-place rebuild. A Store holds one replica per Region, so `old` is removed first.
-fn plan_anew(report: &RegionReport, old: Peer, new_peer: PeerId) -> Result<Vec<Step>, PlanError> {
+fn plan_rebuild(
+    report: &RegionReport,
+    old: Peer,
+    new_peer: PeerId,
+) -> Result<Vec<Step>, PlanError> {
     let new = Peer::learner(new_peer, old.store);
     let arrival = [Step::Remove(old), Step::AddLearner(new), Step::CatchUp(new)];
     if old.role == PeerRole::Learner {

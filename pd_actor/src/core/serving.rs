@@ -1,6 +1,6 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
-use super::heartbeats::Heard;
+use super::heartbeats::StoreReports;
 use super::ids::{Ids, MAX_IDS};
 use super::operators::Operators;
 use super::placement::Placement;
@@ -30,7 +30,7 @@ pub struct Serving {
     pub(super) writer: Writer,
     pub(super) ids: Ids,
     pub(super) tso: Tso,
-    pub(super) heard: Heard,
+    pub(super) heard: StoreReports,
     pub(super) routes: Routes,
     pub(super) operators: Operators,
     pub(super) placement: Placement,
@@ -63,7 +63,7 @@ impl Serving {
             options,
             ids: Ids::new(state.ids),
             tso,
-            heard: Heard::default(),
+            heard: StoreReports::default(),
             routes: Routes::seeded(state.initial.values()),
             operators: Operators::new(options.operator_timeout),
             placement: Placement::default(),

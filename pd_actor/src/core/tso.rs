@@ -29,7 +29,7 @@ use troupe_types::{Code, Moment, UnixMillis};
 /// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
 /// Wall-clock jumps larger than this between two ticks are logged.
-const JUMP_REPORTED_MS: u64 = 500;
+const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
 
 /// Controls the shared [`TsoOracle`] for one leadership term.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub struct Tso {
     /// Both clocks at the last tick.
     clocks: Option<(Moment, UnixMillis)>,
     /// The monotonic time and the oracle's time at the last tick.
-    stood: Option<(Moment, u64)>,
+    last_tick: Option<(Moment, u64)>,
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -73,7 +73,7 @@ impl Tso {
             position,
             waiters: VecDeque::new(),
             clocks: None,
-            stood: None,
+            last_tick: None,
         }
     }
 
@@ -155,7 +155,7 @@ impl Tso {
     pub fn tick(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
         self.watch_clocks(turn);
         let is_used = self.oracle.position() != self.position;
-        self.go_on(turn, is_used);
+        self.advance_time(turn, is_used);
         let reached = self.reached_ms(turn.unix);
         if is_used && reached + self.window_ms * 2 / 3 > self.staged_ms {
             self.stage(writer, turn.unix);
@@ -173,14 +173,14 @@ impl Tso {
     }
 
     /// Advances the oracle by the monotonic clock while the wall clock lags.
-    fn go_on(&mut self, turn: &Turn<'_>, is_used: bool) {
-        if let Some((moment, ms)) = self.stood {
+    fn advance_time(&mut self, turn: &Turn<'_>, is_used: bool) {
+        if let Some((moment, ms)) = self.last_tick {
             let ms = ms + millis(turn.now.since(moment)) * 7 / 8;
             if turn.unix.get() < ms {
                 self.oracle.pass(ms);
             }
         }
-        self.stood = Some((turn.now, self.reached_ms(turn.unix)));
+        self.last_tick = Some((turn.now, self.reached_ms(turn.unix)));
         if !is_used {
             // Advancing the time does not count as use.
             self.position = self.oracle.position();
@@ -191,7 +191,7 @@ impl Tso {
         if let Some((moment, unix)) = self.clocks.replace((turn.now, turn.unix)) {
             let expected = unix.get() + millis(turn.now.since(moment));
             let off = turn.unix.get().abs_diff(expected);
-            if off > JUMP_REPORTED_MS {
+            if off > CLOCK_JUMP_THRESHOLD_MS {
                 let way = if turn.unix.get() > expected { "forward" } else { "back" };
                 turn.note(format!(
                     "the wall clock jumped {way} by {off} ms; timestamps stay monotonic"

@@ -14,7 +14,7 @@ fn open(persisted_ms: u64) -> TsoOracle {
 }
 
 #[test]
-fn nothing_at_or_behind_the_persisted_bound() {
+fn nothing_is_issued_at_or_above_the_persisted_bound() {
     let oracle = open(MS + 2);
     let take = |count| oracle.take(count, UnixMillis(MS), || Moment(1));
     assert_eq!(take(PER_MS), Ok(Timestamp::compose(MS, 262_143)));
@@ -27,7 +27,7 @@ fn nothing_at_or_behind_the_persisted_bound() {
 }
 
 #[test]
-fn nothing_once_the_confirmation_has_lapsed() {
+fn nothing_is_issued_after_the_lease_expires() {
     let oracle = open(MS + 2);
     assert!(oracle.take(1, UnixMillis(MS), || Moment(99)).is_ok());
     assert_eq!(oracle.take(1, UnixMillis(MS), || Moment(100)), Err(TakeError::Revoked));

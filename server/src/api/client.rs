@@ -17,11 +17,11 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 
 /// How long to wait for a connection.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connect timeout when there are other nodes to try.
-const CONNECT_TO_ONE_OF_MANY: Duration = Duration::from_secs(2);
+const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a response. The server gives up after at most a minute.
-const ANSWER: Duration = Duration::from_secs(70);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// Extra time beyond the request timeout, so that the server can report the timeout itself.
 const GRACE: Duration = Duration::from_secs(5);
 /// Chunk size for streamed request bodies, in bytes.
@@ -47,7 +47,7 @@ pub struct Reply {
 impl Reply {
     /// Parses the body as JSON.
     pub fn json(&self) -> Result<Value, CliError> {
-        serde_json::from_slice(&self.body).map_err(|error| CliError::BadAnswer(error.to_string()))
+        serde_json::from_slice(&self.body).map_err(|error| CliError::BadResponse(error.to_string()))
     }
 }
 
@@ -55,7 +55,7 @@ impl Client {
     /// Creates a client for the nodes given on the command line.
     pub fn new(args: &ClientArgs) -> Result<Self, CliError> {
         // Ignore proxy variables: they are meant for the Internet and break loopback addresses.
-        let connect = if args.urls.len() > 1 { CONNECT_TO_ONE_OF_MANY } else { CONNECT };
+        let connect = if args.urls.len() > 1 { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         let http = reqwest::Client::builder().connect_timeout(connect).no_proxy().build();
         let http = http.map_err(|error| CliError::Failed(error.to_string()))?;
         let (nodes, timeout) = (args.urls.clone(), args.timeout);
@@ -67,12 +67,13 @@ impl Client {
     /// # Errors
     /// Fails if the connection fails or the server returns a problem.
     pub async fn send(&self, request: &ApiRequest) -> Result<Reply, CliError> {
-        let limit = self.timeout.map_or(ANSWER, |timeout| timeout + GRACE);
+        let limit = self.timeout.map_or(RESPONSE_TIMEOUT, |timeout| timeout + GRACE);
         let pipe = open_pipe(&request.body).await?;
         self.ask(request, async |node| {
             let sent = self.start(node, request, pipe.as_ref(), Some(limit)).await?;
             let status = sent.status().as_u16();
-            let body = sent.bytes().await.map_err(|error| self.lost(node, request, &error))?;
+            let body =
+                sent.bytes().await.map_err(|error| self.transport_error(node, request, &error))?;
             Ok(Reply { status, body })
         })
         .await
@@ -90,7 +91,7 @@ impl Client {
         let ask =
             async |node: &'a str| Ok((node, self.start(node, request, pipe.as_ref(), None).await?));
         let (node, sent) = self.ask(request, ask).await?;
-        Ok(sent.bytes_stream().map_err(move |error| self.lost(node, request, &error)))
+        Ok(sent.bytes_stream().map_err(move |error| self.transport_error(node, request, &error)))
     }
 
     /// Tries each node in turn until one responds or a retry would be unsafe.
@@ -113,9 +114,9 @@ impl Client {
                 Err(error) => self.at(node, error),
             };
             let is_late = self.timeout.is_some_and(|timeout| began.elapsed() >= timeout);
-            if is_late || turn + 1 == first + count || !may_go_on(request, &error) {
+            if is_late || turn + 1 == first + count || !can_fail_over(request, &error) {
                 return Err(match unknown {
-                    Some(earlier) if !tells_the_outcome(&error) => {
+                    Some(earlier) if !settles_outcome(&error) => {
                         CliError::Undecided(format!("{earlier}\n{error}"))
                     }
                     Some(_) | None => error,
@@ -171,12 +172,14 @@ impl Client {
                 builder.body(file_body(file))
             }
         };
-        let sent = builder.send().await.map_err(|error| self.lost(node, request, &error))?;
+        let sent =
+            builder.send().await.map_err(|error| self.transport_error(node, request, &error))?;
         let status = sent.status().as_u16();
         if status < 400 {
             return Ok(sent);
         }
-        let body = sent.bytes().await.map_err(|error| self.lost(node, request, &error))?;
+        let body =
+            sent.bytes().await.map_err(|error| self.transport_error(node, request, &error))?;
         let mut problem = Problem::from_reply(status, &body);
         // This probably came from a proxy, which may have lost the node's response.
         if problem.outcome.is_none() && status >= 500 && request.is_write() {
@@ -186,7 +189,12 @@ impl Client {
     }
 
     /// Builds the error for a request that got no response from `node`.
-    fn lost(&self, node: &str, request: &ApiRequest, error: &reqwest::Error) -> CliError {
+    fn transport_error(
+        &self,
+        node: &str,
+        request: &ApiRequest,
+        error: &reqwest::Error,
+    ) -> CliError {
         let connected = !error.is_connect() && !error.is_builder();
         let what = if connected {
             format!("{} {}", request.method, request.url(node))
@@ -196,12 +204,12 @@ impl Client {
             format!("cannot reach a node at {node}{hint}")
         };
         let outcome_unknown = connected && request.is_write();
-        CliError::Transport { what, reason: causes(error), outcome_unknown }
+        CliError::Transport { what, reason: root_cause(error), outcome_unknown }
     }
 }
 
 /// Returns whether another node can be tried after `error` without applying the request twice.
-fn may_go_on(request: &ApiRequest, error: &CliError) -> bool {
+fn can_fail_over(request: &ApiRequest, error: &CliError) -> bool {
     match error {
         CliError::Transport { outcome_unknown, .. } => !outcome_unknown || request.is_repeatable(),
         CliError::Problem(problem) if problem.status == 503 => {
@@ -213,7 +221,7 @@ fn may_go_on(request: &ApiRequest, error: &CliError) -> bool {
 }
 
 /// Returns whether the error from a retry settles the outcome of all attempts, on any node.
-fn tells_the_outcome(error: &CliError) -> bool {
+fn settles_outcome(error: &CliError) -> bool {
     let CliError::Problem(problem) = error else { return false };
     // A 503 covers only the attempt on that node.
     problem.status != 503 && matches!(problem.outcome.as_deref(), Some("not_applied" | "applied"))
@@ -228,7 +236,7 @@ fn brief(error: &CliError) -> String {
 }
 
 /// Returns the root cause of `error`; the outer errors only repeat the URL.
-fn causes(error: &reqwest::Error) -> String {
+fn root_cause(error: &reqwest::Error) -> String {
     let mut last = if error.is_timeout() { "timed out".to_owned() } else { String::new() };
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -6,7 +6,7 @@ use troupe_http_api::error_pages::remedy;
 use troupe_types::Code;
 
 /// Retry hint: the transaction has ended, but the same work may succeed in a new one.
-const NEW: &str = "new_transaction";
+const NEW_TRANSACTION: &str = "new_transaction";
 
 /// A body of type `application/problem+json`.
 #[derive(Clone, Debug, Deserialize)]
@@ -79,7 +79,7 @@ impl fmt::Display for Problem {
         }
         if self.retryable {
             let how = self.retry.get("how").and_then(Value::as_str);
-            let how = if how == Some(NEW) { " in a new transaction" } else { "" };
+            let how = if how == Some(NEW_TRANSACTION) { " in a new transaction" } else { "" };
             write!(f, "\n  can be retried{how}")?;
         }
         if let Some(code) = Code::ALL.into_iter().find(|known| known.as_str() == self.code) {

@@ -7,7 +7,7 @@ use serde_json::json;
 const NODE: &str = "http://127.0.0.1:20180";
 
 #[test]
-fn urls_escape_what_would_change_them() {
+fn urls_escape_reserved_characters() {
     let request = ApiRequest::get("/v1/raw/scan")
         .with_query("prefix", "a/b c&d=é%")
         .with_optional("limit", Some(5))
@@ -19,7 +19,7 @@ fn urls_escape_what_would_change_them() {
 }
 
 #[test]
-fn curl_lines_do_the_same() {
+fn curl_commands_are_equivalent_to_requests() {
     let put = ApiRequest::new(Method::PUT, "/v1/raw/keys/a%2Fb")
         .with_header("If-Match", "\"00ff\"")
         .with_body(Body::Bytes(b"it's".to_vec()));
@@ -67,7 +67,7 @@ fn only_writes_leave_an_unknown_outcome() {
 }
 
 #[test]
-fn a_problem_is_told_with_its_context() {
+fn a_problem_is_displayed_with_its_context() {
     let body = json!({
         "status": 412, "code": "CAS_MISMATCH", "title": "The precondition does not hold",
         "detail": "the value has another ETag", "retryable": false,
@@ -82,7 +82,7 @@ fn a_problem_is_told_with_its_context() {
 }
 
 #[test]
-fn an_error_of_something_else_is_still_told() {
+fn a_non_api_error_is_still_displayed() {
     let problem = Problem::from_reply(502, b"<html>bad gateway</html>");
     assert_eq!(problem.code, "HTTP_502");
     assert!(problem.to_string().contains("<html>bad gateway</html>"));

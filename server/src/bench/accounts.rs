@@ -4,7 +4,7 @@
 use super::data::{Keys, Random};
 
 /// Initial balance of each account; more than a run can transfer.
-pub const OPENING: i64 = 1_000_000_000;
+pub const OPENING_BALANCE: i64 = 1_000_000_000;
 /// Exclusive upper bound on the amount of a transfer.
 const AMOUNTS: u32 = 100;
 
@@ -61,7 +61,7 @@ impl Accounts {
 
     /// Returns whether any two accounts satisfy `pairing`.
     #[must_use]
-    pub fn have(&self, pairing: Pairing) -> bool {
+    pub fn has_pair(&self, pairing: Pairing) -> bool {
         match pairing {
             Pairing::Any => self.keys.count() > 1,
             Pairing::OneRegion => self.members.iter().any(|members| members.len() > 1),
@@ -71,7 +71,7 @@ impl Accounts {
 
     /// Picks a random transfer. Panics if no two accounts satisfy `pairing`.
     pub fn transfer(&self, pairing: Pairing, random: &mut Random) -> Transfer {
-        assert!(self.have(pairing), "no two accounts satisfy the pairing");
+        assert!(self.has_pair(pairing), "no two accounts satisfy the pairing");
         let (from, to) = loop {
             let from = random.below(self.keys.count());
             let to = match pairing {
@@ -96,9 +96,9 @@ struct Known {
     /// Net amount of acknowledged transfers.
     moved: i64,
     /// Sum of unacknowledged debits.
-    may_have_gone: i64,
+    pending_debits: i64,
     /// Sum of unacknowledged credits.
-    may_have_come: i64,
+    pending_credits: i64,
 }
 
 /// The expected balances, given the acknowledged and in-doubt transfers.
@@ -114,25 +114,26 @@ impl Balances {
 
     /// Records that a transfer is being sent.
     pub fn begin(&mut self, transfer: Transfer) {
-        self.0[transfer.from as usize].may_have_gone += transfer.amount;
-        self.0[transfer.to as usize].may_have_come += transfer.amount;
+        self.0[transfer.from as usize].pending_debits += transfer.amount;
+        self.0[transfer.to as usize].pending_credits += transfer.amount;
     }
 
     /// Records that a transfer was acknowledged.
     pub fn acknowledged(&mut self, transfer: Transfer) {
         let Transfer { from, to, amount } = transfer;
         let giver = &mut self.0[from as usize];
-        (giver.moved, giver.may_have_gone) = (giver.moved - amount, giver.may_have_gone - amount);
+        (giver.moved, giver.pending_debits) = (giver.moved - amount, giver.pending_debits - amount);
         let taker = &mut self.0[to as usize];
-        (taker.moved, taker.may_have_come) = (taker.moved + amount, taker.may_have_come - amount);
+        (taker.moved, taker.pending_credits) =
+            (taker.moved + amount, taker.pending_credits - amount);
     }
 
     /// Merges in another client's transfers.
     pub fn merge(&mut self, other: &Self) {
         for (known, more) in self.0.iter_mut().zip(&other.0) {
             known.moved += more.moved;
-            known.may_have_gone += more.may_have_gone;
-            known.may_have_come += more.may_have_come;
+            known.pending_debits += more.pending_debits;
+            known.pending_credits += more.pending_credits;
         }
     }
 
@@ -142,14 +143,15 @@ impl Balances {
     pub fn wrong(&self, found: &[Option<i64>]) -> u32 {
         assert_eq!(found.len(), self.0.len(), "expected one balance per account");
         let fits = |known: &Known, found: &Option<i64>| {
-            let least = OPENING + known.moved - known.may_have_gone;
-            let most = OPENING + known.moved + known.may_have_come;
+            let least = OPENING_BALANCE + known.moved - known.pending_debits;
+            let most = OPENING_BALANCE + known.moved + known.pending_credits;
             found.is_some_and(|found| (least..=most).contains(&found))
         };
-        let strange = self.0.iter().zip(found).filter(|(known, found)| !fits(known, found)).count();
+        let unexpected =
+            self.0.iter().zip(found).filter(|(known, found)| !fits(known, found)).count();
         let total: i64 = found.iter().flatten().sum();
-        let kept = total == OPENING * self.0.len() as i64;
-        u32::try_from(strange).unwrap_or(u32::MAX).saturating_add(u32::from(!kept))
+        let kept = total == OPENING_BALANCE * self.0.len() as i64;
+        u32::try_from(unexpected).unwrap_or(u32::MAX).saturating_add(u32::from(!kept))
     }
 }
 

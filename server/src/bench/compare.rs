@@ -1,5 +1,5 @@
 //! `troupe bench compare`: compares two results metric by metric and flags significant changes.
-use super::groups::{Figure, Groups, Spread, Subject, groups, number};
+use super::groups::{Groups, Metric, Spread, Subject, groups, number};
 use super::options::TargetName;
 use super::result::RunResult;
 use crate::cli::OutputFormat;
@@ -9,9 +9,9 @@ use serde_json::json;
 use std::path::Path;
 
 /// Relative changes below this count as noise, regardless of the spread.
-const LEAST: f64 = 0.05;
+const MIN_CHANGE: f64 = 0.05;
 /// The higher threshold for a single repetition, which has no spread to judge by.
-const LEAST_ALONE: f64 = 0.20;
+const MIN_CHANGE_SINGLE_RUN: f64 = 0.20;
 
 const COLUMNS: [Column; 7] = [
     column("TARGET", "/target", Cell::Plain),
@@ -37,7 +37,7 @@ pub enum Verdict {
 pub struct Difference {
     pub target: TargetName,
     pub subject: Subject,
-    pub figure: Figure,
+    pub metric: Metric,
     pub before: Spread,
     pub after: Spread,
     pub verdict: Verdict,
@@ -82,15 +82,15 @@ pub fn differences(before: &Groups<'_>, after: &Groups<'_>) -> Vec<Difference> {
             let Some(later) = after.get(subject).and_then(|targets| targets.get(target)) else {
                 continue;
             };
-            for figure in Figure::ALL {
-                let spreads = Spread::of(figure, cells).zip(Spread::of(figure, later));
+            for metric in Metric::ALL {
+                let spreads = Spread::of(metric, cells).zip(Spread::of(metric, later));
                 differences.extend(spreads.map(|(before, after)| Difference {
                     target: *target,
                     subject: *subject,
-                    figure,
+                    metric,
                     before,
                     after,
-                    verdict: judge(figure, before, after),
+                    verdict: judge(metric, before, after),
                 }));
             }
         }
@@ -99,13 +99,13 @@ pub fn differences(before: &Groups<'_>, after: &Groups<'_>) -> Vec<Difference> {
 }
 
 /// Treats a change as significant if it is large enough and the two ranges do not overlap.
-fn judge(figure: Figure, before: Spread, after: Spread) -> Verdict {
-    let least = if before.count.min(after.count) == 1 { LEAST_ALONE } else { LEAST };
+fn judge(metric: Metric, before: Spread, after: Spread) -> Verdict {
+    let least = if before.count.min(after.count) == 1 { MIN_CHANGE_SINGLE_RUN } else { MIN_CHANGE };
     let grew = after.min > before.max && after.median > before.median * (1.0 + least);
     let shrank = after.max < before.min && after.median < before.median * (1.0 - least);
     match (grew, shrank) {
         (false, false) => Verdict::Noise,
-        (grew, _) if grew == figure.more_is_better() => Verdict::Better,
+        (grew, _) if grew == metric.more_is_better() => Verdict::Better,
         (_, _) => Verdict::Worse,
     }
 }
@@ -122,7 +122,7 @@ fn item(difference: &Difference) -> serde_json::Value {
         "target": difference.target.as_str(),
         "value_bytes": difference.subject.value_bytes,
         "load": difference.subject.load(),
-        "figure": difference.figure.title(),
+        "figure": difference.metric.title(),
         "before": difference.before.text(),
         "after": difference.after.text(),
         "change": format!("{}{} % {verdict}", if percent < 0.0 { "" } else { "+" }, number(percent)),

@@ -47,7 +47,7 @@ pub fn groups(result: &RunResult) -> Groups<'_> {
 
 /// A metric of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Figure {
+pub enum Metric {
     /// Successful responses per second.
     Throughput,
     /// Median latency in milliseconds.
@@ -62,7 +62,7 @@ pub enum Figure {
     Written,
 }
 
-impl Figure {
+impl Metric {
     /// Every metric that is compared.
     pub const ALL: [Self; 6] =
         [Self::Throughput, Self::P50, Self::P99, Self::ServerCpu, Self::Syncs, Self::Written];
@@ -111,10 +111,10 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Summarises `figure` over `cells`. Returns `None` if no cell measured it.
+    /// Summarises `metric` over `cells`. Returns `None` if no cell measured it.
     #[must_use]
-    pub fn of(figure: Figure, cells: &[&Cell]) -> Option<Self> {
-        Self::new(cells.iter().filter_map(|cell| figure.of(cell)).collect())
+    pub fn of(metric: Metric, cells: &[&Cell]) -> Option<Self> {
+        Self::new(cells.iter().filter_map(|cell| metric.of(cell)).collect())
     }
 
     /// Summarises `numbers`. Returns `None` if there are none.

@@ -37,14 +37,14 @@ impl Ledger {
         if let Some(write) = writes.iter_mut().find(|write| write.id == id) {
             write.ended = now;
         }
-        forget_followed(writes);
+        drop_superseded(writes);
     }
 
     /// Merges in another client's writes.
     pub fn merge(&mut self, other: Self) {
         for (writes, more) in self.keys.iter_mut().zip(other.keys) {
             writes.extend(more);
-            forget_followed(writes);
+            drop_superseded(writes);
         }
     }
 
@@ -64,7 +64,7 @@ impl Ledger {
     }
 }
 
-fn forget_followed(writes: &mut Vec<Write>) {
+fn drop_superseded(writes: &mut Vec<Write>) {
     let acknowledged = writes.iter().filter(|write| write.ended != u64::MAX);
     let latest = acknowledged.map(|write| write.started).max().unwrap_or(0);
     writes.retain(|write| write.ended >= latest);

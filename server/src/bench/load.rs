@@ -58,7 +58,7 @@ impl Data {
 
 /// The servers to send load to, and the load generator's settings.
 #[derive(Clone, Debug)]
-pub struct Aim {
+pub struct LoadSetup {
     pub protocol: Protocol,
     /// `host:port` of each server.
     pub addresses: Vec<String>,
@@ -84,7 +84,7 @@ pub struct Load {
 
 /// One thread's share of the load.
 struct Share {
-    aim: Aim,
+    setup: LoadSetup,
     plan: CellPlan,
     data: Arc<Data>,
     window: Arc<Window>,
@@ -99,15 +99,19 @@ impl Load {
     ///
     /// # Errors
     /// Fails if a server is unreachable.
-    pub async fn start(aim: &Aim, plan: CellPlan, data: &Arc<Data>) -> Result<Self, CliError> {
+    pub async fn start(
+        setup: &LoadSetup,
+        plan: CellPlan,
+        data: &Arc<Data>,
+    ) -> Result<Self, CliError> {
         let (stop, stopped) = watch::channel(false);
         let window = Arc::new(Window::default());
         let arrivals = plan.rate.map(|rate| Arc::new(Arrivals::new(rate)));
-        let threads = aim.threads.min(plan.clients).max(1);
+        let threads = setup.threads.min(plan.clients).max(1);
         let (mut handles, mut connected) = (Vec::new(), Vec::new());
         for thread in 0..threads {
             let share = Share {
-                aim: aim.clone(),
+                setup: setup.clone(),
                 plan,
                 data: Arc::clone(data),
                 window: Arc::clone(&window),
@@ -115,15 +119,15 @@ impl Load {
                 stopped: stopped.clone(),
                 numbers: (thread..plan.clients).step_by(threads).collect(),
             };
-            let (tell, told) = oneshot::channel();
+            let (ready_tx, ready_rx) = oneshot::channel();
             let builder = std::thread::Builder::new().name(format!("load-{thread}"));
-            let handle = builder.spawn(move || run_thread(share, tell));
+            let handle = builder.spawn(move || run_thread(share, ready_tx));
             handles.push(handle.map_err(|source| CliError::io("cannot start a thread", source))?);
-            connected.push(told);
+            connected.push(ready_rx);
         }
         let load = Self { window, arrivals, stop, threads: handles };
-        for told in connected {
-            match told.await {
+        for ready_rx in connected {
+            match ready_rx.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return Err(cannot_connect(&error.to_string())),
                 Err(_) => return Err(cannot_connect("a thread exited")),
@@ -179,15 +183,17 @@ fn cannot_connect(why: &str) -> CliError {
 
 type Connected = oneshot::Sender<Result<(), ClientError>>;
 
-fn run_thread(share: Share, tell: Connected) -> (Recorder, Books) {
+fn run_thread(share: Share, ready_tx: Connected) -> (Recorder, Books) {
     let measured = Rc::new(RefCell::new(Measured {
         recorder: Recorder::default(),
         books: Books::new(share.data.keys.count()),
     }));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime {
-        Ok(runtime) => LocalSet::new().block_on(&runtime, run(share, tell, Rc::clone(&measured))),
-        Err(source) => drop(tell.send(Err(ClientError::Connection(source)))),
+        Ok(runtime) => {
+            LocalSet::new().block_on(&runtime, run(share, ready_tx, Rc::clone(&measured)))
+        }
+        Err(source) => drop(ready_tx.send(Err(ClientError::Connection(source)))),
     }
     let measured = measured.take();
     (measured.recorder, measured.books)
@@ -200,17 +206,17 @@ struct Measured {
     books: Books,
 }
 
-async fn run(share: Share, tell: Connected, measured: Rc<RefCell<Measured>>) {
+async fn run(share: Share, ready_tx: Connected, measured: Rc<RefCell<Measured>>) {
     let clients = match connect(&share).await {
         Ok(clients) => clients,
-        Err(error) => return drop(tell.send(Err(error))),
+        Err(error) => return drop(ready_tx.send(Err(error))),
     };
-    if tell.send(Ok(())).is_err() {
+    if ready_tx.send(Ok(())).is_err() {
         return;
     }
     let mut tasks = JoinSet::new();
     for (&number, client) in share.numbers.iter().zip(clients) {
-        let seed = share.aim.seed ^ ((number as u64 + 1) << 32);
+        let seed = share.setup.seed ^ ((number as u64 + 1) << 32);
         let client = ClientLoop {
             client,
             plan: share.plan,
@@ -236,7 +242,7 @@ async fn run(share: Share, tell: Connected, measured: Rc<RefCell<Measured>>) {
 }
 
 async fn connect(share: &Share) -> Result<Vec<Client>, ClientError> {
-    let Aim { protocol, addresses, routes, grpc_connections, threads, .. } = &share.aim;
+    let LoadSetup { protocol, addresses, routes, grpc_connections, threads, .. } = &share.setup;
     let count = grpc_connections.div_ceil(*threads).min(share.numbers.len());
     let channels = Channels::open(*protocol, addresses, count).await?;
     let mut clients = Vec::new();

@@ -4,7 +4,7 @@ use super::accounts::{Accounts, Pairing};
 use super::books::Books;
 use super::data::{Keys, Values};
 use super::fill;
-use super::load::{Aim, Data};
+use super::load::{Data, LoadSetup};
 use super::machine::{self, Machine};
 use super::measure::measure;
 use super::options::{CellPlan, Options, Route, Space, TargetName, Workload};
@@ -148,20 +148,20 @@ impl Run<'_> {
     ) -> Result<(), CliError> {
         let regions = self.regions(servers, cells).await?;
         let data = self.data(servers.name, (done.value_bytes, regions.as_ref()));
-        lie_as_wanted(&data.accounts, cells)?;
-        let aim = self.aim(servers, (&data, regions.as_ref())).await?;
+        check_pairings(&data.accounts, cells)?;
+        let setup = self.setup(servers, (&data, regions.as_ref())).await?;
         let mut books = Books::new(data.keys.count());
         let echo = matches!(servers.name, TargetName::EchoHttp | TargetName::EchoGrpc);
         let name = format!("{} {}, {} B", servers.name.as_str(), done.number, done.value_bytes);
         let spaces: BTreeSet<Space> = cells.iter().map(|plan| plan.workload.space()).collect();
         for &space in spaces.iter().filter(|_| !echo) {
             steps.say(&format!("{name}: writing {} keys", data.keys.count()));
-            fill::preload(&aim, (&data, space), &mut books).await?;
+            fill::preload(&setup, (&data, space), &mut books).await?;
         }
         for &plan in cells {
             steps.say(&format!("{name}: {}", describe(plan)));
             let plans = (&self.options, plan);
-            let cell = measure(servers, &aim, plans, (&data, &mut books)).await?;
+            let cell = measure(servers, &setup, plans, (&data, &mut books)).await?;
             steps.done(&format!("{name}: {}: {:.0}/s", describe(plan), cell.ops_per_second));
             done.cells.push(cell);
         }
@@ -169,7 +169,7 @@ impl Run<'_> {
             steps.say(&format!("{name}: reading back"));
             let count = self.args.verify.min(data.keys.count());
             let books = (&mut books, count);
-            let (verified, wrong) = fill::verify(&aim, (&data, space), books).await?;
+            let (verified, wrong) = fill::verify(&setup, (&data, space), books).await?;
             (done.verified, done.wrong) = (done.verified + verified, done.wrong + wrong);
         }
         Ok(())
@@ -181,10 +181,10 @@ impl Run<'_> {
         servers: &Servers,
         cells: &[CellPlan],
     ) -> Result<Option<Regions>, CliError> {
-        let tells_apart = |plan: &CellPlan| {
+        let needs_regions = |plan: &CellPlan| {
             plan.workload.transfers().is_some_and(|kind| kind.pairing != Pairing::Any)
         };
-        let wanted = self.args.route == Route::Leader || cells.iter().any(tells_apart);
+        let wanted = self.args.route == Route::Leader || cells.iter().any(needs_regions);
         match servers.name {
             TargetName::Troupe | TargetName::Running if wanted => {
                 routes::of_troupe(servers).await.map(Some)
@@ -197,11 +197,11 @@ impl Run<'_> {
         }
     }
 
-    async fn aim(
+    async fn setup(
         &self,
         servers: &Servers,
         (data, regions): (&Data, Option<&Regions>),
-    ) -> Result<Aim, CliError> {
+    ) -> Result<LoadSetup, CliError> {
         let (mut addresses, mut routes) = (servers.addresses.clone(), None);
         match (self.args.route, servers.name) {
             (Route::Any, _) | (_, TargetName::EchoHttp | TargetName::EchoGrpc) => {}
@@ -211,7 +211,7 @@ impl Run<'_> {
                 routes = regions.map(|regions| Arc::new(of(regions)));
             }
         }
-        Ok(Aim {
+        Ok(LoadSetup {
             protocol: servers.protocol,
             addresses,
             routes,
@@ -240,9 +240,9 @@ impl Run<'_> {
 }
 
 /// Checks that each transfer workload has a suitable pair of accounts.
-fn lie_as_wanted(accounts: &Accounts, cells: &[CellPlan]) -> Result<(), CliError> {
+fn check_pairings(accounts: &Accounts, cells: &[CellPlan]) -> Result<(), CliError> {
     for plan in cells {
-        if plan.workload.transfers().is_some_and(|kind| !accounts.have(kind.pairing)) {
+        if plan.workload.transfers().is_some_and(|kind| !accounts.has_pair(kind.pairing)) {
             let workload = plan.workload.as_str();
             let advice = "increase --keys or --regions";
             return Err(CliError::Usage(format!(

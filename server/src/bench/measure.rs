@@ -1,6 +1,6 @@
 //! One measurement: runs a load and samples the servers' resource usage over the window.
 use super::books::Books;
-use super::load::{Aim, Data, Load};
+use super::load::{Data, Load, LoadSetup};
 use super::options::{CellPlan, Options};
 use super::process::Usage;
 use super::recorder::Recorder;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How often to check whether the last open-loop requests have completed.
 const POLL: Duration = Duration::from_millis(10);
 /// Lower bound on the timeout for the last open-loop requests.
-const LEAST_PATIENCE: Duration = Duration::from_secs(5);
+const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What was observed during the measurement window.
 struct Seen {
@@ -30,11 +30,11 @@ struct Seen {
 /// Fails if the servers are unreachable or have exited.
 pub async fn measure(
     servers: &Servers,
-    aim: &Aim,
+    setup: &LoadSetup,
     (options, plan): (&Options, CellPlan),
     (data, books): (&Arc<Data>, &mut Books),
 ) -> Result<Cell, CliError> {
-    let load = Load::start(aim, plan, data).await?;
+    let load = Load::start(setup, plan, data).await?;
     tokio::time::sleep(options.warm_up).await;
     let seen = window(servers, &load, (options.duration, data)).await?;
     let (recorder, written) = load.stop().await?;
@@ -63,10 +63,10 @@ async fn window(
 
 /// Gives an open loop as long to drain as the measurement took. Returns how many requests remain.
 async fn unanswered(load: &Load, measured: Duration) -> u64 {
-    let patience = measured.max(LEAST_PATIENCE);
+    let timeout = measured.max(MIN_DRAIN_TIMEOUT);
     let Some(arrivals) = &load.arrivals else { return 0 };
     let started = now();
-    while arrivals.open() > 0 && started.elapsed() < patience {
+    while arrivals.open() > 0 && started.elapsed() < timeout {
         tokio::time::sleep(POLL).await;
     }
     arrivals.open()
@@ -108,7 +108,7 @@ fn per_operation(before: Sample, after: Sample, operations: u64) -> PerOperation
     }
 }
 
-fn rounded(figure: f64, digits: i32) -> f64 {
+fn rounded(metric: f64, digits: i32) -> f64 {
     let scale = 10_f64.powi(digits);
-    (figure * scale).round() / scale
+    (metric * scale).round() / scale
 }

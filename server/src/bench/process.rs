@@ -111,8 +111,8 @@ fn sectors_written(stat: &str) -> Option<u64> {
 /// Parses user and system ticks from `/proc/PID/stat`. The parenthesised program name may contain
 /// any character.
 fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    let mut fields = behind_name.split_whitespace().skip(11);
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let mut fields = after_name.split_whitespace().skip(11);
     Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 

@@ -3,7 +3,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 /// Longer latencies are clamped to this.
-const LONGEST_NS: u64 = 120_000_000_000;
+const MAX_LATENCY_NS: u64 = 120_000_000_000;
 
 /// Accumulates the latencies and errors that clients observe.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct Latency {
 
 impl Default for Recorder {
     fn default() -> Self {
-        let latency = Histogram::new_with_bounds(1, LONGEST_NS, 3);
+        let latency = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3);
         let latency = latency.expect("invariant: the bounds support three significant digits");
         Self { latency, operations: 0, errors: 0, first_error: None }
     }
@@ -40,7 +40,7 @@ impl Default for Recorder {
 impl Recorder {
     /// Records the latency of a request.
     pub fn took(&mut self, nanoseconds: u64) {
-        self.latency.saturating_record(nanoseconds.clamp(1, LONGEST_NS));
+        self.latency.saturating_record(nanoseconds.clamp(1, MAX_LATENCY_NS));
     }
 
     /// Records a failed request.

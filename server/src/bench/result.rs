@@ -11,7 +11,7 @@ use std::path::Path;
 /// The `schema` value that this build reads and writes.
 pub const SCHEMA: &str = "troupe-bench/1";
 /// A repetition is void if more than this fraction of its requests fail.
-const ERRORS_TOLERATED: f64 = 0.001;
+const MAX_ERROR_RATE: f64 = 0.001;
 
 /// The settings and measurements of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ impl Repetition {
         let errors: u64 = self.cells.iter().map(|cell| cell.errors).sum();
         self.void = if self.wrong > 0 {
             Some(format!("{} of {} keys read back wrong", self.wrong, self.verified))
-        } else if ratio(errors, operations) > ERRORS_TOLERATED {
+        } else if ratio(errors, operations) > MAX_ERROR_RATE {
             let why = self.cells.iter().find_map(|cell| cell.first_error.clone());
             let why = why.unwrap_or_default();
             Some(format!("{errors} of {operations} requests failed: {why}"))
@@ -156,9 +156,9 @@ impl RunResult {
     pub fn write(&self, path: &Path) -> Result<(), CliError> {
         let failed = |source| CliError::io(format!("cannot write {}", path.display()), source);
         let text = serde_json::to_string_pretty(self).expect("invariant: a result serialises");
-        let aside = path.with_extension("new");
-        std::fs::write(&aside, text + "\n").map_err(failed)?;
-        std::fs::rename(&aside, path).map_err(failed)
+        let temp_path = path.with_extension("new");
+        std::fs::write(&temp_path, text + "\n").map_err(failed)?;
+        std::fs::rename(&temp_path, path).map_err(failed)
     }
 }
 

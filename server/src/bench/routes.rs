@@ -134,7 +134,7 @@ pub async fn of_troupe(servers: &Servers) -> Result<Regions, CliError> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(CliError::TooSlow("at least one Region still has no leader".to_owned()))
+    Err(CliError::TimedOut("at least one Region still has no leader".to_owned()))
 }
 
 async fn servers_by_store(servers: &Servers, base: &str) -> Result<BTreeMap<u64, u16>, CliError> {
@@ -176,7 +176,7 @@ fn start_bytes(start: &Start) -> Result<Vec<u8>, CliError> {
     let Start { hex } = start;
     let digits = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
     let bytes = (0..hex.len()).step_by(2).map(digits).collect::<Option<Vec<u8>>>();
-    bytes.ok_or_else(|| CliError::BadAnswer(format!("`{hex}` is not a hexadecimal key")))
+    bytes.ok_or_else(|| CliError::BadResponse(format!("`{hex}` is not a hexadecimal key")))
 }
 
 /// Returns the address of etcd's leader.
@@ -198,7 +198,7 @@ pub async fn of_etcd(servers: &Servers) -> Result<String, CliError> {
 async fn get<T: DeserializeOwned>(base: &str, path: &str) -> Result<T, CliError> {
     let answer = reqwest::get(format!("http://{base}{path}")).await.map_err(unreachable)?;
     let answer = answer.error_for_status().map_err(unreachable)?;
-    answer.json().await.map_err(|error| CliError::BadAnswer(error.to_string()))
+    answer.json().await.map_err(|error| CliError::BadResponse(error.to_string()))
 }
 
 fn unreachable(error: reqwest::Error) -> CliError {

@@ -48,8 +48,8 @@ pub fn table(result: &RunResult) -> String {
 
 fn row(repetition: &Repetition, cell: &Cell) -> Vec<String> {
     let milliseconds = |us: f64| format!("{:.2}", us / 1000.0);
-    let servers = |figure: fn(&super::result::PerOperation) -> String| {
-        cell.servers.as_ref().map_or("-".to_owned(), figure)
+    let servers = |metric: fn(&super::result::PerOperation) -> String| {
+        cell.servers.as_ref().map_or("-".to_owned(), metric)
     };
     let load = match cell.rate {
         None => format!("{} x{}", cell.workload.as_str(), cell.clients),

@@ -39,7 +39,7 @@ pub(super) fn open(config: &Config, env: &Env) -> Result<Vec<Disk>, BootError> {
             .map_err(|source| BootError::Folder { folder: folder.clone(), source })?;
     }
     if let Some(first) = folders.first() {
-        failure::set_mark_folder(first.clone());
+        failure::set_mark_dir(first.clone());
         check_marks(first, env)?;
     }
     folders.iter().map(|folder| open_one(config, folder)).collect()
@@ -54,7 +54,7 @@ fn check_marks(folder: &Path, env: &Env) -> Result<(), BootError> {
     if failure::may_serve(&ends, env.clock.unix()) {
         Ok(())
     } else {
-        Err(BootError::DiesAgainAndAgain { mark: folder.join(failure::PANIC_MARK) })
+        Err(BootError::CrashLoop { mark: folder.join(failure::PANIC_MARK) })
     }
 }
 

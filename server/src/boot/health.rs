@@ -26,7 +26,7 @@ pub(super) struct Progress {
 const FIRST_REGIONS: u32 = 1000;
 
 /// Interval between queries to PD while the node is not ready.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns whether PD is as replicated as the number of nodes allows. Until it is, the cluster is
 /// still being created.
@@ -61,7 +61,7 @@ pub(super) async fn become_ready(
                 Ok(_) => {}
                 Err(error) => tracing::info!(%error, "PD has not registered this node"),
             }
-            env.spawner.sleep(ASK_AGAIN).await;
+            env.spawner.sleep(POLL_INTERVAL).await;
         }
     }
     while !progress.led.load(Ordering::Relaxed) {
@@ -73,10 +73,10 @@ pub(super) async fn become_ready(
             let all_lead = routes.iter().all(|route| route.leader.is_some());
             progress.led.store(all_lead && !routes.is_empty(), Ordering::Relaxed);
         }
-        env.spawner.sleep(ASK_AGAIN).await;
+        env.spawner.sleep(POLL_INTERVAL).await;
     }
     while !pd_is_replicated(&env, &pd).await {
-        env.spawner.sleep(ASK_AGAIN).await;
+        env.spawner.sleep(POLL_INTERVAL).await;
     }
     progress.safe.store(true, Ordering::Relaxed);
     tracing::info!("this node is a member of its cluster");

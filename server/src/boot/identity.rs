@@ -23,7 +23,7 @@ use std::time::Duration;
 use troupe_actors::env::Env;
 use troupe_actors::node::{PdCaller, SharedDirectory};
 use troupe_actors::pd_client::{PdClient, PdClientParts};
-use troupe_actors::store::found_system_region;
+use troupe_actors::store::create_system_region;
 use troupe_config::Config;
 use troupe_pd_actor::BootstrapPlan;
 use troupe_storage::region_state::{StoreIdent, read_replica_state};
@@ -33,7 +33,7 @@ use troupe_types::{
 };
 
 /// How long a new node keeps trying to join.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A node's identity within its cluster.
 pub(super) struct Membership {
@@ -65,7 +65,7 @@ pub(super) fn from_disks(disks: &[Disk]) -> Result<Option<Membership>, BootError
         return Ok(None);
     }
     if known.len() < disks.len() {
-        return Err(BootError::NewDirectoryOfOldNode);
+        return Err(BootError::NewDirectoryOnExistingNode);
     }
     if known.iter().any(|other| other.cluster != first.cluster || other.node != first.node) {
         return Err(BootError::MixedDirectories);
@@ -104,7 +104,7 @@ pub(super) fn found(env: &Env, disks: &[Disk]) -> Result<Membership, BootError> 
             epoch: RegionEpoch::INITIAL,
             peers: vec![Peer::voter(PeerId(1), StoreId(1))],
         };
-        found_system_region(&first.disks, StoreId(1), &region)?;
+        create_system_region(&first.disks, StoreId(1), &region)?;
     }
     let stores: Vec<StoreId> = (1..).map(StoreId).take(disks.len()).collect();
     let idents = write_idents(disks, (cluster, node), (&stores, &identities))?;
@@ -161,14 +161,14 @@ pub(super) async fn join(
     disks: &[Disk],
 ) -> Result<Membership, BootError> {
     let env = parts.env.clone();
-    check_not_founding(disks)?;
+    check_not_half_created(disks)?;
     let identities = identities(&env, disks)?;
-    let deadline = env.now().after(JOIN_PATIENCE);
+    let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
     while env.now() < deadline {
         match grpc_addresses(&config.cluster.join).await {
             Ok(bootstrap) => {
-                let asker = PdClient::new(PdClientParts {
+                let client = PdClient::new(PdClientParts {
                     bootstrap,
                     directory: SharedDirectory::default(),
                     env: env.clone(),
@@ -178,7 +178,7 @@ pub(super) async fn join(
                 });
                 let node = node_info(config, NodeId(0));
                 let request = PdRequest::Join { node, identities: identities.clone() };
-                let answer = asker.call(request, env.now().after(Duration::from_secs(5))).await;
+                let answer = client.call(request, env.now().after(Duration::from_secs(5))).await;
                 match answer {
                     Ok(PdReply::Joined { cluster, node, stores, directory }) => {
                         let ids = (stores.as_slice(), identities.as_slice());
@@ -187,7 +187,7 @@ pub(super) async fn join(
                     }
                     Ok(other) => last = format!("unexpected reply from PD: {other:?}"),
                     Err(troupe_types::pd::PdError::Refused { code, detail }) => {
-                        return Err(BootError::JoinRefused { code: code.as_str(), detail });
+                        return Err(BootError::JoinRejected { code: code.as_str(), detail });
                     }
                     Err(error) => last = error.to_string(),
                 }
@@ -201,7 +201,7 @@ pub(super) async fn join(
 }
 
 /// Rejects directories with a half-created cluster, whose state must not leak into another one.
-fn check_not_founding(disks: &[Disk]) -> Result<(), BootError> {
+fn check_not_half_created(disks: &[Disk]) -> Result<(), BootError> {
     let Some(first) = disks.first() else { return Ok(()) };
     match read_replica_state(&*first.disks.engine, SYSTEM_REGION)? {
         Some(_) => Err(BootError::Interrupted { was: "creating", again: "without --join" }),
@@ -236,10 +236,10 @@ pub(super) fn mark_as_served(disks: &[Disk], idents: &[StoreIdent]) -> Result<()
 /// Replaces the `identity` file by renaming, so an interrupted write cannot corrupt the number.
 fn write_identity(folder: &Path, text: &str) -> Result<(), BootError> {
     let path = identity_file(folder);
-    let aside = path.with_extension("new");
-    let written = std::fs::write(&aside, text)
-        .and_then(|()| std::fs::File::open(&aside)?.sync_all())
-        .and_then(|()| std::fs::rename(&aside, &path))
+    let temp_path = path.with_extension("new");
+    let written = std::fs::write(&temp_path, text)
+        .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
+        .and_then(|()| std::fs::rename(&temp_path, &path))
         .and_then(|()| std::fs::File::open(folder)?.sync_all());
     written.map_err(|source| BootError::Folder { folder: path, source })
 }
@@ -320,9 +320,10 @@ pub(super) async fn remember_directory(env: Env, folder: PathBuf, shared: Shared
             let list = directory.to_list();
             let text = serde_json::to_string(&list).expect("invariant: a directory is plain JSON");
             let file = directory_file(&folder);
-            let aside = file.with_extension("new");
+            let temp_path = file.with_extension("new");
             // Renamed into place, so that a crash leaves the old list or the new one.
-            match std::fs::write(&aside, text).and_then(|()| std::fs::rename(&aside, &file)) {
+            match std::fs::write(&temp_path, text).and_then(|()| std::fs::rename(&temp_path, &file))
+            {
                 Ok(()) => written = Some(directory),
                 Err(error) => tracing::warn!(%error, "cannot save the list of nodes"),
             }

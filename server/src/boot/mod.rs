@@ -34,7 +34,7 @@ use troupe_storage::error::with_causes;
 use troupe_storage::{StorageError, failure};
 
 /// Timeout for a graceful shutdown.
-pub const STOP_PATIENCE: Duration = Duration::from_secs(10);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,7 @@ pub enum BootError {
     #[error(
         "a new data directory was added to a node that already belongs to a cluster: use it for a new node instead"
     )]
-    NewDirectoryOfOldNode,
+    NewDirectoryOnExistingNode,
     /// The database or the Raft log of a node that has served is gone.
     #[error(
         "{} is missing or empty, but this node has served before: mount it or put it back unchanged; if it is lost, \
@@ -100,7 +100,7 @@ pub enum BootError {
     BadIdentity { path: PathBuf },
     /// PD rejected the request to join.
     #[error("the cluster rejected this node: {code}: {detail}")]
-    JoinRefused {
+    JoinRejected {
         /// Stable code.
         code: &'static str,
         detail: String,
@@ -117,7 +117,7 @@ pub enum BootError {
     },
     /// The node has had repeated fatal failures.
     #[error("this node crashed three times within ten minutes: read {}, fix the cause, then remove that file", mark.display())]
-    DiesAgainAndAgain {
+    CrashLoop {
         /// The file that records the reasons.
         mark: PathBuf,
     },
@@ -136,11 +136,11 @@ pub fn run(config: Config) -> ExitCode {
         tracing::info!(url = %format!("http://{http}"), "listening");
         let forget = clear_marks_when_healthy(marks, node.env.clone());
         actix_rt::spawn(forget);
-        until_told_to_stop().await;
+        shutdown_signal().await;
         tracing::info!("stopping: transferring leadership (repeat the signal to force)");
         tokio::select! {
-            () = node.stop(STOP_PATIENCE) => {}
-            () = until_told_to_stop() => tracing::warn!("forcing shutdown"),
+            () = node.stop(STOP_TIMEOUT) => {}
+            () = shutdown_signal() => tracing::warn!("forcing shutdown"),
         }
         Ok::<(), BootError>(())
     });
@@ -154,14 +154,14 @@ pub fn run(config: Config) -> ExitCode {
                 }
                 BootError::Network(_)
                 | BootError::Listen { .. }
-                | BootError::NewDirectoryOfOldNode
+                | BootError::NewDirectoryOnExistingNode
                 | BootError::LostData { .. }
                 | BootError::Interrupted { .. }
                 | BootError::MixedDirectories
                 | BootError::BadIdentity { .. }
-                | BootError::JoinRefused { .. }
+                | BootError::JoinRejected { .. }
                 | BootError::JoinFailed { .. }
-                | BootError::DiesAgainAndAgain { .. } => ExitCode::FAILURE,
+                | BootError::CrashLoop { .. } => ExitCode::FAILURE,
             }
         }
     }
@@ -196,7 +196,7 @@ pub fn listen(config: &Config) -> Result<Listeners, BootError> {
 }
 
 /// Completes at the first SIGTERM or SIGINT.
-pub(crate) async fn until_told_to_stop() {
+pub(crate) async fn shutdown_signal() {
     use tokio::signal::unix::{SignalKind, signal};
     let terminate = signal(SignalKind::terminate());
     let interrupt = signal(SignalKind::interrupt());

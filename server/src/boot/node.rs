@@ -310,14 +310,14 @@ impl Node {
     }
 
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.
-    pub async fn stop(self, patience: Duration) {
+    pub async fn stop(self, timeout: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
         let stopping: Vec<_> = self
             .stores
             .iter()
             .filter_map(|store| {
                 let (reply, stopped) = ReplyTo::channel();
-                let within = patience / 2;
+                let within = timeout / 2;
                 store.mailbox.tell(StopStore { within, reply }).ok()?;
                 Some(stopped)
             })
@@ -326,7 +326,7 @@ impl Node {
         for stopped in stopping {
             tokio::select! {
                 _ = stopped => {}
-                () = self.env.spawner.sleep(patience) => {}
+                () = self.env.spawner.sleep(timeout) => {}
             }
         }
         self.gc.stop();

@@ -58,7 +58,7 @@ fn core(config: &Config) -> CoreOptions {
         log_after_snapshot: LOG_AFTER_SNAPSHOT,
         log_memory: raft.log_memory.bytes(),
         down_after: config.pd.store_silent_after,
-        report_every: config.pd.region_heartbeat,
+        report_interval: config.pd.region_heartbeat,
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) fn transport(config: &Config) -> TransportOptions {
 pub(super) fn server(config: &Config) -> ServerOptions {
     ServerOptions {
         snapshots_in_flight: config.snapshot.concurrent_receive,
-        longest_call: config.limits.deadline_max,
+        max_call_timeout: config.limits.deadline_max,
         transport: transport(config),
         ..ServerOptions::default()
     }

@@ -13,7 +13,7 @@ fn the_declaration_is_consistent() {
 }
 
 #[test]
-fn client_options_may_stand_anywhere() {
+fn client_options_may_appear_anywhere() {
     let line = "troupe kv get k -o json --url http://h:1 --timeout 250ms --show-curl";
     let cli = parse(line).unwrap();
     assert_eq!(cli.client.output, OutputFormat::Json);
@@ -40,7 +40,7 @@ fn the_demo_has_three_nodes_in_one_process_unless_told_otherwise() {
 }
 
 #[test]
-fn what_makes_no_sense_is_a_usage_error() {
+fn invalid_command_lines_are_usage_errors() {
     let lines = [
         "troupe",
         "troupe nonsense",
@@ -81,7 +81,7 @@ fn what_makes_no_sense_is_a_usage_error() {
 }
 
 #[test]
-fn help_of_transactions_is_as_printed_here() {
+fn transaction_help_matches_the_golden_file() {
     let golden = include_str!("testdata/help.txt");
     let mut printed = String::new();
     for line in golden.lines().filter(|line| line.starts_with("$ troupe ")) {

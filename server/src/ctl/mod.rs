@@ -11,8 +11,8 @@ use crate::cli::{
     ClientArgs, CtlArgs, CtlCommand, GcCommand, OutputFormat, RegionCommand, StoreCommand,
 };
 use crate::error::CliError;
-use crate::kv::{confirm_or_refuse, fetch};
-use crate::output::{print_list, print_object, tell_cursor, write_line, write_stdout};
+use crate::kv::{fetch, require_confirmation};
+use crate::output::{print_cursor, print_list, print_object, write_line, write_stdout};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -32,7 +32,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
         return write_line(&curl_line(client.url(), &request));
     }
     if let Some(question) = question(&args.command) {
-        confirm_or_refuse(client, &question)?;
+        require_confirmation(client, &question)?;
     }
     if is_text || matches!(args.command, CtlCommand::Traces { mermaid: true, .. }) {
         return write_stdout(&Client::new(client)?.send(&request).await?.body);
@@ -96,7 +96,7 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
     if let Some(columns) = tables::columns(command) {
         print_list(format, answer, columns)?;
         if format == OutputFormat::Table {
-            tell_cursor(answer);
+            print_cursor(answer);
         }
         return Ok(());
     }
@@ -131,11 +131,12 @@ fn outcome(command: &CtlCommand, request: &ApiRequest, answer: &Value) -> Result
         Some("succeeded") => Ok(()),
         Some("running") => {
             let id = answer.get("id").map(|id| format!(" {id}")).unwrap_or_default();
-            let told = format!("the change is still in progress: see `troupe ctl operators{id}`");
-            Err(CliError::Undecided(told))
+            let message =
+                format!("the change is still in progress: see `troupe ctl operators{id}`");
+            Err(CliError::Undecided(message))
         }
         Some(state) => Err(CliError::Failed(format!("the change failed ({state}): {reason}"))),
-        None => Err(CliError::BadAnswer("`state` is missing".to_owned())),
+        None => Err(CliError::BadResponse("`state` is missing".to_owned())),
     }
 }
 

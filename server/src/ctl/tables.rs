@@ -100,7 +100,7 @@ const BROKEN: &[Column] = &[
 pub(super) fn deadlocks(answer: &Value) -> Result<String, CliError> {
     let list = |name: &str| {
         let items = answer.get(name).and_then(Value::as_array);
-        items.ok_or_else(|| CliError::BadAnswer(format!("`{name}` is missing")))
+        items.ok_or_else(|| CliError::BadResponse(format!("`{name}` is missing")))
     };
     let recent: Vec<Value> = list("recent")?.iter().map(with_cycle).collect();
     Ok(format!(

@@ -30,7 +30,7 @@ fn each_command_is_one_documented_request() {
 }
 
 #[test]
-fn a_change_that_was_waited_for_tells_how_it_ended() {
+fn an_awaited_change_reports_its_outcome() {
     let command = parse("region move-peer 7 --from 1 --to 4 --wait 5s");
     let sent = request(&command).unwrap();
     let exit = |answer| match outcome(&command, &sent, &answer) {
@@ -44,14 +44,14 @@ fn a_change_that_was_waited_for_tells_how_it_ended() {
 }
 
 #[test]
-fn a_change_that_was_not_waited_for_has_only_begun() {
+fn without_wait_a_running_change_is_a_success() {
     let command = parse("region move-peer 7 --from 1 --to 4");
     let sent = request(&command).unwrap();
     assert!(outcome(&command, &sent, &json!({"state": "running"})).is_ok());
 }
 
 #[test]
-fn what_cannot_be_undone_is_asked_about() {
+fn irreversible_commands_require_confirmation() {
     assert!(question(&parse("store remove 4")).is_some());
     assert!(question(&parse("region remove-peer 1 --store 4")).is_some());
     assert!(question(&parse("gc advance -10m")).is_some());
@@ -72,7 +72,7 @@ fn a_safe_point_that_did_not_move_is_explained() {
 }
 
 #[test]
-fn deadlocks_are_told_with_their_circles() {
+fn deadlocks_are_printed_with_their_cycles() {
     let answer = json!({
         "waits": [{"store": 2, "waiter": "30", "holder": "20", "key": "c", "waited_ms": 7}],
         "edges": [],

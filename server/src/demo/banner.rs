@@ -1,5 +1,5 @@
 //! Waits until the cluster is ready and prints the welcome banner.
-use super::{DemoError, READY_WITHIN};
+use super::{DemoError, READY_TIMEOUT};
 use std::time::Duration;
 
 /// Polls `/readyz` at each of `urls` until all are ready.
@@ -14,7 +14,7 @@ pub(super) async fn until_ready(urls: &[String]) -> Result<(), DemoError> {
             }
         }
     };
-    if tokio::time::timeout(READY_WITHIN, all).await.is_ok() {
+    if tokio::time::timeout(READY_TIMEOUT, all).await.is_ok() {
         return Ok(());
     }
     let mut why = Vec::new();
@@ -34,7 +34,7 @@ pub(super) async fn until_listening(url: &str) -> Result<(), DemoError> {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(READY_WITHIN, listening)
+    tokio::time::timeout(READY_TIMEOUT, listening)
         .await
         .map_err(|_| DemoError::NotReady { why: format!("{url} is not listening; see its log") })
 }

@@ -1,7 +1,7 @@
 //! Runs nodes as threads of this process, with one arbiter each and real sockets between them.
 use super::plan::NodePlan;
 use super::{DemoError, banner};
-use crate::boot::{self, Listeners, Node, STOP_PATIENCE, until_told_to_stop};
+use crate::boot::{self, Listeners, Node, STOP_TIMEOUT, shutdown_signal};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::{oneshot, watch};
@@ -36,7 +36,7 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
         }
         banner::until_ready(&urls).await?;
         banner::print(&urls, None);
-        until_told_to_stop().await;
+        shutdown_signal().await;
         eprintln!("stopping; press Ctrl-C again to force it");
         Ok(())
     });
@@ -50,7 +50,7 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
             });
             tokio::select! {
                 _ = ended => {}
-                () = until_told_to_stop() => std::process::exit(130),
+                () = shutdown_signal() => std::process::exit(130),
             }
         });
     }
@@ -59,7 +59,7 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
 
 fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, DemoError> {
     let number = plan.number;
-    let (tell, started) = oneshot::channel();
+    let (started_tx, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{number}")).spawn(move || {
         actix_rt::System::new().block_on(async move {
             let env = boot::environment(&plan.config);
@@ -67,13 +67,13 @@ fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, 
             let node = match Node::start(env, Arc::new(plan.config), listeners).await {
                 Ok(node) => node,
                 Err(error) => {
-                    let _ = tell.send(Err(error.to_string()));
+                    let _ = started_tx.send(Err(error.to_string()));
                     return;
                 }
             };
-            let _ = tell.send(Ok(()));
+            let _ = started_tx.send(Ok(()));
             let _ = stopped.wait_for(|stop| *stop).await;
-            node.stop(STOP_PATIENCE / 5).await;
+            node.stop(STOP_TIMEOUT / 5).await;
         });
     });
     let thread =

@@ -39,7 +39,7 @@ pub struct DemoOptions {
 }
 
 /// Timeout for the whole cluster to become ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error that prevents the demo from starting.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub(crate) enum DemoError {
     },
     #[error("node {node} failed to start: {why}")]
     Node { node: u32, why: String },
-    #[error("the cluster was not ready within {} s: {why}", READY_WITHIN.as_secs())]
+    #[error("the cluster was not ready within {} s: {why}", READY_TIMEOUT.as_secs())]
     NotReady {
         /// Failing checks.
         why: String,

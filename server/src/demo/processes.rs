@@ -2,7 +2,7 @@
 //! the command to restart it.
 use super::plan::NodePlan;
 use super::{DemoError, DemoOptions, banner};
-use crate::boot::{STOP_PATIENCE, until_told_to_stop};
+use crate::boot::{STOP_TIMEOUT, shutdown_signal};
 use crate::sys::signal_process;
 use serde_json::json;
 use std::fs::File;
@@ -45,7 +45,7 @@ pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), Dem
             println!("  kill -9 {}   (node {})", process.child.id(), process.number);
         }
         tokio::select! {
-            () = until_told_to_stop() => {}
+            () = shutdown_signal() => {}
             () = reap(&mut processes) => {}
         }
         Ok(())
@@ -56,11 +56,11 @@ pub(super) fn run(options: &DemoOptions, plans: Vec<NodePlan>) -> Result<(), Dem
 
 /// Reaps and reports nodes that exit. Never completes.
 async fn reap(processes: &mut [Process]) {
-    let mut told = vec![false; processes.len()];
+    let mut reported = vec![false; processes.len()];
     loop {
-        for (process, told) in processes.iter_mut().zip(&mut told) {
-            if let (false, Ok(Some(status))) = (*told, process.child.try_wait()) {
-                *told = true;
+        for (process, reported) in processes.iter_mut().zip(&mut reported) {
+            if let (false, Ok(Some(status))) = (*reported, process.child.try_wait()) {
+                *reported = true;
                 eprintln!("node {} exited: {status}", process.number);
                 eprintln!("  restart it with: {}", process.command.join(" "));
             }
@@ -122,9 +122,9 @@ fn write_control_file(path: &Path, processes: &[Process]) -> Result<(), DemoErro
     let nodes: Vec<_> = processes.iter().map(node).collect();
     let text = json!({ "nodes": nodes }).to_string();
     // Write to a temporary file and rename it, so that scripts never read a partial file.
-    let aside = path.with_extension("new");
-    std::fs::write(&aside, text)
-        .and_then(|()| std::fs::rename(&aside, path))
+    let temp_path = path.with_extension("new");
+    std::fs::write(&temp_path, text)
+        .and_then(|()| std::fs::rename(&temp_path, path))
         .map_err(|source| DemoError::Files { path: path.to_owned(), source })
 }
 
@@ -143,7 +143,7 @@ fn stop(system: &actix_rt::SystemRunner, processes: &mut [Process]) {
         }
     };
     let in_time =
-        system.block_on(async { tokio::time::timeout(STOP_PATIENCE, ended).await.is_ok() });
+        system.block_on(async { tokio::time::timeout(STOP_TIMEOUT, ended).await.is_ok() });
     if !in_time {
         for process in processes.iter_mut() {
             let _ = process.child.kill();

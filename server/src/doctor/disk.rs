@@ -14,7 +14,7 @@ const BLOCK: [u8; 4096] = [0x5a; 4096];
 /// Syncs slower than this delay every write noticeably.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 /// Less free space than this triggers a warning.
-const LITTLE_SPACE: u64 = 10 << 30;
+const LOW_SPACE: u64 = 10 << 30;
 /// With less free space than this, a node would soon stall.
 const NO_SPACE: u64 = 1 << 30;
 
@@ -83,9 +83,9 @@ fn space(name: &str, directory: &Path) -> Check {
     let found = format!("{} MiB free", free >> 20);
     match free {
         0..NO_SPACE => Check::fail(name, found, "free some space, or choose another disk"),
-        NO_SPACE..LITTLE_SPACE => {
+        NO_SPACE..LOW_SPACE => {
             Check::warn(name, found, "enough to try things out; plan for three times your data")
         }
-        LITTLE_SPACE.. => Check::ok(name, found),
+        LOW_SPACE.. => Check::ok(name, found),
     }
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use troupe_config::Config;
 
 /// Recommended open-file limit, enough for a node with many Regions.
-const FILES_WANTED: u64 = 65_536;
+const RECOMMENDED_OPEN_FILES: u64 = 65_536;
 /// Below this limit, even a node with few Regions fails.
-const FILES_NEEDED: u64 = 1024;
+const MIN_OPEN_FILES: u64 = 1024;
 /// A clock that reads earlier than this (2024-01-01) is certainly wrong.
 const EARLIEST: f64 = 1_704_067_200.0;
 /// How long to compare the wall clock with the monotonic clock.
-const COMPARED: Duration = Duration::from_millis(300);
+const SAMPLE_PERIOD: Duration = Duration::from_millis(300);
 /// Maximum relative drift. Leases are safe only if clock rates differ by less than this.
-const DRIFT: f64 = 0.10;
+const MAX_DRIFT: f64 = 0.10;
 
 pub(super) fn port(name: &str, address: &str, flag: &str) -> Check {
     let name = format!("{name} {address}");
@@ -52,11 +52,13 @@ pub(super) fn open_files() -> Check {
         );
     };
     let found = format!("at most {limit}");
-    let advice = format!("`ulimit -n {FILES_WANTED}`, or LimitNOFILE={FILES_WANTED} in systemd");
+    let advice = format!(
+        "`ulimit -n {RECOMMENDED_OPEN_FILES}`, or LimitNOFILE={RECOMMENDED_OPEN_FILES} in systemd"
+    );
     match limit {
-        0..FILES_NEEDED => Check::fail("open files", found, advice),
-        FILES_NEEDED..FILES_WANTED => Check::warn("open files", found, advice),
-        FILES_WANTED.. => Check::ok("open files", found),
+        0..MIN_OPEN_FILES => Check::fail("open files", found, advice),
+        MIN_OPEN_FILES..RECOMMENDED_OPEN_FILES => Check::warn("open files", found, advice),
+        RECOMMENDED_OPEN_FILES.. => Check::ok("open files", found),
     }
 }
 
@@ -101,7 +103,7 @@ pub(super) fn available_mib(info: &str) -> Option<u64> {
 
 pub(super) fn clock() -> Check {
     let (wall, steady) = (unix_seconds(), now());
-    std::thread::sleep(COMPARED);
+    std::thread::sleep(SAMPLE_PERIOD);
     let (by_wall, by_steady) = (unix_seconds() - wall, steady.elapsed().as_secs_f64());
     judge_clock(wall, by_wall, by_steady)
 }
@@ -119,7 +121,7 @@ pub(super) fn judge_clock(wall: f64, by_wall: f64, by_steady: f64) -> Check {
     }
     let apart = (by_wall - by_steady).abs() / by_steady;
     let found = format!("{:.2}% drift from the monotonic clock", apart * 100.0);
-    if apart > DRIFT {
+    if apart > MAX_DRIFT {
         let advice = "something is adjusting the clock: check chrony or ntpd, and the clock source of the \
                       virtual machine; until then, use consistency=linearizable";
         return Check::fail("clock", found, advice);

@@ -21,7 +21,7 @@ fn a_writable_directory_is_measured() {
 }
 
 #[test]
-fn a_directory_that_does_not_exist_is_not_made() {
+fn a_missing_directory_is_not_created() {
     let directory = tempfile::tempdir().unwrap();
     let inside = directory.path().join("not/yet");
     assert_ne!(disk::checks(&inside)[0].verdict, Verdict::Fail);
@@ -48,7 +48,7 @@ fn a_port_in_use_fails_and_a_free_one_does_not() {
 }
 
 #[test]
-fn a_clock_that_is_wrong_or_uneven_fails() {
+fn a_wrong_or_drifting_clock_fails() {
     let today = 1_795_000_000.0;
     assert_eq!(judge_clock(today, 0.3, 0.301).verdict, Verdict::Ok);
     assert_eq!(judge_clock(today, 3600.3, 0.3).verdict, Verdict::Fail);
@@ -57,7 +57,7 @@ fn a_clock_that_is_wrong_or_uneven_fails() {
 }
 
 #[test]
-fn numbers_of_the_system_are_read() {
+fn file_limits_and_available_memory_are_parsed() {
     let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  524288  files\n";
     assert_eq!(soft_limit(limits), Some(1024));
     assert_eq!(soft_limit("Max open files unlimited unlimited files"), Some(u64::MAX));
@@ -67,7 +67,7 @@ fn numbers_of_the_system_are_read() {
 
 /// Regression: the estimate was only half of the memory that the limits allow.
 #[test]
-fn memory_counts_all_that_the_configuration_allows() {
+fn the_memory_estimate_covers_all_configured_limits() {
     let mut config = Config::default();
     config.node.data = vec!["one".into(), "two".into()];
     let before = wanted_mib(&config);

@@ -3,7 +3,7 @@ use super::Exit;
 use troupe_types::Code;
 
 #[test]
-fn each_code_of_the_api_has_its_exit_code() {
+fn every_api_code_has_an_exit_code() {
     let expected = [
         (Exit::Usage, "BAD_JSON UNKNOWN_FIELD BAD_ENCODING BAD_RANGE BAD_CURSOR BAD_CONSISTENCY"),
         (Exit::Usage, "BAD_PARAMETER BAD_HOST IDEMPOTENCY_UNSUPPORTED CONFIRMATION_NEEDED"),
@@ -40,7 +40,7 @@ fn each_code_of_the_api_has_its_exit_code() {
 }
 
 #[test]
-fn a_code_of_a_newer_server_falls_back_to_the_status() {
+fn an_unknown_code_falls_back_to_the_status() {
     let cases = [
         (400, Exit::Usage),
         (404, Exit::NotFound),
@@ -58,7 +58,7 @@ fn a_code_of_a_newer_server_falls_back_to_the_status() {
 }
 
 #[test]
-fn numbers_are_those_that_scripts_know() {
+fn exit_code_numbers_are_stable() {
     let numbers = [
         (Exit::Ok, 0),
         (Exit::Failed, 1),

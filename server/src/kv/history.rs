@@ -1,7 +1,7 @@
 //! Formats the output of `troupe kv history`.
 use crate::cli::OutputFormat;
 use crate::error::CliError;
-use crate::output::{Cell, Column, column, print_object, table, tell_cursor, write_stdout};
+use crate::output::{Cell, Column, column, print_cursor, print_object, table, write_stdout};
 use serde_json::Value;
 
 const VERSIONS: &[Column] = &[
@@ -20,12 +20,12 @@ pub(super) fn print(format: OutputFormat, answer: &Value) -> Result<(), CliError
     }
     let versions = answer.get("versions").and_then(Value::as_array);
     let versions =
-        versions.ok_or_else(|| CliError::BadAnswer("`versions` is missing".to_owned()))?;
+        versions.ok_or_else(|| CliError::BadResponse("`versions` is missing".to_owned()))?;
     write_stdout(table(VERSIONS, versions).as_bytes())?;
     if let Some(lock) = answer.get("lock").filter(|lock| lock.is_object()) {
         eprintln!("{}", locked(lock));
     }
-    tell_cursor(answer);
+    print_cursor(answer);
     Ok(())
 }
 

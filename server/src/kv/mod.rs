@@ -12,7 +12,7 @@ use crate::cli::{
 };
 use crate::error::CliError;
 use crate::output::{
-    Cell, Column, column, print_list, print_object, tell_cursor, write_line, write_stdout,
+    Cell, Column, column, print_cursor, print_list, print_object, write_line, write_stdout,
 };
 use serde_json::Value;
 use std::io::{BufRead, IsTerminal};
@@ -61,8 +61,8 @@ fn print(format: OutputFormat, args: &KvArgs, reply: &Reply) -> Result<(), CliEr
             print_object(format, &answer)?;
             match answer.get("succeeded").and_then(Value::as_bool) {
                 Some(true) => Ok(()),
-                Some(false) => Err(CliError::Compared(NOT_AS_EXPECTED.to_owned())),
-                None => Err(CliError::BadAnswer("`succeeded` is missing".to_owned())),
+                Some(false) => Err(CliError::ComparisonFailed(NOT_AS_EXPECTED.to_owned())),
+                None => Err(CliError::BadResponse("`succeeded` is missing".to_owned())),
             }
         }
         KvCommand::Put(_)
@@ -123,7 +123,7 @@ fn print_values(
     match (format, answer.get("value")) {
         (OutputFormat::Table, Some(Value::String(text))) => write_line(text),
         (OutputFormat::Table, Some(value)) => write_line(&value.to_string()),
-        (OutputFormat::Table, None) => Err(CliError::BadAnswer("`value` is missing".to_owned())),
+        (OutputFormat::Table, None) => Err(CliError::BadResponse("`value` is missing".to_owned())),
         (OutputFormat::Json | OutputFormat::Ndjson, _) => print_object(format, &answer),
     }
 }
@@ -134,7 +134,7 @@ fn print_rows(format: OutputFormat, args: &ScanArgs, answer: &Value) -> Result<(
     let columns = if args.keys_only { &COLUMNS[..1] } else { &COLUMNS[..] };
     print_list(format, answer, columns)?;
     if format == OutputFormat::Table {
-        tell_cursor(answer);
+        print_cursor(answer);
     }
     Ok(())
 }
@@ -144,14 +144,14 @@ fn confirm(client: &ClientArgs, command: &KvCommand) -> Result<(), CliError> {
     let KvCommand::DeleteRange(DeleteRangeArgs { dry_run: false, .. }) = command else {
         return Ok(());
     };
-    confirm_or_refuse(client, "delete all keys in this range?")
+    require_confirmation(client, "delete all keys in this range?")
 }
 
 /// Prompts for confirmation. If stdin is not a terminal, `--yes` is required.
 ///
 /// # Errors
 /// Fails if the operation is not confirmed.
-pub(crate) fn confirm_or_refuse(client: &ClientArgs, question: &str) -> Result<(), CliError> {
+pub(crate) fn require_confirmation(client: &ClientArgs, question: &str) -> Result<(), CliError> {
     if client.yes {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use std::io::{BufWriter, Write};
 use std::path::Path;
 
 /// Maximum length of a line from the server: a hex-encoded key and value, plus headroom.
-const LONGEST_LINE: usize = 64 << 20;
+const MAX_LINE_BYTES: usize = 64 << 20;
 
 /// Without a closing line, there is no way to tell whether a file is complete.
 const UNVERIFIED: &str = "note: the file has no closing line. If it is an export, it may be truncated; --verify \
@@ -89,11 +89,11 @@ async fn copy(
     while let Some(line) = lines.next().await {
         let line = line?;
         match closing(&line) {
-            Some(Closing::Done { rows: told, checksum }) => {
+            Some(Closing::Done { rows: reported, checksum }) => {
                 output.flush().map_err(output_error)?;
-                if told != rows {
-                    let message = format!("the server sent {told} rows, but {rows} arrived");
-                    return Err(CliError::BadAnswer(message));
+                if reported != rows {
+                    let message = format!("the server sent {reported} rows, but {rows} arrived");
+                    return Err(CliError::BadResponse(message));
                 }
                 progress.finish(rows, bytes, &format!(", checksum {checksum}"));
                 return Ok(line);
@@ -168,7 +168,7 @@ fn interrupted(error: CliError, rows: u64) -> CliError {
 }
 
 fn parse(line: &[u8]) -> Result<Value, CliError> {
-    serde_json::from_slice(line).map_err(|error| CliError::BadAnswer(error.to_string()))
+    serde_json::from_slice(line).map_err(|error| CliError::BadResponse(error.to_string()))
 }
 
 fn number(answer: &Value, name: &str) -> u64 {
@@ -193,8 +193,8 @@ fn lines(
                 let line = rest.split().freeze();
                 return Ok((!line.is_empty()).then_some((line, (chunks, rest, ended))));
             }
-            if rest.len() > LONGEST_LINE {
-                return Err(CliError::BadAnswer("a line is too long".to_owned()));
+            if rest.len() > MAX_LINE_BYTES {
+                return Err(CliError::BadResponse("a line is too long".to_owned()));
             }
             match chunks.next().await {
                 Some(chunk) => rest.extend_from_slice(&chunk?),

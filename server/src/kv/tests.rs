@@ -33,7 +33,7 @@ fn each_command_is_one_documented_request() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_anything_is_sent() {
+fn invalid_arguments_are_rejected_before_sending() {
     let cases: [&[&str]; 7] = [
         &["get", "a", "b", "--raw"],
         &["del", "a", "b", "--if-match", "00"],
@@ -50,7 +50,7 @@ fn what_makes_no_sense_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn what_only_one_space_has_is_refused_in_the_other_by_name() {
+fn space_specific_options_are_rejected_in_the_other_space() {
     let only_kv: [&[&str]; 6] = [
         &["get", "k", "--at", "-5s"],
         &["scan", "--at", "-5s"],
@@ -61,15 +61,16 @@ fn what_only_one_space_has_is_refused_in_the_other_by_name() {
     ];
     for words in only_kv {
         assert!(request(&parse(words)).is_ok(), "{words:?}");
-        let told = request(&parse(&[words, &["--space", "raw"]].concat())).unwrap_err().to_string();
-        assert!(told.contains("transactional space only"), "{words:?}: {told}");
+        let message =
+            request(&parse(&[words, &["--space", "raw"]].concat())).unwrap_err().to_string();
+        assert!(message.contains("transactional space only"), "{words:?}: {message}");
     }
-    let told = request(&parse(&["checksum"])).unwrap_err().to_string();
-    assert!(told.contains("add --space raw"), "{told}");
+    let message = request(&parse(&["checksum"])).unwrap_err().to_string();
+    assert!(message.contains("add --space raw"), "{message}");
 }
 
 #[test]
-fn the_space_is_the_transactional_one_unless_raw_is_named() {
+fn the_default_space_is_transactional() {
     let path = |words: &[&str]| request(&parse(words)).unwrap().path;
     assert_eq!(path(&["get", "k"]), "/v1/kv/keys/k");
     assert_eq!(path(&["get", "k", "--space", "raw"]), "/v1/raw/keys/k");
@@ -78,7 +79,7 @@ fn the_space_is_the_transactional_one_unless_raw_is_named() {
 }
 
 #[test]
-fn a_key_that_is_missing_is_told_by_the_exit_code() {
+fn a_missing_key_sets_the_exit_code() {
     let exit = |words: &[&str], answer: serde_json::Value| {
         let reply = Reply { status: 200, body: answer.to_string().into() };
         print(OutputFormat::Json, &parse(words), &reply)
@@ -92,7 +93,7 @@ fn a_key_that_is_missing_is_told_by_the_exit_code() {
 }
 
 #[test]
-fn a_lock_is_told_with_its_holder_and_what_to_do_when_it_has_expired() {
+fn a_lock_shows_its_holder_and_a_hint_once_expired() {
     let lock = json!({"start_ts": "77", "kind": "put", "age_ms": 5, "expired": false});
     assert_eq!(locked(&lock), "locked by the transaction that began at 77 (put, for 5 ms)");
     let expired = json!({"start_ts": "77", "kind": "put", "age_ms": 5000, "expired": true});

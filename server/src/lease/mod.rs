@@ -3,7 +3,7 @@ use crate::api::{ApiRequest, curl_line, path_segment};
 use crate::cli::{ClientArgs, LeaseArgs, LeaseCommand, OutputFormat};
 use crate::error::CliError;
 use crate::kv::fetch;
-use crate::output::{Cell, Column, column, print_list, print_object, tell_cursor, write_line};
+use crate::output::{Cell, Column, column, print_cursor, print_list, print_object, write_line};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ fn print(format: OutputFormat, command: &LeaseCommand, answer: &Value) -> Result
         (LeaseCommand::Grant { .. }, OutputFormat::Table) => {
             let id = answer.get("lease").and_then(Value::as_str);
             return write_line(
-                id.ok_or_else(|| CliError::BadAnswer("`lease` is missing".to_owned()))?,
+                id.ok_or_else(|| CliError::BadResponse("`lease` is missing".to_owned()))?,
             );
         }
         (LeaseCommand::List { .. }, _) => LEASES,
@@ -66,7 +66,7 @@ fn print(format: OutputFormat, command: &LeaseCommand, answer: &Value) -> Result
     };
     print_list(format, answer, columns)?;
     if format == OutputFormat::Table {
-        tell_cursor(answer);
+        print_cursor(answer);
     }
     Ok(())
 }

@@ -51,7 +51,7 @@ pub fn print_list(
 }
 
 /// Prints the cursor for the next page to stderr, if there is one.
-pub fn tell_cursor(answer: &Value) {
+pub fn print_cursor(answer: &Value) {
     if let Some(cursor) = answer["next_cursor"].as_str() {
         eprintln!("more: --cursor {cursor}");
     }

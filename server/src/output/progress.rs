@@ -4,7 +4,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-const LINE_EVERY: Duration = Duration::from_secs(5);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The progress of one long-running operation.
 pub struct Progress {
@@ -37,7 +37,7 @@ impl Progress {
         let message = summary(rows, bytes, self.started.elapsed());
         match &self.bar {
             Some(bar) => bar.set_message(message),
-            None if self.last_line.elapsed() >= LINE_EVERY => {
+            None if self.last_line.elapsed() >= LINE_INTERVAL => {
                 self.last_line = now();
                 eprintln!("{} {message}", self.what);
             }

@@ -6,7 +6,7 @@ use serde_json::json;
 use std::time::Duration;
 
 #[test]
-fn a_table_has_a_header_and_a_row_an_item() {
+fn a_table_has_a_header_and_one_row_per_item() {
     let columns = [
         column("ID", "/id", Cell::Plain),
         column("PEERS", "/peers", Cell::Peers),
@@ -47,7 +47,7 @@ fn an_object_is_printed_field_by_field() {
 }
 
 #[test]
-fn progress_tells_rows_bytes_and_rate() {
-    let told = summary(3000, 5 << 20, Duration::from_millis(1500));
-    assert_eq!(told, "3000 rows, 5 MiB in 1.5 s (2000 rows/s)");
+fn progress_shows_rows_bytes_and_rate() {
+    let message = summary(3000, 5 << 20, Duration::from_millis(1500));
+    assert_eq!(message, "3000 rows, 5 MiB in 1.5 s (2000 rows/s)");
 }

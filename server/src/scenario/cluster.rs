@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 
 /// How long a cluster may take to become ready.
-const START: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a cluster may take to stop before it is killed.
-const STOP: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -69,7 +69,7 @@ impl Cluster {
     pub(crate) async fn ready(&mut self) -> Result<(), CliError> {
         let started = now();
         let mut ready = 0;
-        while started.elapsed() < START {
+        while started.elapsed() < START_TIMEOUT {
             if let Ok(Some(status)) = self.demo.try_wait() {
                 let log = fs::read_to_string(&self.log).unwrap_or_default();
                 return Err(CliError::Failed(format!("the demo exited ({status}):\n{log}")));
@@ -81,8 +81,8 @@ impl Cluster {
             }
             tokio::time::sleep(POLL).await;
         }
-        let (nodes, limit) = (self.nodes, START.as_secs());
-        Err(CliError::TooSlow(format!("{ready} of {nodes} nodes are ready after {limit} s")))
+        let (nodes, limit) = (self.nodes, START_TIMEOUT.as_secs());
+        Err(CliError::TimedOut(format!("{ready} of {nodes} nodes are ready after {limit} s")))
     }
 
     /// Returns the HTTP addresses of the nodes known so far.
@@ -103,9 +103,12 @@ impl Cluster {
     /// Stops the cluster gracefully, then kills any remaining processes.
     pub(crate) async fn stop(mut self) {
         signal_process(self.group, libc::SIGTERM);
-        let stopped = tokio::time::timeout(STOP, self.demo.wait()).await;
+        let stopped = tokio::time::timeout(STOP_TIMEOUT, self.demo.wait()).await;
         if stopped.is_err() {
-            eprintln!("troupe: the cluster did not stop within {} s; killing it", STOP.as_secs());
+            eprintln!(
+                "troupe: the cluster did not stop within {} s; killing it",
+                STOP_TIMEOUT.as_secs()
+            );
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 /// How long to keep reading output after the script exits.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const OUTPUT_GRACE: Duration = Duration::from_secs(2);
 
 /// Kills the script's process group on drop, including when a signal cancels the run.
 struct Group(u32);
@@ -45,7 +45,7 @@ pub(super) async fn run(
             result = &mut shown => result?,
             status = script.wait() => {
                 let status = status.map_err(failed)?;
-                let _ = tokio::time::timeout(LAST_WORDS, shown).await;
+                let _ = tokio::time::timeout(OUTPUT_GRACE, shown).await;
                 return Ok(status);
             }
         }
@@ -56,7 +56,7 @@ pub(super) async fn run(
     match ended {
         Err(_) => {
             let limit = scenario.header.timeout.as_secs();
-            Err(CliError::TooSlow(format!("timed out after {limit} s")))
+            Err(CliError::TimedOut(format!("timed out after {limit} s")))
         }
         Ok(status) => match status? {
             status if status.success() => Ok(()),

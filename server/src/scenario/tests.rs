@@ -17,7 +17,7 @@ fn a_header_is_read_from_the_opening_comment() {
 }
 
 #[test]
-fn a_wrong_header_says_what_is_wrong() {
+fn an_invalid_header_is_rejected_with_a_reason() {
     let cases = [
         ("# title: It works\n", "", "the line `# title: …` is missing"),
         ("# nodes: 3", "# nodes: 0", "`# nodes: 0` is not a positive integer"),
@@ -25,8 +25,8 @@ fn a_wrong_header_says_what_is_wrong() {
         ("# timeout: 1m30s", "# timeout: 5", "`5` is not a duration"),
     ];
     for (right, wrong, expected) in cases {
-        let told = Header::parse(&SCRIPT.replace(right, wrong)).unwrap_err();
-        assert!(told.starts_with(expected), "{told}");
+        let message = Header::parse(&SCRIPT.replace(right, wrong)).unwrap_err();
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 

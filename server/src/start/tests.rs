@@ -18,7 +18,7 @@ fn variables(name: &str, value: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn flags_count_more_than_the_environment_and_the_file() {
+fn flags_override_the_environment_and_the_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "[node]\nhttp-address = \"127.0.0.1:1\"\n[raft]\ntick = \"2s\"")
         .unwrap();
@@ -37,7 +37,7 @@ fn flags_count_more_than_the_environment_and_the_file() {
 }
 
 #[test]
-fn the_fast_clock_lies_under_everything_else() {
+fn explicit_settings_override_the_fast_clock() {
     let loaded = load(&args("--fast-clock"), variables("TROUPE__RAFT__TICK", "200ms")).unwrap();
     assert_eq!(loaded.config.raft.tick, Duration::from_millis(200));
     assert_eq!(loaded.config.raft.lease, Duration::from_millis(800));

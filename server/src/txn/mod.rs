@@ -37,7 +37,7 @@ fn print(format: OutputFormat, command: &TxnCommand, answer: &Value) -> Result<(
         // Print only the id, so that `ID=$(troupe txn begin)` works.
         (TxnCommand::Begin(_), OutputFormat::Table) => {
             let id = answer.get("txn").and_then(Value::as_str);
-            write_line(id.ok_or_else(|| CliError::BadAnswer("`txn` is missing".to_owned()))?)
+            write_line(id.ok_or_else(|| CliError::BadResponse("`txn` is missing".to_owned()))?)
         }
         (TxnCommand::Begin(_), OutputFormat::Json | OutputFormat::Ndjson)
         | (
@@ -58,7 +58,7 @@ fn outcome(command: &TxnCommand, answer: &Value) -> Result<(), CliError> {
         TxnCommand::Run(_) => match answer.get("succeeded").and_then(Value::as_bool) {
             Some(true) => Ok(()),
             Some(false) => Err(CliError::ElseDone),
-            None => Err(CliError::BadAnswer("`succeeded` is missing".to_owned())),
+            None => Err(CliError::BadResponse("`succeeded` is missing".to_owned())),
         },
         TxnCommand::Commit { id, .. } => ended(answer, "committed", id),
         TxnCommand::Rollback { id } => ended(answer, "rolled_back", id),
@@ -74,11 +74,11 @@ fn ended(answer: &Value, wanted: &str, id: &str) -> Result<(), CliError> {
     match answer.get("state").and_then(Value::as_str) {
         Some(state) if state == wanted => Ok(()),
         Some("committing" | "unknown") => {
-            let told = format!("the outcome is not known yet: run `troupe txn status {id}`");
-            Err(CliError::Undecided(told))
+            let message = format!("the outcome is not known yet: run `troupe txn status {id}`");
+            Err(CliError::Undecided(message))
         }
         Some(state) => Err(CliError::Failed(format!("the transaction is {state}"))),
-        None => Err(CliError::BadAnswer("`state` is missing".to_owned())),
+        None => Err(CliError::BadResponse("`state` is missing".to_owned())),
     }
 }
 

@@ -75,11 +75,11 @@ fn one_shot(
     args: &TxnRunArgs,
     read: &dyn Fn(&Path) -> Result<String, CliError>,
 ) -> Result<ApiRequest, CliError> {
-    let said = settings(&args.settings);
-    let body = if said.is_empty() {
+    let overrides = settings(&args.settings);
+    let body = if overrides.is_empty() {
         whole(&args.file)
     } else {
-        Body::Bytes(with_fields(&read(&args.file)?, &said)?.into_bytes())
+        Body::Bytes(with_fields(&read(&args.file)?, &overrides)?.into_bytes())
     };
     let request = ApiRequest::new(Method::POST, "/v1/txn")
         .with_header("Content-Type", "application/json")
@@ -90,7 +90,7 @@ fn one_shot(
 
 /// Prepends fields to a JSON object. The rest is kept verbatim, to preserve the user's numbers and
 /// field order inside values.
-fn with_fields(text: &str, said: &Map<String, Value>) -> Result<String, CliError> {
+fn with_fields(text: &str, overrides: &Map<String, Value>) -> Result<String, CliError> {
     let parsed = match serde_json::from_str(text) {
         Ok(Value::Object(fields)) => fields,
         Ok(_) => return Err(CliError::Usage("the file must contain a JSON object".to_owned())),
@@ -98,13 +98,13 @@ fn with_fields(text: &str, said: &Map<String, Value>) -> Result<String, CliError
             return Err(CliError::Usage(format!("the file is not valid JSON: {error}")));
         }
     };
-    if let Some(name) = said.keys().find(|name| parsed.contains_key(*name)) {
-        let told = format!("`{name}` is set in both the file and a flag; remove one of them");
-        return Err(CliError::Usage(told));
+    if let Some(name) = overrides.keys().find(|name| parsed.contains_key(*name)) {
+        let message = format!("`{name}` is set in both the file and a flag; remove one of them");
+        return Err(CliError::Usage(message));
     }
     let rest = text.trim_start().strip_prefix('{').unwrap_or_default();
     let fields: Vec<String> =
-        said.iter().map(|(name, value)| format!("{}:{value}", json!(name))).collect();
+        overrides.iter().map(|(name, value)| format!("{}:{value}", json!(name))).collect();
     let comma = if parsed.is_empty() { "" } else { "," };
     Ok(format!("{{{}{comma}{rest}", fields.join(",")))
 }

@@ -39,7 +39,7 @@ fn each_command_is_one_documented_request() {
 }
 
 #[test]
-fn what_the_file_says_is_not_said_again() {
+fn flags_cannot_repeat_settings_from_the_file() {
     let run = parse("run f --mode pessimistic");
     let twice = |_: &Path| Ok("{\"mode\":\"optimistic\",\"then\":[]}".to_owned());
     assert_eq!(request(&run, &twice).unwrap_err().exit(), Exit::Usage);
@@ -48,7 +48,7 @@ fn what_the_file_says_is_not_said_again() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_told_by_its_name() {
+fn an_unreadable_file_is_named_in_the_error() {
     let error = super::request::read(Path::new("no/such/file.json")).unwrap_err();
     assert_eq!(error.exit(), Exit::InputOutput);
     assert!(error.to_string().contains("no/such/file.json"), "{error}");
@@ -62,14 +62,14 @@ fn exit(command: &str, answer: &Value) -> Exit {
 }
 
 #[test]
-fn conditions_that_do_not_hold_are_told_by_the_exit_code() {
+fn failed_conditions_set_the_exit_code() {
     assert_eq!(exit("run f", &json!({"succeeded": true})), Exit::Ok);
     assert_eq!(exit("run f", &json!({"succeeded": false})), Exit::ElseDone);
     assert_eq!(exit("run f", &json!({})), Exit::Failed);
 }
 
 #[test]
-fn only_a_commit_that_is_done_is_a_success() {
+fn only_a_completed_commit_is_a_success() {
     let cases = [
         ("commit t", "committed", Exit::Ok),
         ("commit t", "committing", Exit::OutcomeUnknown),

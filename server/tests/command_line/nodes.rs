@@ -7,34 +7,35 @@ const NOT_READY: &str = r#"{"code":"NOT_READY","title":"The node does not take r
     "outcome":"not_applied"}"#;
 
 /// Returns a URL that nothing is listening on.
-fn nobody() -> String {
+fn unreachable_url() -> String {
     format!("http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
 }
 
 #[test]
-fn the_next_node_is_asked_if_one_cannot_be_reached() {
-    let (dead, server) = (nobody(), Server::with("200 OK", VALUE));
+fn the_next_node_is_tried_if_one_is_unreachable() {
+    let (dead, server) = (unreachable_url(), Server::with("200 OK", VALUE));
     let urls = format!("{dead}, {}", server.url);
     let output = troupe(&["kv", "put", "k", "v", "--url", &urls, "-o", "json"]);
     assert_eq!(code(&output), 0, "{output:?}");
-    let told = format!("troupe: {dead}: Connection refused (os error 111); trying {}", server.url);
-    assert!(stderr(&output).contains(&told), "{output:?}");
-    assert!(server.asked().ends_with("\r\n\r\nv"));
+    let message =
+        format!("troupe: {dead}: Connection refused (os error 111); trying {}", server.url);
+    assert!(stderr(&output).contains(&message), "{output:?}");
+    assert!(server.received().ends_with("\r\n\r\nv"));
 }
 
 #[test]
-fn the_next_node_is_asked_if_one_is_not_ready() {
+fn the_next_node_is_tried_if_one_is_not_ready() {
     let starting = Server::with("503 Service Unavailable", NOT_READY);
     let server = Server::with("200 OK", VALUE);
     let urls = format!("{},{}", starting.url, server.url);
     let output = troupe(&["kv", "get", "k", "--url", &urls]);
     assert_eq!((code(&output), stdout(&output).as_str()), (0, "v\n"), "{output:?}");
-    starting.asked();
-    server.asked();
+    starting.received();
+    server.received();
 }
 
 #[test]
-fn a_write_that_may_have_been_done_is_sent_again_only_under_its_key() {
+fn an_in_doubt_write_is_retried_only_with_an_idempotency_key() {
     let put = ["kv", "put", "k", "v", "--space", "kv", "--url"];
     let cut = Server::answering(|_| {});
     // This listener never accepts, so a command that failed over would hang until its timeout.
@@ -42,31 +43,31 @@ fn a_write_that_may_have_been_done_is_sent_again_only_under_its_key() {
     let urls = format!("{},{}", cut.url, other.local_addr().unwrap());
     let output = troupe(&[&put[..], &[&urls]].concat());
     assert_eq!(code(&output), 7, "{output:?}");
-    cut.asked();
+    cut.received();
 
     let (cut, server) = (Server::answering(|_| {}), Server::with("200 OK", VALUE));
     let urls = format!("{},{}", cut.url, server.url);
     let output = troupe(&[&put[..], &[&urls, "--idempotency-key", "once"]].concat());
     assert_eq!(code(&output), 0, "{output:?}");
-    assert_eq!(cut.asked().split_once("\r\n").unwrap().0, "PUT /v1/kv/keys/k HTTP/1.1");
-    assert!(server.asked().to_lowercase().contains("idempotency-key: \"once\""));
+    assert_eq!(cut.received().split_once("\r\n").unwrap().0, "PUT /v1/kv/keys/k HTTP/1.1");
+    assert!(server.received().to_lowercase().contains("idempotency-key: \"once\""));
 }
 
 #[test]
-fn the_last_error_names_its_node_and_what_is_still_open() {
+fn the_last_error_names_its_node_and_keeps_an_unknown_outcome() {
     let starting = Server::with("503 Service Unavailable", NOT_READY);
-    let urls = format!("{},{}", nobody(), starting.url);
+    let urls = format!("{},{}", unreachable_url(), starting.url);
     let output = troupe(&["kv", "put", "k", "v", "--url", &urls]);
     assert_eq!(code(&output), 5, "{output:?}");
     assert!(stderr(&output).contains(&format!("node: {}", starting.url)), "{output:?}");
-    starting.asked();
+    starting.received();
 
     let cut = Server::answering(|_| {});
-    let urls = format!("{},{}", cut.url, nobody());
+    let urls = format!("{},{}", cut.url, unreachable_url());
     let put = ["kv", "put", "k", "v", "--space", "kv", "--idempotency-key", "once", "--url", &urls];
     let output = troupe(&put);
     assert_eq!(code(&output), 7, "{output:?}");
-    cut.asked();
+    cut.received();
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn stored(engine: &MemoryEngine, key: &str) -> Option<Bytes> {
 }
 
 #[test]
-fn a_touch_keeps_the_value_and_does_not_bring_back_an_ended_one() {
+fn a_touch_keeps_the_value_and_does_not_resurrect_an_expired_one() {
     let engine = MemoryEngine::new();
     let put = |end| RawChange::Put { value: "v".into(), expires_at: Some(UnixMillis(end)) };
     let touch = swap("k", RawExpectation::Present, RawChange::Touch { expires_at: None });
@@ -84,7 +84,7 @@ fn a_value_is_copied_only_if_its_command_allows_its_length() {
 }
 
 #[test]
-fn an_expectation_decides() {
+fn a_swap_succeeds_only_if_its_expectation_holds() {
     use RawExpectation::{Absent, Equals, Hash, NotHash, Present};
     let hash = |value: &str| value_hash(value.as_bytes());
     for (expect, when_absent, when_old) in [
@@ -152,7 +152,7 @@ fn later_commands_of_a_batch_see_earlier_ones() {
 }
 
 #[test]
-fn rows_of_pd_change_together_or_not_at_all() {
+fn pd_rows_change_atomically() {
     let engine = MemoryEngine::new();
     let system = |expect: &[(&'static str, Option<&'static str>)], rows: &[_]| {
         let own = |rows: &[(&'static str, Option<&'static str>)]| {
@@ -197,7 +197,7 @@ fn blind_writes_read_nothing() {
 }
 
 #[test]
-fn a_row_of_the_caller_is_no_user_row() {
+fn commands_do_not_see_the_callers_own_rows() {
     let engine = MemoryEngine::new();
     let base = || engine.snapshot();
     let mut batch = ApplyBatch::new(&base);
@@ -214,7 +214,7 @@ fn a_row_of_the_caller_is_no_user_row() {
 }
 
 #[test]
-fn a_value_that_does_not_decode_is_the_same_error_everywhere() {
+fn an_undecodable_value_is_a_deterministic_error() {
     let engine = MemoryEngine::new();
     let broken = Modify::Put(Cf::Default, "k".into(), Bytes::from_static(&[7, 99]));
     engine.write(WriteBatch { changes: vec![broken] }, Durability::Buffered).unwrap();
@@ -259,7 +259,7 @@ proptest! {
 
     /// Applying commands in one batch is equivalent to applying each in its own batch.
     #[test]
-    fn a_batch_is_its_commands_one_by_one(
+    fn a_batch_is_equivalent_to_its_commands_in_sequence(
         before in prop::collection::vec(command_strategy(), 0..6),
         commands in prop::collection::vec(command_strategy(), 1..12),
     ) {

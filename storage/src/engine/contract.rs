@@ -46,14 +46,14 @@ macro_rules! contract_tests {
             $crate::engine::contract::a_range_moves_to_another_engine(&from, &to, dir.path());
         }
         #[test]
-        fn a_removed_range_leaves_what_was_written_with_it() {
+        fn remove_range_also_persists_its_extra_changes() {
             let (engine, _dir) = $open();
-            $crate::engine::contract::a_removed_range_leaves_what_was_written_with_it(&engine);
+            $crate::engine::contract::remove_range_also_persists_its_extra_changes(&engine);
         }
         #[test]
-        fn a_damaged_file_is_found() {
+        fn a_corrupt_file_is_detected() {
             let (engine, dir) = $open();
-            $crate::engine::contract::a_damaged_file_is_found(&engine, dir.path());
+            $crate::engine::contract::a_corrupt_file_is_detected(&engine, dir.path());
         }
         #[test]
         fn b21_garbage_collection_never_drops_a_live_value() {
@@ -61,9 +61,9 @@ macro_rules! contract_tests {
             $crate::engine::contract::garbage_collection_never_drops_a_live_value(&engine);
         }
         #[test]
-        fn a_mark_never_brings_back_what_was_collected() {
+        fn a_mark_never_resurrects_a_collected_record() {
             let (engine, _dir) = $open();
-            $crate::engine::contract::a_mark_never_brings_back_what_was_collected(&engine);
+            $crate::engine::contract::a_mark_never_resurrects_a_collected_record(&engine);
         }
         #[test]
         fn batches_act_like_a_map() {
@@ -77,7 +77,7 @@ pub(crate) use contract_tests;
 mod collect;
 
 pub(crate) use collect::{
-    a_mark_never_brings_back_what_was_collected, collects_like_a_twin_that_never_does,
+    a_mark_never_resurrects_a_collected_record, assert_gc_preserves_reads,
     garbage_collection_never_drops_a_live_value,
 };
 
@@ -215,7 +215,7 @@ pub(crate) fn a_range_moves_to_another_engine(from: &dyn KvEngine, to: &dyn KvEn
     assert_eq!(keys(&scan(&*empty, Cf::Default, &range("", ""), false)), ["a", "d"]);
 }
 
-pub(crate) fn a_removed_range_leaves_what_was_written_with_it(engine: &dyn KvEngine) {
+pub(crate) fn remove_range_also_persists_its_extra_changes(engine: &dyn KvEngine) {
     let rows = ["a", "b", "c", "d"].map(|key| put(Cf::Default, key, "1"));
     buffered(engine, rows.into_iter().chain([put(Cf::Write, "b", "1")]).collect());
     let before = engine.snapshot();
@@ -230,7 +230,7 @@ pub(crate) fn a_removed_range_leaves_what_was_written_with_it(engine: &dyn KvEng
     assert_eq!(scan(&*before, Cf::Default, &range("", ""), false).len(), 4);
 }
 
-pub(crate) fn a_damaged_file_is_found(engine: &dyn KvEngine, dir: &Path) {
+pub(crate) fn a_corrupt_file_is_detected(engine: &dyn KvEngine, dir: &Path) {
     buffered(engine, vec![put(Cf::Default, "a", "1"), put(Cf::Default, "b", "1")]);
     let files = engine.export(&*engine.snapshot(), &range("a", ""), dir).unwrap();
     verify_files(&files).unwrap();
@@ -291,7 +291,7 @@ pub(crate) fn apply_to_model(model: &mut Model, changes: &[Modify]) {
     }
 }
 
-pub(crate) fn assert_like_model(snapshot: &dyn KvSnapshot, model: &Model) {
+pub(crate) fn assert_matches_model(snapshot: &dyn KvSnapshot, model: &Model) {
     for cf in Cf::ALL {
         let rows = |start: &str, end: &str| -> Rows {
             let range = range(start, end);
@@ -318,7 +318,7 @@ pub(crate) fn batches_act_like_a_map(engine: &dyn KvEngine) {
             apply_to_model(&mut model, &changes);
             let durability = if synced { Durability::Synced } else { Durability::Buffered };
             engine.write(WriteBatch { changes }, durability).unwrap();
-            assert_like_model(&*engine.snapshot(), &model);
+            assert_matches_model(&*engine.snapshot(), &model);
         }
     });
 }

@@ -11,12 +11,12 @@ const READ_BUFFER_BYTES: usize = 256 * 1024;
 
 /// A file being written is synced after this many bytes. Otherwise the next Raft log sync on the
 /// same disk would wait for all the unsynced data.
-pub const SYNC_EVERY_BYTES: u64 = 2 << 20;
+pub const BYTES_PER_SYNC: u64 = 2 << 20;
 
 /// Returns the delay after deleting `bytes` that throttles a thread to 200 MB/s. Some file systems
 /// discard freed blocks, which delays every sync.
 #[must_use]
-pub const fn pause_after_freeing(bytes: u64) -> Duration {
+pub const fn delay_after_freeing(bytes: u64) -> Duration {
     Duration::from_micros(bytes / 200)
 }
 

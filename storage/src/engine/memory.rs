@@ -98,7 +98,7 @@ impl State {
             return Err(StorageError::Injected { what: "write" });
         }
         let batch = match batch.is_conditional() {
-            true => batch.settled(|key| Ok(self.now.of(Cf::Write).contains_key(key)))?,
+            true => batch.resolve_conditions(|key| Ok(self.now.of(Cf::Write).contains_key(key)))?,
             false => batch,
         };
         self.now.apply(&batch);

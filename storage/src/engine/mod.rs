@@ -19,7 +19,7 @@ mod files;
 pub mod memory;
 pub mod rocks;
 
-pub use files::{SYNC_EVERY_BYTES, pause_after_freeing, verify_files};
+pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
 
 #[cfg(test)]
 pub(crate) mod contract;
@@ -87,7 +87,7 @@ impl WriteBatch {
 
     /// Resolves each [`Modify::ReplaceRecord`] into a put, or drops it. `is_stored` reports whether
     /// a record existed before the batch.
-    fn settled(
+    fn resolve_conditions(
         self,
         is_stored: impl Fn(&[u8]) -> Result<bool, StorageError>,
     ) -> Result<Self, StorageError> {

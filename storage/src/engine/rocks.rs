@@ -47,7 +47,7 @@ pub use options::RocksOptions;
 
 /// The end key used for unbounded ranges where RocksDB requires one. Every key starts with a key
 /// space prefix or a tag, all of which are below `0xff`.
-const BEHIND_ALL_KEYS: &[u8] = &[u8::MAX; 32];
+const AFTER_ALL_KEYS: &[u8] = &[u8::MAX; 32];
 
 /// A [`KvEngine`] backed by RocksDB, with the write-ahead log disabled.
 pub struct RocksEngine {
@@ -60,7 +60,7 @@ pub struct RocksEngine {
     stalls_lifted: Mutex<bool>,
     /// Held from reading commit records until the write that depends on them completes. Contains
     /// the ranges that are being replaced, whose contents may be incomplete.
-    looking: Mutex<Vec<KeyRange>>,
+    records_lock: Mutex<Vec<KeyRange>>,
 }
 
 impl RocksEngine {
@@ -81,7 +81,7 @@ impl RocksEngine {
             garbage,
             survived_errors: AtomicU64::new(0),
             stalls_lifted: Mutex::default(),
-            looking: Mutex::default(),
+            records_lock: Mutex::default(),
         };
         engine.adapt_stalls()?;
         engine.expect_garbage()?;
@@ -92,21 +92,21 @@ impl RocksEngine {
         handle(&self.db, cf)
     }
 
-    fn look_at_records(&self) -> MutexGuard<'_, Vec<KeyRange>> {
-        self.looking.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_records(&self) -> MutexGuard<'_, Vec<KeyRange>> {
+        self.records_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Like [`RocksEngine::write_buffered`], for batches that depend on stored records.
     fn write_conditional(&self, batch: WriteBatch) -> Result<(), StorageError> {
-        let _look = self.look_at_records();
-        let batch = batch.settled(|key| Ok(self.get(Cf::Write, key)?.is_some()))?;
+        let _guard = self.lock_records();
+        let batch = batch.resolve_conditions(|key| Ok(self.get(Cf::Write, key)?.is_some()))?;
         self.write_buffered(batch)
     }
 
     fn write_buffered(&self, batch: WriteBatch) -> Result<(), StorageError> {
         let is_record = |change: &&Modify| matches!(change, Modify::Put(Cf::Write, ..));
         self.garbage.written(batch.changes.iter().filter(is_record).count() as u64);
-        waiting_for_room(|| self.write_once(&batch))
+        retry_while_disk_full(|| self.write_once(&batch))
     }
 
     /// Writes all of `batch` or, if the disk is full, nothing.
@@ -156,7 +156,7 @@ impl RocksEngine {
 
     /// Checks that RocksDB has not stopped. It resumes after a full disk, without resetting its
     /// error counter, but stops after any other error.
-    fn check_that_it_writes(&self, errors: u64) -> Result<(), StorageError> {
+    fn check_writable(&self, errors: u64) -> Result<(), StorageError> {
         match self.write_once(&WriteBatch::default()) {
             Ok(()) => self.survived_errors.store(errors, Ordering::Relaxed),
             Err(StorageError::DiskFull) => {}
@@ -165,12 +165,12 @@ impl RocksEngine {
         Ok(())
     }
 
-    fn figure(&self, name: &properties::PropName) -> Result<u64, StorageError> {
+    fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
         let value = self.db.property_int_value(name).map_err(StorageError::engine)?;
         Ok(value.unwrap_or_default())
     }
 
-    fn figure_sum(&self, name: &properties::PropName) -> Result<u64, StorageError> {
+    fn property_sum(&self, name: &properties::PropName) -> Result<u64, StorageError> {
         let mut sum = 0;
         for cf in Cf::ALL {
             let value = self.db.property_int_value_cf(self.cf(cf), name);
@@ -184,14 +184,14 @@ impl RocksEngine {
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Retries `write` while the disk is full, blocking the calling thread.
-fn waiting_for_room(write: impl Fn() -> Result<(), StorageError>) -> Result<(), StorageError> {
-    let mut is_told = false;
+fn retry_while_disk_full(write: impl Fn() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    let mut has_warned = false;
     loop {
         match write() {
             Err(StorageError::DiskFull) => {}
             done => return done,
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_warned, true) {
             tracing::warn!("the disk is full: the engine is waiting for free space");
         }
         std::thread::sleep(RETRY);
@@ -204,7 +204,7 @@ fn handle(db: &DB, cf: Cf) -> &ColumnFamily {
 
 /// Returns the exclusive end key of `range` to pass to RocksDB.
 fn end_of(range: &KeyRange) -> &[u8] {
-    if range.end.is_empty() { BEHIND_ALL_KEYS } else { &range.end }
+    if range.end.is_empty() { AFTER_ALL_KEYS } else { &range.end }
 }
 
 /// Estimates the size of `batch` in RocksDB's format.
@@ -246,7 +246,7 @@ impl KvEngine for RocksEngine {
         }
         match durability {
             Durability::Buffered => Ok(()),
-            Durability::Synced => waiting_for_room(|| self.flush()),
+            Durability::Synced => retry_while_disk_full(|| self.flush()),
         }
     }
 
@@ -271,7 +271,7 @@ impl KvEngine for RocksEngine {
     fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
         let _call = StorageCall::enter();
         files::replace(self, range, files)?;
-        self.garbage.unseen(KeyRange::new(range.start.clone(), end_of(range).to_vec()));
+        self.garbage.queue_scan(KeyRange::new(range.start.clone(), end_of(range).to_vec()));
         Ok(())
     }
 
@@ -303,23 +303,26 @@ impl KvEngine for RocksEngine {
     }
 
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
-        let errors = self.figure(properties::BACKGROUND_ERRORS)?;
+        let errors = self.property(properties::BACKGROUND_ERRORS)?;
         if errors > self.survived_errors.load(Ordering::Relaxed) {
-            self.check_that_it_writes(errors)?;
+            self.check_writable(errors)?;
         }
         Ok(vec![
             ("background_errors", errors),
-            ("write_stopped", self.figure(properties::IS_WRITE_STOPPED)?),
-            ("delayed_write_bytes_per_second", self.figure(properties::ACTUAL_DELAYED_WRITE_RATE)?),
-            ("level0_files", self.figure_sum(&properties::num_files_at_level(0))?),
+            ("write_stopped", self.property(properties::IS_WRITE_STOPPED)?),
+            (
+                "delayed_write_bytes_per_second",
+                self.property(properties::ACTUAL_DELAYED_WRITE_RATE)?,
+            ),
+            ("level0_files", self.property_sum(&properties::num_files_at_level(0))?),
             (
                 "pending_compaction_bytes",
-                self.figure_sum(properties::ESTIMATE_PENDING_COMPACTION_BYTES)?,
+                self.property_sum(properties::ESTIMATE_PENDING_COMPACTION_BYTES)?,
             ),
-            ("memtable_bytes", self.figure_sum(properties::SIZE_ALL_MEM_TABLES)?),
-            ("live_sst_bytes", self.figure_sum(properties::LIVE_SST_FILES_SIZE)?),
-            ("block_cache_bytes", self.figure(properties::BLOCK_CACHE_USAGE)?),
-            ("snapshots", self.figure(properties::NUM_SNAPSHOTS)?),
+            ("memtable_bytes", self.property_sum(properties::SIZE_ALL_MEM_TABLES)?),
+            ("live_sst_bytes", self.property_sum(properties::LIVE_SST_FILES_SIZE)?),
+            ("block_cache_bytes", self.property(properties::BLOCK_CACHE_USAGE)?),
+            ("snapshots", self.property(properties::NUM_SNAPSHOTS)?),
             ("gc_records_dropped", self.garbage.dropped()),
             ("gc_keys_waiting", self.garbage.waiting()),
         ])

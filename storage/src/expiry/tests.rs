@@ -12,7 +12,7 @@ fn put(key: &'static str, end: Option<u64>) -> Modify {
 }
 
 #[test]
-fn a_look_finds_what_has_ended_and_when_the_next_one_ends() {
+fn a_scan_finds_expired_values_and_the_next_expiry() {
     let engine = MemoryEngine::new();
     let rows = [
         put("a", Some(10)),
@@ -25,7 +25,7 @@ fn a_look_finds_what_has_ended_and_when_the_next_one_ends() {
     buffered(&engine, rows.to_vec());
     let look = |start: &'static str, limits| {
         let range = KeyRange::new(start, "f");
-        find_ended(&*engine.snapshot(), &range, UnixMillis(20), limits).unwrap()
+        find_expired(&*engine.snapshot(), &range, UnixMillis(20), limits).unwrap()
     };
     let rest = |start: &'static str| Some(KeyRange::new(start, "f"));
     let keys = |keys: &[&'static str]| keys.iter().map(|key| Bytes::from(*key)).collect();

@@ -1,5 +1,5 @@
 //! The panic hook and the thread-local context it relies on.
-use super::end_process;
+use super::abort_process;
 use std::cell::Cell;
 use std::marker::PhantomData;
 use std::panic::PanicHookInfo;
@@ -85,7 +85,7 @@ pub fn install_panic_hook(extra: fn(&PanicHookInfo<'_>)) {
     std::panic::set_hook(Box::new(move |info| {
         let report = describe(info);
         if is_fatal(info) {
-            end_process(&report);
+            abort_process(&report);
         }
         tracing::error!("{report}");
         extra(info);

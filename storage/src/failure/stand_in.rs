@@ -7,21 +7,21 @@ use std::rc::Rc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended;
 
-type OnEnd = Rc<dyn Fn(&str)>;
+type OnAbort = Rc<dyn Fn(&str)>;
 
 thread_local! {
-    static STAND_IN: RefCell<Option<OnEnd>> = const { RefCell::new(None) };
+    static STAND_IN: RefCell<Option<OnAbort>> = const { RefCell::new(None) };
 }
 
-/// Makes aborts on the current thread call `on_end` with the reason and then unwind with [`Ended`].
-/// `on_end` must ensure that nothing the process does afterwards is observable. For simulators
+/// Makes aborts on the current thread call `on_abort` with the reason and then unwind with [`Ended`].
+/// `on_abort` must ensure that nothing the process does afterwards is observable. For simulators
 /// only.
-pub fn stand_in_for_end(on_end: impl Fn(&str) + 'static) {
-    STAND_IN.set(Some(Rc::new(on_end)));
+pub fn intercept_abort(on_abort: impl Fn(&str) + 'static) {
+    STAND_IN.set(Some(Rc::new(on_abort)));
 }
 
 /// Calls the current thread's abort handler, if any, and returns whether there was one.
 pub(super) fn takes_over(reason: &str) -> bool {
-    let on_end = STAND_IN.with_borrow(Clone::clone);
-    on_end.inspect(|on_end| on_end(reason)).is_some()
+    let on_abort = STAND_IN.with_borrow(Clone::clone);
+    on_abort.inspect(|on_abort| on_abort(reason)).is_some()
 }

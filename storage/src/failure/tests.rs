@@ -8,7 +8,7 @@ use troupe_types::RegionId;
 pub(crate) const CHILD: &str = "TROUPE_STORAGE_TEST_CHILD";
 
 /// Returns the working directory if this process was spawned by a test.
-pub(crate) fn child_folder() -> Option<PathBuf> {
+pub(crate) fn child_dir() -> Option<PathBuf> {
     std::env::var_os(CHILD).map(PathBuf::from)
 }
 
@@ -34,7 +34,7 @@ fn announce(_: &std::panic::PanicHookInfo<'_>) {
 
 /// Calls `panic` with the hook installed and prints whether it unwound.
 fn panic_hooked(folder: PathBuf, extra: fn(&std::panic::PanicHookInfo<'_>), panic: fn()) {
-    set_mark_folder(folder);
+    set_mark_dir(folder);
     install_panic_hook(extra);
     let unwound = std::panic::catch_unwind(panic);
     println!("unwound: {}", unwound.is_err());
@@ -52,7 +52,7 @@ fn assert_fatal(name: &str, reason: &str) {
 
 #[test]
 fn a_panic_in_a_storage_call_is_fatal() {
-    if let Some(folder) = child_folder() {
+    if let Some(folder) = child_dir() {
         return panic_hooked(folder, nothing, || {
             let _region = RegionScope::enter(RegionId(77));
             let _call = StorageCall::enter();
@@ -64,7 +64,7 @@ fn a_panic_in_a_storage_call_is_fatal() {
 
 #[test]
 fn a_fatal_payload_is_fatal() {
-    if let Some(folder) = child_folder() {
+    if let Some(folder) = child_dir() {
         return panic_hooked(folder, nothing, || {
             std::panic::panic_any(StoreFatal("too many panics".to_owned()));
         });
@@ -75,7 +75,7 @@ fn a_fatal_payload_is_fatal() {
 #[test]
 fn any_other_panic_unwinds() {
     const NAME: &str = "failure::tests::any_other_panic_unwinds";
-    if let Some(folder) = child_folder() {
+    if let Some(folder) = child_dir() {
         return panic_hooked(folder, announce, || {
             drop(StorageCall::enter());
             panic!("of a Region alone");
@@ -93,8 +93,8 @@ fn any_other_panic_unwinds() {
 #[test]
 fn a_fatal_error_names_its_causes() {
     const NAME: &str = "failure::tests::a_fatal_error_names_its_causes";
-    if let Some(folder) = child_folder() {
-        set_mark_folder(folder);
+    if let Some(folder) = child_dir() {
+        set_mark_dir(folder);
         let source = std::io::Error::other("the cable is out");
         fatal(&crate::StorageError::io("reading", Path::new("x"), source));
     }
@@ -102,7 +102,7 @@ fn a_fatal_error_names_its_causes() {
 }
 
 #[test]
-fn panics_in_shared_storage_are_known_by_their_place() {
+fn storage_panics_are_recognised_by_their_location() {
     let registry = "registry/src/index-1949cf8c6b5b557f";
     for file in [
         &format!("{registry}/raft-engine-0.4.2/src/engine.rs"),
@@ -139,7 +139,7 @@ fn scopes_nest() {
 }
 
 #[test]
-fn what_may_be_user_data_is_not_logged() {
+fn potential_user_data_is_redacted() {
     for (text, logged) in [
         ("index 7 is behind 9", "index 7 is behind 9"),
         (r#"bad key "se\"cret" here"#, r#"bad key "…" here"#),
@@ -155,10 +155,10 @@ fn what_may_be_user_data_is_not_logged() {
 }
 
 #[test]
-fn a_mark_names_every_end_until_it_is_cleared() {
+fn the_mark_records_every_abort_until_cleared() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(read_marks(dir.path()).unwrap(), []);
-    let end = |at, reason: &str| FatalEnd { at: UnixMillis(at), reason: reason.to_owned() };
+    let end = |at, reason: &str| AbortRecord { at: UnixMillis(at), reason: reason.to_owned() };
     write_mark(dir.path(), &end(5, "first\nof two lines")).unwrap();
     write_mark(dir.path(), &end(7, "second")).unwrap();
     let expected = [end(5, "first of two lines"), end(7, "second")];
@@ -173,10 +173,10 @@ fn a_mark_names_every_end_until_it_is_cleared() {
 }
 
 #[test]
-fn three_ends_in_ten_minutes_are_too_many() {
+fn three_aborts_in_ten_minutes_prevent_serving() {
     let now = UnixMillis(100 * WINDOW_MS);
-    let ends = |ages_ms: &[u64]| -> Vec<FatalEnd> {
-        let end = |age| FatalEnd { at: UnixMillis(now.get() - age), reason: String::new() };
+    let ends = |ages_ms: &[u64]| -> Vec<AbortRecord> {
+        let end = |age| AbortRecord { at: UnixMillis(now.get() - age), reason: String::new() };
         ages_ms.iter().copied().map(end).collect()
     };
     for (ages_ms, serves) in [
@@ -192,11 +192,11 @@ fn three_ends_in_ten_minutes_are_too_many() {
 }
 
 #[test]
-fn a_stand_in_takes_the_place_of_the_abort_on_its_thread() {
+fn an_abort_can_be_intercepted_on_the_current_thread() {
     let told = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     let heard = told.clone();
-    stand_in_for_end(move |reason| heard.borrow_mut().push(reason.to_owned()));
-    let end = std::panic::catch_unwind(|| end_process("a disk is gone"));
+    intercept_abort(move |reason| heard.borrow_mut().push(reason.to_owned()));
+    let end = std::panic::catch_unwind(|| abort_process("a disk is gone"));
     assert!(end.unwrap_err().is::<Ended>());
     let error = crate::StorageError::Injected { what: "sync" };
     let work = std::panic::AssertUnwindSafe(|| fatal(&error));

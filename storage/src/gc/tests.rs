@@ -76,7 +76,7 @@ fn the_newest_version_at_the_safe_point_stays_and_hides_the_rest() {
 }
 
 #[test]
-fn what_does_not_decode_stays_with_what_is_older() {
+fn an_undecodable_record_and_all_older_ones_are_kept() {
     let mut filter = WriteFilter::new(ts(50));
     let key = encoded("k");
     assert_eq!(filter.row(&join(&key, ts(45)), &put(44).encode()), Verdict::Keep);
@@ -122,7 +122,7 @@ fn a_key_is_cleaned_as_a_whole_and_a_long_value_goes_with_its_record() {
 /// The same records are eventually removed for any batch size, and a delete is never removed before
 /// the records it shadows.
 #[test]
-fn looking_at_a_few_records_at_a_time_finds_the_same() {
+fn the_batch_size_does_not_affect_what_is_collected() {
     let delete = |start| record(WriteKind::Delete, start);
     let mut histories = vec![
         vec![(60, put(55)), (50, record(WriteKind::Rollback, 50)), (40, put(35)), (30, long(25))],
@@ -131,7 +131,7 @@ fn looking_at_a_few_records_at_a_time_finds_the_same() {
         vec![(50, delete(44)), (40, put(35))],
     ];
     histories.push((10..49).rev().map(|ms| (ms, put(ms - 1))).collect());
-    let rows_behind = |max_records: usize| {
+    let remaining_rows = |max_records: usize| {
         let engine = MemoryEngine::new();
         for (number, history) in histories.iter().enumerate() {
             let key = encoded(&number.to_string());
@@ -173,16 +173,16 @@ fn looking_at_a_few_records_at_a_time_finds_the_same() {
         scanned.unwrap();
         rows
     };
-    let expected = rows_behind(usize::MAX);
+    let expected = remaining_rows(usize::MAX);
     assert_eq!(expected.len(), 3 + 4 + 1 + 1 + 3);
     for max_records in 3..12 {
-        assert_eq!(rows_behind(max_records), expected, "{max_records} at a time");
+        assert_eq!(remaining_rows(max_records), expected, "{max_records} at a time");
     }
 }
 
 #[test]
-fn no_key_that_waits_is_forgotten() {
-    let mut waiting = Waiting::default();
+fn no_queued_key_is_lost() {
+    let mut waiting = CleanupQueue::default();
     let key = |number: u32| encoded(&format!("{:08}", number.wrapping_mul(2_654_435_761)));
     for number in 0..50_000 {
         waiting.add_key(&key(number));

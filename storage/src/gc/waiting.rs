@@ -10,12 +10,12 @@ const MAX_RANGES: usize = 4096;
 /// A set of encoded key ranges, each initially a single key. When there are too many, neighbouring
 /// ranges are merged along with the gap between them, so no key is ever lost.
 #[derive(Debug, Default)]
-pub struct Waiting {
+pub struct CleanupQueue {
     /// Maps start to exclusive end. Ranges may overlap, since scanning twice is harmless.
     ranges: BTreeMap<Bytes, Bytes>,
 }
 
-impl Waiting {
+impl CleanupQueue {
     /// Queues all versions of `key`.
     pub fn add_key(&mut self, key: &[u8]) {
         if !self.covers(key, key) {

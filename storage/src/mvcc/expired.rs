@@ -1,7 +1,7 @@
 //! Finds keys whose newest value has expired, so that they can be removed.
 use super::keys::{Ordered, stored_key};
 use super::reader::{Reader, Version};
-use super::view::has_ended;
+use super::view::is_expired;
 use super::walk::{Route, Sink, walk};
 use crate::engine::KvSnapshot;
 use crate::error::StorageError;
@@ -39,7 +39,7 @@ impl Sink for Expired<'_> {
             return Ok(ControlFlow::Break(()));
         }
         let record = &newest.record;
-        let ended = record.kind == WriteKind::Put && has_ended(record.expires_at, self.now);
+        let ended = record.kind == WriteKind::Put && is_expired(record.expires_at, self.now);
         if ended && self.reader.lock(&Ordered::from_encoded(key))?.is_none() {
             self.keys.push((stored_key(key)?, newest.commit_ts));
         }

@@ -56,7 +56,7 @@ impl Ordered {
 
     /// Returns the first engine key after all versions.
     #[must_use]
-    pub fn behind(&self) -> Bytes {
+    pub fn after_versions(&self) -> Bytes {
         let mut row = Vec::with_capacity(self.0.len() + TS_LEN + 1);
         row.extend_from_slice(&self.0);
         row.resize(self.0.len() + TS_LEN, u8::MAX);

@@ -14,7 +14,7 @@ type VisitVersion<'a> = dyn FnMut(Timestamp, &[u8]) -> Result<ControlFlow<()>, S
 type VisitRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StorageError> + 'a;
 
 /// Maximum number of versions to step over one by one. Beyond this, seeking is cheaper.
-pub(crate) const WALK_AT_MOST: u64 = 16;
+pub(crate) const MAX_STEPS_BEFORE_SEEK: u64 = 16;
 
 /// A commit record and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl Walk {
         }
         match record.last_change {
             Some(last) if last.commit_ts == Timestamp::ZERO => Self::Absent,
-            Some(last) if last.distance > WALK_AT_MOST => Self::Jump(last.commit_ts),
+            Some(last) if last.distance > MAX_STEPS_BEFORE_SEEK => Self::Jump(last.commit_ts),
             Some(_) | None => Self::Nothing,
         }
     }

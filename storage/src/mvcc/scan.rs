@@ -3,7 +3,7 @@
 use super::keys::{Ordered, rows_of, stored_key};
 use super::reader::{Reader, Version};
 use super::record::Lock;
-use super::view::{Sight, has_ended, locked_row, sight};
+use super::view::{LockEffect, is_expired, lock_effect, locked_row};
 use super::walk::{Route, Sink, rest, walk};
 use crate::engine::{Cf, KvSnapshot};
 use crate::error::StorageError;
@@ -34,7 +34,7 @@ pub struct Scan<'a> {
 pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, StorageError> {
     let reader = Reader::new(snapshot);
     let max_rows = usize::try_from(scan.limit).unwrap_or(usize::MAX).max(1);
-    let mut filling = Filling {
+    let mut filling = PageBuilder {
         reader,
         scan,
         clock: scan.view.expiry_clock(),
@@ -52,7 +52,7 @@ pub fn scan(snapshot: &dyn KvSnapshot, scan: &Scan<'_>) -> Result<ReadReply, Sto
     let left = walk(reader, &route, &mut filling)?;
     let mut page = Page { rows: filling.rows, rest: left, lock: None };
     match scan.view.isolation {
-        ReadIsolation::Snapshot => look_at_locks(reader, scan, &mut page)?,
+        ReadIsolation::Snapshot => check_locks(reader, scan, &mut page)?,
         ReadIsolation::ReadCommitted => page.lock = passed_lock(reader, scan, &page)?,
     }
     let fitting = fitting(&page.rows, scan.max_bytes).min(max_rows);
@@ -82,7 +82,7 @@ struct Page {
     lock: Option<Box<LockInfo>>,
 }
 
-struct Filling<'a> {
+struct PageBuilder<'a> {
     reader: Reader<'a>,
     scan: &'a Scan<'a>,
     clock: UnixMillis,
@@ -92,13 +92,13 @@ struct Filling<'a> {
     skipped: u64,
 }
 
-impl Sink for Filling<'_> {
+impl Sink for PageBuilder<'_> {
     fn take(&mut self, key: &[u8], newest: Version) -> Result<ControlFlow<()>, StorageError> {
         if self.rows.len() >= self.max_rows || self.skipped >= MAX_SKIPPED {
             return Ok(ControlFlow::Break(()));
         }
         let Version { commit_ts, record } = newest;
-        if record.kind != WriteKind::Put || has_ended(record.expires_at, self.clock) {
+        if record.kind != WriteKind::Put || is_expired(record.expires_at, self.clock) {
             self.skipped += 1;
             return Ok(ControlFlow::Continue(()));
         }
@@ -119,29 +119,29 @@ impl Sink for Filling<'_> {
 }
 
 /// Truncates the page at the first blocking lock and merges in locks known to be committed.
-fn look_at_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(), StorageError> {
+fn check_locks(reader: Reader<'_>, scan: &Scan<'_>, page: &mut Page) -> Result<(), StorageError> {
     let (mut passed, mut added) = (0, 0);
     let mut end: Option<(Key, Option<Lock>)> = None;
     let stretch = covered(scan, page.rest.as_ref());
     reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
         let lock = Lock::decode(stored)?;
-        let sight = sight(&lock, scan.view);
+        let lock_effect = lock_effect(&lock, scan.view);
         passed += 1;
-        if sight == Sight::Free && passed <= MAX_SKIPPED {
+        if lock_effect == LockEffect::Free && passed <= MAX_SKIPPED {
             return Ok(ControlFlow::Continue(()));
         }
         let key = stored_key(row)?;
-        match sight {
+        match lock_effect {
             _ if passed > MAX_SKIPPED || added > scan.max_bytes => end = Some((key, None)),
-            Sight::Blocked => end = Some((key, Some(lock))),
-            Sight::Committed => {
+            LockEffect::Blocked => end = Some((key, Some(lock))),
+            LockEffect::Committed => {
                 let ordered = Ordered::from_encoded(row);
                 let row = locked_row(reader, (&key, &ordered), &lock, scan.keys_only)?;
                 added += row.as_ref().map_or(0, |row| row.value.len() as u64);
-                put_in(scan, &mut page.rows, &key, row);
+                merge_row(scan, &mut page.rows, &key, row);
                 return Ok(ControlFlow::Continue(()));
             }
-            Sight::Free => {}
+            LockEffect::Free => {}
         }
         Ok(ControlFlow::Break(()))
     })?;
@@ -167,7 +167,7 @@ fn passed_lock(
     reader.scan(Cf::Lock, &rows_of(&stretch), scan.reverse, &mut |row, stored| {
         let lock = Lock::decode(stored)?;
         passed += 1;
-        if sight(&lock, &view) == Sight::Free && passed <= MAX_SKIPPED {
+        if lock_effect(&lock, &view) == LockEffect::Free && passed <= MAX_SKIPPED {
             return Ok(ControlFlow::Continue(()));
         }
         found = Some(Box::new(lock.info(stored_key(row)?)));
@@ -190,13 +190,13 @@ fn is_before(scan: &Scan<'_>, a: &Key, b: &Key) -> bool {
 }
 
 /// Inserts, replaces or removes the row for `key`.
-fn put_in(scan: &Scan<'_>, rows: &mut Vec<TxnRow>, key: &Key, row: Option<TxnRow>) {
+fn merge_row(scan: &Scan<'_>, rows: &mut Vec<TxnRow>, key: &Key, row: Option<TxnRow>) {
     let at = rows.partition_point(|row| is_before(scan, &row.key, key));
     if rows.get(at).is_some_and(|row| row.key == *key) {
         rows.remove(at);
     }
     let clock = scan.view.expiry_clock();
-    if let Some(row) = row.filter(|row| !has_ended(row.expires_at, clock)) {
+    if let Some(row) = row.filter(|row| !is_expired(row.expires_at, clock)) {
         rows.insert(at, row);
     }
 }

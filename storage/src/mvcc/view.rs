@@ -10,7 +10,7 @@ use troupe_types::{Key, Timestamp, UnixMillis};
 
 /// The effect of a lock on a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum LockEffect {
     /// The lock can be ignored.
     Free,
     /// The lock must be resolved first.
@@ -22,7 +22,7 @@ pub enum Sight {
 /// Returns how `lock` affects a read with `view`. A read of the latest value is blocked by any lock
 /// that may change the value, regardless of `min_commit_ts`, since it may already be committed.
 #[must_use]
-pub fn sight(lock: &Lock, view: &ReadView) -> Sight {
+pub fn lock_effect(lock: &Lock, view: &ReadView) -> LockEffect {
     let changes = match lock.kind {
         LockKind::Put | LockKind::Delete => true,
         LockKind::Lock | LockKind::Pessimistic => false,
@@ -32,18 +32,18 @@ pub fn sight(lock: &Lock, view: &ReadView) -> Sight {
         ReadIsolation::ReadCommitted => false,
     };
     if !looked_at || view.bypass.contains(&lock.start_ts) {
-        Sight::Free
+        LockEffect::Free
     } else if view.access.contains(&lock.start_ts) {
-        Sight::Committed
+        LockEffect::Committed
     } else if view.ts != Timestamp::MAX && lock.min_commit_ts > view.ts {
-        Sight::Free
+        LockEffect::Free
     } else {
-        Sight::Blocked
+        LockEffect::Blocked
     }
 }
 
 /// Returns whether a value with the given expiry time has expired by `clock`.
-pub(crate) fn has_ended(expires_at: Option<UnixMillis>, clock: UnixMillis) -> bool {
+pub(crate) fn is_expired(expires_at: Option<UnixMillis>, clock: UnixMillis) -> bool {
     expires_at.is_some_and(|at| at <= clock)
 }
 
@@ -60,13 +60,13 @@ pub fn get(
         ReadIsolation::ReadCommitted => None,
     };
     if let Some(lock) = lock {
-        match sight(&lock, view) {
-            Sight::Free => {}
-            Sight::Blocked => return Ok(TxnValue::Locked(Box::new(lock.info(key.clone())))),
-            Sight::Committed => {
+        match lock_effect(&lock, view) {
+            LockEffect::Free => {}
+            LockEffect::Blocked => return Ok(TxnValue::Locked(Box::new(lock.info(key.clone())))),
+            LockEffect::Committed => {
                 let row = locked_row(reader, (key, &ordered), &lock, keys_only)?;
                 let clock = view.expiry_clock();
-                return Ok(TxnValue::Row(row.filter(|row| !has_ended(row.expires_at, clock))));
+                return Ok(TxnValue::Row(row.filter(|row| !is_expired(row.expires_at, clock))));
             }
         }
     }

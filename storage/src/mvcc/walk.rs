@@ -1,7 +1,7 @@
 //! Walks a key range and yields each key's newest put or delete at or below a timestamp. Makes one
 //! pass over the commit records, in either direction, and seeks past long runs of versions.
 use super::keys::{Ordered, rows_of, split, stored_key};
-use super::reader::{Reader, Version, WALK_AT_MOST, Walk};
+use super::reader::{MAX_STEPS_BEFORE_SEEK, Reader, Version, Walk};
 use super::record::WriteRecord;
 use crate::engine::Cf;
 use crate::error::StorageError;
@@ -36,7 +36,7 @@ pub(crate) fn walk(
         return Ok(None);
     }
     let mut walker =
-        Walker { reader, route, sink, key: Vec::new(), at: At::Behind, rows: 0, steps: 0 };
+        Walker { reader, route, sink, key: Vec::new(), at: At::Done, rows: 0, steps: 0 };
     let mut rows = rows_of(route.range);
     loop {
         let mut stop = None;
@@ -81,11 +81,11 @@ enum Stop {
 /// The walk's progress through the versions of the current key.
 enum At {
     /// Searching for the newest change. In reverse, no old enough change has been found yet.
-    Looking,
+    Searching,
     /// Reverse only: the newest change so far.
     Candidate(Version),
     /// Finished with this key.
-    Behind,
+    Done,
 }
 
 struct Walker<'a, 'b> {
@@ -114,44 +114,44 @@ impl Walker<'_, '_> {
             }
             self.key.clear();
             self.key.extend_from_slice(key);
-            (self.at, self.steps) = (At::Looking, 0);
+            (self.at, self.steps) = (At::Searching, 0);
         }
         self.steps += 1;
         if self.route.reverse {
             self.step_back(commit_ts, stored)
         } else {
-            self.step_on(commit_ts, stored)
+            self.step_forward(commit_ts, stored)
         }
     }
 
     /// Visits a record in a forward walk, which sees the newest version first.
-    fn step_on(&mut self, ts: Timestamp, stored: &[u8]) -> Result<Option<Stop>, StorageError> {
-        let far = self.steps > WALK_AT_MOST;
-        if matches!(self.at, At::Behind) {
-            return Ok(far.then(|| Stop::Jump(self.ordered().behind())));
+    fn step_forward(&mut self, ts: Timestamp, stored: &[u8]) -> Result<Option<Stop>, StorageError> {
+        let far = self.steps > MAX_STEPS_BEFORE_SEEK;
+        if matches!(self.at, At::Done) {
+            return Ok(far.then(|| Stop::Jump(self.ordered().after_versions())));
         }
         if ts > self.route.newest {
             return Ok(far.then(|| Stop::Jump(self.ordered().at(self.route.newest))));
         }
         match Walk::after(ts, WriteRecord::decode(stored)?) {
             Walk::Nothing => {}
-            Walk::Absent => self.at = At::Behind,
+            Walk::Absent => self.at = At::Done,
             Walk::Jump(to) => return Ok(Some(Stop::Jump(self.ordered().at(to)))),
-            Walk::Found(version) => return self.hand(version).map(|end| end.map(Stop::Before)),
+            Walk::Found(version) => return self.emit(version).map(|end| end.map(Stop::Before)),
         }
         Ok(None)
     }
 
     /// Visits a record in a reverse walk, which sees the oldest version first.
     fn step_back(&mut self, ts: Timestamp, stored: &[u8]) -> Result<Option<Stop>, StorageError> {
-        if matches!(self.at, At::Behind) || ts > self.route.newest {
+        if matches!(self.at, At::Done) || ts > self.route.newest {
             // All remaining versions of this key are newer.
-            let far = self.steps > WALK_AT_MOST;
+            let far = self.steps > MAX_STEPS_BEFORE_SEEK;
             return Ok(far.then(|| Stop::Jump(self.ordered().bytes().clone())));
         }
-        if self.steps > WALK_AT_MOST {
+        if self.steps > MAX_STEPS_BEFORE_SEEK {
             let newest = self.reader.newest_change(&self.ordered(), self.route.newest)?;
-            self.at = newest.map_or(At::Behind, At::Candidate);
+            self.at = newest.map_or(At::Done, At::Candidate);
             return Ok(Some(Stop::Jump(self.ordered().bytes().clone())));
         }
         let record = WriteRecord::decode(stored)?;
@@ -163,14 +163,14 @@ impl Walker<'_, '_> {
 
     /// Passes the current candidate, if any, to the sink. Returns its stored key if it did not fit.
     fn finish(&mut self) -> Result<Option<Key>, StorageError> {
-        match std::mem::replace(&mut self.at, At::Behind) {
-            At::Candidate(version) => self.hand(version),
-            At::Looking | At::Behind => Ok(None),
+        match std::mem::replace(&mut self.at, At::Done) {
+            At::Candidate(version) => self.emit(version),
+            At::Searching | At::Done => Ok(None),
         }
     }
 
-    fn hand(&mut self, version: Version) -> Result<Option<Key>, StorageError> {
-        self.at = At::Behind;
+    fn emit(&mut self, version: Version) -> Result<Option<Key>, StorageError> {
+        self.at = At::Done;
         match self.sink.take(&self.key, version)? {
             ControlFlow::Continue(()) => Ok(None),
             ControlFlow::Break(()) => stored_key(&self.key).map(Some),

@@ -15,7 +15,7 @@
 //! Group 0 is not a Region; see [`EngineRaftLog::purge`].
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
-use super::{Cut, LogBatch, LogFigures, LogState, RaftLog, RegionLogWrite, check_contiguous};
+use super::{Cut, LogBatch, LogState, LogStats, RaftLog, RegionLogWrite, check_contiguous};
 use crate::error::StorageError;
 use crate::failure::{StorageCall, fatal};
 use cache::CacheOwner;
@@ -428,8 +428,8 @@ impl RaftLog for EngineRaftLog {
         Ok(heavy.into_iter().filter_map(last).collect())
     }
 
-    fn figures(&self) -> LogFigures {
-        LogFigures {
+    fn figures(&self) -> LogStats {
+        LogStats {
             syncs: self.watch.syncs(),
             bytes_written: self.watch.bytes_written(),
             batches: self.batches.load(Ordering::Relaxed),

@@ -14,7 +14,7 @@
 //! This layer also prevents recovery from truncating synced data; see [`super::synced`].
 use super::synced::SyncedEnds;
 use crate::error::is_disk_full;
-use crate::failure::end_process;
+use crate::failure::abort_process;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use std::io::{Error, ErrorKind, Read, Result, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -162,8 +162,8 @@ struct WatchedFile {
 }
 
 impl WatchedFile {
-    fn end_process(&self, what: &str, error: &Error) -> ! {
-        end_process(&format!("{what} of {} failed: {error}", self.path.display()))
+    fn abort_process(&self, what: &str, error: &Error) -> ! {
+        abort_process(&format!("{what} of {} failed: {error}", self.path.display()))
     }
 
     /// Fails if the file is known to have been synced beyond `end`.
@@ -186,7 +186,7 @@ impl WatchedFile {
         let removed =
             std::fs::remove_file(&self.path).and_then(|()| std::fs::File::open(folder)?.sync_all());
         if let Err(error) = removed {
-            self.end_process("removal", &error);
+            self.abort_process("removal", &error);
         }
     }
 }
@@ -210,7 +210,7 @@ impl Handle for WatchedHandle {
             ));
         }
         self.file.check_end(offset)?;
-        self.inner.truncate(offset).or_else(|error| self.file.end_process("truncation", &error))
+        self.inner.truncate(offset).or_else(|error| self.file.abort_process("truncation", &error))
     }
 
     fn file_size(&self) -> Result<usize> {
@@ -232,7 +232,7 @@ impl Handle for WatchedHandle {
                 }
                 Ok(())
             }
-            Err(error) => self.file.end_process("sync", &error),
+            Err(error) => self.file.abort_process("sync", &error),
         }
     }
 }
@@ -288,7 +288,7 @@ impl Write for WatchedWriter {
                 }
                 Err(Error::new(error.kind(), "nospace"))
             }
-            Err(error) => self.file.end_process("write", &error),
+            Err(error) => self.file.abort_process("write", &error),
         }
     }
 
@@ -307,7 +307,7 @@ impl Seek for WatchedWriter {
 
 impl WriteExt for WatchedWriter {
     fn truncate(&mut self, offset: usize) -> Result<()> {
-        self.inner.truncate(offset).or_else(|error| self.file.end_process("truncation", &error))
+        self.inner.truncate(offset).or_else(|error| self.file.abort_process("truncation", &error))
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> Result<()> {

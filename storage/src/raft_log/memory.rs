@@ -3,7 +3,7 @@
 //! An append is durable when it returns, along with all earlier lazy changes. A crash undoes later
 //! lazy changes. To simulate a crash *during* an append, before it is acknowledged, use
 //! [`MemoryRaftLog::crash_losing_last_append`].
-use super::{Cut, LogBatch, LogFigures, LogState, RaftLog, RegionLogWrite, check_contiguous};
+use super::{Cut, LogBatch, LogState, LogStats, RaftLog, RegionLogWrite, check_contiguous};
 use crate::error::StorageError;
 use protobuf::Message;
 use raft::eraftpb::{Entry, HardState};
@@ -28,7 +28,7 @@ struct State {
     lazy: Vec<Change>,
     disk_full: bool,
     fail_next_append: bool,
-    figures: LogFigures,
+    figures: LogStats,
 }
 
 #[derive(Clone)]
@@ -284,7 +284,7 @@ impl RaftLog for MemoryRaftLog {
         Ok(Vec::new())
     }
 
-    fn figures(&self) -> LogFigures {
+    fn figures(&self) -> LogStats {
         self.state().figures
     }
 }

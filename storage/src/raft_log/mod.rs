@@ -106,12 +106,12 @@ pub trait RaftLog: Send + Sync + 'static {
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError>;
 
     /// Returns the I/O statistics since the log was opened.
-    fn figures(&self) -> LogFigures;
+    fn figures(&self) -> LogStats;
 }
 
 /// Cumulative counters since a Raft log was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogFigures {
+pub struct LogStats {
     /// Number of fdatasync and fsync calls.
     pub syncs: u64,
     /// Bytes written to the file system.

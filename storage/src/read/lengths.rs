@@ -18,20 +18,20 @@ use troupe_types::txn::TxnValue;
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 /// Maximum number of cached lengths.
-const PLACES: usize = 256;
+const CACHE_SLOTS: usize = 256;
 /// How long a cached length stays valid.
-const REMEMBERED_MS: u64 = 5_000;
+const CACHE_TTL_MS: u64 = 5_000;
 
 /// A Store's fixed-size cache of value lengths. A new entry evicts the one in its slot.
 #[derive(Debug)]
-pub struct Lengths(Vec<Mutex<Option<Known>>>);
+pub struct Lengths(Vec<Mutex<Option<CacheEntry>>>);
 
 /// The cache key: the kind of command and the location of the first value it reads.
-type Asked = (Discriminant<ReadCommand>, KeyRange);
+type CacheKey = (Discriminant<ReadCommand>, KeyRange);
 
 #[derive(Debug)]
-struct Known {
-    asked: Asked,
+struct CacheEntry {
+    cache_key: CacheKey,
     version: Timestamp,
     bytes: u64,
     since: UnixMillis,
@@ -39,7 +39,7 @@ struct Known {
 
 impl Default for Lengths {
     fn default() -> Self {
-        Self(std::iter::repeat_with(Mutex::default).take(PLACES).collect())
+        Self(std::iter::repeat_with(Mutex::default).take(CACHE_SLOTS).collect())
     }
 }
 
@@ -52,8 +52,8 @@ impl Lengths {
         now: UnixMillis,
     ) -> Result<ReadReply, StorageError> {
         let Some((first, room)) = first_of(command) else { return read(snapshot, command, now) };
-        let asked = (discriminant(command), first);
-        if let Some((version, bytes)) = self.known(&asked, now)
+        let cache_key = (discriminant(command), first);
+        if let Some((version, bytes)) = self.known(&cache_key, now)
             && bytes > room
             && room <= SMALL_READ
             && version_of(snapshot, command, now)? == Some(version)
@@ -64,27 +64,28 @@ impl Lengths {
         if let ReadReply::TooLong(bytes) = reply
             && let Some(version) = version_of(snapshot, command, now)?
         {
-            let mut place = self.place(&asked.1);
+            let mut place = self.place(&cache_key.1);
             // Copy the keys, since they may be slices that keep the entire request alive.
-            let [start, end] = [asked.1.start, asked.1.end].map(|key| Key::copy_from_slice(&key));
-            let asked = (asked.0, KeyRange::new(start, end));
-            *place = Some(Known { asked, version, bytes, since: now });
+            let [start, end] =
+                [cache_key.1.start, cache_key.1.end].map(|key| Key::copy_from_slice(&key));
+            let cache_key = (cache_key.0, KeyRange::new(start, end));
+            *place = Some(CacheEntry { cache_key, version, bytes, since: now });
         }
         Ok(reply)
     }
 
     /// Returns the cached version and length, if still valid.
-    fn known(&self, asked: &Asked, now: UnixMillis) -> Option<(Timestamp, u64)> {
-        let place = self.place(&asked.1);
-        let known = place.as_ref().filter(|known| known.asked == *asked)?;
+    fn known(&self, cache_key: &CacheKey, now: UnixMillis) -> Option<(Timestamp, u64)> {
+        let place = self.place(&cache_key.1);
+        let known = place.as_ref().filter(|known| known.cache_key == *cache_key)?;
         let age = now.get().checked_sub(known.since.get())?;
-        (age < REMEMBERED_MS).then_some((known.version, known.bytes))
+        (age < CACHE_TTL_MS).then_some((known.version, known.bytes))
     }
 
-    fn place(&self, range: &KeyRange) -> MutexGuard<'_, Option<Known>> {
+    fn place(&self, range: &KeyRange) -> MutexGuard<'_, Option<CacheEntry>> {
         let mut hasher = DefaultHasher::new();
         (&range.start, &range.end).hash(&mut hasher);
-        let place = hasher.finish() as usize % PLACES;
+        let place = hasher.finish() as usize % CACHE_SLOTS;
         self.0[place].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -47,7 +47,7 @@ fn user_keys(rows: &[RawRow]) -> Vec<&str> {
 }
 
 #[test]
-fn gets_answer_in_the_order_asked() {
+fn gets_return_values_in_request_order() {
     let keys = ["d", "x", "b", "a"].map(|key| raw_key(0, key.as_bytes())).to_vec();
     let reply =
         read(&*three_live_rows(), &ReadCommand::RawGet { keys, max_bytes: u64::MAX }, NOW).unwrap();
@@ -79,7 +79,7 @@ fn a_scan_leaves_expired_rows_out() {
 }
 
 #[test]
-fn a_page_ends_by_rows_or_bytes_and_says_what_is_left() {
+fn a_page_obeys_its_limits_and_returns_the_remaining_range() {
     let snapshot = three_live_rows();
     let key = |user: &str| raw_key(0, user.as_bytes());
     let space = KeyRange::raw_space();
@@ -102,7 +102,7 @@ fn a_page_ends_by_rows_or_bytes_and_says_what_is_left() {
 
 /// Regression test: a 6 MiB first row was always returned, however many readers requested it.
 #[test]
-fn a_large_first_row_is_read_only_by_those_who_have_room_for_it() {
+fn a_large_first_row_is_returned_only_if_it_fits() {
     let large = "x".repeat(SMALL_VALUE as usize);
     let snapshot = snapshot(vec![row("a", &large, None), row("b", "1", None)]);
     let page = |max_bytes| read(&*snapshot, &scan(9, max_bytes, false), NOW).unwrap();
@@ -123,7 +123,7 @@ fn keys_only_leaves_values_out() {
 }
 
 #[test]
-fn a_scan_over_expired_rows_stops_and_goes_on() {
+fn a_scan_over_expired_rows_stops_and_resumes() {
     let skipped = MAX_EXPIRED_ROWS_SKIPPED as usize;
     let mut all: Vec<_> = (0..skipped + 1).map(|i| row(&format!("e{i:05}"), "", Some(1))).collect();
     all.push(row("z", "live", None));
@@ -169,7 +169,7 @@ fn checksums_of_pages_add_up() {
 
 /// Regression test: one checksum request read 50,000 values of any size, blocking all other reads.
 #[test]
-fn a_checksum_looks_at_few_large_values_at_a_time() {
+fn a_checksum_page_is_limited_by_bytes() {
     let value = "v".repeat(MAX_CHECKSUM_BYTES / 4);
     let snapshot = snapshot((0..9).map(|n| row(&n.to_string(), &value, None)).collect());
     let (mut pages, mut left) = (Vec::new(), Some(KeyRange::raw_space()));
@@ -185,7 +185,7 @@ fn a_checksum_looks_at_few_large_values_at_a_time() {
 }
 
 #[test]
-fn rows_of_pd_are_read_as_they_are() {
+fn pd_rows_are_returned_verbatim() {
     let stored = vec![("s1".into(), "x".into()), ("s2".into(), Bytes::new())];
     let command = ReadCommand::SystemScan { range: KeyRange::system() };
     let (found, rest) = rows(read(&*snapshot(stored), &command, NOW).unwrap());
@@ -246,7 +246,7 @@ proptest! {
 
 /// A cached length must expire quickly, so that it does not block reads of a newer, shorter value.
 #[test]
-fn the_length_of_a_raw_value_counts_for_a_few_seconds() {
+fn the_length_of_a_raw_value_is_cached_for_a_few_seconds() {
     let large = "x".repeat(SMALL_VALUE as usize);
     let [large, small] = [large.as_str(), "1"].map(|value| snapshot(vec![row("a", value, None)]));
     let get = |max_bytes| ReadCommand::RawGet { keys: vec![raw_key(0, b"a")], max_bytes };

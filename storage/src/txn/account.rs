@@ -9,7 +9,7 @@ use troupe_types::txn::WriteKind;
 
 /// The transaction's outcome on this key, according to the commit records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum TxnOutcome {
     /// The transaction has no record yet.
     #[default]
     Open,
@@ -18,8 +18,8 @@ pub(super) enum Fate {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Account {
-    pub(super) fate: Fate,
+pub(super) struct KeyHistory {
+    pub(super) txn_outcome: TxnOutcome,
     /// Start and commit timestamps of the newest commit by another transaction since the start.
     pub(super) newest: Option<(Timestamp, Timestamp)>,
     /// Start timestamps of later transactions rolled back on this key. If this transaction commits
@@ -42,7 +42,7 @@ pub(super) enum Depth {
     Below,
 }
 
-impl Account {
+impl KeyHistory {
     pub(super) fn of(
         reader: Reader<'_>,
         key: &Ordered,
@@ -70,17 +70,17 @@ impl Account {
         let own = record.start_ts == start_ts;
         if record.kind == WriteKind::Rollback {
             if own {
-                self.fate = Fate::RolledBack;
+                self.txn_outcome = TxnOutcome::RolledBack;
             } else {
                 self.rollbacks.push(*commit_ts);
             }
             return;
         }
         if own {
-            self.fate = Fate::Committed(*commit_ts);
+            self.txn_outcome = TxnOutcome::Committed(*commit_ts);
         } else if *commit_ts == start_ts {
             if record.protects_rollback {
-                self.fate = Fate::RolledBack;
+                self.txn_outcome = TxnOutcome::RolledBack;
             }
             self.at_start = Some(record.clone());
         } else if self.newest.is_none() {

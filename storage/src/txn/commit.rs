@@ -1,7 +1,7 @@
 //! Commit: turns a transaction's locks into commit records.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
-use super::draft::{Decision, Draft, Held, Place, Stop, behind, commit_kind};
+use super::account::{Depth, KeyHistory, TxnOutcome};
+use super::draft::{Decision, Draft, Held, Place, Stop, commit_kind, next_ts};
 use crate::error::StorageError;
 use crate::mvcc::{LastChange, Lock, WriteRecord};
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
@@ -22,14 +22,14 @@ pub(super) fn commit(
             }
             held => {
                 let account =
-                    Account::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
-                let Fate::Committed(_) = account.fate else {
+                    KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
+                let TxnOutcome::Committed(_) = account.txn_outcome else {
                     let key = key.clone();
                     return Err(TxnError::LockNotFound { start_ts, commit_ts, key }.into());
                 };
                 // Remove a stale pessimistic lock that a delayed request reacquired.
                 if let Some(stale) = held.filter(|held| held.is_of(start_ts)) {
-                    draft.end_lock(&place, &stale);
+                    draft.release_lock(&place, &stale);
                 }
             }
         }
@@ -45,20 +45,20 @@ pub(super) fn commit_lock(
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) -> Result<(), Stop> {
     let lock = &held.lock;
-    let min_commit_ts = least_commit_ts(lock);
+    let min_commit_ts = earliest_commit_ts(lock);
     if commit_ts < min_commit_ts && !planted!(CommitBelowMin) {
         let (start_ts, attempted, key) = (lock.start_ts, commit_ts, place.key.clone());
         return Err(TxnError::CommitTsExpired { start_ts, attempted, key, min_commit_ts }.into());
     }
     let record = commit_record(place, lock, commit_ts, context)?;
     draft.put_record(place, commit_ts, &record);
-    draft.end_lock(place, &held);
+    draft.release_lock(place, &held);
     Ok(())
 }
 
 /// Returns the earliest timestamp at which `lock` may commit.
-pub(super) fn least_commit_ts(lock: &Lock) -> Timestamp {
-    lock.min_commit_ts.max(behind(lock.start_ts)).max(behind(lock.for_update_ts))
+pub(super) fn earliest_commit_ts(lock: &Lock) -> Timestamp {
+    lock.min_commit_ts.max(next_ts(lock.start_ts)).max(next_ts(lock.for_update_ts))
 }
 
 /// Builds the record that commits `lock` at `commit_ts`.

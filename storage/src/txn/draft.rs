@@ -12,13 +12,13 @@ use troupe_types::{Key, Timestamp};
 #[derive(Debug)]
 pub(super) enum Stop {
     /// The command is rejected and changes nothing.
-    Refused(TxnError),
+    Rejected(TxnError),
     Failed(StorageError),
 }
 
 impl From<TxnError> for Stop {
     fn from(error: TxnError) -> Self {
-        Self::Refused(error)
+        Self::Rejected(error)
     }
 }
 
@@ -105,7 +105,7 @@ impl Draft {
         }
     }
 
-    pub(super) fn end_lock(&mut self, place: &Place<'_>, held: &Held) {
+    pub(super) fn release_lock(&mut self, place: &Place<'_>, held: &Held) {
         if held.in_memory {
             self.out.forgotten.push(place.key.clone());
         } else {
@@ -160,6 +160,6 @@ pub(super) const fn has_expired(lock: &Lock, current_ts: Timestamp) -> bool {
 }
 
 /// Returns the timestamp after `ts`, saturating at the maximum.
-pub(super) const fn behind(ts: Timestamp) -> Timestamp {
+pub(super) const fn next_ts(ts: Timestamp) -> Timestamp {
     Timestamp(ts.get().saturating_add(1))
 }

@@ -1,6 +1,6 @@
 //! Flush: locks part of a larger-than-memory transaction ahead of its commit.
 use super::TxnContext;
-use super::draft::{Decision, Draft, behind};
+use super::draft::{Decision, Draft, next_ts};
 use super::judge::{Judge, Verdict};
 use super::prewrite::{Fresh, content};
 use crate::mvcc::Lock;
@@ -46,7 +46,7 @@ pub(super) fn flush(part: &Part<'_>, context: &TxnContext<'_>, draft: &mut Draft
     }
     for key in fresh {
         let lock = lock_of(part, &key);
-        key.leave_value(&lock, draft);
+        key.store_value(&lock, draft);
         draft.store_lock(&key.place, &lock, key.held.as_ref());
     }
     Ok(done)
@@ -66,7 +66,7 @@ fn lock_of(part: &Part<'_>, key: &Fresh<'_>) -> Lock {
         for_update_ts: held.map_or(Timestamp::ZERO, |held| held.for_update_ts),
         // The size is not known yet, so make sure the transaction never counts as small.
         txn_size: u64::MAX,
-        min_commit_ts: held_min.max(behind(part.start_ts)).max(key.floor),
+        min_commit_ts: held_min.max(next_ts(part.start_ts)).max(key.floor),
         use_async_commit: false,
         secondaries: Vec::new(),
         rollbacks: key.rollbacks.clone(),

@@ -1,8 +1,8 @@
 //! Checks whether a prewrite may lock a key.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
-use super::draft::{Held, Place, Stop, behind};
-use super::prewrite::{Fresh, InTheWay};
+use super::account::{Depth, KeyHistory, TxnOutcome};
+use super::draft::{Held, Place, Stop, next_ts};
+use super::prewrite::{BlockingLock, Fresh};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{Assertion, LockKind, Mutation, MutationOp, PessimisticAction, TxnError};
@@ -27,7 +27,7 @@ pub(super) enum Verdict<'a> {
     /// An earlier delivery of the request already locked the key.
     Repeated(Box<Lock>),
     /// Another transaction holds the lock.
-    Blocked(InTheWay),
+    Blocked(BlockingLock),
     /// An assertion failed. Reported only if there is no other conflict.
     Failed(TxnError),
     Committed(Timestamp),
@@ -107,14 +107,14 @@ impl<'a> Judge<'a> {
         }
         let depth = if needs_value { Depth::Below } else { Depth::Start };
         let reader = self.context.reader();
-        let mut account = Account::of(reader, &place.ordered, self.start_ts, depth)?;
+        let mut account = KeyHistory::of(reader, &place.ordered, self.start_ts, depth)?;
         if !is_safe {
-            if let Fate::Committed(commit_ts) = account.fate {
+            if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
                 return Ok(Verdict::Committed(commit_ts));
             }
             self.conflict(mutation, &place, &account)?;
         }
-        let behind_all = account.newest.map(|(_, commit_ts)| behind(commit_ts));
+        let after_newest = account.newest.map(|(_, commit_ts)| next_ts(commit_ts));
         let rollbacks = std::mem::take(&mut account.rollbacks);
         if needs_value {
             let newest = account.newest_change(reader, &place.ordered)?;
@@ -123,7 +123,7 @@ impl<'a> Judge<'a> {
                 return Ok(verdict);
             }
         }
-        Ok(fresh(mutation, (place, held), Some((behind_all, rollbacks))))
+        Ok(fresh(mutation, (place, held), Some((after_newest, rollbacks))))
     }
 
     /// Returns the transaction's commit timestamp if any of the keys has its commit record. Fails
@@ -133,10 +133,10 @@ impl<'a> Judge<'a> {
         for Mutation { key, .. } in mutations {
             let place = Place::of(key);
             let reader = self.context.reader();
-            match Account::of(reader, &place.ordered, self.start_ts, Depth::Start)?.fate {
-                Fate::Committed(commit_ts) => return Ok(Some(commit_ts)),
-                Fate::RolledBack => rolled_back = Some(key),
-                Fate::Open => {}
+            match KeyHistory::of(reader, &place.ordered, self.start_ts, Depth::Start)?.txn_outcome {
+                TxnOutcome::Committed(commit_ts) => return Ok(Some(commit_ts)),
+                TxnOutcome::RolledBack => rolled_back = Some(key),
+                TxnOutcome::Open => {}
             }
         }
         rolled_back.map_or(Ok(None), |key| Err(self.rolled_back(key)))
@@ -147,9 +147,9 @@ impl<'a> Judge<'a> {
         &self,
         mutation: &Mutation,
         place: &Place<'_>,
-        account: &Account,
+        account: &KeyHistory,
     ) -> Result<(), Stop> {
-        if account.fate == Fate::RolledBack && !planted!(RollbackUnprotected) {
+        if account.txn_outcome == TxnOutcome::RolledBack && !planted!(RollbackUnprotected) {
             return Err(self.rolled_back(place.key));
         }
         let found = |newest, reason| self.conflict_with(newest, place.key, reason);
@@ -213,7 +213,7 @@ impl<'a> Judge<'a> {
         key: &Key,
         reason: ConflictReason,
     ) -> Stop {
-        Stop::Refused(TxnError::WriteConflict {
+        Stop::Rejected(TxnError::WriteConflict {
             start_ts: self.start_ts,
             conflict_start_ts,
             conflict_commit_ts,

@@ -69,7 +69,7 @@ fn lock_if_free(
         return Ok(LockedKey { has_expired, ..passed });
     }
     match lock_key(request, (place, held, false), context, draft) {
-        Err(Stop::Refused(TxnError::WriteConflict { .. })) => Ok(passed),
+        Err(Stop::Rejected(TxnError::WriteConflict { .. })) => Ok(passed),
         locked => locked,
     }
 }

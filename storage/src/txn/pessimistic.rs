@@ -1,6 +1,6 @@
 //! Pessimistic locks, which are acquired before the prewrite and leave no record when released.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
+use super::account::{Depth, KeyHistory, TxnOutcome};
 use super::draft::{Decision, Draft, Held, Place, Stop};
 use crate::mvcc::{Lock, Version};
 use troupe_types::txn::command::LockedKey;
@@ -53,11 +53,13 @@ pub(super) fn lock_key(
     }
     let wants_value = request.return_values || request.check_existence || must_be_absent;
     let depth = if wants_value { Depth::Below } else { Depth::Start };
-    let mut account = Account::of(context.reader(), &place.ordered, start_ts, depth)?;
-    match account.fate {
-        Fate::Open => {}
-        Fate::RolledBack => return Err(TxnError::RolledBack { start_ts, key: key.clone() }.into()),
-        Fate::Committed(commit_ts) => {
+    let mut account = KeyHistory::of(context.reader(), &place.ordered, start_ts, depth)?;
+    match account.txn_outcome {
+        TxnOutcome::Open => {}
+        TxnOutcome::RolledBack => {
+            return Err(TxnError::RolledBack { start_ts, key: key.clone() }.into());
+        }
+        TxnOutcome::Committed(commit_ts) => {
             return Err(TxnError::Committed { start_ts, commit_ts, key: key.clone() }.into());
         }
     }
@@ -81,7 +83,7 @@ pub(super) fn lock_key(
 fn conflict(
     request: &PessimisticLock,
     key: &Key,
-    account: &Account,
+    account: &KeyHistory,
 ) -> Result<Timestamp, TxnError> {
     let seen = request.unchanged_since.unwrap_or(Timestamp::MAX).min(request.for_update_ts);
     match account.newest {
@@ -193,7 +195,7 @@ pub(super) fn rollback(
                 && held.lock.for_update_ts <= for_update_ts
         };
         if let Some(held) = context.lock(&place)?.filter(own) {
-            draft.end_lock(&place, &held);
+            draft.release_lock(&place, &held);
         }
     }
     Ok(TxnReply::Done)

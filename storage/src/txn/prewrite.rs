@@ -8,7 +8,7 @@
 //! records on all its keys. The failing key is not enough, since check-only keys have no record.
 use super::TxnContext;
 use super::commit::commit_record;
-use super::draft::{Decision, Draft, Held, Place, Stop, behind, has_long_value};
+use super::draft::{Decision, Draft, Held, Place, Stop, has_long_value, next_ts};
 use super::judge::{Judge, Verdict};
 use crate::error::StorageError;
 use crate::mvcc::Lock;
@@ -32,7 +32,7 @@ pub(super) struct Fresh<'a> {
 
 /// How the keys of a prewrite commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum CommitMode {
     /// Immediately, at this timestamp.
     OnePhase(Timestamp),
     /// Asynchronously, at or after this timestamp.
@@ -54,7 +54,7 @@ pub(super) fn prewrite(
         generation: 0,
     };
     let decision = lock_or_commit(&judge, request, draft);
-    let has_failed = matches!(decision, Ok(TxnReply::Blocked(_)) | Err(Stop::Refused(_)));
+    let has_failed = matches!(decision, Ok(TxnReply::Blocked(_)) | Err(Stop::Rejected(_)));
     if !has_failed || planted!(CommitOverlooked) {
         return decision;
     }
@@ -85,11 +85,11 @@ fn lock_or_commit(judge: &Judge<'_>, request: &Prewrite, draft: &mut Draft) -> D
     if let Some(error) = failed_assertion {
         return Err(error.into());
     }
-    let way = choose(request, context, &fresh, &repeated);
+    let mode = choose(request, context, &fresh, &repeated);
     for key in fresh {
-        write(request, key, way, (context, &mut *draft))?;
+        write(request, key, mode, (context, &mut *draft))?;
     }
-    Ok(answer(way, &repeated))
+    Ok(answer(mode, &repeated))
 }
 
 /// Returns the reply to a prewrite that is retried after the commit.
@@ -127,24 +127,24 @@ fn choose(
     context: &TxnContext<'_>,
     fresh: &[Fresh<'_>],
     repeated: &Repeated,
-) -> Way {
+) -> CommitMode {
     let one_phase = request.try_one_pc && !repeated.any;
     let is_async = request.async_commit.is_some() && !repeated.in_two_phases;
     if !one_phase && !is_async {
-        return Way::TwoPhase;
+        return CommitMode::TwoPhase;
     }
     if fresh.is_empty() && repeated.any {
-        return Way::Async(repeated.min_commit_ts);
+        return CommitMode::Async(repeated.min_commit_ts);
     }
-    let least = [request.min_commit_ts, behind(context.max_ts), behind(request.start_ts)];
+    let least = [request.min_commit_ts, next_ts(context.max_ts), next_ts(request.start_ts)];
     let floors = fresh.iter().map(|key| key.least(request.for_update_ts));
     let ts = least.into_iter().chain(floors).max().unwrap_or_default();
     if request.max_commit_ts != Timestamp::ZERO && ts > request.max_commit_ts {
-        Way::TwoPhase
+        CommitMode::TwoPhase
     } else if one_phase {
-        Way::OnePhase(ts)
+        CommitMode::OnePhase(ts)
     } else {
-        Way::Async(ts)
+        CommitMode::Async(ts)
     }
 }
 
@@ -152,7 +152,7 @@ impl Fresh<'_> {
     /// Returns the earliest commit timestamp allowed by the key's records and the replaced lock.
     fn least(&self, for_update_ts: Timestamp) -> Timestamp {
         let held = self.held.as_ref().map_or(Timestamp::ZERO, |held| held.lock.min_commit_ts);
-        behind(self.for_update_ts(for_update_ts)).max(self.floor).max(held)
+        next_ts(self.for_update_ts(for_update_ts)).max(self.floor).max(held)
     }
 
     /// Returns the later of the transaction's and the replaced lock's `for_update_ts`.
@@ -164,29 +164,29 @@ impl Fresh<'_> {
 fn write(
     request: &Prewrite,
     key: Fresh<'_>,
-    way: Way,
+    mode: CommitMode,
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) -> Result<(), StorageError> {
     let mut lock = key.lock(request);
-    match way {
-        Way::OnePhase(ts) | Way::Async(ts) => lock.min_commit_ts = ts,
-        Way::TwoPhase => {}
+    match mode {
+        CommitMode::OnePhase(ts) | CommitMode::Async(ts) => lock.min_commit_ts = ts,
+        CommitMode::TwoPhase => {}
     }
-    if let Way::Async(_) = way {
+    if let CommitMode::Async(_) = mode {
         lock.use_async_commit = true;
         if *key.place.key == request.primary {
             lock.secondaries = request.async_commit.clone().unwrap_or_default();
         }
     }
-    if way != Way::TwoPhase && matches!(lock.kind, LockKind::Put | LockKind::Delete) {
+    if mode != CommitMode::TwoPhase && matches!(lock.kind, LockKind::Put | LockKind::Delete) {
         draft.out.published.push(lock.info(key.place.key.clone()));
     }
-    key.leave_value(&lock, draft);
-    if let Way::OnePhase(ts) = way {
+    key.store_value(&lock, draft);
+    if let CommitMode::OnePhase(ts) = mode {
         let record = commit_record(&key.place, &lock, ts, context)?;
         draft.put_record(&key.place, ts, &record);
         if let Some(held) = &key.held {
-            draft.end_lock(&key.place, held);
+            draft.release_lock(&key.place, held);
         }
     } else {
         draft.store_lock(&key.place, &lock, key.held.as_ref());
@@ -194,12 +194,12 @@ fn write(
     Ok(())
 }
 
-fn answer(way: Way, repeated: &Repeated) -> TxnReply {
-    let (min_commit_ts, one_pc_commit_ts) = match way {
-        Way::OnePhase(ts) => (Timestamp::ZERO, ts),
-        Way::Async(ts) if repeated.any => (ts.max(repeated.min_commit_ts), Timestamp::ZERO),
-        Way::Async(ts) => (ts, Timestamp::ZERO),
-        Way::TwoPhase => (Timestamp::ZERO, Timestamp::ZERO),
+fn answer(mode: CommitMode, repeated: &Repeated) -> TxnReply {
+    let (min_commit_ts, one_pc_commit_ts) = match mode {
+        CommitMode::OnePhase(ts) => (Timestamp::ZERO, ts),
+        CommitMode::Async(ts) if repeated.any => (ts.max(repeated.min_commit_ts), Timestamp::ZERO),
+        CommitMode::Async(ts) => (ts, Timestamp::ZERO),
+        CommitMode::TwoPhase => (Timestamp::ZERO, Timestamp::ZERO),
     };
     TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts }
 }
@@ -232,7 +232,7 @@ impl Fresh<'_> {
     }
 
     /// Stores the value if it is too long to inline. Otherwise removes the old lock's long value.
-    pub(super) fn leave_value(&self, lock: &Lock, draft: &mut Draft) {
+    pub(super) fn store_value(&self, lock: &Lock, draft: &mut Draft) {
         let (_, value, _) = content(&self.mutation.op);
         match value {
             Some(value) if has_long_value(lock) => {
@@ -258,4 +258,4 @@ pub(super) fn content(op: &MutationOp) -> (LockKind, Option<&Bytes>, Option<Unix
     }
 }
 
-pub(super) type InTheWay = Box<LockInfo>;
+pub(super) type BlockingLock = Box<LockInfo>;

@@ -22,7 +22,7 @@ pub(super) fn resolve_keys(
         if commit_ts == Timestamp::ZERO {
             roll_back(&place, Some(held), start_ts, (context, &mut *draft))?;
         } else if held.is_pessimistic() {
-            draft.end_lock(&place, &held);
+            draft.release_lock(&place, &held);
         } else {
             commit_lock(&place, held, commit_ts, (context, &mut *draft))?;
         }

@@ -1,8 +1,8 @@
 //! Rollback: removes a transaction's lock and value, and leaves a record that rejects a delayed
 //! prewrite.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
-use super::commit::least_commit_ts;
+use super::account::{Depth, KeyHistory, TxnOutcome};
+use super::commit::earliest_commit_ts;
 use super::draft::{Decision, Draft, Held, Place, Stop, has_expired};
 use crate::mvcc::{Version, WriteRecord};
 use troupe_types::txn::{TxnError, TxnReply, WriteKind};
@@ -50,24 +50,24 @@ pub(super) fn roll_back(
     start_ts: Timestamp,
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) -> Result<(), Stop> {
-    let account = Account::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
-    if let Fate::Committed(commit_ts) = account.fate {
+    let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
+    if let TxnOutcome::Committed(commit_ts) = account.txn_outcome {
         return Err(TxnError::Committed { start_ts, commit_ts, key: place.key.clone() }.into());
     }
     // Protect the record, except for a pessimistic lock on a secondary. There, a delayed prewrite
     // either fails because the lock is missing or leaves a lock that is resolved via the primary.
-    let lasts = held.as_ref().is_none_or(|held| {
+    let is_protected = held.as_ref().is_none_or(|held| {
         !held.is_of(start_ts) || !held.is_pessimistic() || held.lock.primary == *place.key
     });
-    end(place, held, (start_ts, lasts, account), (context.gc_safe_point, draft));
+    end(place, held, (start_ts, is_protected, account), (context.gc_safe_point, draft));
     Ok(())
 }
 
 /// Writes a protected rollback for a key that the transaction has not prewritten.
-pub(super) fn leave_protected(
+pub(super) fn write_protected_rollback(
     place: &Place<'_>,
     held: Option<Held>,
-    (start_ts, account): (Timestamp, Account),
+    (start_ts, account): (Timestamp, KeyHistory),
     (context, draft): (&TxnContext<'_>, &mut Draft),
 ) {
     end(place, held, (start_ts, true, account), (context.gc_safe_point, draft));
@@ -79,27 +79,27 @@ pub(super) fn leave_protected(
 fn end(
     place: &Place<'_>,
     held: Option<Held>,
-    (start_ts, lasts, account): (Timestamp, bool, Account),
+    (start_ts, is_protected, account): (Timestamp, bool, KeyHistory),
     (settled, draft): (Timestamp, &mut Draft),
 ) {
     match held {
         Some(held) if held.is_of(start_ts) => {
             draft.remove_value(place, &held.lock);
-            draft.end_lock(place, &held);
+            draft.release_lock(place, &held);
         }
         Some(other) => mark_on(place, other, start_ts, draft),
         None => {}
     }
-    if account.fate == Fate::Open && start_ts >= settled {
-        leave_rollback(place, (start_ts, lasts), account, draft);
+    if account.txn_outcome == TxnOutcome::Open && start_ts >= settled {
+        write_rollback(place, (start_ts, is_protected), account, draft);
     }
 }
 
 /// Writes a rollback record, or marks the commit record that already has its timestamp.
-fn leave_rollback(
+fn write_rollback(
     place: &Place<'_>,
     (start_ts, protected): (Timestamp, bool),
-    account: Account,
+    account: KeyHistory,
     draft: &mut Draft,
 ) {
     if let Some(committed) = account.at_start {
@@ -129,7 +129,7 @@ fn rollback_record(start_ts: Timestamp, protected: bool) -> WriteRecord {
 
 /// Records the rollback on another transaction's lock if that lock could commit at `start_ts`.
 fn mark_on(place: &Place<'_>, mut other: Held, start_ts: Timestamp, draft: &mut Draft) {
-    let may_meet = start_ts >= least_commit_ts(&other.lock);
+    let may_meet = start_ts >= earliest_commit_ts(&other.lock);
     if may_meet && !other.lock.rollbacks.contains(&start_ts) {
         other.lock.rollbacks.push(start_ts);
         draft.update_lock(place, other);

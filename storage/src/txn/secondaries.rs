@@ -1,8 +1,8 @@
 //! Checks whether the secondary keys of an async commit are locked.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
+use super::account::{Depth, KeyHistory, TxnOutcome};
 use super::draft::{Decision, Draft, Held, Place};
-use super::rollback::leave_protected;
+use super::rollback::write_protected_rollback;
 use troupe_types::txn::TxnReply;
 use troupe_types::{Key, Timestamp};
 
@@ -24,11 +24,11 @@ pub(super) fn check(
             locks.push(lock.info(key.clone()));
             continue;
         }
-        let account = Account::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
-        let commit_ts = match account.fate {
-            Fate::Committed(commit_ts) => commit_ts,
-            Fate::Open | Fate::RolledBack => {
-                leave_protected(&place, held, (start_ts, account), (context, &mut *draft));
+        let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Below)?;
+        let commit_ts = match account.txn_outcome {
+            TxnOutcome::Committed(commit_ts) => commit_ts,
+            TxnOutcome::Open | TxnOutcome::RolledBack => {
+                write_protected_rollback(&place, held, (start_ts, account), (context, &mut *draft));
                 Timestamp::ZERO
             }
         };

@@ -1,7 +1,7 @@
 //! Status checks and heartbeats on a transaction's primary key.
 use super::TxnContext;
-use super::account::{Account, Depth, Fate};
-use super::draft::{Decision, Draft, Held, Place, behind, has_expired};
+use super::account::{Depth, KeyHistory, TxnOutcome};
+use super::draft::{Decision, Draft, Held, Place, has_expired, next_ts};
 use super::rollback::roll_back;
 use troupe_types::Timestamp;
 use troupe_types::txn::command::StatusAction;
@@ -21,7 +21,7 @@ pub(super) fn check_txn_status(
                 locked(check, (&place, held), context, draft)?
             } else if held.is_pessimistic() && !check.resolving_pessimistic_lock {
                 // The primary is fixed once a transaction prewrites, so this lock is stale.
-                draft.end_lock(&place, &held);
+                draft.release_lock(&place, &held);
                 missing(check, (&place, None), context, draft)?
             } else {
                 let info = held.lock.info(check.primary.clone());
@@ -50,7 +50,7 @@ fn locked(
     }
     if has_expired(&held.lock, check.current_ts) {
         let action = if held.is_pessimistic() && check.resolving_pessimistic_lock {
-            draft.end_lock(place, &held);
+            draft.release_lock(place, &held);
             StatusAction::ExpiredPessimisticRolledBack
         } else {
             roll_back(place, Some(held), check.start_ts, (context, draft))?;
@@ -76,7 +76,7 @@ fn locked(
 fn push(check: &CheckTxnStatus, mut held: Held) -> Held {
     let (caller, min_commit_ts) = (check.caller_start_ts, held.lock.min_commit_ts);
     if caller != Timestamp::MAX && caller >= min_commit_ts {
-        held.lock.min_commit_ts = behind(caller).max(check.current_ts);
+        held.lock.min_commit_ts = next_ts(caller).max(check.current_ts);
     }
     held
 }
@@ -89,15 +89,15 @@ fn missing(
     draft: &mut Draft,
 ) -> Result<TxnStatus, super::draft::Stop> {
     let start_ts = check.start_ts;
-    let account = Account::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
-    let action = match account.fate {
-        Fate::Committed(commit_ts) => return Ok(TxnStatus::Committed { commit_ts }),
-        Fate::RolledBack => StatusAction::None,
-        Fate::Open if !check.rollback_if_not_exist => {
+    let account = KeyHistory::of(context.reader(), &place.ordered, start_ts, Depth::Start)?;
+    let action = match account.txn_outcome {
+        TxnOutcome::Committed(commit_ts) => return Ok(TxnStatus::Committed { commit_ts }),
+        TxnOutcome::RolledBack => StatusAction::None,
+        TxnOutcome::Open if !check.rollback_if_not_exist => {
             return Err(TxnError::TxnNotFound { start_ts, primary: place.key.clone() }.into());
         }
-        Fate::Open if check.resolving_pessimistic_lock => StatusAction::MissingDoNothing,
-        Fate::Open => {
+        TxnOutcome::Open if check.resolving_pessimistic_lock => StatusAction::MissingDoNothing,
+        TxnOutcome::Open => {
             roll_back(place, other, start_ts, (context, draft))?;
             StatusAction::MissingRolledBack
         }

@@ -125,7 +125,7 @@ fn put_value(key: &Key, value: &str) -> Mutation {
 }
 
 /// Returns whether a prewrite was rejected because its transaction had been rolled back.
-fn is_refused_as_rolled_back(result: &TxnResult) -> bool {
+fn is_rejected_as_rolled_back(result: &TxnResult) -> bool {
     let reason = ConflictReason::SelfRolledBack;
     matches!(result, Err(TxnError::WriteConflict { reason: found, .. }) if *found == reason)
 }
@@ -184,7 +184,7 @@ fn prewritten(min_commit_ts: u64, one_pc_commit_ts: u64) -> TxnResult {
 
 /// B16: a prewrite that arrives after its rollback is rejected, even after further rollbacks.
 #[test]
-fn b16_a_prewrite_behind_its_rollback_is_refused() {
+fn b16_a_prewrite_after_its_rollback_is_rejected() {
     let (mut world, a) = (World::default(), key("a"));
     let late = TxnCommand::Prewrite(prewrite(vec![put(&a)], 10));
     world.run(&TxnCommand::PessimisticLock(lock_request(&a, 10, 10))).unwrap();
@@ -198,7 +198,7 @@ fn b16_a_prewrite_behind_its_rollback_is_refused() {
 
 /// B17: a pessimistic lock request repeated after the commit acquires no lock.
 #[test]
-fn b17_a_late_lock_behind_the_commit_is_refused() {
+fn b17_a_late_lock_after_the_commit_is_rejected() {
     for may_remember in [false, true] {
         let (mut world, a) = (World { may_remember, ..World::default() }, key("a"));
         let request = TxnCommand::PessimisticLock(lock_request(&a, 10, 10));
@@ -216,7 +216,7 @@ fn b17_a_late_lock_behind_the_commit_is_refused() {
 
 /// A commit after either `for_update_ts` or `unchanged_since` is a conflict.
 #[test]
-fn a_pessimistic_lock_is_refused_after_a_commit_that_was_not_seen() {
+fn a_pessimistic_lock_is_rejected_after_an_unseen_commit() {
     let a = key("a");
     // The last commit is at 50.
     for (for_update_ts, unchanged_since, is_locked) in [
@@ -243,7 +243,7 @@ fn a_pessimistic_lock_is_refused_after_a_commit_that_was_not_seen() {
 
 /// B18: a status check on a former primary key reports the current primary.
 #[test]
-fn b18_a_status_check_at_another_primary_is_refused() {
+fn b18_a_status_check_on_the_wrong_primary_is_rejected() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.run(&TxnCommand::Prewrite(prewrite(vec![put(&b), put(&a)], 10))).unwrap();
     let check = CheckTxnStatus {
@@ -284,7 +284,7 @@ fn b20_a_repeated_prewrite_never_chooses_another_timestamp() {
 }
 
 #[test]
-fn a_status_check_pushes_a_living_transaction_behind_the_reader() {
+fn a_status_check_pushes_a_live_transaction_past_the_reader() {
     let (mut world, a) = (World::default(), key("a"));
     let mut request = prewrite(vec![put(&a)], 10);
     request.lock_ttl_ms = 1_000;

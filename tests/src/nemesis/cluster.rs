@@ -17,7 +17,7 @@ use troupe_config::{ByteSize, Config};
 /// Polling interval.
 pub const POLL: Duration = Duration::from_millis(10);
 /// Timeout for starting the cluster and for stopping a node.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parameters for creating a cluster.
 #[derive(Clone, Debug)]
@@ -233,7 +233,7 @@ impl Cluster {
     }
 
     /// If a node has exited on its own, marks it as stopped and returns its exit status.
-    pub fn take_end(&mut self, number: usize) -> Option<ExitStatus> {
+    pub fn take_exit_status(&mut self, number: usize) -> Option<ExitStatus> {
         let life = self.nodes[number].life.as_mut()?;
         let status = life.try_wait().expect("the node is a child of this process")?;
         self.nodes[number].life = None;
@@ -247,10 +247,10 @@ impl Cluster {
     }
 
     /// Waits for a node to exit on its own. Returns `None` on timeout.
-    pub async fn until_ended(&mut self, number: usize, patience: Duration) -> Option<ExitStatus> {
+    pub async fn until_exited(&mut self, number: usize, patience: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + patience;
         loop {
-            let ended = self.take_end(number);
+            let ended = self.take_exit_status(number);
             if ended.is_some() || Instant::now() >= deadline {
                 return ended;
             }
@@ -265,7 +265,7 @@ impl Cluster {
         }
         let mut wrong = Vec::new();
         for number in 0..self.size() {
-            match self.until_ended(number, PATIENCE).await {
+            match self.until_exited(number, TIMEOUT).await {
                 Some(status) if status.success() => {}
                 Some(status) => wrong.push(format!("node {} stopped with {status}", number + 1)),
                 None => wrong.push(format!("node {} did not stop", number + 1)),
@@ -290,10 +290,10 @@ impl Cluster {
         let started = Instant::now();
         while !client.get(&url).send().await.is_ok_and(|answer| answer.status().is_success()) {
             let log = self.nodes[number].log.clone();
-            if let Some(status) = self.take_end(number) {
+            if let Some(status) = self.take_exit_status(number) {
                 return Err(format!("node {} exited with {status}{}", number + 1, end_of(&log)));
             }
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 return Err(format!("timed out waiting for {url}{}", end_of(&log)));
             }
             tokio::time::sleep(POLL).await;

@@ -131,7 +131,7 @@ async fn fill_disk(cluster: &mut Cluster, event: &Event) -> Result<String, Strin
     let node = event.order[0];
     let (_, before, _) = cluster.disk(node).met();
     cluster.disk(node).fill();
-    let ended = cluster.until_ended(node, event.hold).await;
+    let ended = cluster.until_exited(node, event.hold).await;
     let (_, after, _) = cluster.disk(node).met();
     cluster.disk(node).heal();
     let refused = after - before;
@@ -143,7 +143,7 @@ async fn fill_disk(cluster: &mut Cluster, event: &Event) -> Result<String, Strin
 
 async fn fail_disk(cluster: &mut Cluster, node: usize) -> Result<String, String> {
     cluster.disk(node).fail_syncs();
-    let ended = cluster.until_ended(node, DIES_WITHIN).await;
+    let ended = cluster.until_exited(node, DIES_WITHIN).await;
     cluster.disk(node).heal();
     match ended {
         Some(status) if status.signal() == Some(ABORT) => {

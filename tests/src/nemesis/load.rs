@@ -29,12 +29,12 @@ pub struct Window {
     /// Zero-based window index.
     pub number: u32,
     history: Mutex<History>,
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
 }
 
 impl Window {
     fn new(number: u32) -> Arc<Self> {
-        Arc::new(Self { number, history: Mutex::default(), under_way: AtomicUsize::new(0) })
+        Arc::new(Self { number, history: Mutex::default(), in_flight: AtomicUsize::new(0) })
     }
 
     /// Returns all operations recorded so far.
@@ -63,8 +63,8 @@ impl Window {
 
     /// Returns the number of operations in flight.
     #[must_use]
-    pub fn under_way(&self) -> usize {
-        self.under_way.load(Ordering::SeqCst)
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.load(Ordering::SeqCst)
     }
 }
 
@@ -168,11 +168,11 @@ impl Load {
         patience: Duration,
     ) -> Outcome {
         let call = Call { node, key: key_bytes(window.number, key), op, freshness, patience };
-        window.under_way.fetch_add(1, Ordering::SeqCst);
+        window.in_flight.fetch_add(1, Ordering::SeqCst);
         let id = window.history.lock().unwrap().invoke(client, key, op);
         let outcome = self.api.perform(&call).await;
         window.history.lock().unwrap().complete(id, outcome);
-        window.under_way.fetch_sub(1, Ordering::SeqCst);
+        window.in_flight.fetch_sub(1, Ordering::SeqCst);
         outcome
     }
 }

@@ -7,7 +7,7 @@ use crate::workload::{Op, Outcome, Record};
 
 /// Result of checking one key for lost writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fate {
+pub struct LostWrites {
     /// Number of acknowledged puts, deletes and swaps.
     pub acknowledged: u64,
     pub lost: Vec<Record>,
@@ -51,9 +51,9 @@ fn over(record: &Record) -> u64 {
 
 /// Checks all operations on one key against its final read.
 #[must_use]
-pub fn fate(records: &[Record]) -> Fate {
+pub fn fate(records: &[Record]) -> LostWrites {
     let acknowledged: Vec<&Record> = records.iter().filter(|r| is_acknowledged(r)).collect();
-    let mut fate = Fate { acknowledged: acknowledged.len() as u64, ..Fate::default() };
+    let mut fate = LostWrites { acknowledged: acknowledged.len() as u64, ..LostWrites::default() };
     let reads = records.iter().filter_map(|record| match record.outcome {
         Outcome::Read(value) => Some((record.invoked, value)),
         Outcome::Done | Outcome::Swapped { .. } | Outcome::Failed | Outcome::Unknown => None,

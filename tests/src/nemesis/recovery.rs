@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Maximum recovery time after a fault is healed.
 pub const LIVENESS: Duration = Duration::from_secs(30);
 /// Timeout for one probe attempt.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes to each Region through each node until all are acknowledged. Returns the elapsed time.
 ///
@@ -32,7 +32,7 @@ async fn through(load: &Load, window: &Window, node: usize) -> Result<(), String
         loop {
             let op = Op::Put(load.value());
             let outcome =
-                load.ask(window, client, node, (key, op), Freshness::Leader, PATIENCE).await;
+                load.ask(window, client, node, (key, op), Freshness::Leader, TIMEOUT).await;
             if outcome == Outcome::Done {
                 break;
             }
@@ -80,7 +80,7 @@ async fn read(
     let deadline = Instant::now() + LIVENESS;
     loop {
         let asked = (key, Op::Get);
-        if let Outcome::Read(_) = load.ask(window, PROBER, node, asked, freshness, PATIENCE).await {
+        if let Outcome::Read(_) = load.ask(window, PROBER, node, asked, freshness, TIMEOUT).await {
             return Ok(());
         }
         if Instant::now() > deadline {

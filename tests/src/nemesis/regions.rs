@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Timeout for one query. Kept short to avoid waiting for replicas that are down.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of Regions to list.
-const MOST: usize = 1_000;
+const MAX_REGIONS: usize = 1_000;
 
 /// Log indexes reported by a replica. Stores are numbered from 1, nodes from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ReplicaProgress {
     pub node: usize,
     pub first: u64,
     pub last: u64,
@@ -28,7 +28,7 @@ pub struct Shape {
     /// Each replica's node, and whether the replica is a voter.
     pub replicas: Vec<(usize, bool)>,
     /// Status of the replicas that responded.
-    pub standings: Vec<Standing>,
+    pub standings: Vec<ReplicaProgress>,
 }
 
 fn node_of(store: &Json) -> Option<usize> {
@@ -39,8 +39,8 @@ fn decimal(field: &Json) -> Option<u64> {
     field.as_str()?.parse().ok()
 }
 
-fn standing(replica: &Json) -> Option<Standing> {
-    Some(Standing {
+fn standing(replica: &Json) -> Option<ReplicaProgress> {
+    Some(ReplicaProgress {
         node: node_of(&replica["store"])?,
         first: decimal(&replica["first_index"])?,
         last: decimal(&replica["last_index"])?,
@@ -62,8 +62,8 @@ fn shape(region: &Json) -> Option<Shape> {
 /// Sends `GET path` to `node`. Returns `None` on any failure.
 pub async fn get(nodes: &Nodes, node: usize, path: &str) -> Option<Json> {
     let between = if path.contains('?') { '&' } else { '?' };
-    let url = format!("{}{path}{between}timeout={}ms", nodes.url(node), PATIENCE.as_millis());
-    match nodes.send(nodes.client.get(url).timeout(2 * PATIENCE)).await {
+    let url = format!("{}{path}{between}timeout={}ms", nodes.url(node), TIMEOUT.as_millis());
+    match nodes.send(nodes.client.get(url).timeout(2 * TIMEOUT)).await {
         Sent::Answer(status, body) if status.is_success() => serde_json::from_str(&body).ok(),
         Sent::Answer(..) | Sent::Broken | Sent::NotSent => None,
     }
@@ -88,7 +88,7 @@ pub async fn region_of(nodes: &Nodes, node: usize, key: &[u8]) -> Option<u64> {
 pub async fn until_caught_up(nodes: &Nodes, node: usize, patience: Duration) -> Result<(), String> {
     let deadline = Instant::now() + patience;
     let all = loop {
-        match get(nodes, node, &format!("/v1/regions?limit={MOST}")).await {
+        match get(nodes, node, &format!("/v1/regions?limit={MAX_REGIONS}")).await {
             Some(all) => break all,
             None if Instant::now() > deadline => return Err("cannot list Regions".to_owned()),
             None => tokio::time::sleep(POLL).await,

@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A run with lower throughput is inconclusive.
-const LEAST_ANSWERS_PER_S: f64 = 100.0;
+const MIN_OPS_PER_S: f64 = 100.0;
 /// A run with a higher fraction of unknown outcomes is inconclusive.
-const MOST_UNKNOWN: f64 = 0.2;
+const MAX_UNKNOWN_SHARE: f64 = 0.2;
 
 /// An event from which the cluster recovered.
 #[derive(Clone, Copy, Debug)]
-pub struct Happened {
+pub struct CompletedEvent {
     pub kind: Kind,
     /// Time from healing the fault until every Region accepted writes through every node.
     pub recovery: Duration,
@@ -29,7 +29,7 @@ pub struct Report {
     pub seed: u64,
     /// Directory with the nodes' data, configuration and logs.
     pub folder: PathBuf,
-    pub events: Vec<Happened>,
+    pub events: Vec<CompletedEvent>,
     /// How long the clients ran.
     pub load_time: Duration,
     /// Operations that succeeded.
@@ -43,7 +43,7 @@ pub struct Report {
     pub history: WindowVerdict,
     pub transactions: Counts,
     /// Results of the transaction checkers.
-    pub looked_at: Verdict,
+    pub txn_verdict: Verdict,
     /// Transaction error counts, by code.
     pub txn_codes: BTreeMap<String, u64>,
     /// Raw operation error counts, by code.
@@ -83,7 +83,7 @@ impl Report {
             windows: 0,
             history: WindowVerdict::default(),
             transactions: Counts::default(),
-            looked_at: Verdict::default(),
+            txn_verdict: Verdict::default(),
             txn_codes: BTreeMap::new(),
             codes: BTreeMap::new(),
             snapshots: 0,
@@ -118,7 +118,7 @@ impl Report {
     ) {
         self.transactions = counts;
         self.wrong.extend(verdict.wrong.iter().cloned());
-        self.looked_at = verdict;
+        self.txn_verdict = verdict;
         self.txn_codes = codes;
     }
 
@@ -144,8 +144,8 @@ impl Report {
     /// Returns the overall result.
     #[must_use]
     pub fn judgement(&self) -> Judgement {
-        let shows_little = self.answers_per_s() < LEAST_ANSWERS_PER_S
-            || self.unknown_share() > MOST_UNKNOWN
+        let shows_little = self.answers_per_s() < MIN_OPS_PER_S
+            || self.unknown_share() > MAX_UNKNOWN_SHARE
             || self.history.undecided > 0;
         match (self.wrong.is_empty(), shows_little) {
             (false, _) => Judgement::Violated,
@@ -177,10 +177,10 @@ impl Report {
             "transactions_committed": self.transactions.committed,
             "transactions_failed": self.transactions.failed,
             "transactions_unknown": self.transactions.unknown,
-            "list_transactions_compared": self.looked_at.lists.counted,
-            "write_skews": self.looked_at.lists.write_skews,
-            "bank_snapshots": self.looked_at.balances,
-            "idempotent_sendings": self.looked_at.attempts,
+            "list_transactions_compared": self.txn_verdict.lists.counted,
+            "write_skews": self.txn_verdict.lists.write_skews,
+            "bank_snapshots": self.txn_verdict.balances,
+            "idempotent_sendings": self.txn_verdict.attempts,
             "transaction_errors": self.txn_codes,
             "errors": self.codes,
             "acknowledged_writes": self.history.acknowledged,
@@ -256,7 +256,7 @@ impl fmt::Display for Report {
             self.unknown,
             self.unknown_share() * 100.0
         )?;
-        let seen = &self.looked_at;
+        let seen = &self.txn_verdict;
         writeln!(f, "transactions        {}", self.transactions)?;
         writeln!(
             f,
@@ -290,10 +290,10 @@ impl fmt::Display for Report {
             Judgement::Passed => write!(f, "passed (seed {})", self.seed),
             Judgement::Void => write!(
                 f,
-                "void (seed {}): a run needs {LEAST_ANSWERS_PER_S} operations/s, at most {} % unknown \
+                "void (seed {}): a run needs {MIN_OPS_PER_S} operations/s, at most {} % unknown \
                  outcomes and no undecided keys; logs are in {}",
                 self.seed,
-                MOST_UNKNOWN * 100.0,
+                MAX_UNKNOWN_SHARE * 100.0,
                 self.folder.display()
             ),
             Judgement::Violated => write!(

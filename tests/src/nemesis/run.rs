@@ -5,7 +5,7 @@ use super::inject;
 use super::load::{KEYS, Load, Window};
 use super::recovery::{LIVENESS, read_all, until_level, until_serving};
 use super::regions::until_caught_up;
-use super::report::{Happened, Report};
+use super::report::{CompletedEvent, Report};
 use super::snapshots::shorten_logs;
 use super::txns::TxnLoad;
 use super::verdict::{WindowVerdict, check_replicas, check_window, level_pairs, stored};
@@ -90,7 +90,7 @@ impl Run {
         self.windows.push(self.load.current());
         // If the cluster has failed, skip the final reads and check the history recorded so far.
         if self.report.wrong.is_empty() {
-            self.report.wrong.extend(self.txns.last_look().await.err());
+            self.report.wrong.extend(self.txns.final_checks().await.err());
         }
         if self.report.wrong.is_empty() {
             self.report.wrong.extend(self.last_reads().await.err());
@@ -134,7 +134,7 @@ impl Run {
         self.check_lives(event.kind)?;
         let recovery = recovery?;
         let answered = self.load.current().counts().0 - before;
-        let happened = Happened { kind: event.kind, recovery };
+        let happened = CompletedEvent { kind: event.kind, recovery };
         let (at, total) = (self.started.elapsed().as_secs(), self.options.events);
         println!(
             "[{number:>3}/{total}] {:>4} s  {event}; recovered in {} ms; {answered} operations{}",
@@ -149,7 +149,7 @@ impl Run {
     /// Checks that no node has exited unexpectedly.
     fn check_lives(&mut self, kind: Kind) -> Result<(), String> {
         for node in 0..self.cluster.size() {
-            if let Some(status) = self.cluster.take_end(node) {
+            if let Some(status) = self.cluster.take_exit_status(node) {
                 return Err(format!(
                     "node {} exited with {status} after {}",
                     node + 1,
@@ -180,7 +180,7 @@ impl Run {
 
     async fn drained(&self, window: &Window) -> Result<(), String> {
         let deadline = Instant::now() + DRAIN;
-        while window.under_way() > 0 {
+        while window.in_flight() > 0 {
             if Instant::now() > deadline {
                 return Err(format!("operations still in flight after {} s", DRAIN.as_secs()));
             }

@@ -18,12 +18,12 @@ use troupe_config::{ByteSize, Config};
 
 /// Delay per 64 KiB sent to the node, which limits each peer to 2.2 MB/s.
 const SLOWNESS: Duration = Duration::from_millis(30);
-/// Each Region gets a value of this size, so that its snapshot takes more than [`SECONDS`].
+/// Each Region gets a value of this size, so that its snapshot takes more than [`MIN_TRANSFER_TIME`].
 const BULK_KIB: u64 = 1_500;
 /// Minimum duration of a slow transfer.
-const SECONDS: Duration = Duration::from_secs(1);
+const MIN_TRANSFER_TIME: Duration = Duration::from_secs(1);
 /// Timeout for every wait in this module.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Shortens Raft logs so that a few seconds of downtime require a snapshot, and shrinks log files
 /// so that large values do not fill the disk.
@@ -44,7 +44,7 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
     let (node, others) = (event.order[0], &event.order[1..]);
     cluster.kill(node);
     let gone = Instant::now();
-    until_logs_are_cut(load, others).await?;
+    until_logs_are_truncated(load, others).await?;
     let away = gone.elapsed().as_secs();
     for other in others {
         cluster.links.set(*other, node, Flow::Slow(SLOWNESS));
@@ -57,11 +57,11 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
     let mut installed = 0;
     let disturbance = match event.kind {
         Kind::SnapshotFull => {
-            event.moment.wait(cluster, node, PATIENCE).await?;
+            event.moment.wait(cluster, node, TIMEOUT).await?;
             fill_disk(cluster, node, (event.hold, log)).await?
         }
         Kind::SnapshotKill => {
-            event.moment.wait(cluster, node, PATIENCE).await?;
+            event.moment.wait(cluster, node, TIMEOUT).await?;
             cluster.kill(node);
             cluster.disk(node).release_installation();
             // The node was killed before it could log this installation.
@@ -76,7 +76,7 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
         cluster.links.heal();
     }
     // Over the slow network, the transfers must take seconds in total.
-    let least = if event.kind == Kind::Snapshot { SECONDS } else { Duration::ZERO };
+    let least = if event.kind == Kind::Snapshot { MIN_TRANSFER_TIME } else { Duration::ZERO };
     let (more, took) = until_installed(cluster, node, (log, installed), least).await?;
     installed += more;
     cluster.links.heal();
@@ -86,8 +86,8 @@ pub async fn perform(cluster: &mut Cluster, load: &Load, event: &Event) -> Resul
 }
 
 /// Writes large values until every log on `others` is truncated past its initial last index.
-async fn until_logs_are_cut(load: &Load, others: &[usize]) -> Result<(), String> {
-    let (nodes, deadline) = (&load.api.nodes, Instant::now() + PATIENCE);
+async fn until_logs_are_truncated(load: &Load, others: &[usize]) -> Result<(), String> {
+    let (nodes, deadline) = (&load.api.nodes, Instant::now() + TIMEOUT);
     let window = load.current();
     // Query concurrently, because each query waits for the node that is down.
     let logs = |key| {
@@ -118,7 +118,7 @@ async fn until_logs_are_cut(load: &Load, others: &[usize]) -> Result<(), String>
             }
         }
         if Instant::now() > deadline {
-            let limit = PATIENCE.as_secs();
+            let limit = TIMEOUT.as_secs();
             return Err(format!("only logs {cut:?} were truncated within {limit} s: {marks:?}"));
         }
     }
@@ -134,7 +134,7 @@ async fn fill_disk(
     let (_, before, _) = cluster.disk(node).met();
     cluster.disk(node).fill();
     cluster.disk(node).release_installation();
-    let ended = cluster.until_ended(node, hold).await;
+    let ended = cluster.until_exited(node, hold).await;
     let (_, after, _) = cluster.disk(node).met();
     cluster.disk(node).heal();
     let waited = cluster.logged(node, "disk full: retrying the snapshot installation", log);
@@ -146,32 +146,32 @@ async fn fill_disk(
 }
 
 /// Waits until `node` has installed a snapshot, none is in flight, and transfers have taken at
-/// least `min_under_way`. Returns the number installed and the total transfer time.
+/// least `min_in_flight`. Returns the number installed and the total transfer time.
 async fn until_installed(
     cluster: &mut Cluster,
     node: usize,
     (log, before): (u64, usize),
-    min_under_way: Duration,
+    min_in_flight: Duration,
 ) -> Result<(usize, Duration), String> {
-    let (started, mut under_way) = (Instant::now(), Duration::ZERO);
+    let (started, mut in_flight) = (Instant::now(), Duration::ZERO);
     let mut last = started;
     loop {
         let is_coming = cluster.incoming(node).is_some();
         let now = Instant::now();
         if is_coming {
-            under_way += now - last;
+            in_flight += now - last;
         }
         last = now;
         let installed = cluster.logged(node, "a snapshot is installed", log);
-        if before + installed > 0 && !is_coming && under_way >= min_under_way {
-            return Ok((installed, under_way));
+        if before + installed > 0 && !is_coming && in_flight >= min_in_flight {
+            return Ok((installed, in_flight));
         }
-        if let Some(status) = cluster.take_end(node) {
+        if let Some(status) = cluster.take_exit_status(node) {
             return Err(format!("node {} exited with {status}", node + 1));
         }
-        if now - started > PATIENCE {
-            let (node, limit) = (node + 1, PATIENCE.as_secs());
-            let took = under_way.as_millis();
+        if now - started > TIMEOUT {
+            let (node, limit) = (node + 1, TIMEOUT.as_secs());
+            let took = in_flight.as_millis();
             return Err(format!(
                 "node {node} installed {installed} snapshots in {limit} s; they took {took} ms"
             ));

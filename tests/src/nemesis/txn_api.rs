@@ -11,7 +11,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 
 /// Outcome of a request.
 #[derive(Clone, Debug)]
-pub enum Heard {
+pub enum CallOutcome {
     Answer(Json),
     /// Not applied, and never will be.
     Refused,
@@ -19,7 +19,7 @@ pub enum Heard {
     Unknown,
 }
 
-impl Heard {
+impl CallOutcome {
     /// Returns the corresponding transaction outcome.
     #[must_use]
     pub fn fate(&self) -> Fate {
@@ -50,7 +50,7 @@ impl TxnApi {
         path: &str,
         (body, key): (&Json, Option<&str>),
         patience: Duration,
-    ) -> Heard {
+    ) -> CallOutcome {
         let between = if path.contains('?') { '&' } else { '?' };
         let base = self.nodes.url(node);
         let url = format!("{base}{path}{between}timeout={}ms", patience.as_millis());
@@ -68,26 +68,26 @@ impl TxnApi {
     }
 
     /// Sends `GET path` to `node`.
-    pub async fn get(&self, node: usize, path: &str) -> Heard {
+    pub async fn get(&self, node: usize, path: &str) -> CallOutcome {
         let request = self.nodes.client.get(format!("{}{path}", self.nodes.url(node)));
         self.heard(request.timeout(Duration::from_secs(10))).await
     }
 
-    async fn heard(&self, request: RequestBuilder) -> Heard {
+    async fn heard(&self, request: RequestBuilder) -> CallOutcome {
         let (status, body) = match self.nodes.send(request).await {
             Sent::Answer(status, body) => (status, body),
-            Sent::NotSent => return Heard::Refused,
-            Sent::Broken => return Heard::Unknown,
+            Sent::NotSent => return CallOutcome::Refused,
+            Sent::Broken => return CallOutcome::Unknown,
         };
         let json: Json = serde_json::from_str(&body).unwrap_or_default();
         if status.is_success() {
-            return Heard::Answer(json);
+            return CallOutcome::Answer(json);
         }
         assert!(status.as_u16() != 400, "valid request was rejected: {body}");
         self.nodes.note(json["code"].as_str().unwrap_or("a status without a code"));
         match json["outcome"].as_str() {
-            Some("not_applied") => Heard::Refused,
-            _ => Heard::Unknown,
+            Some("not_applied") => CallOutcome::Refused,
+            _ => CallOutcome::Unknown,
         }
     }
 }

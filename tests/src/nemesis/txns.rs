@@ -2,7 +2,7 @@
 //! retries through other nodes.
 //!
 //! The lists are replaced periodically to keep them short.
-use super::txn_api::{Heard, TxnApi, timestamp};
+use super::txn_api::{CallOutcome, TxnApi, timestamp};
 use crate::sim::checkers::txn::bank::Balances;
 use crate::sim::checkers::txn::book::{Book, Counts, ListEnd, ListId, Verdict};
 use crate::sim::checkers::txn::once::Attempt;
@@ -21,7 +21,7 @@ const LISTS: u32 = 6;
 const GENERATION: u32 = 300;
 const ACCOUNTS: u32 = 8;
 /// Initial balance of each account.
-const EACH: i64 = 1_000;
+const INITIAL_BALANCE: i64 = 1_000;
 /// Applies to the list and bank workloads separately.
 const CLIENTS_PER_NODE: usize = 2;
 /// Maximum attempts per request.
@@ -90,13 +90,12 @@ impl TxnLoad {
     pub fn verdict(&self) -> Verdict {
         // Checking is slow, so work on a copy.
         let book = self.book.lock().unwrap().clone();
-        book.verdict(i64::from(ACCOUNTS) * EACH)
+        book.verdict(i64::from(ACCOUNTS) * INITIAL_BALANCE)
     }
 
     /// Opens the accounts and starts the clients, which run until [`TxnLoad::stop`].
     pub async fn start(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, String> {
-        let put =
-            |number| json!({"put": {"key": key("account", number), "value": EACH.to_string()}});
+        let put = |number| json!({"put": {"key": key("account", number), "value": INITIAL_BALANCE.to_string()}});
         let body = json!({ "then": (0..ACCOUNTS).map(put).collect::<Vec<_>>() });
         let deadline = Instant::now() + LIVENESS;
         let patience = Duration::from_secs(5);
@@ -156,7 +155,7 @@ impl TxnLoad {
         };
         let heard = self.api.post(node, path, (&json!({ "keys": keys }), None), patience).await;
         let mut book = self.book.lock().unwrap();
-        let Heard::Answer(answer) = heard else {
+        let CallOutcome::Answer(answer) = heard else {
             book.end(id, Fate::Failed, ListEnd::default());
             return None;
         };
@@ -200,7 +199,7 @@ impl TxnLoad {
         let name = (rng.between(0, 2) == 0).then(|| format!("append-{value}"));
         let heard = self.send(rng, &body, name.as_deref()).await;
         let mut book = self.book.lock().unwrap();
-        let Heard::Answer(answer) = &heard else {
+        let CallOutcome::Answer(answer) = &heard else {
             book.end(id, heard.fate(), ListEnd::default());
             return;
         };
@@ -255,7 +254,7 @@ impl TxnLoad {
     async fn count_money(&self, node: usize, patience: Duration) -> bool {
         let keys: Vec<Json> = (0..ACCOUNTS).map(|number| key("account", number)).collect();
         let body = json!({ "keys": keys });
-        let Heard::Answer(answer) =
+        let CallOutcome::Answer(answer) =
             self.api.post(node, "/v1/kv/get", (&body, None), patience).await
         else {
             return false;
@@ -269,9 +268,9 @@ impl TxnLoad {
     }
 
     /// Sends a transaction. Given an idempotency key in `name`, retries through random nodes.
-    async fn send(&self, rng: &mut dyn Rng, body: &Json, name: Option<&str>) -> Heard {
+    async fn send(&self, rng: &mut dyn Rng, body: &Json, name: Option<&str>) -> CallOutcome {
         let attempts = if name.is_some() { ATTEMPTS } else { 1 };
-        let mut known = Heard::Refused;
+        let mut known = CallOutcome::Refused;
         for _ in 0..attempts {
             let (node, patience) = (self.node(rng), patience(rng));
             let heard = self.api.post(node, "/v1/txn", (body, name), patience).await;
@@ -279,11 +278,11 @@ impl TxnLoad {
                 self.note_attempt(name, &heard);
             }
             known = match (known, heard) {
-                (done @ Heard::Answer(_), _) | (_, done @ Heard::Answer(_)) => done,
-                (Heard::Unknown, _) | (_, Heard::Unknown) => Heard::Unknown,
-                (Heard::Refused, Heard::Refused) => Heard::Refused,
+                (done @ CallOutcome::Answer(_), _) | (_, done @ CallOutcome::Answer(_)) => done,
+                (CallOutcome::Unknown, _) | (_, CallOutcome::Unknown) => CallOutcome::Unknown,
+                (CallOutcome::Refused, CallOutcome::Refused) => CallOutcome::Refused,
             };
-            if matches!(known, Heard::Answer(_)) && rng.between(0, 100) < 70 {
+            if matches!(known, CallOutcome::Answer(_)) && rng.between(0, 100) < 70 {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(rng.between(10, 500))).await;
@@ -291,10 +290,10 @@ impl TxnLoad {
         known
     }
 
-    fn note_attempt(&self, name: &str, heard: &Heard) {
+    fn note_attempt(&self, name: &str, heard: &CallOutcome) {
         let answer = match heard {
-            Heard::Answer(answer) => answer,
-            Heard::Refused | Heard::Unknown => &Json::Null,
+            CallOutcome::Answer(answer) => answer,
+            CallOutcome::Refused | CallOutcome::Unknown => &Json::Null,
         };
         self.book.lock().unwrap().sent(Attempt {
             key: name.to_owned(),
@@ -316,7 +315,7 @@ impl TxnLoad {
     ///
     /// # Errors
     /// Returns the first condition that is not met in time.
-    pub async fn last_look(&self) -> Result<(), String> {
+    pub async fn final_checks(&self) -> Result<(), String> {
         let patience = Duration::from_secs(5);
         let last = self.appends.load(Ordering::SeqCst) / GENERATION * LISTS;
         for node in 0..self.api.nodes.count() {
@@ -335,7 +334,7 @@ impl TxnLoad {
                 self.api.post(0, "/v1/locks/resolve", (&json!({}), None), patience).await;
             let listed = self.api.get(0, "/v1/locks").await;
             match (resolved, listed) {
-                (Heard::Answer(_), Heard::Answer(answer)) => {
+                (CallOutcome::Answer(_), CallOutcome::Answer(answer)) => {
                     let is_last = answer.get("next_cursor").is_none();
                     is_last && answer["items"].as_array().is_some_and(Vec::is_empty)
                 }
@@ -347,7 +346,7 @@ impl TxnLoad {
             let path = "/v1/kv/scan?consistency=follower&limit=1000";
             let is_level = || async {
                 let heard = self.api.get(node, path).await;
-                matches!(heard, Heard::Answer(page) if page["stopped_by"] != "time")
+                matches!(heard, CallOutcome::Answer(page) if page["stopped_by"] != "time")
             };
             until("replicas have caught up", is_level).await?;
         }

@@ -15,7 +15,7 @@ const WRITERS: usize = 8;
 /// Backoff before retrying a failed request.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long to keep retrying.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the key of a row.
 #[must_use]
@@ -56,7 +56,7 @@ async fn put(nodes: &Nodes, node: usize, rows: std::ops::Range<u64>) -> Result<(
     }
     body.push_str("]}");
     let url = format!("{}/v1/raw/put?timeout=30s", nodes.url(node));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let request = nodes.client.post(&url).header("Content-Type", "application/json");
         let why = match nodes.send(request.body(body.clone())).await {

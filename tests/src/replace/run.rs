@@ -24,7 +24,7 @@ const SUMMED_BYTES: u64 = 128 << 20;
 /// Logged by a node when it starts installing a fully received snapshot.
 const INSTALLS: &str = "replacing the old data with a snapshot";
 /// Base timeout per step. The same amount is added for each GiB.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Parameters of a run.
 #[derive(Clone, Debug)]
@@ -140,11 +140,11 @@ impl Run {
 
     /// Returns the step timeout, scaled by Region size.
     fn patience(&self) -> Duration {
-        PATIENCE + PATIENCE.mul_f64(self.options.gib)
+        TIMEOUT + TIMEOUT.mul_f64(self.options.gib)
     }
 
     async fn shape(&self) -> Result<Shape, String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let now = region(&self.steady.nodes, self.steady.gateway(), self.region).await;
             if let Some(now) = now.filter(|now| now.leader.is_some()) {
@@ -195,9 +195,9 @@ impl Run {
     /// Asks PD to move a replica, unless an operator is already running.
     async fn order_move(&self, (from, to): (usize, usize)) {
         let (nodes, gateway) = (&self.steady.nodes, self.steady.gateway());
-        let under_way = get(nodes, gateway, &format!("/v1/operators?region={}", self.region)).await;
-        let Some(under_way) = under_way else { return };
-        let mut operators = under_way["items"].as_array().into_iter().flatten();
+        let in_flight = get(nodes, gateway, &format!("/v1/operators?region={}", self.region)).await;
+        let Some(in_flight) = in_flight else { return };
+        let mut operators = in_flight["items"].as_array().into_iter().flatten();
         if operators.any(|operator| operator["state"] == "running") {
             return;
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// A prime stride, which visits all rows in scattered order.
 const STRIDE: u64 = 7_368_787;
 
@@ -112,7 +112,7 @@ impl Steady {
         let (base, key) = (self.nodes.url(node), key(number * STRIDE % self.rows));
         let mut value = String::new();
         append_value(&mut value, u64::MAX - number);
-        let url = format!("{base}/v1/raw/keys/{key}?timeout={}s", PATIENCE.as_secs());
+        let url = format!("{base}/v1/raw/keys/{key}?timeout={}s", TIMEOUT.as_secs());
         let answer = self.nodes.send(self.nodes.client.put(url).body(value)).await;
         let is_done = matches!(&answer, Sent::Answer(status, _) if status.is_success());
         if let Sent::Answer(status, _) = answer

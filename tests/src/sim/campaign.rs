@@ -3,7 +3,7 @@
 //! Each child is this test binary with `SIM_CHILD` set. It reads seeds from stdin and writes one
 //! JSON line per seed. With two runs per seed, two different children run the seed and must
 //! produce identical events.
-use super::run::{Report, RunOptions, Violation, quiet_panics, run_or_say};
+use super::run::{Report, RunOptions, Violation, quiet_panics, try_run};
 use super::summary::Summary;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 /// Real-time limit per seed, after which the simulation is considered hung.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Prefix that distinguishes a child's results from test harness output.
 const MARK: &str = "SIM ";
 
@@ -35,7 +35,7 @@ pub struct Campaign {
 }
 
 /// A seed and its result, as reported by a worker thread.
-type Told = (u64, Result<Value, String>);
+type SeedResult = (u64, Result<Value, String>);
 
 /// Runs each seed read from stdin. This is the entry point of a child process.
 pub fn serve() {
@@ -43,7 +43,7 @@ pub fn serve() {
     for line in std::io::stdin().lines() {
         let seed: u64 = line.expect("the parent writes").trim().parse().expect("a seed");
         // Use a fresh thread so that no state leaks between worlds.
-        let world = std::thread::spawn(move || run_or_say(RunOptions::of_seed(seed)));
+        let world = std::thread::spawn(move || try_run(RunOptions::of_seed(seed)));
         let result = match world.join() {
             Ok(Ok(report)) => to_json(&report),
             Ok(Err(violation)) => violation_to_json(&violation),
@@ -107,10 +107,10 @@ impl Worker {
         let input = self.child.stdin.as_mut().expect("stdin is piped");
         let asked = writeln!(input, "{seed}");
         let told = asked.map_err(|_| RecvTimeoutError::Disconnected);
-        let line = told.and_then(|()| self.lines.recv_timeout(PATIENCE));
+        let line = told.and_then(|()| self.lines.recv_timeout(TIMEOUT));
         let line = line.map_err(|error| match error {
             RecvTimeoutError::Timeout => {
-                format!("VIOLATION in seed {seed}: timed out after {PATIENCE:?} of real time")
+                format!("VIOLATION in seed {seed}: timed out after {TIMEOUT:?} of real time")
             }
             RecvTimeoutError::Disconnected => {
                 format!("VIOLATION in seed {seed}: the simulator process died")
@@ -131,7 +131,7 @@ impl Worker {
 }
 
 /// Runs `seeds` sequentially in a child, replacing the child after any failure.
-fn work(test: &str, seeds: &[u64], tell: &Sender<Told>) {
+fn work(test: &str, seeds: &[u64], tell: &Sender<SeedResult>) {
     let mut worker = Worker::start(test);
     for seed in seeds {
         let result = worker.run(*seed);
@@ -161,7 +161,7 @@ impl Campaign {
         let mut summary = Summary::default();
         let mut progress = Progress::new(self.seeds * self.runs, began);
         let mut hashes: BTreeMap<u64, Value> = BTreeMap::new();
-        let (tell, told) = channel::<Told>();
+        let (tell, told) = channel::<SeedResult>();
         std::thread::scope(|scope| {
             for worker in 0..self.jobs {
                 let (tell, seeds) = (tell.clone(), self.share(worker));

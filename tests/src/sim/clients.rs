@@ -1,6 +1,6 @@
 //! Simulated clients. They run the workload through each node's service layer, while a *clerk*
 //! requests timestamps.
-use super::checkers::order::Given;
+use super::checkers::order::TimestampGrant;
 use super::faults::pick;
 use super::net::millis;
 use super::world::{REGIONS, World};
@@ -21,7 +21,7 @@ use troupe_types::{Class, NodeId, Timestamp};
 pub struct Clients {
     world: Rc<World>,
     history: RefCell<History>,
-    given: RefCell<Vec<Given>>,
+    given: RefCell<Vec<TimestampGrant>>,
     keys: u32,
     is_over: Cell<bool>,
 }
@@ -42,20 +42,20 @@ pub fn crowded_key(number: u32) -> u32 {
 
 /// How a client behaves.
 #[derive(Clone, Copy)]
-struct Habits {
+struct ClientProfile {
     /// Maps generator keys to world keys.
     key: fn(u32) -> u32,
     /// Range of delays between operations.
     pause_ms: (u64, u64),
     /// Range of request timeouts.
-    patience_ms: (u64, u64),
+    timeout_ms: (u64, u64),
     /// Follows [`World::rushed`].
     rushes: bool,
 }
 
-impl Default for Habits {
+impl Default for ClientProfile {
     fn default() -> Self {
-        Self { key: |key| key, pause_ms: (5, 150), patience_ms: (300, 3_000), rushes: false }
+        Self { key: |key| key, pause_ms: (5, 150), timeout_ms: (300, 3_000), rushes: false }
     }
 }
 
@@ -82,7 +82,7 @@ impl Clients {
         for number in 0..count {
             let rng = world.rngs.rng(&format!("client {number}"));
             let generator = Generator::new(number, clients.keys, rng);
-            actix_rt::spawn(clients.clone().one(number, generator, Habits::default()));
+            actix_rt::spawn(clients.clone().one(number, generator, ClientProfile::default()));
         }
         actix_rt::spawn(clients.clone().clerk());
         if world.plan.has_little_memory() {
@@ -97,10 +97,10 @@ impl Clients {
         for number in CROWD..CROWD + count {
             let rng = self.world.rngs.rng(&format!("client {number}"));
             let generator = Generator::new(number, CROWDED_KEYS, rng);
-            let habits = Habits {
+            let habits = ClientProfile {
                 key: crowded_key,
                 pause_ms: (50, 600),
-                patience_ms: (300, 1_500),
+                timeout_ms: (300, 1_500),
                 rushes: true,
             };
             actix_rt::spawn(self.clone().one(number, generator, habits));
@@ -132,11 +132,11 @@ impl Clients {
 
     /// Returns the timestamps allocated so far.
     #[must_use]
-    pub fn given(&self) -> Vec<Given> {
+    pub fn given(&self) -> Vec<TimestampGrant> {
         self.given.borrow().clone()
     }
 
-    async fn one(self: Rc<Self>, number: u32, mut generator: Generator, habits: Habits) {
+    async fn one(self: Rc<Self>, number: u32, mut generator: Generator, habits: ClientProfile) {
         while !self.is_over.get() {
             let pause = generator.between(habits.pause_ms.0, habits.pause_ms.1);
             let rushed = || self.world.rushed.get().filter(|_| habits.rushes);
@@ -150,7 +150,7 @@ impl Clients {
                 6..8 => Consistency::Linearizable,
                 8.. => Consistency::Follower,
             };
-            let patience = generator.between(habits.patience_ms.0, habits.patience_ms.1);
+            let patience = generator.between(habits.timeout_ms.0, habits.timeout_ms.1);
             let (key, op) = generator.draw();
             let target = ((habits.key)(key), op);
             let outcome = self.ask(number, node, target, consistency, millis(patience)).await;
@@ -229,7 +229,7 @@ impl Clients {
         let first = Timestamp(last.get() - u64::from(count) + 1);
         let returned = self.history.borrow_mut().tick();
         self.world.log.note(node, format_args!("clerk: timestamps {first} to {last}"));
-        self.given.borrow_mut().push(Given { invoked, returned, first, last });
+        self.given.borrow_mut().push(TimestampGrant { invoked, returned, first, last });
     }
 }
 

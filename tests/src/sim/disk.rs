@@ -13,27 +13,32 @@ use troupe_storage::engine::{
 };
 use troupe_storage::failure;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
-use troupe_storage::raft_log::{Cut, LogBatch, LogFigures, LogState, RaftLog};
+use troupe_storage::raft_log::{Cut, LogBatch, LogState, LogStats, RaftLog};
 use troupe_types::{KeyRange, LogIndex, NodeId, RegionId, Term, Timestamp};
 
 /// A fault that strikes during a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mishap {
+pub enum DiskFault {
     /// The process dies before the write.
     CrashBefore,
     /// The process dies mid-write. An append is lost, along with the lazy changes before it.
     CrashWithin,
     /// The process dies after the write, before acknowledging it.
-    CrashBehind,
+    CrashAfter,
     /// The write fails and nothing reaches the disk.
     Fails,
     /// The write reports failure but reaches the disk.
-    FailsAfterAll,
+    FailsButPersists,
 }
 
-impl Mishap {
-    pub const ALL: [Self; 5] =
-        [Self::CrashBefore, Self::CrashWithin, Self::CrashBehind, Self::Fails, Self::FailsAfterAll];
+impl DiskFault {
+    pub const ALL: [Self; 5] = [
+        Self::CrashBefore,
+        Self::CrashWithin,
+        Self::CrashAfter,
+        Self::Fails,
+        Self::FailsButPersists,
+    ];
 
     /// Returns the name used in logs and reports.
     #[must_use]
@@ -41,9 +46,9 @@ impl Mishap {
         match self {
             Self::CrashBefore => "crash before a write",
             Self::CrashWithin => "crash within a write",
-            Self::CrashBehind => "crash behind a write",
+            Self::CrashAfter => "crash behind a write",
             Self::Fails => "failed sync, nothing written",
-            Self::FailsAfterAll => "failed sync, yet written",
+            Self::FailsButPersists => "failed sync, yet written",
         }
     }
 }
@@ -63,9 +68,9 @@ pub struct Disk {
 #[derive(Default)]
 struct State {
     /// The number of writes to let through, and the fault to inject after them.
-    planned: Option<(u64, Mishap)>,
+    planned: Option<(u64, DiskFault)>,
     /// Faults injected so far.
-    met: Vec<Mishap>,
+    met: Vec<DiskFault>,
     loses_last_append: bool,
     /// Whether the next incoming snapshot will lose a file.
     spoils_next_snapshot: bool,
@@ -87,7 +92,7 @@ impl Disk {
     }
 
     /// Schedules `mishap` after `after` more writes (0 = on the next write).
-    pub fn plan(&self, mishap: Mishap, after: u64) {
+    pub fn plan(&self, mishap: DiskFault, after: u64) {
         self.state.lock().unwrap().planned = Some((after, mishap));
     }
 
@@ -116,7 +121,7 @@ impl Disk {
 
     /// Returns the faults injected so far.
     #[must_use]
-    pub fn met(&self) -> Vec<Mishap> {
+    pub fn met(&self) -> Vec<DiskFault> {
         self.state.lock().unwrap().met.clone()
     }
 
@@ -147,7 +152,7 @@ impl Disk {
     }
 
     /// Counts one write and returns the scheduled fault if it is due.
-    fn next_mishap(&self) -> Option<Mishap> {
+    fn next_mishap(&self) -> Option<DiskFault> {
         let mut state = self.state.lock().unwrap();
         let (left, mishap) = state.planned?;
         if left > 0 {
@@ -186,20 +191,20 @@ impl Mounted {
         let node = disk.node;
         disk.events.note(node, format_args!("disk: {} ({what})", mishap.name()));
         match mishap {
-            Mishap::CrashBefore => {}
-            Mishap::CrashWithin if what == APPEND => {
+            DiskFault::CrashBefore => {}
+            DiskFault::CrashWithin if what == APPEND => {
                 act()?;
                 disk.state.lock().unwrap().loses_last_append = true;
             }
-            Mishap::CrashWithin => {}
-            Mishap::CrashBehind => act()?,
-            Mishap::Fails => return self.fail(what),
-            Mishap::FailsAfterAll => {
+            DiskFault::CrashWithin => {}
+            DiskFault::CrashAfter => act()?,
+            DiskFault::Fails => return self.fail(what),
+            DiskFault::FailsButPersists => {
                 act()?;
                 return self.fail(what);
             }
         }
-        failure::end_process(mishap.name())
+        failure::abort_process(mishap.name())
     }
 
     fn fail(&self, what: &'static str) -> Result<(), StorageError> {
@@ -249,7 +254,7 @@ impl RaftLog for Mounted {
         self.disk.log.purge()
     }
 
-    fn figures(&self) -> LogFigures {
+    fn figures(&self) -> LogStats {
         self.disk.log.figures()
     }
 }

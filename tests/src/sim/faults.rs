@@ -1,7 +1,7 @@
 //! The faults that a run can inject, and their generation from the seed.
 use super::clients::crowded_key;
-use super::disk::Mishap;
-use super::net::{Weather, millis};
+use super::disk::DiskFault;
+use super::net::{NetConditions, millis};
 use super::plan::{FREEZE_MS, leases};
 use super::world::World;
 use std::fmt;
@@ -22,7 +22,7 @@ pub enum Fault {
     /// Messages from the first node to the second are dropped.
     OneWay(NodeId, NodeId),
     /// The first node cannot send, and receives only from the second.
-    OneEar(NodeId, NodeId),
+    ReceiveOnly(NodeId, NodeId),
     /// Two nodes cannot reach each other, but both can reach the rest.
     Part(NodeId, NodeId),
     /// The link between two nodes flaps for this duration.
@@ -30,7 +30,7 @@ pub enum Fault {
     /// All partitions heal.
     Heal,
     /// Network conditions change.
-    Weather(Weather),
+    NetConditions(NetConditions),
     /// A node crashes, loses all but some of its unsynced writes, and restarts later.
     Crash(NodeId),
     /// All nodes crash simultaneously and restart.
@@ -42,9 +42,9 @@ pub enum Fault {
     /// A replica keeps panicking at this point until it is permanently out of service.
     LoseReplica(NodeId, FaultPoint, RegionId),
     /// A disk fault strikes after this many successful writes.
-    Mishap(NodeId, Mishap, u64),
+    DiskFault(NodeId, DiskFault, u64),
     /// The next snapshot that a node receives loses a file on its disk.
-    SpoiltSnapshot(NodeId),
+    CorruptSnapshot(NodeId),
     /// A disk rejects log appends for this duration.
     FullDisk(NodeId, Duration),
     /// Disk writes are delayed by up to the first duration. The fault lasts for the second.
@@ -78,11 +78,11 @@ impl Fault {
             Self::Split(_) => "network: split in two",
             Self::Bridge(..) => "network: bridge between halves",
             Self::OneWay(..) => "network: one-way cut",
-            Self::OneEar(..) => "network: node that nobody hears",
+            Self::ReceiveOnly(..) => "network: node that nobody hears",
             Self::Part(..) => "network: pair cut",
             Self::Flap(..) => "network: flapping way",
             Self::Heal => "network: healed",
-            Self::Weather(_) => "network: weather change",
+            Self::NetConditions(_) => "network: weather change",
             Self::Crash(_) => "process: crash",
             Self::PowerCut => "process: power cut of all",
             Self::Hold(..) => "process: stopped and continued",
@@ -90,8 +90,8 @@ impl Fault {
             Self::Panic(..) => "actor: panic of a replica",
             Self::LoseReplica(_, FaultPoint::Apply, _) => "actor: replica halted",
             Self::LoseReplica(..) => "actor: replica quarantined",
-            Self::Mishap(..) => "disk: mishap planned",
-            Self::SpoiltSnapshot(_) => "disk: file of a snapshot lost",
+            Self::DiskFault(..) => "disk: mishap planned",
+            Self::CorruptSnapshot(_) => "disk: file of a snapshot lost",
             Self::FullDisk(..) => "disk: full",
             Self::SlowDisk(..) => "disk: slow",
             Self::Drift(..) => "clock: pace",
@@ -125,7 +125,7 @@ impl fmt::Display for Fault {
                 write!(f, "only node {node} reaches both nodes {} and the rest", Names(nodes))
             }
             Self::OneWay(from, to) => write!(f, "messages from node {from} to node {to} are lost"),
-            Self::OneEar(node, other) => {
+            Self::ReceiveOnly(node, other) => {
                 write!(f, "node {node} cannot send, and receives only from node {other}")
             }
             Self::Part(one, other) => write!(f, "nodes {one} and {other} cannot reach each other"),
@@ -133,7 +133,7 @@ impl fmt::Display for Fault {
                 write!(f, "the link between nodes {one} and {other} flaps for {time:?}")
             }
             Self::Heal => f.write_str("all partitions heal"),
-            Self::Weather(weather) => write!(f, "the network is now {weather:?}"),
+            Self::NetConditions(weather) => write!(f, "the network is now {weather:?}"),
             Self::Crash(node) => write!(f, "node {node} crashes"),
             Self::PowerCut => f.write_str("all nodes crash"),
             Self::Hold(node, time) => write!(f, "node {node} is paused for {time:?}"),
@@ -143,11 +143,11 @@ impl fmt::Display for Fault {
             Self::LoseReplica(node, point, region) => {
                 write!(f, "region {region} on node {node} will panic repeatedly at {point:?}")
             }
-            Self::Mishap(node, mishap, after) => {
+            Self::DiskFault(node, mishap, after) => {
                 write!(f, "disk fault on node {node} after {after} more writes: ")?;
                 f.write_str(mishap.name())
             }
-            Self::SpoiltSnapshot(node) => {
+            Self::CorruptSnapshot(node) => {
                 write!(f, "the next snapshot that node {node} receives loses a file")
             }
             Self::FullDisk(node, time) => write!(f, "the disk of node {node} is full for {time:?}"),
@@ -184,18 +184,18 @@ pub enum Kind {
     Split,
     Bridge,
     OneWay,
-    OneEar,
+    ReceiveOnly,
     Part,
     Flap,
     Heal,
-    Weather,
+    NetConditions,
     Crash,
     PowerCut,
     Hold,
     Panic,
     LoseReplica,
-    Mishap,
-    SpoiltSnapshot,
+    DiskFault,
+    CorruptSnapshot,
     FullDisk,
     SlowDisk,
     Drift,
@@ -215,18 +215,18 @@ const KINDS: [(Kind, u64); 27] = [
     (Kind::Split, 6),
     (Kind::Bridge, 4),
     (Kind::OneWay, 8),
-    (Kind::OneEar, 6),
+    (Kind::ReceiveOnly, 6),
     (Kind::Part, 6),
     (Kind::Flap, 5),
     (Kind::Heal, 24),
-    (Kind::Weather, 9),
+    (Kind::NetConditions, 9),
     (Kind::Crash, 12),
     (Kind::PowerCut, 3),
     (Kind::Hold, 8),
     (Kind::Panic, 8),
     (Kind::LoseReplica, 8),
-    (Kind::Mishap, 12),
-    (Kind::SpoiltSnapshot, 4),
+    (Kind::DiskFault, 12),
+    (Kind::CorruptSnapshot, 4),
     (Kind::FullDisk, 4),
     (Kind::SlowDisk, 5),
     (Kind::Drift, 4),
@@ -241,7 +241,7 @@ const KINDS: [(Kind, u64); 27] = [
 ];
 
 /// Weight of a kind that a run favours.
-const LIKED: u64 = 100;
+const FAVOURED_WEIGHT: u64 = 100;
 
 /// Fault points at which panics are injected.
 const POINTS: [FaultPoint; 4] =
@@ -268,7 +268,7 @@ impl Draw {
     #[must_use]
     pub fn new(mut rng: Box<dyn Rng>, likes: &[Kind]) -> Self {
         let mut liked = |(kind, weight): (Kind, u64)| match (kind, rng.between(0, 6)) {
-            _ if likes.contains(&kind) => (kind, LIKED),
+            _ if likes.contains(&kind) => (kind, FAVOURED_WEIGHT),
             (Kind::Heal, _) | (_, 2 | 3) => (kind, weight),
             (_, 0 | 1) => (kind, 0),
             (_, _) => (kind, 2 * weight),
@@ -308,11 +308,11 @@ impl Draw {
             Kind::Split => Fault::Split(half(rng, &ids)),
             Kind::Bridge => Fault::Bridge(node, half(rng, &others)),
             Kind::OneWay => Fault::OneWay(node, other),
-            Kind::OneEar => Fault::OneEar(node, other),
+            Kind::ReceiveOnly => Fault::ReceiveOnly(node, other),
             Kind::Part => Fault::Part(node, other),
             Kind::Flap => Fault::Flap(node, other, seconds(rng, 6)),
             Kind::Heal => Fault::Heal,
-            Kind::Weather => Fault::Weather(weather(rng)),
+            Kind::NetConditions => Fault::NetConditions(weather(rng)),
             Kind::Crash => Fault::Crash(node),
             Kind::PowerCut => Fault::PowerCut,
             Kind::Hold => Fault::Hold(node, leases(rng, 1, 5)),
@@ -322,11 +322,11 @@ impl Draw {
                 let point = POINTS[pick(rng, POINTS.len())];
                 Fault::LoseReplica(world.plan.ailing?, point, region(rng, world))
             }
-            Kind::Mishap => {
-                let mishap = Mishap::ALL[pick(rng, Mishap::ALL.len())];
-                Fault::Mishap(node, mishap, rng.between(0, 20))
+            Kind::DiskFault => {
+                let mishap = DiskFault::ALL[pick(rng, DiskFault::ALL.len())];
+                Fault::DiskFault(node, mishap, rng.between(0, 20))
             }
-            Kind::SpoiltSnapshot => Fault::SpoiltSnapshot(node),
+            Kind::CorruptSnapshot => Fault::CorruptSnapshot(node),
             Kind::FullDisk => Fault::FullDisk(node, seconds(rng, 5)),
             Kind::SlowDisk => Fault::SlowDisk(node, leases(rng, 0, 2), seconds(rng, 5)),
             Kind::Drift => Fault::Drift(node, signed(rng, world.plan.drift_ppm)),
@@ -350,12 +350,12 @@ fn half(rng: &mut dyn Rng, ids: &[NodeId]) -> Vec<NodeId> {
     (0..count).map(|_| rest.remove(pick(rng, rest.len()))).collect()
 }
 
-fn weather(rng: &mut dyn Rng) -> Weather {
+fn weather(rng: &mut dyn Rng) -> NetConditions {
     if rng.between(0, 3) == 0 {
-        return Weather::CALM;
+        return NetConditions::CALM;
     }
     let high = [3, 20, 80, 300][pick(rng, 4)];
-    Weather {
+    NetConditions {
         lost: rng.between(0, 120),
         doubled: rng.between(0, 80),
         late: rng.between(0, 80),

@@ -15,7 +15,7 @@ use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarge
 use troupe_types::{NodeId, Peer, Region, RegionId, Term};
 
 /// Timeout for a leader transfer request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time to isolate a leader while waiting for its replacement.
 const REPLACED: Duration = Duration::from_secs(5);
 /// Maximum time to wait for the old leader to regain leadership.
@@ -39,13 +39,13 @@ impl World {
     }
 
     /// Asks `leader` to transfer leadership to `to`. Returns `false` if its node is down.
-    pub fn order_hand_over(&self, leader: &Claim, region: &Region, to: Peer) -> bool {
+    pub fn request_leader_transfer(&self, leader: &Claim, region: &Region, to: Peer) -> bool {
         let node = NodeId(leader.store.get());
         let target = RegionTarget { region: region.id, epoch: region.epoch };
         let body = RegionBody::Admin(AdminCommand::TransferLeader { to });
         let request = RegionRequest { store: leader.store, target, body };
         let life =
-            self.with_life(node, |life| (life.stores.clone(), life.env.now().after(PATIENCE)));
+            self.with_life(node, |life| (life.stores.clone(), life.env.now().after(TIMEOUT)));
         let Some((stores, deadline)) = life else { return false };
         let what = format!("leader transfer of region {}", region.id);
         self.run_inside(node, what, async move { stores.serve(request, deadline).await.is_ok() });
@@ -70,13 +70,13 @@ impl World {
 
     /// Isolates the leader of `region` until it is replaced, then immediately transfers leadership
     /// back. Returns `false` if the Region has no leader.
-    pub fn replace_for_a_moment(self: &Rc<Self>, region: &Region) -> bool {
+    pub fn replace_leader_briefly(self: &Rc<Self>, region: &Region) -> bool {
         let Some(leader) = self.leader_of(region.id) else { return false };
         let Some(peer) = region.peer_on(leader.store) else { return false };
         let (world, region) = (self.clone(), region.clone());
         actix_rt::spawn(async move {
             world.rushed.set(Some(NodeId(leader.store.get())));
-            world.cut_off_until_replaced(&leader).await;
+            world.isolate_until_replaced(&leader).await;
             world.give_back(&region, peer, leader.term).await;
             tokio::time::sleep(RUSH).await;
             world.rushed.set(None);
@@ -84,7 +84,7 @@ impl World {
         true
     }
 
-    async fn cut_off_until_replaced(&self, leader: &Claim) {
+    async fn isolate_until_replaced(&self, leader: &Claim) {
         let node = NodeId(leader.store.get());
         let others: Vec<NodeId> = self.ids().into_iter().filter(|id| *id != node).collect();
         for other in &others {
@@ -112,7 +112,7 @@ impl World {
                 Some(leader) if leader.peer == peer.id => return,
                 Some(leader) if leader.term > ordered_in => {
                     ordered_in = leader.term;
-                    self.order_hand_over(&leader, region, peer);
+                    self.request_leader_transfer(&leader, region, peer);
                 }
                 Some(_) | None => {}
             }

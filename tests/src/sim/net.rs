@@ -22,7 +22,7 @@ use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
 
 /// Network conditions. Probabilities are per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Weather {
+pub struct NetConditions {
     /// Probability that a packet is lost.
     pub lost: u64,
     /// Probability that a Raft message is duplicated.
@@ -35,14 +35,14 @@ pub struct Weather {
     pub delay_ms: (u64, u64),
 }
 
-impl Weather {
+impl NetConditions {
     /// A reliable, low-latency network.
     pub const CALM: Self = Self { lost: 0, doubled: 0, late: 0, stray: 0, delay_ms: (0, 2) };
 }
 
 /// Counts of packets affected by network faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Harm {
+pub struct NetFaultCounts {
     /// Dropped at random.
     pub lost: u64,
     /// Dropped by a partition.
@@ -81,7 +81,7 @@ pub(super) enum Load {
     },
 }
 
-struct Parcel {
+struct Packet {
     link: Link,
     load: Load,
 }
@@ -89,7 +89,7 @@ struct Parcel {
 /// Range of delays for a stray copy.
 const STRAY_MS: (u64, u64) = (300, 4_000);
 /// Minimum interval between reports that a Store is unreachable.
-const UNREACHABLE_EVERY_MS: u64 = 500;
+const UNREACHABLE_INTERVAL_MS: u64 = 500;
 
 /// What to do with a request to a Region on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,11 +107,11 @@ type CallJudge = Box<dyn FnMut(&RegionRequest) -> CallVerdict + Send>;
 struct State {
     calls: Option<CallJudge>,
     rng: Box<dyn Rng>,
-    weather: Weather,
+    weather: NetConditions,
     ends: BTreeMap<NodeId, Endpoint>,
     homes: BTreeMap<StoreId, NodeId>,
     cuts: BTreeSet<Link>,
-    queue: BTreeMap<(u64, u64), Parcel>,
+    queue: BTreeMap<(u64, u64), Packet>,
     next: u64,
     /// Arrival time of the last in-order packet on each link.
     last_due: BTreeMap<Link, u64>,
@@ -120,8 +120,8 @@ struct State {
     rivals: Vec<String>,
     votes: VoteWatch,
     /// Packets queued for paused nodes.
-    held: BTreeMap<NodeId, Vec<Parcel>>,
-    harm: Harm,
+    held: BTreeMap<NodeId, Vec<Packet>>,
+    harm: NetFaultCounts,
     filters: Filters,
 }
 
@@ -142,7 +142,7 @@ impl Net {
         let state = State {
             calls: None,
             rng,
-            weather: Weather::CALM,
+            weather: NetConditions::CALM,
             ends: BTreeMap::new(),
             homes,
             cuts: BTreeSet::new(),
@@ -154,7 +154,7 @@ impl Net {
             rivals: Vec::new(),
             votes: VoteWatch::default(),
             held: BTreeMap::new(),
-            harm: Harm::default(),
+            harm: NetFaultCounts::default(),
             filters: Filters::default(),
         };
         Self(Arc::new(Inner { state: Mutex::new(state), wake: Notify::new(), log }))
@@ -181,7 +181,7 @@ impl Net {
     }
 
     /// Sets the network conditions.
-    pub fn set_weather(&self, weather: Weather) {
+    pub fn set_conditions(&self, weather: NetConditions) {
         self.state().weather = weather;
     }
 
@@ -199,11 +199,11 @@ impl Net {
     pub fn release(&self, node: NodeId) {
         let now = self.0.log.now_ms();
         let mut state = self.state();
-        for parcel in state.held.remove(&node).unwrap_or_default() {
+        for packet in state.held.remove(&node).unwrap_or_default() {
             state.harm.held += 1;
             state.next += 1;
             let key = (now, state.next);
-            state.queue.insert(key, parcel);
+            state.queue.insert(key, packet);
         }
         drop(state);
         self.0.wake.notify_one();
@@ -216,7 +216,7 @@ impl Net {
 
     /// Returns the fault counts so far.
     #[must_use]
-    pub fn harm(&self) -> Harm {
+    pub fn harm(&self) -> NetFaultCounts {
         self.state().harm
     }
 
@@ -266,30 +266,30 @@ impl Net {
                     }
                 }
                 Some(key) => {
-                    let parcel = self.state().queue.remove(&key);
-                    if let Some(parcel) = parcel {
-                        self.deliver(parcel);
+                    let packet = self.state().queue.remove(&key);
+                    if let Some(packet) = packet {
+                        self.deliver(packet);
                     }
                 }
             }
         }
     }
 
-    fn deliver(&self, parcel: Parcel) {
-        let (from, to) = parcel.link;
+    fn deliver(&self, packet: Packet) {
+        let (from, to) = packet.link;
         let (is_cut, end) = {
             let mut state = self.state();
             let is_cut = state.cuts.contains(&(from, to));
             let end = state.ends.get(&to).filter(|end| !is_cut && end.env.power.is_on()).cloned();
             if end.as_ref().is_some_and(|end| end.gate.is_shut()) {
-                state.held.entry(to).or_default().push(parcel);
+                state.held.entry(to).or_default().push(packet);
                 return;
             }
             state.harm.cut += u64::from(is_cut);
             (is_cut, end)
         };
         let log = &self.0.log;
-        match (parcel.load, end) {
+        match (packet.load, end) {
             (Load::Raft { store, envelope, postmark }, Some(end)) => {
                 log.note((from, to), format_args!("{}", RaftLine(&envelope)));
                 let arrival = postmark.arrive(&end.env, "Raft", envelope.message.len());
@@ -343,7 +343,7 @@ impl Net {
             if state.chance(|w| w.stray) {
                 state.harm.stray += 1;
                 let due = now + state.rng.between(STRAY_MS.0, STRAY_MS.1);
-                state.push_at(due, Parcel { link, load: Load::Raft { store, envelope, postmark } });
+                state.push_at(due, Packet { link, load: Load::Raft { store, envelope, postmark } });
             }
         } else {
             state.harm.lost += 1;
@@ -437,7 +437,7 @@ impl Net {
 }
 
 impl State {
-    fn chance(&mut self, of: impl Fn(&Weather) -> u64) -> bool {
+    fn chance(&mut self, of: impl Fn(&NetConditions) -> u64) -> bool {
         self.rng.between(0, 1000) < of(&self.weather)
     }
 
@@ -471,17 +471,17 @@ impl State {
         } else {
             due += self.rng.between(0, 2 * high + 1);
         }
-        self.push_at(due, Parcel { link, load });
+        self.push_at(due, Packet { link, load });
     }
 
-    fn push_at(&mut self, due: u64, parcel: Parcel) {
+    fn push_at(&mut self, due: u64, packet: Packet) {
         self.next += 1;
-        self.queue.insert((due, self.next), parcel);
+        self.queue.insert((due, self.next), packet);
     }
 
     fn report_unreachable(&mut self, link: Link, store: StoreId, now: u64) {
         let last = self.reported.get(&link).copied();
-        if last.is_some_and(|last| now < last + UNREACHABLE_EVERY_MS) {
+        if last.is_some_and(|last| now < last + UNREACHABLE_INTERVAL_MS) {
             return;
         }
         self.reported.insert(link, now);

@@ -28,7 +28,7 @@ use troupe_actors::registry::ActorId;
 use troupe_actors::snapshot::{self, SnapshotParts};
 use troupe_actors::store::inbox::LocalStores;
 use troupe_actors::store::{
-    self, StoreDisks, StoreHandle, StoreSetup, find_replicas, found_system_region,
+    self, StoreDisks, StoreHandle, StoreSetup, create_system_region, find_replicas,
 };
 use troupe_actors::supervision::ChildHandle;
 use troupe_actors::txn_session::{self, SessionOptions, Sessions, SessionsParts};
@@ -171,7 +171,7 @@ impl SimNode {
             peers: vec![Peer::voter(PeerId(1), self.store)],
         };
         let disks = self.disks(self.disk.engine.clone(), self.disk.log.clone());
-        let founded = found_system_region(&disks, self.store, &region);
+        let founded = create_system_region(&disks, self.store, &region);
         founded.expect("in-memory writes succeed");
     }
 

@@ -4,7 +4,7 @@
 //! crash and lose their most recently applied entries. Some Regions then get a higher version on
 //! every disk, at the same applied index, and the nodes restart. The replayed entries carry the old
 //! epoch and must have no effect. Clients with the old descriptor must learn the new one.
-use super::checkers::state::are_level;
+use super::checkers::state::have_converged;
 use super::clients::{Clients, KEYS};
 use super::net::millis;
 use super::plan::Plan;
@@ -22,7 +22,7 @@ use troupe_types::request::Consistency;
 use troupe_types::{LogIndex, NodeId, RegionId, SYSTEM_REGION, codec};
 
 /// Timeout for every wait, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the scenario for `seed`. Returns the number of entries replayed after the epoch change.
 ///
@@ -36,7 +36,7 @@ pub fn run(seed: u64) -> u64 {
         let clients = Clients::start(&world, 4);
         tokio::time::sleep(millis(world.rngs.rng("shape").between(500, 3_000))).await;
         clients.stop();
-        tokio::time::sleep(PATIENCE / 10).await;
+        tokio::time::sleep(TIMEOUT / 10).await;
         let count = change_shapes(&world, &clients).await;
         world.end().await;
         count
@@ -44,8 +44,8 @@ pub fn run(seed: u64) -> u64 {
 }
 
 async fn change_shapes(world: &Rc<World>, clients: &Clients) -> u64 {
-    let is_level = || ready(are_level(&world.replicas()));
-    world.until("all replicas to catch up", PATIENCE, is_level).await;
+    let is_level = || ready(have_converged(&world.replicas()));
+    world.until("all replicas to catch up", TIMEOUT, is_level).await;
     for node in world.ids() {
         let made = world.with_node(node, |node| node.disk.engine.make_durable());
         made.expect("in-memory syncs succeed");
@@ -72,9 +72,9 @@ async fn change_shapes(world: &Rc<World>, clients: &Clients) -> u64 {
         let are_all = behind.iter().all(|region| {
             at.get(region).is_some_and(|replicas| replicas.iter().all(|at| *at > ends[region]))
         });
-        ready(are_all && are_level(&world.replicas()))
+        ready(are_all && have_converged(&world.replicas()))
     };
-    world.until("the logs to be replayed", PATIENCE, is_replayed).await;
+    world.until("the logs to be replayed", TIMEOUT, is_replayed).await;
     let after = world.replicas();
     for region in &behind {
         let data = |all: &BTreeMap<RegionId, Vec<_>>| all[region].iter().map(data_of).collect();
@@ -131,9 +131,9 @@ async fn write_everywhere(world: &World, clients: &Clients, round: u64) {
             let op = (key, Op::Put(value));
             let ask = || async {
                 let by = Consistency::Leader;
-                clients.ask(1_000, node, op, by, PATIENCE / 3).await == Outcome::Done
+                clients.ask(1_000, node, op, by, TIMEOUT / 3).await == Outcome::Done
             };
-            world.until(&format!("{op:?} through node {node}"), PATIENCE, ask).await;
+            world.until(&format!("{op:?} through node {node}"), TIMEOUT, ask).await;
         }
     }
 }

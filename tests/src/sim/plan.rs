@@ -70,7 +70,7 @@ pub struct Plan {
     /// Bytes of entries that the replicas of a Store hold in memory.
     pub log_memory: u64,
     /// Concurrency limit for generating snapshots, and for sending them.
-    pub snapshots_at_once: usize,
+    pub max_concurrent_snapshots: usize,
     /// Maximum clock drift in either direction, in parts per million.
     pub drift_ppm: u64,
     /// How long superseded versions are retained.
@@ -115,7 +115,7 @@ impl Plan {
             max_inflight_messages: 256,
             proposals: 1024,
             log_memory: 16 << 10,
-            snapshots_at_once: 2,
+            max_concurrent_snapshots: 2,
             drift_ppm: DRIFT_PPM,
             gc_life_time: Duration::from_secs(5),
             crowd: 0,
@@ -152,8 +152,8 @@ impl Plan {
             max_inflight_messages: one_of(rng, &[256, 256, 2, 1]),
             proposals: one_of(rng, &[1024, 1024, 8, 2]),
             log_memory: one_of(rng, &[16 << 10, 256 << 10, 256, 1]),
-            snapshots_at_once: one_of(rng, &[2, 2, 1]),
-            drift_ppm: one_of(rng, &[DRIFT_PPM, DRIFT_BESIDE_FREEZES_PPM]),
+            max_concurrent_snapshots: one_of(rng, &[2, 2, 1]),
+            drift_ppm: one_of(rng, &[DRIFT_PPM, DRIFT_WITH_FREEZES_PPM]),
             crowd: one_of(rng, &[0, 0, 8, 24]),
             value_bytes: one_of(rng, &[0, 0, 300, 5_000]),
             keep_received: one_of(rng, &[plain.keep_received, Duration::from_secs(5)]),
@@ -184,7 +184,7 @@ impl Plan {
     /// Returns whether clocks may freeze for [`FREEZE_MS`]. If so, they drift less.
     #[must_use]
     pub fn has_freezes(&self) -> bool {
-        self.drift_ppm == DRIFT_BESIDE_FREEZES_PPM
+        self.drift_ppm == DRIFT_WITH_FREEZES_PPM
     }
 
     pub(super) fn cells(&self) -> CellOptions {
@@ -198,10 +198,11 @@ impl Plan {
 
     pub(super) fn snapshots(&self) -> SnapshotOptions {
         SnapshotOptions {
-            generating: self.snapshots_at_once,
-            sending: self.snapshots_at_once,
+            generating: self.max_concurrent_snapshots,
+            sending: self.max_concurrent_snapshots,
             keep_received: self.keep_received,
-            clean_every: (self.keep_received / 5).min(SnapshotOptions::default().clean_every),
+            cleanup_interval: (self.keep_received / 5)
+                .min(SnapshotOptions::default().cleanup_interval),
             ..SnapshotOptions::default()
         }
     }
@@ -224,7 +225,7 @@ impl Plan {
             log_after_snapshot: 1 << 30,
             log_memory: self.log_memory,
             down_after: Duration::from_secs(30),
-            report_every: Duration::from_secs(5),
+            report_interval: Duration::from_secs(5),
         };
         let times = ChoreTimes {
             tick: TICK,
@@ -276,7 +277,7 @@ impl Plan {
 /// Maximum drift. Keeps the rates of any two clocks within the permitted 10 %.
 const DRIFT_PPM: u64 = 45_000;
 /// Maximum drift when clocks can also freeze.
-const DRIFT_BESIDE_FREEZES_PPM: u64 = 15_000;
+const DRIFT_WITH_FREEZES_PPM: u64 = 15_000;
 /// Range of monotonic clock freezes. With drift and at most one freeze per lease, a clock still
 /// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);

@@ -1,7 +1,7 @@
 //! Injects faults for a period, records them, and then heals the cluster.
 use super::faults::{Draw, Fault, Kind, pick};
 use super::log::Place;
-use super::net::{Weather, millis};
+use super::net::{NetConditions, millis};
 use super::planted::Planted;
 use super::world::World;
 use std::cell::{Cell, RefCell};
@@ -16,9 +16,9 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{KeyRange, NodeId, Peer, Region, RegionId, StoreId};
 
 /// Timeout for requests sent as part of a fault.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between freezes of the same monotonic clock.
-const FREEZE_EVERY: Duration = Duration::from_secs(2);
+const MIN_FREEZE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A record of the faults injected so far.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub struct Ledger {
 }
 
 /// Injects the faults for one run.
-pub struct Rage {
+pub struct FaultInjector {
     world: Rc<World>,
     ledger: RefCell<Ledger>,
     is_over: Cell<bool>,
@@ -40,7 +40,7 @@ pub struct Rage {
     frozen: RefCell<BTreeMap<NodeId, Instant>>,
 }
 
-impl Rage {
+impl FaultInjector {
     /// Creates an injector and spawns a task that restarts any node that aborts.
     #[must_use]
     pub fn new(world: &Rc<World>) -> Rc<Self> {
@@ -52,7 +52,7 @@ impl Rage {
             leaving: Cell::new(None),
             frozen: RefCell::default(),
         });
-        actix_rt::spawn(rage.clone().bury());
+        actix_rt::spawn(rage.clone().restart_aborted());
         rage
     }
 
@@ -68,7 +68,7 @@ impl Rage {
     }
 
     /// Treats each abort as a crash: discards unsynced data and schedules a restart.
-    async fn bury(self: Rc<Self>) {
+    async fn restart_aborted(self: Rc<Self>) {
         let mut rng = self.world.rngs.rng("undertaker");
         let mut deaths = self.world.take_deaths();
         while let Some((node, reason)) = deaths.recv().await {
@@ -96,7 +96,7 @@ impl Rage {
         }
         self.is_over.set(true);
         world.net.heal();
-        world.net.set_weather(Weather::CALM);
+        world.net.set_conditions(NetConditions::CALM);
         for id in world.ids() {
             world.hold(id, false);
             world.with_node(id, |node| {
@@ -128,7 +128,7 @@ impl Rage {
             Fault::Split(nodes) => self.cut_between(&nodes, None),
             Fault::Bridge(bridge, nodes) => self.cut_between(&nodes, Some(bridge)),
             Fault::OneWay(from, to) => world.net.cut((from, to)),
-            Fault::OneEar(node, other) => {
+            Fault::ReceiveOnly(node, other) => {
                 for one in world.ids().into_iter().filter(|one| *one != node) {
                     world.net.cut((node, one));
                     if one != other {
@@ -142,7 +142,7 @@ impl Rage {
             }
             Fault::Flap(one, other, time) => self.flap((one, other), time, draw),
             Fault::Heal => world.net.heal(),
-            Fault::Weather(weather) => world.net.set_weather(weather),
+            Fault::NetConditions(weather) => world.net.set_conditions(weather),
             Fault::Crash(node) => return self.crash(node, draw),
             Fault::PowerCut => {
                 for node in world.ids() {
@@ -159,10 +159,10 @@ impl Rage {
             Fault::LoseReplica(node, point, region) => {
                 return self.lose_replica(node, point, region);
             }
-            Fault::Mishap(node, mishap, after) => {
+            Fault::DiskFault(node, mishap, after) => {
                 world.with_node(node, |node| node.disk.plan(mishap, after));
             }
-            Fault::SpoiltSnapshot(node) => {
+            Fault::CorruptSnapshot(node) => {
                 world.with_node(node, |node| node.disk.spoil_next_snapshot());
             }
             Fault::FullDisk(node, time) => {
@@ -185,7 +185,7 @@ impl Rage {
                 world.with_node(node, |node| node.clock.freeze_unix(time));
             }
             Fault::Transfer(region, to) => return self.transfer(&region, to),
-            Fault::Comeback(region) => return world.replace_for_a_moment(&region),
+            Fault::Comeback(region) => return world.replace_leader_briefly(&region),
             Fault::Operator(region, request) => {
                 return self.ask_pd(PdRequest::AddOperator { region, request });
             }
@@ -263,7 +263,7 @@ impl Rage {
     fn freeze(&self, node: NodeId, time: Duration) -> bool {
         let now = Instant::now();
         let mut frozen = self.frozen.borrow_mut();
-        if frozen.get(&node).is_some_and(|at| now < *at + FREEZE_EVERY) {
+        if frozen.get(&node).is_some_and(|at| now < *at + MIN_FREEZE_INTERVAL) {
             return false;
         }
         frozen.insert(node, now);
@@ -273,7 +273,7 @@ impl Rage {
 
     fn transfer(&self, region: &Region, to: Peer) -> bool {
         let leader = self.world.leader_of(region.id);
-        leader.is_some_and(|leader| self.world.order_hand_over(&leader, region, to))
+        leader.is_some_and(|leader| self.world.request_leader_transfer(&leader, region, to))
     }
 
     /// Makes a replica panic until it is quarantined, or halted if it panics while applying. Does
@@ -297,7 +297,7 @@ impl Rage {
     fn ask_pd(&self, request: PdRequest) -> bool {
         let Some(node) = self.world.up().first().copied() else { return false };
         let Some((service, _)) = self.world.door(node) else { return false };
-        let deadline = service.env().now().after(PATIENCE);
+        let deadline = service.env().now().after(TIMEOUT);
         let what = format!("{request:?}");
         self.world.run_inside(node, what, async move { service.pd(request, deadline).await });
         true
@@ -348,7 +348,7 @@ impl Rage {
 
     async fn ask(&self, request: PdRequest) -> Result<PdReply, ServiceError> {
         let (service, gate) = self.world.door(self.world.up()[0]).expect("the node is up");
-        let deadline = service.env().now().after(PATIENCE);
+        let deadline = service.env().now().after(TIMEOUT);
         gate.gated(service.pd(request, deadline)).await
     }
 

@@ -2,14 +2,14 @@
 use super::checkers::linear;
 use super::checkers::logs::LogWatch;
 use super::checkers::order::{Claim, LeaderWatch, timestamps};
-use super::checkers::state::{are_level, differences};
+use super::checkers::state::{differences, have_converged};
 use super::checkers::txn::book::{Counts, Verdict};
 use super::clients::{Clients, KEYS};
 use super::faults::Kind;
 use super::log::Place;
 use super::net::millis;
 use super::plan::Plan;
-use super::rage::Rage;
+use super::rage::FaultInjector;
 use super::txn::TxnClients;
 use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
@@ -144,7 +144,7 @@ const PLACEMENT: Duration = Duration::from_secs(300);
 /// Panics on a violation, after printing its report.
 #[must_use]
 pub fn run(options: RunOptions) -> Report {
-    run_or_say(options).unwrap_or_else(|violation| {
+    try_run(options).unwrap_or_else(|violation| {
         eprintln!("{violation}");
         panic!("seed {}: {}", violation.seed, violation.verdict)
     })
@@ -169,10 +169,10 @@ fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 /// Runs one seed, returning any violation as an error.
-pub fn run_or_say(options: RunOptions) -> Result<Report, Box<Violation>> {
+pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
         let world = Rc::new(World::new(Plan::wild(options.seed), options.is_printing));
-        let rage = Rage::new(&world);
+        let rage = FaultInjector::new(&world);
         let result = AssertUnwindSafe(inside(&world, &rage, options)).catch_unwind().await;
         let result = result.map_err(|panic| verdict_of(panic.as_ref()));
         if result.is_err() && !world.up().is_empty() {
@@ -194,20 +194,20 @@ pub fn run_or_say(options: RunOptions) -> Result<Report, Box<Violation>> {
     })
 }
 
-async fn inside(world: &Rc<World>, rage: &Rc<Rage>, options: RunOptions) -> Report {
+async fn inside(world: &Rc<World>, rage: &Rc<FaultInjector>, options: RunOptions) -> Report {
     world.found().await;
     world.log.note(Place::World, format_args!("the cluster is ready"));
     let watch = RefCell::new(Watch::default());
     tokio::select! {
         biased;
         report = under_load(world, rage, options, &watch) => report,
-        () = look_on(world, &watch) => unreachable!("the watcher never returns"),
+        () = watch_invariants(world, &watch) => unreachable!("the watcher never returns"),
     }
 }
 
 async fn under_load(
     world: &Rc<World>,
-    rage: &Rc<Rage>,
+    rage: &Rc<FaultInjector>,
     options: RunOptions,
     watch: &RefCell<Watch>,
 ) -> Report {
@@ -224,7 +224,7 @@ async fn under_load(
     check_claims(world, &clients);
     let verdict = txns.finish().await;
     check_replicas(world).await;
-    watch.borrow_mut().look_at_logs(world);
+    watch.borrow_mut().check_logs(world);
     watch.borrow().check(world);
     let (terms, places) = (watch.borrow().leaders.terms(), watch.borrow().logs.places());
     assert!(places > 20, "too few entries were compared: {places}");
@@ -250,7 +250,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn look_at_logs(&mut self, world: &World) {
+    fn check_logs(&mut self, world: &World) {
         if let Some(logs) = world.logs() {
             self.logs.look(&logs);
         }
@@ -268,9 +268,9 @@ impl Watch {
 }
 
 /// Checks leadership continuously, and the logs less often.
-async fn look_on(world: &World, watch: &RefCell<Watch>) {
+async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
     loop {
-        watch.borrow_mut().look_at_logs(world);
+        watch.borrow_mut().check_logs(world);
         for _ in 0..10 {
             watch.borrow_mut().leaders.look(&world.claims());
             tokio::time::sleep(millis(10)).await;
@@ -350,13 +350,13 @@ fn check_claims(world: &World, clients: &Clients) {
 
 async fn check_replicas(world: &World) {
     world.until("placement to converge", PLACEMENT, || std::future::ready(world.is_placed())).await;
-    let is_level = || std::future::ready(are_level(&world.replicas()));
+    let is_level = || std::future::ready(have_converged(&world.replicas()));
     world.until("all replicas to catch up", LIVENESS, is_level).await;
     assert_eq!(differences(&world.replicas()), Vec::<String>::new(), "replicas are equal");
 }
 
 /// Counts the injected faults and their effects, by kind.
-fn faults(world: &World, rage: &Rage) -> BTreeMap<String, u64> {
+fn faults(world: &World, rage: &FaultInjector) -> BTreeMap<String, u64> {
     let ledger = rage.ledger();
     let mut counts: BTreeMap<String, u64> =
         ledger.counts.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();

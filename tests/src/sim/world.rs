@@ -18,7 +18,7 @@ use troupe_actors::env::{Clock, Rngs};
 use troupe_actors::kv_service::{CallOptions, KvService};
 use troupe_actors::real_env::SeededRngs;
 use troupe_storage::engine::KvEngine;
-use troupe_storage::failure::stand_in_for_end;
+use troupe_storage::failure::intercept_abort;
 use troupe_storage::region_state::{ReplicaState, read_apply_state, read_replica_state};
 use troupe_types::key::raw_key;
 use troupe_types::pd::{PdReply, PdRequest};
@@ -31,7 +31,7 @@ use troupe_types::{
 pub const REGIONS: u32 = 4;
 
 /// Virtual time allowed for a new cluster to become ready.
-const FOUNDING: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A simulated cluster. Valid only within one call to [`simulate`].
 pub struct World {
@@ -53,7 +53,7 @@ pub fn simulate<T>(work: impl Future<Output = T>) -> T {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().start_paused(true).build().expect("a runtime starts")
     });
-    stand_in_for_end(gate::end_current);
+    intercept_abort(gate::end_current);
     runner.block_on(work)
 }
 
@@ -109,7 +109,7 @@ impl World {
             }
             self.start(id);
         }
-        self.until("the cluster to be ready", FOUNDING, || self.is_complete()).await;
+        self.until("the cluster to be ready", STARTUP_TIMEOUT, || self.is_complete()).await;
     }
 
     /// Returns the ids of all nodes.

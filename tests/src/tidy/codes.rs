@@ -30,22 +30,20 @@ pub const fn provoked(code: Code) -> Provoked {
     use Provoked::{By, Elsewhere, Nowhere};
     match code {
         Code::WriteConflict => By(CODES, "write_conflict_names_the_commit_that_came_first"),
-        Code::Deadlock => By(CODES, "deadlock_lists_the_circle"),
-        Code::LockWaitTimeout => By(TXN, "a_lock_in_the_way_is_shown_with_its_holder"),
-        Code::AlreadyExists => By(TXN, "refusals_say_what_is_in_the_way"),
-        Code::AssertionFailed => {
-            By(VALUES, "an_assertion_that_does_not_hold_is_refused_and_nothing_is_locked")
-        }
+        Code::Deadlock => By(CODES, "deadlock_lists_the_cycle"),
+        Code::LockWaitTimeout => By(TXN, "a_conflicting_lock_is_reported_with_its_holder"),
+        Code::AlreadyExists => By(TXN, "transaction_errors_name_their_cause"),
+        Code::AssertionFailed => By(VALUES, "a_failed_assertion_locks_nothing"),
         Code::CommitTsExpired => By(CODES, "commit_ts_expired_says_when_it_may_commit"),
-        Code::TxnRolledBack => By(CODES, "txn_rolled_back_tells_of_locks_that_somebody_took_away"),
+        Code::TxnRolledBack => By(CODES, "txn_rolled_back_reports_lost_locks"),
         Code::IdempotentInProgress => {
-            By(CODES, "idempotent_in_progress_is_for_the_second_while_the_first_runs")
+            By(CODES, "idempotent_in_progress_reports_a_running_first_attempt")
         }
         Code::IdempotencyMismatch => By(TXN, "a_keyed_request_takes_effect_once"),
-        Code::IdempotencyUnsupported => By(MALFORMED, "bad_headers_are_problems_of_the_client"),
+        Code::IdempotencyUnsupported => By(MALFORMED, "bad_headers_are_client_errors"),
         Code::CasMismatch => By(KV, "conditions_hold_or_nothing_is_written"),
-        Code::NotAnInteger => By(TXN, "refusals_say_what_is_in_the_way"),
-        Code::SnapshotGone => By(CODES, "snapshot_gone_is_for_what_lies_below_the_safe_point"),
+        Code::NotAnInteger => By(TXN, "transaction_errors_name_their_cause"),
+        Code::SnapshotGone => By(CODES, "snapshot_gone_rejects_reads_below_the_safe_point"),
         Code::KeyNotFound => By(KV, "a_key_is_put_read_and_deleted"),
         Code::TooLarge
         | Code::BadCursor
@@ -54,16 +52,16 @@ pub const fn provoked(code: Code) -> Provoked {
         | Code::UnknownField
         | Code::BadEncoding
         | Code::BadParameter
-        | Code::ConfirmationNeeded => By(TXN, "malformed_transactions_are_problems_of_the_client"),
-        Code::BadConsistency => By(CODES, "bad_consistency_is_for_a_level_that_is_not_known"),
-        Code::TxnOutcomeUnknown => By(TXN, "refusals_say_what_is_in_the_way"),
+        | Code::ConfirmationNeeded => By(TXN, "malformed_transactions_are_client_errors"),
+        Code::BadConsistency => By(CODES, "bad_consistency_rejects_an_unknown_level"),
+        Code::TxnOutcomeUnknown => By(TXN, "transaction_errors_name_their_cause"),
         Code::DeadlineExceeded => By(CODES, "deadline_exceeded_promises_that_nothing_was_done"),
-        Code::ServerBusy => By(CODES, "server_busy_says_when_to_come_back"),
-        Code::PdUnavailable => By(CODES, "pd_unavailable_ends_what_needs_a_timestamp"),
-        Code::TxnNotFound => By(SESSIONS, "what_never_was_is_not_found"),
-        Code::LeaseNotFound => By(LEASES, "an_ended_lease_takes_no_keys"),
-        Code::TxnCommitted => By(TXNS, "a_transaction_from_its_begin_to_its_commit_and_beyond"),
-        Code::TxnExpired => By(SESSIONS, "what_was_open_is_over_when_its_owner_has_died"),
+        Code::ServerBusy => By(CODES, "server_busy_advises_a_retry"),
+        Code::PdUnavailable => By(CODES, "pd_unavailable_fails_requests_that_need_a_timestamp"),
+        Code::TxnNotFound => By(SESSIONS, "an_unknown_transaction_id_is_not_found"),
+        Code::LeaseNotFound => By(LEASES, "a_missing_lease_accepts_no_keys"),
+        Code::TxnCommitted => By(TXNS, "an_interactive_transaction_commits_exactly_once"),
+        Code::TxnExpired => By(SESSIONS, "an_open_transaction_expires_when_its_owner_crashes"),
         Code::DataNotReady | Code::NotSupported => Nowhere,
         Code::BadHost
         | Code::RegionNotFound

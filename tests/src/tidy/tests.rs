@@ -21,7 +21,7 @@ fn blanking_keeps_code_and_line_breaks() {
 }
 
 #[test]
-fn blanking_knows_escapes_and_byte_strings() {
+fn blanking_handles_escapes_and_byte_strings() {
     let code = blank_comments_and_strings("a(\"\\\"\\\\\", '\\'', b'\"', br\"\\\", b\"//\"); end");
     assert_eq!(code.split_whitespace().collect::<String>(), "a(,,b,b,b);end");
 }
@@ -93,14 +93,14 @@ fn inline_tests_are_found() {
 }
 
 #[test]
-fn words_of_unfinished_work_are_found_whole() {
+fn unfinished_work_markers_match_whole_words() {
     let text = format!("# {}: later\n# {}born, tests{}", "TO\u{44}O", "stu\u{62}", "XX\u{58}");
     assert_eq!(lines(&rules::unfinished(&Source::new("a.sh", &text))), [1]);
     assert_eq!(rules::unfinished(&Source::new("notes.txt", &text)), []);
 }
 
 #[test]
-fn a_folder_that_the_map_forgets_is_found() {
+fn a_directory_missing_from_the_readme_is_reported() {
     let folders = ["types".to_owned(), "tools".to_owned()];
     let found = rules::folders_missing_in_readme("| `types/` | ids |", &folders);
     assert_eq!(found.len(), 1);
@@ -108,7 +108,7 @@ fn a_folder_that_the_map_forgets_is_found() {
 }
 
 #[test]
-fn a_folder_that_no_one_agreed_on_is_found() {
+fn an_unexpected_directory_is_reported() {
     let folders = ["types".to_owned(), "tools".to_owned()];
     let found = rules::unexpected_folders(&folders);
     assert_eq!(found.iter().map(|f| f.path.as_str()).collect::<Vec<_>>(), ["tools"]);
@@ -123,7 +123,7 @@ fn a_scenario_without_its_header_is_found() {
 }
 
 #[test]
-fn a_path_of_one_machine_is_found() {
+fn a_machine_specific_path_is_reported() {
     let text = format!("cd {}someone/x\ncd $HOME/x", concat!("/ho", "me/"));
     assert_eq!(lines(&rules::private_path(&Source::new("a.sh", &text))), [1]);
 }
@@ -221,7 +221,7 @@ fn a_code_without_its_test_is_found() {
 }
 
 #[test]
-fn a_code_that_is_raised_though_nothing_is_to_raise_it_is_found() {
+fn raising_a_reserved_code_is_reported() {
     let found = |path: &str| {
         let source = Source::new(path, "fn f() -> Code { Code::DataNotReady }");
         codes::problems_of(Code::DataNotReady, codes::Provoked::Nowhere, &[source]).len()
@@ -230,7 +230,7 @@ fn a_code_that_is_raised_though_nothing_is_to_raise_it_is_found() {
 }
 
 #[test]
-fn a_test_that_a_document_names_and_nobody_has_is_found() {
+fn a_reference_to_a_missing_test_is_reported() {
     let found = |line: &str| {
         let code = "#[test]\nfn it_has_not_gone() {}\nfn is_there() {}";
         let sources = [Source::new("a.rs", code), Source::new("docs/reliability.md", line)];

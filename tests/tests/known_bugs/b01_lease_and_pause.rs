@@ -23,9 +23,9 @@ use troupe_types::{
 async fn sleep_through(cluster: &Rc<Cluster>, round: u32) {
     let region = cluster.region_of(KEY).await;
     let leader = cluster.wait_for_leader(region).await;
-    let eye = cluster.eye(leader, region);
+    let probe = cluster.probe(leader, region);
     cluster.put(leader, KEY, u64::from(2 * round + 1)).await;
-    assert_eq!(eye.lease_read(KEY), Some(u64::from(2 * round + 1)));
+    assert_eq!(probe.lease_read(KEY), Some(u64::from(2 * round + 1)));
 
     let stopped_at = Instant::now();
     cluster.world.hold(leader, true);
@@ -39,13 +39,13 @@ async fn sleep_through(cluster: &Rc<Cluster>, round: u32) {
 
     cluster.world.net.heal();
     cluster.world.hold(leader, false);
-    assert_eq!(eye.lease_read(KEY), None, "slept {asleep:?}: the lease has expired");
+    assert_eq!(probe.lease_read(KEY), None, "slept {asleep:?}: the lease has expired");
     let read = cluster.get(leader, KEY, (Consistency::Leader, 5 * SECOND)).await;
     assert_eq!(read, Ok(newer), "slept {asleep:?}, round {round}");
 }
 
 #[test]
-fn a_leader_that_was_stopped_serves_nothing_old_when_it_is_back() {
+fn a_paused_leader_serves_no_stale_read_after_resuming() {
     for seed in 1_101..=1_106 {
         in_cluster(plan(seed), |cluster| async move {
             for round in 0..4 {
@@ -87,12 +87,12 @@ fn a_slow_clock_does_not_stretch_a_lease_into_the_next_leaders_time() {
 }
 
 /// A clock that jumps forward a minute after `leap_at` readings.
-struct Sleepy {
+struct JumpingClock {
     looks: AtomicU32,
     leap_at: u32,
 }
 
-impl Clock for Sleepy {
+impl Clock for JumpingClock {
     fn now(&self) -> Moment {
         let look = self.looks.fetch_add(1, Ordering::SeqCst);
         Moment(if look >= self.leap_at { 60_000_000_000 } else { 1_000 })
@@ -104,7 +104,7 @@ impl Clock for Sleepy {
 }
 
 #[test]
-fn a_reader_that_sleeps_between_lease_and_snapshot_gets_none() {
+fn a_lease_read_fails_if_the_lease_expires_between_checks() {
     let me = Peer::voter(PeerId(101), StoreId(1));
     let region = Region {
         id: RegionId(7),
@@ -122,7 +122,7 @@ fn a_reader_that_sleeps_between_lease_and_snapshot_gets_none() {
     });
     view.set_lease(Moment(2_000));
     let read = |leap_at| {
-        let clock = Sleepy { looks: AtomicU32::new(0), leap_at };
+        let clock = JumpingClock { looks: AtomicU32::new(0), leap_at };
         view.lease_snapshot(&MemoryEngine::new(), &clock).is_some()
     };
     assert!(!read(0), "paused before the first check");

@@ -17,13 +17,13 @@ use troupe_types::{NodeId, RegionId};
 const TRANSFERS: usize = 1_000;
 
 /// Records, for each `MsgTimeoutNow`, whether its sender held a lease.
-fn note_orders(cluster: &Cluster, region: RegionId) -> Arc<Mutex<Vec<bool>>> {
+fn record_timeout_now(cluster: &Cluster, region: RegionId) -> Arc<Mutex<Vec<bool>>> {
     let orders: Arc<Mutex<Vec<bool>>> = Arc::default();
-    let (noted, eyes) = (orders.clone(), cluster.eyes(region));
+    let (noted, probes) = (orders.clone(), cluster.probes(region));
     cluster.world.net.add_filter(move |seen| {
         if seen.region == region && seen.is(MessageType::MsgTimeoutNow) {
-            let sender = eyes.iter().find(|eye| eye.node == seen.link.0);
-            noted.lock().unwrap().push(sender.is_some_and(super::cluster::Eye::has_lease));
+            let sender = probes.iter().find(|probe| probe.node == seen.link.0);
+            noted.lock().unwrap().push(sender.is_some_and(super::cluster::Probe::has_lease));
         }
         Verdict::Deliver
     });
@@ -42,10 +42,10 @@ async fn count_up(cluster: Rc<Cluster>, watch: Rc<super::cluster::Watch>, region
 }
 
 #[test]
-fn no_lease_outlives_the_order_to_campaign() {
+fn a_leader_drops_its_lease_before_sending_timeout_now() {
     in_cluster(plan(1_201), |cluster| async move {
         let region = cluster.region_of(KEY).await;
-        let orders = note_orders(&cluster, region);
+        let orders = record_timeout_now(&cluster, region);
         let watch = cluster.watch(region, KEY);
         let writer = actix_rt::spawn(count_up(cluster.clone(), watch.clone(), region));
         let mut leaders = 0;

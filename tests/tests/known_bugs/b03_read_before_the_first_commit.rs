@@ -49,11 +49,11 @@ fn reads_wait_for_the_first_commit_of_the_new_leaders_term() {
         cluster.cut_off(old);
         assert_eq!(cluster.wait_for_other_leader(region, old).await, new);
 
-        let eye = cluster.eye(new, region);
+        let probe = cluster.probe(new, region);
         let index =
             actix_rt::spawn(cluster.serve(new, (region, RegionBody::ReadIndex), 10 * SECOND));
         for _ in 0..300 {
-            assert_eq!(eye.lease_read(KEY), None, "a lease before the first commit");
+            assert_eq!(probe.lease_read(KEY), None, "a lease before the first commit");
             assert!(!index.is_finished(), "a read index before the first commit");
             sleep(millis(10)).await;
         }

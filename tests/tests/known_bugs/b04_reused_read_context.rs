@@ -27,7 +27,7 @@ struct Crate {
 
 impl Crate {
     /// Creates a group led by replica 1.
-    fn led() -> Self {
+    fn with_leader() -> Self {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = |id| {
             let config = Config { id, check_quorum: true, pre_vote: true, ..Config::default() };
@@ -94,7 +94,7 @@ fn read_request(context: &[u8]) -> Message {
 /// Reads once, deposes the leader without its knowledge, then reads with context `again`. Returns
 /// the indexes confirmed for the second read and the actual commit index.
 fn read_twice(again: &[u8]) -> (Vec<u64>, u64) {
-    let mut all = Crate::led();
+    let mut all = Crate::with_leader();
     all.nodes[0].step(read_request(b"context")).unwrap();
     let is_late =
         |m: &Message| m.get_msg_type() == MessageType::MsgHeartbeatResponse && m.from == 3;
@@ -129,7 +129,7 @@ fn read_twice(again: &[u8]) -> (Vec<u64>, u64) {
 }
 
 #[test]
-fn the_crate_confirms_a_repeated_context_by_a_late_answer() {
+fn the_crate_confirms_a_reused_context_with_a_delayed_response() {
     let (confirmed, committed) = read_twice(b"context");
     assert_eq!(
         confirmed.len(),

@@ -22,7 +22,7 @@ fn index(answer: RegionResult) -> LogIndex {
 }
 
 #[test]
-fn a_read_asked_for_after_a_write_sees_it_though_an_older_round_is_open() {
+fn a_read_issued_after_a_write_does_not_join_an_older_round() {
     for seed in 1_501..=1_504 {
         in_cluster(plan(seed), |cluster| async move {
             let net = &cluster.world.net;

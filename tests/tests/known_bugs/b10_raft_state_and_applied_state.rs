@@ -76,7 +76,7 @@ enum End {
 }
 
 /// Writes and applies entries until `end`.
-fn tell(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
+fn run_until(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
     create_replicas(&**engine, STORE, &[region(3)]).unwrap();
     let new_log = recover(REGION, STORE, &**engine, &**log).unwrap().new_log.unwrap();
     log.append(LogBatch { regions: vec![(REGION, new_log)] }).unwrap();
@@ -125,18 +125,18 @@ fn check(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, logged: u64) -> Rec
 }
 
 #[test]
-fn a_crash_between_any_two_writes_is_reconciled_by_the_memory_twins() {
+fn in_memory_engines_recover_from_a_crash_between_any_two_writes() {
     for index in 6..=LAST {
         for end in [End::Logged(index), End::Applied(index)] {
             for kept in [0, 1, 3, 100] {
-                let (memory, twin) =
+                let (memory, memory_log) =
                     (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
                 let engine: Arc<dyn KvEngine> = memory.clone();
-                let log: Arc<dyn RaftLog> = twin.clone();
-                tell(&engine, &log, end);
+                let log: Arc<dyn RaftLog> = memory_log.clone();
+                run_until(&engine, &log, end);
                 // Some unflushed writes may still have reached the disk.
                 memory.crash_keeping(kept);
-                twin.crash();
+                memory_log.crash();
                 check(&engine, &log, index);
             }
         }
@@ -145,14 +145,14 @@ fn a_crash_between_any_two_writes_is_reconciled_by_the_memory_twins() {
 
 /// A power failure while writing the last entry loses that entry, which was never acknowledged.
 #[test]
-fn a_crash_within_a_log_write_loses_that_write_alone() {
+fn a_crash_during_a_log_write_loses_only_that_write() {
     for index in 7..=LAST {
-        let (memory, twin) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
+        let (memory, memory_log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
         let engine: Arc<dyn KvEngine> = memory.clone();
-        let log: Arc<dyn RaftLog> = twin.clone();
-        tell(&engine, &log, End::Logged(index));
+        let log: Arc<dyn RaftLog> = memory_log.clone();
+        run_until(&engine, &log, End::Logged(index));
         memory.crash();
-        twin.crash_losing_last_append();
+        memory_log.crash_losing_last_append();
         check(&engine, &log, index - 1);
     }
 }
@@ -188,13 +188,13 @@ fn open(folder: &Path) -> (Arc<dyn KvEngine>, Arc<dyn RaftLog>) {
 }
 
 #[test]
-fn a_crash_between_any_two_writes_is_reconciled_by_the_real_engines() {
+fn real_engines_recover_from_a_crash_between_any_two_writes() {
     for index in [6, 7, FLUSHED, FLUSHED + 1, LAST] {
         for end in [End::Logged(index), End::Applied(index)] {
             let folder = tempfile::tempdir().unwrap();
             let (disk, image) = (folder.path().join("disk"), folder.path().join("image"));
             let (engine, log) = open(&disk);
-            tell(&engine, &log, end);
+            run_until(&engine, &log, end);
             copy(&disk, &image);
             drop((engine, log));
             let (engine, log) = open(&image);
@@ -234,7 +234,7 @@ fn install_and_die(
     (manifest, folder): (&SnapshotManifest, &Path),
     dies_at: usize,
 ) -> usize {
-    tell(engine, log, End::Applied(LAST));
+    run_until(engine, log, End::Applied(LAST));
     let dies = move |number| assert!(number != dies_at, "the process dies here");
     let recording = Recording::new(engine.clone(), dies);
     let (manifest, folder) = (manifest.clone(), folder.to_owned());
@@ -271,17 +271,18 @@ fn check_snapshot(
 }
 
 #[test]
-fn a_crash_while_a_snapshot_is_taken_is_mended_by_the_memory_twins() {
+fn in_memory_engines_recover_from_a_crash_during_snapshot_installation() {
     let folder = tempfile::tempdir().unwrap();
     let files = folder.path().join("received");
     for dies_at in 0.. {
         let source: Arc<dyn KvEngine> = Arc::new(MemoryEngine::new());
         let manifest = snapshot(&MemoryEngine::new(), &source, &files);
-        let (memory, twin) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-        let (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>) = (memory.clone(), twin.clone());
+        let (memory, memory_log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
+        let (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>) =
+            (memory.clone(), memory_log.clone());
         let count = install_and_die((&engine, &log), (&manifest, &files), dies_at);
         memory.crash();
-        twin.crash();
+        memory_log.crash();
         check_snapshot((&engine, &log), folder.path(), dies_at > INTENT);
         if count <= dies_at {
             assert_eq!(count, 6, "flush, intent, flush, data, flush, end");
@@ -291,7 +292,7 @@ fn a_crash_while_a_snapshot_is_taken_is_mended_by_the_memory_twins() {
 }
 
 #[test]
-fn a_crash_while_a_snapshot_is_taken_is_mended_by_the_real_engines() {
+fn real_engines_recover_from_a_crash_during_snapshot_installation() {
     let folder = tempfile::tempdir().unwrap();
     let files = folder.path().join("received");
     for dies_at in 0..=6 {
@@ -310,14 +311,14 @@ fn a_crash_while_a_snapshot_is_taken_is_mended_by_the_real_engines() {
 
 /// The entries in the gap are lost permanently, so the replica must not serve.
 #[test]
-fn a_log_that_begins_behind_the_applied_index_is_refused() {
-    let (memory, twin) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-    let (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>) = (memory.clone(), twin.clone());
-    tell(&engine, &log, End::Applied(LAST));
+fn a_log_that_starts_after_the_applied_index_is_rejected() {
+    let (memory, memory_log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
+    let (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>) = (memory.clone(), memory_log.clone());
+    run_until(&engine, &log, End::Applied(LAST));
     log.compact(&[(REGION, (LogIndex(FLUSHED + 1), Term(6)))]).unwrap();
     log.append(LogBatch::default()).unwrap();
     memory.crash();
-    twin.crash();
+    memory_log.crash();
     assert!(engine.get(Cf::Default, &raw_key(0, b"counter")).unwrap().is_some());
     let found = recover(REGION, STORE, &*engine, &*log);
     assert!(matches!(found, Err(StorageError::Inconsistent { .. })), "{found:?}");

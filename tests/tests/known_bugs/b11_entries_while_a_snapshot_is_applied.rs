@@ -8,7 +8,7 @@
 //! last one blocks a node's apply thread at that point while the leader continues, and crashes the
 //! node in half of the runs.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
-use super::one_replica::{One, applies, entry, message, persists, region, sends, voter};
+use super::one_replica::{TestReplica, applies, entry, message, persists, region, sends, voter};
 use raft::eraftpb::{Entry, Message, MessageType};
 use std::path::PathBuf;
 use troupe_actors::region_peer::core::members::conf_state;
@@ -66,7 +66,7 @@ fn installed() -> Input<u64> {
 }
 
 /// Checks that all other work waits for the installation and then resumes in order.
-fn check_held_back(mut one: One, out: &[Output<u64>]) {
+fn check_held_back(mut one: TestReplica, out: &[Output<u64>]) {
     let at = installs_at(out).expect("the snapshot is accepted");
     assert!(applies(&out[at..]).is_empty(), "applied during installation");
     assert!(persists(&out[at..]).is_empty(), "persisted during installation");
@@ -90,15 +90,15 @@ fn check_held_back(mut one: One, out: &[Output<u64>]) {
 }
 
 #[test]
-fn entries_behind_a_snapshot_in_the_same_batch_wait_for_it() {
-    let mut one = One::of(3);
+fn entries_after_a_snapshot_in_the_same_batch_wait_for_it() {
+    let mut one = TestReplica::of(3);
     let out = one.batch(vec![snapshot(), raft(append(51..=52, 52))]);
     check_held_back(one, &out);
 }
 
 #[test]
-fn entries_committed_in_the_batch_of_the_snapshot_are_not_applied_behind_it() {
-    let mut one = One::of(3);
+fn entries_superseded_by_a_snapshot_are_not_applied_after_it() {
+    let mut one = TestReplica::of(3);
     let out = one.batch(vec![raft(append(6..=9, 5))]);
     assert!(applies(&one.persist(out)).is_empty());
     let mut beat = message(MessageType::MsgHeartbeat, 2, 6);
@@ -109,8 +109,8 @@ fn entries_committed_in_the_batch_of_the_snapshot_are_not_applied_behind_it() {
 
 /// Entries sent to Apply before the snapshot finish first, but the result arrives mid-installation.
 #[test]
-fn news_of_entries_in_front_of_the_snapshot_changes_nothing() {
-    let mut one = One::of(3);
+fn a_late_apply_result_does_not_disturb_snapshot_installation() {
+    let mut one = TestReplica::of(3);
     let out = one.batch(vec![raft(append(6..=9, 9))]);
     assert_eq!(applies(&one.persist(out)), [6, 7, 8, 9]);
     let mut out = one.batch(vec![snapshot(), raft(append(51..=52, 52))]);
@@ -154,7 +154,7 @@ fn catch_up(seed: u64, crashes: bool) {
         let holds = cluster.world.with_node(slow, |node| node.holds.clone());
         holds.hold("apply");
         cluster.world.net.heal();
-        let accepted = || cluster.eye(slow, region).view.delegate().is_some();
+        let accepted = || cluster.probe(slow, region).view.delegate().is_some();
         cluster.until("the replica to be running", SECOND, accepted).await;
         for _ in 0..20 {
             write(5).await;
@@ -175,17 +175,17 @@ fn catch_up(seed: u64, crashes: bool) {
             cluster.world.start(slow);
         }
         let last = write(1).await;
-        let is_level = || {
+        let has_converged = || {
             let replicas = &cluster.world.replicas()[&region];
             replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
         };
-        cluster.until("the replica to catch up", 10 * SECOND, is_level).await;
-        assert_eq!(cluster.eye(leader, region).lease_read(KEY), Some(last));
+        cluster.until("the replica to catch up", 10 * SECOND, has_converged).await;
+        assert_eq!(cluster.probe(leader, region).lease_read(KEY), Some(last));
     });
 }
 
 #[test]
-fn a_node_that_is_busy_with_a_snapshot_takes_no_entry_behind_it() {
+fn a_node_installing_a_snapshot_holds_back_later_entries() {
     for seed in 1_101..=1_103 {
         catch_up(seed, false);
         catch_up(seed, true);

@@ -9,7 +9,7 @@
 //! power; and, while nodes crash under load, compare what each message promises with its sender's
 //! log at that moment.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
-use super::one_replica::{One, REGION, applies, persists};
+use super::one_replica::{REGION, TestReplica, applies, persists};
 use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -31,8 +31,8 @@ fn propose(waiter: u64) -> Input<u64> {
 }
 
 #[test]
-fn a_single_voter_applies_and_answers_nothing_before_its_own_sync() {
-    let mut one = One::of(1);
+fn a_single_voter_neither_applies_nor_replies_before_its_own_sync() {
+    let mut one = TestReplica::of(1);
     one.core.campaign_if_alone();
     let out = one.flush();
     let logged: Vec<u64> = persists(&out).into_iter().flat_map(|(_, indexes)| indexes).collect();
@@ -60,7 +60,7 @@ fn a_single_voter_applies_and_answers_nothing_before_its_own_sync() {
 }
 
 #[test]
-fn a_node_alone_forgets_only_what_it_never_acknowledged() {
+fn a_single_node_loses_only_unacknowledged_writes() {
     in_cluster(Plan { nodes: 1, replicas: 1, ..plan(1_201) }, |cluster| async move {
         let only = NodeId(1);
         for key in 0..8 {
@@ -164,7 +164,7 @@ fn a_write_waits_for_the_sync_of_a_majority() {
         };
         sleep(millis(500)).await;
         assert!(!writing.is_finished(), "acknowledged by the leader's sync alone");
-        assert_eq!(cluster.eye(leader, region).applied(KEY), 1);
+        assert_eq!(cluster.probe(leader, region).applied(KEY), 1);
         holds[0].release("log");
         assert!(writing.await.unwrap().is_ok());
         holds[1].release("log");

@@ -14,7 +14,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
-use troupe_storage::failure::{read_marks, set_mark_folder};
+use troupe_storage::failure::{read_marks, set_mark_dir};
 use troupe_storage::raft_log::engine::{EngineRaftLog, RaftLogOptions};
 use troupe_storage::raft_log::file_system::DiskWatch;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
@@ -45,7 +45,7 @@ fn write(round: u64) -> RegionLogWrite {
 
 /// Writes until the child process aborts. Only the first sync of round `fails_in` fails.
 fn write_until_death(folder: &Path, fails_in: u64) {
-    set_mark_folder(folder.to_owned());
+    set_mark_dir(folder.to_owned());
     let watch = Arc::new(DiskWatch::default());
     let log = open(folder, &watch);
     for round in 1..=fails_in + 3 {

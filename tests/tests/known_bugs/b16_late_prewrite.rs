@@ -14,7 +14,7 @@ use troupe_types::request::RegionBody;
 use troupe_types::txn::{Prewrite, TxnCommand};
 
 #[test]
-fn b16_what_comes_after_the_rollback_locks_nothing() {
+fn b16_a_prewrite_after_the_rollback_leaves_no_lock() {
     in_cluster(plan(1_216), |cluster| async move {
         let keys = [key(0), key(1)];
         for secondaries in [None, Some(vec![key(1)])] {
@@ -32,7 +32,7 @@ fn b16_what_comes_after_the_rollback_locks_nothing() {
             assert_eq!(rows, [None, None]);
             sleep(SECOND).await;
             for (key, late) in [(&keys[0], first), (&keys[1], second)] {
-                let answer = cluster.tell(key, TxnCommand::Prewrite(late.clone())).await;
+                let answer = cluster.execute(key, TxnCommand::Prewrite(late.clone())).await;
                 let is_primary = *key == late.primary;
                 let may_lock = late.async_commit.is_none() && !is_primary;
                 assert!(answer.is_err() || may_lock, "{answer:?} to {late:?}");
@@ -49,7 +49,7 @@ fn b16_what_comes_after_the_rollback_locks_nothing() {
 /// Regression (the later seeds): duplicates of prewrites whose lock wait had failed committed
 /// transactions that their clients believed had failed.
 #[test]
-fn b16_every_command_comes_again() {
+fn b16_duplicate_commands_are_harmless() {
     for seed in [1_616, 1_700, 1_703, 1_710] {
         let mut turn = 0_u64;
         let verdict = under_load(seed, None, |cluster| async move {

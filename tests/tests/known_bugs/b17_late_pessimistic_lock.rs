@@ -15,14 +15,14 @@ use troupe_types::txn::{PessimisticAction, Prewrite, TxnCommand, TxnReply};
 use troupe_types::{NodeId, Timestamp};
 
 #[test]
-fn b17_a_lock_request_behind_the_commit_leaves_nothing() {
+fn b17_a_lock_request_after_the_commit_leaves_no_lock() {
     in_cluster(plan(1_217), |cluster| async move {
         let keys = [key(0), key(1)];
         let start_ts = cluster.timestamp().await;
         let requests: Vec<TxnCommand> =
             keys.iter().map(|key| lock(key, &keys[0], (start_ts, start_ts))).collect();
         for (key, request) in keys.iter().zip(&requests) {
-            let answer = cluster.tell(key, request.clone()).await;
+            let answer = cluster.execute(key, request.clone()).await;
             assert!(matches!(answer, Ok(TxnReply::Locked(_))), "{answer:?}");
         }
         for place in 0..2 {
@@ -39,11 +39,11 @@ fn b17_a_lock_request_behind_the_commit_leaves_nothing() {
         let commit_ts = cluster.timestamp().await;
         for key in &keys {
             let commit = TxnCommand::Commit { keys: vec![key.clone()], start_ts, commit_ts };
-            assert_eq!(cluster.tell(key, commit).await, Ok(TxnReply::Done));
+            assert_eq!(cluster.execute(key, commit).await, Ok(TxnReply::Done));
         }
         for (key, request) in keys.iter().zip(requests) {
             // Whatever the reply, the key must stay unlocked.
-            let _ = cluster.tell(key, request).await;
+            let _ = cluster.execute(key, request).await;
         }
         assert_eq!(cluster.locks().await, 0);
         let (rows, _) = cluster.values(NodeId(2), &keys, None).await;
@@ -53,7 +53,7 @@ fn b17_a_lock_request_behind_the_commit_leaves_nothing() {
 }
 
 #[test]
-fn b17_all_lock_requests_come_again() {
+fn b17_duplicate_lock_requests_are_harmless() {
     let mut turn = 0_u64;
     let verdict = under_load(1_717, Some(TxnMode::Pessimistic), |cluster| async move {
         cluster.world.net.judge_calls(move |request| match &request.body {
@@ -65,7 +65,7 @@ fn b17_all_lock_requests_come_again() {
         });
         for _ in 0..10 {
             sleep(2 * SECOND).await;
-            let (region, leader) = cluster.led(&key(0)).await;
+            let (region, leader) = cluster.locate(&key(0)).await;
             let to = NodeId(leader.get() % 3 + 1);
             // A rejected transfer is harmless.
             let _ = cluster.transfer(region, leader, to).await;

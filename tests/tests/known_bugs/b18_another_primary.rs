@@ -20,7 +20,7 @@ fn b18_the_old_primary_decides_nothing() {
         let is_locked = |answer| matches!(answer, Ok(TxnReply::Locked(_)));
         for key in [&old, &left] {
             let request = lock(key, &old, (start_ts, start_ts));
-            assert!(is_locked(cluster.tell(key, request).await));
+            assert!(is_locked(cluster.execute(key, request).await));
         }
         // The first attempt crashes here. The second releases the old primary.
         let give_up = TxnCommand::PessimisticRollback {
@@ -28,11 +28,11 @@ fn b18_the_old_primary_decides_nothing() {
             start_ts,
             for_update_ts: start_ts,
         };
-        assert_eq!(cluster.tell(&old, give_up).await, Ok(TxnReply::Done));
+        assert_eq!(cluster.execute(&old, give_up).await, Ok(TxnReply::Done));
         let for_update_ts = cluster.timestamp().await;
         for key in [&new, &old, &other] {
             let request = lock(key, &new, (start_ts, for_update_ts));
-            assert!(is_locked(cluster.tell(key, request).await));
+            assert!(is_locked(cluster.execute(key, request).await));
         }
         let beat = HeartBeat {
             primary: new.clone(),
@@ -40,7 +40,7 @@ fn b18_the_old_primary_decides_nothing() {
             ttl_ms: 60_000,
             readers_wait_until: Timestamp::ZERO,
         };
-        assert!(cluster.tell(&new, TxnCommand::HeartBeat(beat)).await.is_ok());
+        assert!(cluster.execute(&new, TxnCommand::HeartBeat(beat)).await.is_ok());
         sleep(5 * SECOND).await;
         // A writer hits the leftover lock and finds that the primary has changed.
         let op = TxnOp::Put { key: left.clone(), value: "other".into(), ttl_ms: None };
@@ -66,7 +66,7 @@ fn b18_the_old_primary_decides_nothing() {
         }
         let commit_ts = cluster.timestamp().await;
         let commit = TxnCommand::Commit { keys: vec![new.clone()], start_ts, commit_ts };
-        assert_eq!(cluster.tell(&new, commit).await, Ok(TxnReply::Done));
+        assert_eq!(cluster.execute(&new, commit).await, Ok(TxnReply::Done));
         let (rows, _) = cluster.values(NodeId(3), &keys, None).await;
         assert!(
             rows.iter().all(|row| row.as_ref().is_some_and(|(_, at)| *at == commit_ts)),

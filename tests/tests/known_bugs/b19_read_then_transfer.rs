@@ -18,7 +18,7 @@ fn b19_no_commit_below_what_was_read_before_the_transfer() {
         for round in 0..20 {
             let start_ts = cluster.timestamp().await;
             let (before, read_ts) = cluster.values(NodeId(1), &keys, None).await;
-            let (region, leader) = cluster.led(&keys[0]).await;
+            let (region, leader) = cluster.locate(&keys[0]).await;
             let to = NodeId(leader.get() % 3 + 1);
             let _ = cluster.transfer(region, leader, to).await;
             cluster

@@ -15,7 +15,7 @@ use troupe_types::txn::{Prewrite, TxnCommand};
 use troupe_types::{NodeId, Timestamp};
 
 #[test]
-fn b20_only_answers_of_prewrites_are_lost() {
+fn b20_lost_prewrite_replies_are_harmless() {
     let verdict = under_load(1_620, None, |cluster| async move {
         let mut seen: BTreeMap<Timestamp, u32> = BTreeMap::new();
         cluster.world.net.judge_calls(move |request| match &request.body {
@@ -32,7 +32,7 @@ fn b20_only_answers_of_prewrites_are_lost() {
 }
 
 #[test]
-fn b20_the_same_timestamp_after_others_have_committed() {
+fn b20_a_retried_prewrite_returns_the_original_commit_timestamp() {
     in_cluster(plan(1_220), |cluster| async move {
         let keys = [key(0), key(1)];
         let start_ts = cluster.timestamp().await;

@@ -8,7 +8,7 @@
 //! change and commands are dropped, delayed and duplicated. The history must contain no cycle.
 use super::cluster::{SECOND, sleep};
 use super::transactions::{key, under_load};
-use troupe_tests::sim::net::Weather;
+use troupe_tests::sim::net::NetConditions;
 use troupe_types::NodeId;
 use troupe_types::txn::session::TxnMode;
 
@@ -18,16 +18,16 @@ fn b22_no_cycle_among_pessimistic_transactions() {
     for seed in [1_722, 1_723, 1_724] {
         let verdict = under_load(seed, Some(TxnMode::Pessimistic), |cluster| async move {
             let weather =
-                Weather { lost: 30, doubled: 60, late: 60, stray: 100, delay_ms: (0, 20) };
-            cluster.world.net.set_weather(weather);
+                NetConditions { lost: 30, doubled: 60, late: 60, stray: 100, delay_ms: (0, 20) };
+            cluster.world.net.set_conditions(weather);
             for round in 0..8 {
                 sleep(2 * SECOND).await;
-                let (region, leader) = cluster.led(&key(round % 4)).await;
+                let (region, leader) = cluster.locate(&key(round % 4)).await;
                 let to = NodeId(leader.get() % 3 + 1);
                 // A rejected transfer is harmless.
                 let _ = cluster.transfer(region, leader, to).await;
             }
-            cluster.world.net.set_weather(Weather::CALM);
+            cluster.world.net.set_conditions(NetConditions::CALM);
         });
         counted += verdict.lists.counted;
     }

@@ -8,7 +8,7 @@
 //! a change only once it is applied; remove the leader's replica; hide a new replica from PD; and
 //! check, for all small Regions, that no PD plan steps between voter sets with disjoint majorities.
 use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
-use super::one_replica::{One, applies, message, region, voter};
+use super::one_replica::{TestReplica, applies, message, region, voter};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, EntryType, MessageType};
 use std::collections::BTreeSet;
@@ -109,7 +109,7 @@ async fn disturb(cluster: &Cluster) {
 }
 
 #[test]
-fn random_changes_under_cuts_and_crashes_keep_one_leader_a_term() {
+fn random_changes_under_partitions_and_crashes_keep_one_leader_per_term() {
     for seed in 2_401..=2_404 {
         in_cluster(
             Plan { nodes: 5, replicas: 5, regions: 2, ..plan(seed) },
@@ -150,7 +150,7 @@ fn random_changes_under_cuts_and_crashes_keep_one_leader_a_term() {
 }
 
 #[test]
-fn a_leader_whose_replica_is_taken_away_hands_over_first() {
+fn a_leader_transfers_leadership_before_its_replica_is_removed() {
     in_cluster(Plan { nodes: 5, replicas: 5, ..plan(2_411) }, |cluster| async move {
         let region = cluster.region_of(KEY).await;
         let leader = cluster.wait_for_leader(region).await;
@@ -170,7 +170,7 @@ fn a_leader_whose_replica_is_taken_away_hands_over_first() {
         assert!(added.is_ok(), "{added:?}");
         let is_gone = || {
             cluster.newest_leader(region).is_some_and(|next| {
-                let view = cluster.eye(next, region).view.delegate();
+                let view = cluster.probe(next, region).view.delegate();
                 view.is_some_and(|delegate| delegate.region.peer(me.id).is_none())
             })
         };
@@ -294,8 +294,8 @@ fn applied(shape: &Region, out: &[Output<u64>]) -> (Input<u64>, Region) {
 }
 
 #[test]
-fn a_change_counts_from_its_application_on_and_only_one_is_under_way() {
-    let mut one = One::of(1);
+fn membership_changes_take_effect_when_applied_and_never_overlap() {
+    let mut one = TestReplica::of(1);
     one.core.campaign_if_alone();
     let out = one.flush();
     let out = one.persist(out);
@@ -327,8 +327,8 @@ fn a_change_counts_from_its_application_on_and_only_one_is_under_way() {
 
 /// Until a replica has applied a pending change, it does not know whose votes count.
 #[test]
-fn a_replica_with_a_change_that_it_has_not_applied_does_not_stand_for_election() {
-    let mut one = One::of(3);
+fn a_replica_with_an_unapplied_membership_change_does_not_campaign() {
+    let mut one = TestReplica::of(3);
     let mut entry = raft::eraftpb::Entry { index: 6, term: 6, ..Default::default() };
     entry.set_entry_type(EntryType::EntryConfChangeV2);
     let changes = [PeerChange::AddVoter(voter(4))];
@@ -353,7 +353,7 @@ fn a_replica_with_a_change_that_it_has_not_applied_does_not_stand_for_election()
 }
 
 /// Returns the Region's voter sets: two in a joint configuration, otherwise one.
-fn electorates(region: &Region) -> Vec<BTreeSet<PeerId>> {
+fn voter_sets(region: &Region) -> Vec<BTreeSet<PeerId>> {
     let of = |roles: [PeerRole; 2]| {
         let peers = region.peers.iter().filter(|peer| roles.contains(&peer.role));
         peers.map(|peer| peer.id).collect::<BTreeSet<_>>()
@@ -376,7 +376,7 @@ fn overlap(one: &BTreeSet<PeerId>, other: &BTreeSet<PeerId>) -> bool {
 /// Returns whether a transition is safe. One overlapping pair of voter sets is enough, because a
 /// joint configuration needs a majority in both of its sets.
 fn is_safe(before: &Region, after: &Region) -> bool {
-    electorates(before).iter().any(|one| electorates(after).iter().any(|other| overlap(one, other)))
+    voter_sets(before).iter().any(|one| voter_sets(after).iter().any(|other| overlap(one, other)))
 }
 
 /// Executes a plan as a leader would, and returns every configuration along the way.
@@ -431,7 +431,7 @@ fn all_reports() -> Vec<RegionReport> {
 }
 
 #[test]
-fn no_plan_of_pd_steps_between_majorities_that_do_not_meet() {
+fn no_pd_plan_allows_disjoint_majorities() {
     let set = |ids: &[u64]| ids.iter().copied().map(PeerId).collect::<BTreeSet<_>>();
     assert!(overlap(&set(&[1, 2, 3]), &set(&[1, 2, 3, 4])), "one added");
     assert!(!overlap(&set(&[1, 2, 3]), &set(&[2, 3, 4])), "one replaced: {{1, 2}} and {{3, 4}}");
@@ -452,7 +452,7 @@ fn no_plan_of_pd_steps_between_majorities_that_do_not_meet() {
             for pair in shapes.windows(2) {
                 shapes_seen += 1;
                 assert!(is_safe(&pair[0], &pair[1]), "{request:?} of {report:?}: {pair:?}");
-                let ends = electorates(&pair[1]);
+                let ends = voter_sets(&pair[1]);
                 assert!(ends.iter().all(|voters| !voters.is_empty()), "{pair:?}");
             }
         }

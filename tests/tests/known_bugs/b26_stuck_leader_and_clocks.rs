@@ -32,7 +32,7 @@ async fn count_up(cluster: Rc<Cluster>, watch: Rc<super::cluster::Watch>) {
 }
 
 #[test]
-fn a_leader_stuck_in_a_sync_gives_leadership_away_and_serves_nothing_old() {
+fn a_leader_stuck_in_a_sync_transfers_leadership_and_serves_no_stale_read() {
     for seed in 2_601..=2_604 {
         in_cluster(plan(seed), |cluster| async move {
             let region = cluster.region_of(KEY).await;
@@ -48,15 +48,15 @@ fn a_leader_stuck_in_a_sync_gives_leadership_away_and_serves_nothing_old() {
             // The last write sent to the stuck leader times out after five seconds.
             let goes_on = || watch.acknowledged.get() > before + 20;
             cluster.until("writes to resume", 10 * SECOND, goes_on).await;
-            assert!(!cluster.eye(stuck, region).has_lease());
+            assert!(!cluster.probe(stuck, region).has_lease());
             holds.release("log");
             sleep(SECOND).await;
             writer.abort();
-            let is_level = || {
+            let has_converged = || {
                 let replicas = &cluster.world.replicas()[&region];
                 replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
             };
-            cluster.until("the stuck replica to catch up", 10 * SECOND, is_level).await;
+            cluster.until("the stuck replica to catch up", 10 * SECOND, has_converged).await;
             watch.stop();
             assert!(watch.reads.get() > 1_000, "only {} lease reads", watch.reads.get());
         });
@@ -172,14 +172,14 @@ fn replicas_whose_clocks_are_an_hour_apart_agree_on_what_has_expired() {
             cluster.world.start(node);
         }
         cluster.wait_for_leader(region).await;
-        let is_level = || {
+        let has_converged = || {
             let replicas = &cluster.world.replicas()[&region];
             replicas.len() == 3 && replicas.iter().all(|one| one.data == replicas[0].data)
         };
-        cluster.until("the replicas to converge", 10 * SECOND, is_level).await;
+        cluster.until("the replicas to converge", 10 * SECOND, has_converged).await;
         // The row is on every replica, or on none if it has expired by PD's clock.
-        let eyes = cluster.eyes(region);
-        let rows = || eyes.iter().map(|eye| eye.applied(KEY)).collect::<BTreeSet<_>>();
+        let probes = cluster.probes(region);
+        let rows = || probes.iter().map(|probe| probe.applied(KEY)).collect::<BTreeSet<_>>();
         cluster.until("the same row everywhere", 10 * SECOND, || rows().len() == 1).await;
         assert!(rows().is_subset(&BTreeSet::from([0, 3])), "{:?}", rows());
     });
@@ -208,13 +208,16 @@ fn rows_that_have_expired_are_deleted_from_every_disk() {
         write(0..10, None).await;
         sleep(30 * SECOND).await;
         write(10..20, Some(3_600_000)).await;
-        let eyes = cluster.eyes(region);
-        let rows = |eye: &super::cluster::Eye| {
-            (0..610).filter(|number| eye.applied(KEY + 4 * number) == 1).collect::<Vec<u32>>()
+        let probes = cluster.probes(region);
+        let rows = |probe: &super::cluster::Probe| {
+            (0..610).filter(|number| probe.applied(KEY + 4 * number) == 1).collect::<Vec<u32>>()
         };
-        assert!(eyes.iter().all(|eye| rows(eye).len() == 610), "expired rows are kept for a while");
+        assert!(
+            probes.iter().all(|probe| rows(probe).len() == 610),
+            "expired rows are kept for a while"
+        );
         let expected: Vec<u32> = (0..20).chain(600..610).collect();
-        let are_gone = || eyes.iter().all(|eye| rows(eye) == expected);
+        let are_gone = || probes.iter().all(|probe| rows(probe) == expected);
         cluster.until("the rows to be deleted", 300 * SECOND, are_gone).await;
         sleep(300 * SECOND).await;
         assert!(are_gone());

@@ -40,14 +40,14 @@ pub struct Cluster {
 
 /// Lets a test inspect one replica at any time, even from inside a network filter.
 #[derive(Clone)]
-pub struct Eye {
+pub struct Probe {
     pub node: NodeId,
     pub view: Arc<RegionView>,
     pub engine: Arc<dyn KvEngine>,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Eye {
+impl Probe {
     pub fn has_lease(&self) -> bool {
         self.view.leads(self.clock.now())
     }
@@ -171,8 +171,8 @@ impl Cluster {
         }
     }
 
-    pub fn eye(&self, node: NodeId, region: RegionId) -> Eye {
-        let made = self.world.with_life(node, |life| Eye {
+    pub fn probe(&self, node: NodeId, region: RegionId) -> Probe {
+        let made = self.world.with_life(node, |life| Probe {
             node,
             view: life.store.router.get(region).expect("the replica runs").view,
             engine: life.store.engine.clone(),
@@ -181,8 +181,8 @@ impl Cluster {
         made.expect("the node is up")
     }
 
-    pub fn eyes(&self, region: RegionId) -> Vec<Eye> {
-        self.world.ids().into_iter().map(|node| self.eye(node, region)).collect()
+    pub fn probes(&self, region: RegionId) -> Vec<Probe> {
+        self.world.ids().into_iter().map(|node| self.probe(node, region)).collect()
     }
 
     pub fn peer(&self, node: NodeId, region: RegionId) -> Peer {
@@ -291,10 +291,10 @@ impl Cluster {
             is_over: Cell::new(false),
             wrong: RefCell::default(),
         });
-        let (eyes, seen) = (self.eyes(region), watch.clone());
+        let (probes, seen) = (self.probes(region), watch.clone());
         actix_rt::spawn(async move {
             while !seen.is_over.get() {
-                seen.look(&eyes, key);
+                seen.look(&probes, key);
                 sleep(millis(1)).await;
             }
         });
@@ -303,10 +303,10 @@ impl Cluster {
 }
 
 impl Watch {
-    fn look(&self, eyes: &[Eye], key: u32) {
+    fn look(&self, probes: &[Probe], key: u32) {
         let least = self.acknowledged.get();
         let served: Vec<_> =
-            eyes.iter().filter_map(|eye| Some((eye.node, eye.lease_read(key)?))).collect();
+            probes.iter().filter_map(|probe| Some((probe.node, probe.lease_read(key)?))).collect();
         if served.len() > 1 || served.iter().any(|(_, value)| *value < least) {
             let line = format!("acknowledged {least}, but lease reads returned {served:?}");
             self.wrong.borrow_mut().push(line);

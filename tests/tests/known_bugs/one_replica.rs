@@ -34,7 +34,7 @@ fn options() -> CoreOptions {
         log_after_snapshot: 1 << 20,
         log_memory: 1 << 20,
         down_after: Duration::from_secs(30),
-        report_every: Duration::from_secs(60),
+        report_interval: Duration::from_secs(60),
     }
 }
 
@@ -68,13 +68,13 @@ pub fn message(kind: MessageType, from: u64, term: u64) -> Message {
 }
 
 /// The replica on Store 1 and its log.
-pub struct One {
+pub struct TestReplica {
     pub core: RegionCore<u64>,
     pub log: Arc<MemoryRaftLog>,
     pub now: Moment,
 }
 
-impl One {
+impl TestReplica {
     /// Creates a replica, at the initial applied index, of a Region with `voters` voters.
     pub fn of(voters: u64) -> Self {
         let now = Moment(0).after(Duration::from_secs(3600));

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use troupe_actors::apply::executor::{Adopted, ApplyFigures, Executor, Task};
+use troupe_actors::apply::executor::{Adopted, ApplyStats, Executor, Task};
 use troupe_actors::env::NoFaults;
 use troupe_actors::region_peer::core::CommittedEntry;
 use troupe_storage::StorageError;
@@ -104,7 +104,7 @@ impl KvEngine for Recording {
 
 /// Creates an executor for Store 1 that has adopted `regions` at the given applied index and term.
 pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)]) -> Executor {
-    let figures = Arc::new(ApplyFigures::default());
+    let figures = Arc::new(ApplyStats::default());
     let mut executor = Executor::new(engine, Arc::new(NoFaults), StoreId(1), figures);
     let adopt = regions.iter().map(|(region, applied, applied_term)| {
         Task::Adopt(Adopted {

@@ -75,7 +75,7 @@ pub fn lock(
 
 impl Cluster {
     /// Returns the Region that contains `key` and the node that leads it.
-    pub async fn led(&self, key: &Key) -> (RegionId, NodeId) {
+    pub async fn locate(&self, key: &Key) -> (RegionId, NodeId) {
         let find = || {
             let shapes = self.world.shapes().into_values();
             let region = shapes.into_iter().find(|shape| shape.range.contains(key))?.id;
@@ -86,9 +86,9 @@ impl Cluster {
     }
 
     /// Executes `command` on the leader of `key`'s Region.
-    pub async fn tell(&self, key: &Key, command: TxnCommand) -> TxnResult {
+    pub async fn execute(&self, key: &Key, command: TxnCommand) -> TxnResult {
         for _ in 0..50 {
-            let (region, node) = self.led(key).await;
+            let (region, node) = self.locate(key).await;
             let body = RegionBody::Txn(Box::new(command.clone()));
             match self.serve(node, (region, body), 5 * SECOND).await {
                 Ok(RegionReply::Txn(answer)) => return *answer,
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     pub async fn prewritten(&self, key: &Key, command: Prewrite) -> (Timestamp, Timestamp) {
-        match self.tell(key, TxnCommand::Prewrite(command)).await {
+        match self.execute(key, TxnCommand::Prewrite(command)).await {
             Ok(TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts }) => {
                 (min_commit_ts, one_pc_commit_ts)
             }

@@ -16,7 +16,7 @@ async fn with_steps(cluster: &Rc<Cluster>, settings: TxnSettings) -> TxnId {
 }
 
 #[test]
-fn what_was_open_is_over_when_its_owner_has_died() {
+fn an_open_transaction_expires_when_its_owner_crashes() {
     for settings in [TxnSettings::default(), pessimistic()] {
         in_cluster(plan(3_101), |cluster| async move {
             let id = with_steps(&cluster, settings).await;
@@ -34,7 +34,7 @@ fn what_was_open_is_over_when_its_owner_has_died() {
 }
 
 #[test]
-fn a_restarted_owner_ends_what_it_left_behind() {
+fn a_restarted_owner_rolls_back_its_old_transactions() {
     for settings in [TxnSettings::default(), pessimistic()] {
         in_cluster(plan(3_102), |cluster| async move {
             let id = with_steps(&cluster, settings).await;
@@ -50,7 +50,7 @@ fn a_restarted_owner_ends_what_it_left_behind() {
 }
 
 #[test]
-fn what_was_committed_is_told_by_everybody_when_its_owner_has_died() {
+fn any_node_reports_a_commit_after_the_owner_crashes() {
     for settings in [TxnSettings::default(), pessimistic()] {
         in_cluster(plan(3_103), |cluster| async move {
             let id = with_steps(&cluster, settings).await;
@@ -73,7 +73,7 @@ fn what_was_committed_is_told_by_everybody_when_its_owner_has_died() {
 
 /// The owner crashes at various points during the commit, and the reply is lost.
 #[test]
-fn a_commit_cut_by_the_death_of_its_owner_is_repeated_elsewhere_with_one_outcome() {
+fn a_commit_retried_after_an_owner_crash_has_one_outcome() {
     let mut outcomes = [0, 0];
     for seed in 0..24 {
         let settings = [TxnSettings::default(), pessimistic()][seed as usize % 2];
@@ -110,7 +110,7 @@ fn a_commit_cut_by_the_death_of_its_owner_is_repeated_elsewhere_with_one_outcome
 }
 
 #[test]
-fn an_owner_that_is_cut_off_loses_its_transaction_to_whoever_asks_for_the_commit() {
+fn committing_elsewhere_expires_a_partitioned_owners_transaction() {
     in_cluster(plan(3_104), |cluster| async move {
         let id = with_steps(&cluster, TxnSettings::default()).await;
         cluster.cut_off(N3);
@@ -128,7 +128,7 @@ fn an_owner_that_is_cut_off_loses_its_transaction_to_whoever_asks_for_the_commit
 
 /// In-memory locks are lost with their leader. The session reacquires its locks and continues.
 #[test]
-fn a_leader_that_dies_takes_no_open_transaction_with_it() {
+fn an_open_transaction_survives_a_leader_crash() {
     in_cluster(plan(3_106), |cluster| async move {
         let record = troupe_types::key::txn_key(0x00FF_FFFE, b"session/");
         for _ in 0..3 {
@@ -151,7 +151,7 @@ fn a_leader_that_dies_takes_no_open_transaction_with_it() {
 }
 
 #[test]
-fn what_never_was_is_not_found() {
+fn an_unknown_transaction_id_is_not_found() {
     in_cluster(plan(3_105), |cluster| async move {
         let known = cluster.begin(N1, TxnSettings::default()).await;
         let other = TxnId { nonce: known.nonce ^ 1, ..known };

@@ -31,7 +31,7 @@ fn steps_through_any_node_see_their_own_writes_and_commit_once() {
 }
 
 #[test]
-fn what_is_rolled_back_or_forgotten_leaves_nothing() {
+fn rolled_back_and_abandoned_transactions_leave_nothing_behind() {
     in_cluster(plan(3_002), |cluster| async move {
         for settings in [TxnSettings::default(), pessimistic()] {
             let id = cluster.begin(N1, settings).await;
@@ -54,7 +54,7 @@ fn what_is_rolled_back_or_forgotten_leaves_nothing() {
 }
 
 #[test]
-fn locks_outlive_their_time_to_live_while_the_client_is_there() {
+fn locks_outlive_their_ttl_while_the_client_keeps_the_session_alive() {
     in_cluster(plan(3_003), |cluster| async move {
         let id = cluster.begin(N1, pessimistic()).await;
         cluster.ops(N1, id, vec![put("a", "mine")]).await.unwrap();
@@ -74,7 +74,7 @@ fn locks_outlive_their_time_to_live_while_the_client_is_there() {
 }
 
 #[test]
-fn locks_that_a_leader_only_remembers_are_listed_with_the_others() {
+fn in_memory_locks_are_included_in_the_lock_list() {
     in_cluster(plan(3_011), |cluster| async move {
         let id = cluster.begin(N1, pessimistic()).await;
         cluster.ops(N1, id, vec![put("a", "1"), put("b", "2"), put("z", "3")]).await.unwrap();
@@ -94,7 +94,7 @@ fn locks_that_a_leader_only_remembers_are_listed_with_the_others() {
 }
 
 #[test]
-fn steps_that_fail_leave_nothing_of_their_request_and_the_transaction_goes_on() {
+fn a_failed_step_undoes_its_request_and_leaves_the_transaction_open() {
     in_cluster(plan(3_004), |cluster| async move {
         for settings in [TxnSettings::default(), pessimistic()] {
             let id = cluster.begin(N1, settings).await;
@@ -114,7 +114,7 @@ fn steps_that_fail_leave_nothing_of_their_request_and_the_transaction_goes_on() 
 
 /// A lock wait that times out acquires nothing, so a retry must request the lock again.
 #[test]
-fn a_lock_that_was_waited_for_in_vain_is_not_taken_for_held() {
+fn a_lock_whose_wait_timed_out_is_not_treated_as_held() {
     in_cluster(plan(3_005), |cluster| async move {
         let holder = cluster.begin(N1, pessimistic()).await;
         cluster.ops(N1, holder, vec![put("a", "holder")]).await.unwrap();
@@ -132,7 +132,7 @@ fn a_lock_that_was_waited_for_in_vain_is_not_taken_for_held() {
 }
 
 #[test]
-fn of_two_that_wait_for_each_other_one_is_rolled_back() {
+fn a_deadlock_rolls_back_one_of_the_two_transactions() {
     in_cluster(plan(3_006), |cluster| async move {
         let settings = TxnSettings { lock_wait_ms: Some(5_000), ..pessimistic() };
         let (a, b) = (cluster.begin(N1, settings).await, cluster.begin(N2, settings).await);

@@ -4,7 +4,7 @@ use crate::UnixMillis;
 
 /// Regression test: TTL updates filled a nearly full disk until even deletes no longer fit.
 #[test]
-fn a_raw_write_needs_room_unless_it_only_deletes() {
+fn a_raw_write_needs_space_unless_it_only_deletes() {
     let put = RawChange::Put { value: "v".into(), expires_at: None };
     for (change, stores) in
         [(put, true), (RawChange::Touch { expires_at: None }, true), (RawChange::Delete, false)]

@@ -3,7 +3,7 @@ use super::*;
 use crate::{Timestamp, UnixMillis};
 
 #[test]
-fn an_empty_row_counts_what_its_structures_take() {
+fn an_empty_row_still_counts_its_overhead() {
     let key = Key::from_static(b"xkey");
     let row = TxnRow {
         key: key.clone(),

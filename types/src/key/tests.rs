@@ -36,7 +36,7 @@ fn even_ranges_touch_and_cover_the_raw_space() {
 }
 
 #[test]
-fn the_user_key_comes_back() {
+fn a_user_key_round_trips() {
     assert_eq!(user_key(&raw_key(7, b"hello")).as_deref(), Some(&b"hello"[..]));
     assert_eq!(raw_range(0, b"", b"").end, raw_key(1, b""));
 }

@@ -2,7 +2,7 @@
 use super::*;
 
 #[test]
-fn what_is_stored_comes_back() {
+fn a_raw_value_round_trips() {
     for (value, expires_at) in [(&b""[..], None), (b"v", None), (b"v", Some(UnixMillis(7)))] {
         let raw = RawValue { value: Bytes::from_static(value), expires_at };
         assert_eq!(RawValue::end_of(&raw.encode()), expires_at);
@@ -11,7 +11,7 @@ fn what_is_stored_comes_back() {
 }
 
 #[test]
-fn broken_trailers_are_refused() {
+fn invalid_trailers_are_rejected() {
     for stored in [&b""[..], b"value\x02", b"short\x01"] {
         assert_eq!(RawValue::decode(&Bytes::from_static(stored)), Err(BadRawValue));
         assert_eq!(RawValue::end_of(stored), None);
@@ -19,7 +19,7 @@ fn broken_trailers_are_refused() {
 }
 
 #[test]
-fn a_value_ends_at_its_expiry() {
+fn a_value_expires_exactly_at_its_expiry_time() {
     let raw = RawValue { value: Bytes::new(), expires_at: Some(UnixMillis(10)) };
     assert!(!raw.is_expired(UnixMillis(9)) && raw.is_expired(UnixMillis(10)));
 }

@@ -16,7 +16,7 @@ fn a_trace_ends_after_its_hops() {
 }
 
 #[test]
-fn merged_tags_are_bounded_and_keep_the_longer_way() {
+fn merged_tags_are_bounded_and_keep_the_larger_hop_budget() {
     let mut tags = TraceTags::start(1).next_hop();
     tags.merge(&TraceTags::start(1));
     assert_eq!(tags, TraceTags::start(1));
@@ -29,7 +29,7 @@ fn merged_tags_are_bounded_and_keep_the_longer_way() {
 }
 
 #[test]
-fn a_batch_keeps_each_cause_and_what_it_sends_has_one() {
+fn a_batch_keeps_every_cause_and_its_output_has_one() {
     let mut batch = TraceTags::start(1).caused_by(10);
     batch.merge(&TraceTags::start(1).caused_by(11));
     batch.merge(&TraceTags::start(2).caused_by(12));

@@ -540,7 +540,7 @@ impl Mutation {
 }
 
 /// A command's result, boxed for sending in a reply.
-pub type TxnAnswer = Box<TxnResult>;
+pub type BoxedTxnResult = Box<TxnResult>;
 
 #[cfg(test)]
 mod tests;

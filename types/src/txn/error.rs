@@ -121,7 +121,7 @@ pub enum TxnError {
     },
     /// The steps were undone because the requesting node has not reserved memory for the reply.
     #[error("the reply is {bytes} bytes; the gateway must reserve memory for it first")]
-    AnswerTooLong { bytes: u64 },
+    ReplyTooLong { bytes: u64 },
 }
 
 /// Formats the user key for an error message, quoting or escaping it unless it is a plain word.
@@ -172,7 +172,7 @@ impl TxnError {
             Self::FutureTimestamp { .. } => Code::BadParameter,
             Self::Committed { .. } => Code::TxnCommitted,
             Self::NotAnInteger { .. } => Code::NotAnInteger,
-            Self::AnswerTooLong { .. } => Code::TooLarge,
+            Self::ReplyTooLong { .. } => Code::TooLarge,
             Self::PrimaryMismatch(_)
             | Self::LockIfExistsNeedsValues { .. }
             | Self::GenerationPassed { .. } => Code::Internal,

@@ -123,14 +123,14 @@ pub enum TxnOp {
 impl TxnOp {
     /// Returns the underlying step, unwrapping [`TxnOp::Leased`].
     #[must_use]
-    pub fn written_as(&self) -> &Self {
+    pub fn without_lease(&self) -> &Self {
         if let Self::Leased { op, .. } = self { op } else { self }
     }
 
     /// Returns the key that the step writes, if it is a single-key write.
     #[must_use]
     pub fn written_key(&self) -> Option<&Key> {
-        match self.written_as() {
+        match self.without_lease() {
             Self::Put { key, .. }
             | Self::Insert { key, .. }
             | Self::Delete { key }
@@ -251,7 +251,7 @@ pub struct OneShot {
 impl OneShot {
     /// Returns whether both branches are read-only.
     #[must_use]
-    pub fn only_reads(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| match op {
             TxnOp::Get { .. } | TxnOp::Scan { .. } | TxnOp::Lock { .. } => true,
             TxnOp::Put { .. }
@@ -343,7 +343,7 @@ pub enum SessionRequest {
     /// Lists this node's open transactions. Returns [`SessionReply::Open`].
     List,
     /// Runs steps in order. If the reply would exceed `max_bytes`, undoes them and fails with
-    /// [`super::TxnError::AnswerTooLong`].
+    /// [`super::TxnError::ReplyTooLong`].
     OpsWithin { id: TxnId, ops: Vec<TxnOp>, max_bytes: u64 },
 }
 

@@ -10,32 +10,32 @@ fn seconds(count: u64) -> UnixMillis {
 /// Finishes a scan that ran for `took` seconds and found no expiring values.
 fn finish(schedule: &ExpirySchedule, second: u64, took: u64) {
     let took = Duration::from_secs(took);
-    schedule.finish_look(REGION, seconds(second), took, LookResult::NoneExpire);
+    schedule.finish_scan(REGION, seconds(second), took, ExpiryScanResult::NoneExpire);
 }
 
 /// Regression: writing a value with a one-second TTL every second made the Store scan the Region's
 /// raw rows continuously.
 #[test]
-fn short_lived_values_cause_one_look_a_minute() {
+fn short_lived_values_cause_one_scan_per_minute() {
     let schedule = ExpirySchedule::default();
-    let (mut looks, mut busy_until) = (Vec::new(), 0);
+    let (mut scans, mut busy_until) = (Vec::new(), 0);
     for second in 1000..2000 {
         schedule.note(REGION, seconds(second + 1));
         if busy_until == second {
             finish(&schedule, second, 5);
         }
         if busy_until <= second && schedule.take_due(seconds(second)) == Some(REGION) {
-            looks.push(second);
+            scans.push(second);
             busy_until = second + 5;
         }
     }
-    assert_eq!(looks[0], 1061, "a minute after the first expiry");
-    let pauses: Vec<_> = looks.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert_eq!(scans[0], 1061, "a minute after the first expiry");
+    let pauses: Vec<_> = scans.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(pauses.iter().all(|pause| *pause == 65), "{pauses:?}");
 }
 
 #[test]
-fn the_region_that_has_been_due_for_longest_comes_first() {
+fn the_most_overdue_region_comes_first() {
     let schedule = ExpirySchedule::default();
     schedule.note(RegionId(1), seconds(300));
     schedule.note(RegionId(2), seconds(200));
@@ -52,7 +52,7 @@ fn the_region_that_has_been_due_for_longest_comes_first() {
 
 /// Regression: one short-lived value in a large Region kept the disk busy half of the time.
 #[test]
-fn a_region_rests_for_much_longer_than_a_look_takes() {
+fn the_scan_interval_grows_with_the_scan_duration() {
     let schedule = ExpirySchedule::default();
     schedule.note_unknown(REGION);
     assert_eq!(schedule.take_due(seconds(100)), Some(REGION));

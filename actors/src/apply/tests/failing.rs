@@ -12,7 +12,7 @@ use troupe_types::{KeyRange, Timestamp};
 
 /// The failure to inject into an installation.
 #[derive(Clone, PartialEq)]
-pub(crate) enum Mishap {
+pub(crate) enum InjectedFailure {
     PowerCut,
     DiskFull,
     /// The disk is full until this directory is removed. RocksDB would block a write until then;
@@ -26,13 +26,13 @@ pub(crate) enum Mishap {
 pub(crate) struct Failing {
     inner: Arc<MemoryEngine>,
     pub(crate) steps_left: Mutex<u32>,
-    then: Mishap,
+    then: InjectedFailure,
     refusals: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
 }
 
 impl Failing {
-    pub(crate) fn new(inner: Arc<MemoryEngine>, steps: u32, then: Mishap) -> Self {
+    pub(crate) fn new(inner: Arc<MemoryEngine>, steps: u32, then: InjectedFailure) -> Self {
         let (steps_left, freed) = (Mutex::new(steps), Mutex::default());
         Self { inner, steps_left, then, refusals: AtomicU32::new(0), freed }
     }
@@ -50,15 +50,15 @@ impl Failing {
     fn step(&self) -> Result<(), StorageError> {
         let mut left = self.steps_left.lock().unwrap();
         if *left == 0 {
-            assert!(self.then != Mishap::PowerCut, "power cut");
-            return self.look_for_room();
+            assert!(self.then != InjectedFailure::PowerCut, "power cut");
+            return self.check_space();
         }
         *left -= 1;
         Ok(())
     }
 
-    fn look_for_room(&self) -> Result<(), StorageError> {
-        if matches!(&self.then, Mishap::Stall { until_gone } if !until_gone.exists()) {
+    fn check_space(&self) -> Result<(), StorageError> {
+        if matches!(&self.then, InjectedFailure::Stall { until_gone } if !until_gone.exists()) {
             return Ok(());
         }
         self.refusals.fetch_add(1, Ordering::SeqCst);
@@ -66,7 +66,7 @@ impl Failing {
     }
 
     fn is_stalled(&self) -> bool {
-        matches!(&self.then, Mishap::Stall { until_gone } if until_gone.exists())
+        matches!(&self.then, InjectedFailure::Stall { until_gone } if until_gone.exists())
             && *self.steps_left.lock().unwrap() == 0
     }
 }
@@ -92,7 +92,7 @@ impl KvEngine for Failing {
 
     fn make_durable(&self) -> Result<(), StorageError> {
         if self.is_stalled() {
-            return self.look_for_room();
+            return self.check_space();
         }
         self.inner.make_durable()
     }

@@ -1,6 +1,6 @@
 //! Tests of snapshot installation: crashes, damaged files, a full disk, and the progress of other
 //! Regions in the meantime.
-use super::failing::{Failing, Mishap};
+use super::failing::{Failing, InjectedFailure};
 use super::*;
 use crate::apply::install::{InstallError, Installation, install};
 use crate::apply::{
@@ -57,13 +57,13 @@ impl Scene {
         Self { bench, folder, task }
     }
 
-    fn failing(&self, steps: u32, then: Mishap) -> Failing {
+    fn failing(&self, steps: u32, then: InjectedFailure) -> Failing {
         Failing::new(self.bench.engine.clone(), steps, then)
     }
 
     /// Runs the installation with a power cut after `steps` steps.
     fn install_cut_short(&self, steps: u32) {
-        let failing = self.failing(steps, Mishap::PowerCut);
+        let failing = self.failing(steps, InjectedFailure::PowerCut);
         let install = || install(&failing, &self.task);
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(install));
         assert_eq!(ended.is_ok(), steps == 3);
@@ -88,7 +88,7 @@ impl Scene {
 /// B9: after a power cut at any step, the next incarnation either has the old state or completes
 /// the installation.
 #[test]
-fn a_snapshot_whose_installation_was_cut_short_is_installed_before_the_next_life() {
+fn an_interrupted_installation_completes_before_the_replica_restarts() {
     for steps in 0..=3 {
         let scene = Scene::new();
         scene.install_cut_short(steps);
@@ -128,7 +128,7 @@ fn damaged_or_missing_files_cost_nothing_but_the_snapshot() {
 }
 
 #[test]
-fn files_that_are_lost_behind_the_promise_never_let_half_a_replica_start() {
+fn a_half_installed_replica_with_lost_files_never_starts() {
     for steps in 1..3 {
         let scene = Scene::new();
         scene.install_cut_short(steps);
@@ -145,10 +145,10 @@ fn files_that_are_lost_behind_the_promise_never_let_half_a_replica_start() {
 
 /// Regression: a full disk aborted the process mid-installation, and again on every restart.
 #[test]
-fn a_full_disk_interrupts_an_installation_and_ends_nothing() {
+fn a_full_disk_interrupts_an_installation_without_aborting() {
     for steps in 0..3 {
         let scene = Scene::new();
-        let interrupted = install(&scene.failing(steps, Mishap::DiskFull), &scene.task);
+        let interrupted = install(&scene.failing(steps, InjectedFailure::DiskFull), &scene.task);
         assert!(matches!(interrupted, Err(InstallError::DiskFull)), "{interrupted:?}");
         install(&*scene.bench.engine, &scene.task).unwrap();
         assert!(scene.bench.has("b") && !scene.bench.has("c"));
@@ -156,9 +156,9 @@ fn a_full_disk_interrupts_an_installation_and_ends_nothing() {
 }
 
 /// Runs its jobs on the arbiter.
-struct AtOnce;
+struct Immediate;
 
-impl Worker for AtOnce {
+impl Worker for Immediate {
     fn run(&self, job: Job) {
         actix_rt::spawn(async move { job() });
     }
@@ -186,11 +186,11 @@ impl Worker for Held {
 }
 
 fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>) -> Mailbox<Apply> {
-    let figures = Arc::new(ApplyFigures::default());
+    let figures = Arc::new(ApplyStats::default());
     let parts = ApplyParts {
         executor: Executor::new(engine.clone(), Arc::new(NoFaults), StoreId(1), figures),
         engine,
-        thread: Arc::new(AtOnce),
+        thread: Arc::new(Immediate),
         installer,
         router: Arc::new(Router::default()),
         snapshots_in_use: FoldersInUse::default(),
@@ -216,12 +216,12 @@ fn apply_one(apply: &Mailbox<Apply>, region: u64, entry: Entry) -> Answer {
 /// Regression: the disk filled up after the `Applying` row was written. PD moved the replica away,
 /// but the removal waited for the installation, so the disk stayed full.
 #[test]
-fn an_installation_that_waits_for_room_is_given_up_when_its_replica_leaves() {
+fn an_installation_waiting_for_space_is_abandoned_when_its_replica_is_removed() {
     run(async |env| {
         let scene = Scene::new();
         let installer = Arc::new(Held::default());
         // The `Applying` row is written, but the data does not fit.
-        let engine = Arc::new(scene.failing(1, Mishap::DiskFull));
+        let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
@@ -247,12 +247,12 @@ fn an_installation_that_waits_for_room_is_given_up_when_its_replica_leaves() {
 /// Regression: RocksDB blocks writes after a flush hits a full disk. The retry began with a write
 /// and blocked in it, so the pending replica removal, which would have freed space, never ran.
 #[test]
-fn an_installation_waits_for_room_in_no_write() {
+fn an_installation_never_blocks_in_a_write_on_a_full_disk() {
     run(async |env| {
         let scene = Scene::new();
-        let stalled = Mishap::Stall { until_gone: scene.task.folder.clone() };
+        let stalled = InjectedFailure::Stall { until_gone: scene.task.folder.clone() };
         let engine = Arc::new(scene.failing(1, stalled));
-        let apply = start_apply(&env, engine.clone(), Arc::new(AtOnce));
+        let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
@@ -269,11 +269,11 @@ fn an_installation_waits_for_room_in_no_write() {
 
 /// Regression: all files were re-read every second while the disk was full.
 #[test]
-fn files_are_checked_once_while_an_installation_waits_for_room() {
+fn files_are_checked_once_while_an_installation_waits_for_space() {
     run(async |env| {
         let scene = Scene::new();
         let installer = Arc::new(Held::default());
-        let engine = Arc::new(scene.failing(1, Mishap::DiskFull));
+        let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
@@ -344,8 +344,8 @@ fn other_regions_write_while_a_replica_is_removed() {
 fn a_removal_that_found_the_disk_full_still_frees_the_files() {
     run(async |env| {
         let scene = Scene::new();
-        let engine = Arc::new(scene.failing(0, Mishap::DiskFull));
-        let apply = start_apply(&env, engine.clone(), Arc::new(AtOnce));
+        let engine = Arc::new(scene.failing(0, InjectedFailure::DiskFull));
+        let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
         let (reply, removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());

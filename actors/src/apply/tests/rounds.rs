@@ -28,7 +28,7 @@ fn tasks_that_arrive_together_run_together_and_in_order() {
 }
 
 #[test]
-fn a_fence_waits_for_its_region_alone() {
+fn a_fence_waits_only_for_its_region() {
     let mut core = ApplyCore::default();
     let inputs = vec![Input::Task(A, 1), Input::Fence(A, 1), Input::Fence(B, 2)];
     assert_eq!(steps(&mut core, inputs), [Output::Fenced(2)]);
@@ -38,7 +38,7 @@ fn a_fence_waits_for_its_region_alone() {
 
 /// Regression: installing one snapshot blocked every write on the Store.
 #[test]
-fn a_job_holds_up_its_region_alone() {
+fn a_job_blocks_only_its_region() {
     let mut core = ApplyCore::default();
     let inputs = vec![
         Input::Task(A, 1),
@@ -121,7 +121,7 @@ impl Threads {
 }
 
 #[test]
-fn whatever_comes_each_region_keeps_its_order_and_nothing_is_forgotten() {
+fn random_inputs_preserve_region_order_and_lose_no_work() {
     for seed in 0..500_u32 {
         let mut threads = Threads::default();
         for step in 0..300_u32 {

@@ -7,7 +7,7 @@ use troupe_types::{Code, RegionError, RegionId};
 
 /// A category of errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Trouble {
+enum CauseKind {
     /// There is no leader, or the leader is unreachable.
     Leaderless,
     /// There is a leader, but it has not replied or was not tried. Inconclusive on its own.
@@ -19,37 +19,37 @@ enum Trouble {
     /// PD is unavailable.
     Pd,
     /// A transient error, such as a changed descriptor or a superseded proposal.
-    Passing,
+    Transient,
 }
 
 /// The errors of one request, newest last.
 #[derive(Clone, Debug, Default)]
 pub struct Causes {
     lines: Vec<String>,
-    seen: BTreeSet<Trouble>,
+    seen: BTreeSet<CauseKind>,
     retry_after_ms: Option<u64>,
     region: Option<RegionId>,
     /// An attempt got no reply, or a reply that its outcome is unknown.
     may_have_arrived: bool,
     /// Number of `MaxTimestampNotSynced` rejections left before giving up; `None` is unlimited.
-    sync_patience: Option<u32>,
+    sync_retries_left: Option<u32>,
 }
 
 /// Maximum number of errors included in the response.
-const KEPT: usize = 8;
+const MAX_CAUSES: usize = 8;
 
 impl Causes {
     /// Creates the history of a request that gives up after `refusals` rejections from leaders
     /// that have not yet synced their maximum read timestamp.
     #[must_use]
-    pub fn with_sync_patience(refusals: u32) -> Self {
-        Self { sync_patience: Some(refusals), ..Self::default() }
+    pub fn with_sync_retries(refusals: u32) -> Self {
+        Self { sync_retries_left: Some(refusals), ..Self::default() }
     }
 
-    /// Returns whether the limit set by [`Self::with_sync_patience`] has been reached.
+    /// Returns whether the limit set by [`Self::with_sync_retries`] has been reached.
     #[must_use]
-    pub fn is_tired_of_unsynced(&self) -> bool {
-        self.sync_patience == Some(0)
+    pub fn sync_retries_exhausted(&self) -> bool {
+        self.sync_retries_left == Some(0)
     }
 
     /// Returns whether any attempt may have taken effect, or still may. If not, all were rejected.
@@ -64,7 +64,7 @@ impl Causes {
         match error {
             RegionError::OutcomeUnknown { .. } => self.may_have_arrived = true,
             RegionError::MaxTimestampNotSynced { .. } => {
-                self.sync_patience = self.sync_patience.map(|left| left.saturating_sub(1));
+                self.sync_retries_left = self.sync_retries_left.map(|left| left.saturating_sub(1));
             }
             RegionError::NotLeader { .. }
             | RegionError::NotReady { .. }
@@ -83,13 +83,13 @@ impl Causes {
             | RegionError::Malformed { .. } => {}
         }
         let trouble = match error {
-            RegionError::NotReady { why: NotReadyReason::TimestampUnchecked, .. } => Trouble::Pd,
-            RegionError::NotLeader { leader: Some(_), .. } => Trouble::Unanswered,
-            RegionError::NotLeader { .. } | RegionError::NotReady { .. } => Trouble::Leaderless,
-            RegionError::RegionHalted { .. } => Trouble::Halted,
+            RegionError::NotReady { why: NotReadyReason::TimestampUnchecked, .. } => CauseKind::Pd,
+            RegionError::NotLeader { leader: Some(_), .. } => CauseKind::Unanswered,
+            RegionError::NotLeader { .. } | RegionError::NotReady { .. } => CauseKind::Leaderless,
+            RegionError::RegionHalted { .. } => CauseKind::Halted,
             RegionError::ServerIsBusy { backoff_ms, .. } => {
                 self.retry_after_ms = Some(*backoff_ms);
-                Trouble::Busy
+                CauseKind::Busy
             }
             RegionError::RegionNotFound { .. }
             | RegionError::EpochNotMatch { .. }
@@ -103,7 +103,7 @@ impl Causes {
             | RegionError::ChangeRefused { .. }
             | RegionError::WrongRecipient
             | RegionError::MaxTimestampNotSynced { .. }
-            | RegionError::Malformed { .. } => Trouble::Passing,
+            | RegionError::Malformed { .. } => CauseKind::Transient,
         };
         self.note(trouble, error.to_string());
     }
@@ -113,26 +113,26 @@ impl Causes {
         self.region = Some(region);
         let has_gone = matches!(error, TransportError::Broken { .. });
         self.may_have_arrived |= has_gone;
-        let trouble = if has_gone { Trouble::Unanswered } else { Trouble::Leaderless };
+        let trouble = if has_gone { CauseKind::Unanswered } else { CauseKind::Leaderless };
         self.note(trouble, format!("Store {store}: {error}"));
     }
 
     /// Records a failed request to PD.
     pub fn pd_error(&mut self, error: &PdError) {
-        self.note(Trouble::Pd, error.to_string());
+        self.note(CauseKind::Pd, error.to_string());
     }
 
     /// Records that PD has no Region for the key.
     pub fn no_region(&mut self) {
-        self.note(Trouble::Pd, "the Placement Driver has no Region for the key".to_owned());
+        self.note(CauseKind::Pd, "the Placement Driver has no Region for the key".to_owned());
     }
 
-    fn note(&mut self, trouble: Trouble, line: String) {
+    fn note(&mut self, trouble: CauseKind, line: String) {
         self.seen.insert(trouble);
         if self.lines.last() == Some(&line) {
             return;
         }
-        if self.lines.len() == KEPT {
+        if self.lines.len() == MAX_CAUSES {
             self.lines.remove(0);
         }
         self.lines.push(line);
@@ -142,8 +142,8 @@ impl Causes {
     /// effect: an attempt with an unknown outcome would have ended it immediately.
     #[must_use]
     pub fn code_at_deadline(&self) -> Code {
-        use Trouble::{Busy, Halted, Leaderless, Pd, Unanswered};
-        let mostly = |kind: Trouble, others: &[Trouble]| {
+        use CauseKind::{Busy, Halted, Leaderless, Pd, Unanswered};
+        let mostly = |kind: CauseKind, others: &[CauseKind]| {
             self.seen.contains(&kind)
                 && self.seen.iter().all(|seen| *seen == kind || others.contains(seen))
         };

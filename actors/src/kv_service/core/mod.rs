@@ -13,4 +13,4 @@ pub(crate) mod rounds;
 
 pub use cache::{RegionCache, Route};
 pub use causes::Causes;
-pub use reaction::{Pauses, Reaction, on_region_error, on_transport_error};
+pub use reaction::{Reaction, RetryBackoff, on_region_error, on_transport_error};

@@ -12,7 +12,7 @@ pub enum Reaction {
     /// Retry on another replica.
     NextReplica,
     /// Retry with this new descriptor.
-    NewShape(Region),
+    NewDescriptor(Region),
     /// The route is stale: fetch it from PD.
     RefreshRoute,
     /// Retry on the same replica after a delay.
@@ -36,7 +36,7 @@ pub fn on_region_error(error: &RegionError, is_write: bool) -> Reaction {
         RegionError::NotLeader { leader: None, .. }
         | RegionError::RegionHalted { .. }
         | RegionError::NotReady { .. } => Reaction::NextReplica,
-        RegionError::EpochNotMatch { current } => Reaction::NewShape(current.as_ref().clone()),
+        RegionError::EpochNotMatch { current } => Reaction::NewDescriptor(current.as_ref().clone()),
         RegionError::RegionNotFound { .. }
         | RegionError::KeyNotInRegion { .. }
         | RegionError::WrongRecipient => Reaction::RefreshRoute,
@@ -72,32 +72,32 @@ pub fn on_transport_error(error: &TransportError, is_write: bool) -> Reaction {
 
 /// Exponential backoff between the attempts of a request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pauses {
+pub struct RetryBackoff {
     failures: u32,
     hints: u32,
 }
 
-const SHORTEST: Duration = Duration::from_millis(2);
-const LONGEST: Duration = Duration::from_millis(200);
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// Maximum number of leader hints followed without backoff. Replicas that point at each other would
 /// otherwise cause a busy loop.
-const HINTS_AT_ONCE: u32 = 2;
+const MAX_IMMEDIATE_HINTS: u32 = 2;
 
-impl Pauses {
+impl RetryBackoff {
     /// Returns the delay before the next attempt, which doubles with each failure.
     pub fn next(&mut self, reaction: &Reaction) -> Duration {
-        let grown = SHORTEST.saturating_mul(1 << self.failures.min(16)).min(LONGEST);
+        let grown = MIN_BACKOFF.saturating_mul(1 << self.failures.min(16)).min(MAX_BACKOFF);
         self.failures += 1;
         match reaction {
-            Reaction::AskLeader(_) if self.hints < HINTS_AT_ONCE => {
+            Reaction::AskLeader(_) if self.hints < MAX_IMMEDIATE_HINTS => {
                 self.hints += 1;
                 self.failures -= 1;
                 Duration::ZERO
             }
-            Reaction::NewShape(_) if self.failures == 1 => Duration::ZERO,
+            Reaction::NewDescriptor(_) if self.failures == 1 => Duration::ZERO,
             Reaction::BackOff { at_least_ms } => grown.max(Duration::from_millis(*at_least_ms)),
             Reaction::AskLeader(_)
-            | Reaction::NewShape(_)
+            | Reaction::NewDescriptor(_)
             | Reaction::NextReplica
             | Reaction::RefreshRoute
             | Reaction::Fail(_) => grown,

@@ -9,7 +9,7 @@ use troupe_types::command::SMALL_READ;
 /// Value bytes that each Region may return in a small round, however many Regions are queried.
 const SMALL_PART: u64 = 32 << 10;
 /// Maximum number of in-flight commands per request.
-pub const COMMANDS_AT_ONCE: usize = 32;
+pub const MAX_CONCURRENT_COMMANDS: usize = 32;
 
 /// The size limit for one Region's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl<R> Rounds<R> {
             room,
             bytes: 0,
             longest: 0,
-            at_once: COMMANDS_AT_ONCE,
+            at_once: MAX_CONCURRENT_COMMANDS,
             asked: 0,
             is_last: false,
         }
@@ -115,7 +115,7 @@ impl<R> Rounds<R> {
     /// Plans a round for the keys from [`Rounds::next_keys`], grouped by Region. Groups beyond the
     /// concurrency limit are deferred.
     pub fn begin(&mut self, mut groups: VecDeque<Vec<usize>>, is_large: bool) -> Round {
-        let most = if is_large { self.at_once } else { COMMANDS_AT_ONCE };
+        let most = if is_large { self.at_once } else { MAX_CONCURRENT_COMMANDS };
         let later = groups.split_off(groups.len().min(most)).into_iter().flatten();
         if is_large {
             self.large.extend(later)

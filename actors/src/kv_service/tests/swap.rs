@@ -20,7 +20,7 @@ async fn touch(service: &KvService, ms: u64) -> Vec<Result<bool, Code>> {
 
 /// Found in review: one small request made every replica write a thousand 6 MiB values.
 #[actix::test]
-async fn one_request_for_times_to_live_rewrites_a_limited_number_of_bytes() {
+async fn one_ttl_update_rewrites_a_limited_number_of_bytes() {
     let world = world();
     let outcomes = touch(&world.service(), 5000).await;
     // `read_bytes` is 16 MiB.

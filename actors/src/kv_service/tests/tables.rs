@@ -17,7 +17,7 @@ mod cache {
     }
 
     #[test]
-    fn a_split_replaces_the_parent_and_an_old_shape_does_not_come_back() {
+    fn a_split_evicts_the_parent_and_rejects_its_old_descriptor() {
         let mut cache = RegionCache::default();
         cache.insert(region(2, "", "", 1), Some(peer(1)));
         assert!(cache.insert(region(3, "m", "", 2), None));
@@ -29,7 +29,7 @@ mod cache {
     }
 
     #[test]
-    fn a_stale_shape_of_the_same_region_is_refused() {
+    fn a_stale_descriptor_of_the_same_region_is_rejected() {
         let mut cache = RegionCache::default();
         let mut newer = region(2, "", "", 1);
         newer.epoch.conf_ver = 5;
@@ -52,7 +52,7 @@ mod cache {
     }
 
     #[test]
-    fn invalidate_spares_what_was_learned_meanwhile() {
+    fn invalidate_keeps_a_newer_route() {
         let mut cache = RegionCache::default();
         cache.insert(region(2, "", "", 2), None);
         cache.invalidate(RegionId(2), RegionEpoch { conf_ver: 1, version: 1 });
@@ -77,7 +77,7 @@ fn all_region_errors() -> Vec<(RegionError, Reaction)> {
         ),
         (
             RegionError::EpochNotMatch { current: Box::new(shape.clone()) },
-            Reaction::NewShape(shape),
+            Reaction::NewDescriptor(shape),
         ),
         (RegionError::KeyNotInRegion { region: region_id }, Reaction::RefreshRoute),
         (busy(70), Reaction::BackOff { at_least_ms: 70 }),
@@ -111,7 +111,7 @@ fn reactions_to_region_errors() {
 }
 
 #[test]
-fn a_write_goes_on_only_after_errors_that_promise_no_effect() {
+fn a_write_is_retried_only_after_errors_that_guarantee_no_effect() {
     for (error, reaction) in all_region_errors() {
         if error.class() == Class::Unknown {
             assert!(matches!(reaction, Reaction::Fail(code) if code.class() == Class::Unknown));
@@ -125,8 +125,8 @@ fn a_write_goes_on_only_after_errors_that_promise_no_effect() {
 }
 
 #[test]
-fn pauses_grow_and_hints_are_followed_at_once_only_twice() {
-    let mut pauses = Pauses::default();
+fn backoff_grows_and_only_two_hints_skip_it() {
+    let mut pauses = RetryBackoff::default();
     let hint = Reaction::AskLeader(peer(1));
     assert_eq!(pauses.next(&hint), Duration::ZERO);
     assert_eq!(pauses.next(&hint), Duration::ZERO);
@@ -137,7 +137,7 @@ fn pauses_grow_and_hints_are_followed_at_once_only_twice() {
 }
 
 #[test]
-fn the_code_at_the_deadline_says_what_was_wrong_all_the_time() {
+fn the_code_at_the_deadline_names_the_persistent_cause() {
     let halted = RegionError::RegionHalted { region: RegionId(2), store: StoreId(1) };
     let leaderless = RegionError::NotLeader { region: RegionId(2), leader: None };
     let why = NotReadyReason::TimestampUnchecked;
@@ -163,7 +163,7 @@ fn the_code_at_the_deadline_says_what_was_wrong_all_the_time() {
 
 /// Regression: the error advised restoring missing nodes when none were missing.
 #[test]
-fn a_leader_that_has_not_answered_yet_is_not_missing() {
+fn a_slow_leader_is_not_reported_as_missing() {
     let late = TransportError::Broken { why: "no answer by the deadline".to_owned() };
     let mut causes = Causes::default();
     causes.transport_error(RegionId(2), 1, &late);

@@ -30,7 +30,7 @@ use troupe_types::txn::session::{
 use world::{World, k, once, store};
 
 #[actix::test]
-async fn one_region_commits_in_one_phase_and_more_asynchronously() {
+async fn one_region_uses_one_phase_commit_and_several_use_async_commit() {
     let world = World::new();
     let service = world.service();
     let o = options(&service, 5000);
@@ -55,7 +55,7 @@ async fn one_region_commits_in_one_phase_and_more_asynchronously() {
 }
 
 #[actix::test]
-async fn a_lost_answer_never_makes_two_outcomes() {
+async fn a_lost_reply_never_causes_two_outcomes() {
     for lose in [vec!["prewrite"], vec!["commit"], vec!["prewrite", "commit"]] {
         for commit in [CommitProtocol::Auto, CommitProtocol::TwoPhase] {
             let world = World::new();

@@ -1,6 +1,6 @@
 //! Cleans up a transaction after its client has been given the outcome or has disconnected. Cleanup
 //! is retried for a while; if the node dies, any request that encounters the locks resolves them.
-use super::core::fate::Fate;
+use super::core::fate::TxnOutcome;
 use super::tell::resolve_keys;
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
@@ -13,7 +13,7 @@ use troupe_types::{Key, Timestamp};
 
 /// The cleanup that a transaction still needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Aftermath {
+pub(crate) enum Cleanup {
     /// Also used when the transaction is so old that its outcome is no longer known.
     Nothing,
     /// Committed: turn these locks into commit records.
@@ -28,7 +28,7 @@ pub(crate) enum Aftermath {
     Settle { primary: Key, keys: Vec<Key>, start_ts: Timestamp },
 }
 
-impl Aftermath {
+impl Cleanup {
     /// Returns the memory that this entry occupies while queued.
     fn bytes(&self) -> usize {
         let keys = match self {
@@ -75,8 +75,8 @@ impl Default for RetryLimits {
 
 impl Inner {
     /// Runs `work` in the background.
-    pub(crate) fn finish(self: &Arc<Self>, work: Aftermath) {
-        if work == Aftermath::Nothing {
+    pub(crate) fn finish(self: &Arc<Self>, work: Cleanup) {
+        if work == Cleanup::Nothing {
             return;
         }
         let inner = self.clone();
@@ -87,7 +87,7 @@ impl Inner {
         });
     }
 
-    async fn finish_in_turn(self: &Arc<Self>, work: &Aftermath) -> Result<(), ServiceError> {
+    async fn finish_in_turn(self: &Arc<Self>, work: &Cleanup) -> Result<(), ServiceError> {
         let now = || self.parts.env.now();
         let until = now().after(GIVE_UP_AFTER);
         // Boxed to keep waiting tasks small.
@@ -115,27 +115,28 @@ impl Inner {
     /// Makes a single attempt at `work`.
     pub(crate) async fn finish_once(
         self: &Arc<Self>,
-        work: &Aftermath,
+        work: &Cleanup,
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
         match work.clone() {
-            Aftermath::Nothing => Ok(()),
-            Aftermath::Commit { keys, start_ts, commit_ts } => {
-                self.tell_all(&keys, &resolve_keys(start_ts, commit_ts), o, |_, _| Ok(())).await
+            Cleanup::Nothing => Ok(()),
+            Cleanup::Commit { keys, start_ts, commit_ts } => {
+                self.send_to_regions(&keys, &resolve_keys(start_ts, commit_ts), o, |_, _| Ok(()))
+                    .await
             }
-            Aftermath::RollBack { keys, start_ts } => {
+            Cleanup::RollBack { keys, start_ts } => {
                 let make = move |keys| TxnCommand::Rollback { keys, start_ts };
-                self.tell_all(&keys, &make, o, |_, _| Ok(())).await
+                self.send_to_regions(&keys, &make, o, |_, _| Ok(())).await
             }
-            Aftermath::Release { keys, start_ts, for_update_ts } => {
+            Cleanup::Release { keys, start_ts, for_update_ts } => {
                 let make =
                     move |keys| TxnCommand::PessimisticRollback { keys, start_ts, for_update_ts };
-                self.tell_all(&keys, &make, o, |_, _| Ok(())).await
+                self.send_to_regions(&keys, &make, o, |_, _| Ok(())).await
             }
-            Aftermath::Recommit { primary, keys, start_ts, commit_ts } => {
+            Cleanup::Recommit { primary, keys, start_ts, commit_ts } => {
                 let command =
                     TxnCommand::Commit { keys: vec![primary.clone()], start_ts, commit_ts };
-                let told = self.tell_one(&primary, command, o, &mut Causes::default()).await?;
+                let told = self.send_to_key(&primary, command, o, &mut Causes::default()).await?;
                 if let Err(TxnError::SnapshotGone { .. }) = told {
                     // The transaction is so old that garbage collection has resolved it.
                     return Ok(());
@@ -144,7 +145,7 @@ impl Inner {
                 let rest = self.rest_of(keys, start_ts, commit_ts);
                 Box::pin(self.finish_once(&rest, o)).await
             }
-            Aftermath::Settle { primary, keys, start_ts } => {
+            Cleanup::Settle { primary, keys, start_ts } => {
                 let commit_ts = self.settle(&primary, start_ts, o).await?;
                 let rest = self.rest_of(keys, start_ts, commit_ts);
                 Box::pin(self.finish_once(&rest, o)).await
@@ -158,11 +159,11 @@ impl Inner {
         keys: Vec<Key>,
         start_ts: Timestamp,
         commit_ts: Timestamp,
-    ) -> Aftermath {
+    ) -> Cleanup {
         if commit_ts > Timestamp::ZERO {
-            Aftermath::Commit { keys, start_ts, commit_ts }
+            Cleanup::Commit { keys, start_ts, commit_ts }
         } else {
-            Aftermath::RollBack { keys, start_ts }
+            Cleanup::RollBack { keys, start_ts }
         }
     }
 
@@ -205,17 +206,18 @@ impl Inner {
             let all = (lock.start_ts, &lock.secondaries[..], lock.min_commit_ts);
             if let Some(fate) = self.ask_secondaries(all, o).await? {
                 return Ok(match fate {
-                    Fate::Committed(commit_ts) => commit_ts,
-                    Fate::RolledBack | Fate::LocksVoid | Fate::Pushed | Fate::Alive => {
-                        Timestamp::ZERO
-                    }
+                    TxnOutcome::Committed(commit_ts) => commit_ts,
+                    TxnOutcome::RolledBack
+                    | TxnOutcome::LocksVoid
+                    | TxnOutcome::Pushed
+                    | TxnOutcome::Alive => Timestamp::ZERO,
                 });
             }
         }
         // The transaction fell back to two-phase commit, and its commit was never sent.
         let keys = vec![lock.key.clone()];
         let command = TxnCommand::Rollback { keys, start_ts: lock.start_ts };
-        match self.tell_one(&lock.key, command, o, &mut Causes::default()).await? {
+        match self.send_to_key(&lock.key, command, o, &mut Causes::default()).await? {
             Ok(_) => Ok(Timestamp::ZERO),
             Err(TxnError::Committed { commit_ts, .. }) => Ok(commit_ts),
             Err(error) => Err(ServiceError::of_txn(error, &Causes::default())),

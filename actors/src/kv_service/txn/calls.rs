@@ -151,12 +151,12 @@ impl KvService {
     ///
     /// # Errors
     /// After an error, the walk can resume from the same position.
-    pub async fn txn_remove_ended(
+    pub async fn txn_remove_expired(
         &self,
         range: KeyRange,
         o: &CallOptions,
     ) -> Result<Walked, ServiceError> {
-        self.0.remove_ended(range, o).await
+        self.0.remove_expired(range, o).await
     }
 
     /// Returns the lock and versions of `key`, from `newest` downwards, or `None` if it has neither.

@@ -3,7 +3,7 @@
 use super::locks::by_txn;
 use super::tell::at_leaders;
 use crate::kv_service::api::Inner;
-use crate::kv_service::ask::Answered;
+use crate::kv_service::ask::RequestOutcome;
 use crate::kv_service::core::Causes;
 use crate::kv_service::ranges::left_of;
 use crate::kv_service::{CallOptions, ServiceError};
@@ -14,11 +14,11 @@ use troupe_types::txn::session::{Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Code, Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 /// Maximum number of locks scanned per step.
-const LOCKS_AT_ONCE: u32 = 256;
+const LOCKS_PER_BATCH: u32 = 256;
 /// Maximum number of values removed per step.
-const VALUES_AT_ONCE: u32 = 128;
+const VALUES_PER_BATCH: u32 = 128;
 /// Maximum number of records examined by one scan for expired values.
-pub(crate) const ROWS_AT_ONCE: u32 = 10_000;
+pub(crate) const ROWS_PER_SCAN: u32 = 10_000;
 
 /// The result of one step of a walk over the transactional key space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Inner {
         let mut done = 0;
         for locks in by_txn(locks) {
             let first = &locks[0];
-            let fate = self.fate_at(first, Timestamp::ZERO, Timestamp::MAX, o).await?;
+            let fate = self.lock_outcome_at(first, Timestamp::ZERO, Timestamp::MAX, o).await?;
             if !self.resolve_txn(&locks, fate, o).await? {
                 let detail = format!("could not resolve transaction {}", first.start_ts);
                 return Err(Self::error(Code::LockWaitTimeout, detail));
@@ -66,14 +66,14 @@ impl Inner {
                 // The route changed between two lookups.
                 continue;
             };
-            let limit = LOCKS_AT_ONCE;
+            let limit = LOCKS_PER_BATCH;
             let body = RegionBody::LastLocks { range: part.clone(), safe_point, limit };
             match self.ask(&part.start, &body, o, &mut causes).await? {
-                Answered::Reply(RegionReply::Read(ReadReply::Locks { locks, rest }), _) => {
+                RequestOutcome::Reply(RegionReply::Read(ReadReply::Locks { locks, rest }), _) => {
                     return Ok((locks, left_of(range, &part, rest, false)));
                 }
-                Answered::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
-                Answered::Moved => {}
+                RequestOutcome::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
+                RequestOutcome::Moved => {}
             }
         }
     }
@@ -83,14 +83,14 @@ impl Inner {
     /// Each key is deleted by a transaction that sees no value in its snapshot. Its read prevents
     /// commits below that snapshot, and its prewrite fails on any commit above it, so a concurrently
     /// written value is never removed.
-    pub(super) async fn remove_ended(
+    pub(super) async fn remove_expired(
         self: &Arc<Self>,
         range: KeyRange,
         o: &CallOptions,
     ) -> Result<Walked, ServiceError> {
         let o = &at_leaders(o);
         let now = UnixMillis(self.timestamp(o).await?.physical_ms());
-        let (limit, max_rows) = (VALUES_AT_ONCE, ROWS_AT_ONCE);
+        let (limit, max_rows) = (VALUES_PER_BATCH, ROWS_PER_SCAN);
         let make = move |range| ReadCommand::ScanExpired { range, now, limit, max_rows };
         let (reply, part) = self.ask_first(&range, &make, o).await?;
         let ReadReply::Expired { keys, rest } = reply else {

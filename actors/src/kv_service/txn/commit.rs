@@ -21,9 +21,9 @@
 //! An interactive transaction may begin long before it commits, and other transactions may be
 //! acknowledged in between. It therefore fetches a fresh timestamp and commits above it, so that it
 //! is never ordered before those transactions.
-use super::aftermath::Aftermath;
+use super::aftermath::Cleanup;
 use super::core::plan::{Plan, Protocol};
-use super::pessimistic::BEAT_EVERY;
+use super::pessimistic::HEARTBEAT_INTERVAL;
 use super::prewrite::Prewritten;
 use super::steps::{LOCK_TTL_MS, Transaction, ttl_from};
 use super::tell::at_leaders;
@@ -41,7 +41,7 @@ use troupe_types::{Code, Key, Moment, Timestamp};
 /// The outcome of a commit, and the cleanup that it needs.
 pub(crate) struct Ended {
     pub(crate) outcome: Result<Committed, ServiceError>,
-    pub(crate) then: Aftermath,
+    pub(crate) then: Cleanup,
 }
 
 /// When and how a transaction committed.
@@ -61,7 +61,7 @@ const READERS_WAIT_MS: u64 = 32;
 const MAX_READERS_WAIT_MS: u64 = 2_000;
 
 /// The primary lock that heartbeats keep alive.
-pub(super) struct Pulse {
+pub(super) struct HeartbeatTarget {
     primary: Key,
     start_ts: Timestamp,
     began: Moment,
@@ -69,7 +69,7 @@ pub(super) struct Pulse {
     ttl_ms: u64,
 }
 
-impl Pulse {
+impl HeartbeatTarget {
     pub(super) fn new(txn: &Transaction, primary: Key, ttl_ms: u64) -> Self {
         Self { primary, start_ts: txn.start_ts, began: txn.began, ttl_ms }
     }
@@ -87,7 +87,7 @@ impl Inner {
         let is_locked = |key: &Key| txn.locked.contains_key(key);
         let mut mutations = txn.buffer.mutations(&is_locked, txn.locks_early());
         let has_writes = txn.buffer.has_writes();
-        let by_locks = has_writes && self.reads_are_to_be_locked(txn, o).await;
+        let by_locks = has_writes && self.should_lock_reads(txn, o).await;
         if by_locks {
             let mut guarded = txn.clone();
             let unguarded: Vec<Key> = txn.reads.points().map(|(key, _)| key.clone()).collect();
@@ -98,9 +98,10 @@ impl Inner {
         let Some(plan) = plan else {
             return Ended { outcome: self.commit_reads(txn, o).await, then: self.release(txn) };
         };
-        let pulse = Pulse::new(txn, plan.primary.clone(), plan.ttl_ms());
+        let pulse = HeartbeatTarget::new(txn, plan.primary.clone(), plan.ttl_ms());
         let must_validate = txn.needs_validation() && !by_locks;
-        self.beating(pulse, self.commit_plan(txn, &plan, (min_commit_ts, must_validate), o)).await
+        self.with_heartbeats(pulse, self.commit_plan(txn, &plan, (min_commit_ts, must_validate), o))
+            .await
     }
 
     /// Commits a read-only transaction.
@@ -125,17 +126,20 @@ impl Inner {
     ///
     /// A heartbeat has no effect until the primary is locked, so heartbeats are sent more frequently
     /// until one succeeds.
-    pub(super) async fn beating<T>(
+    pub(super) async fn with_heartbeats<T>(
         self: &Arc<Self>,
-        pulse: Pulse,
+        pulse: HeartbeatTarget,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = std::pin::pin!(work);
-        let has_beaten = Arc::new(AtomicBool::new(false));
+        let heartbeat_succeeded = Arc::new(AtomicBool::new(false));
         loop {
-            let is_extended = has_beaten.load(Ordering::Relaxed);
-            let pause =
-                if is_extended { BEAT_EVERY } else { Duration::from_millis(pulse.ttl_ms / 3) };
+            let is_extended = heartbeat_succeeded.load(Ordering::Relaxed);
+            let pause = if is_extended {
+                HEARTBEAT_INTERVAL
+            } else {
+                Duration::from_millis(pulse.ttl_ms / 3)
+            };
             tokio::select! {
                 biased;
                 done = &mut work => return done,
@@ -143,11 +147,11 @@ impl Inner {
             }
             let (inner, primary, start_ts) = (self.clone(), pulse.primary.clone(), pulse.start_ts);
             let ttl_ms = ttl_from(pulse.began, self.parts.env.now(), LOCK_TTL_MS);
-            let has_beaten = has_beaten.clone();
+            let heartbeat_succeeded = heartbeat_succeeded.clone();
             self.spawn(async move {
                 let o = inner.background();
                 match inner.extend_lock(primary, start_ts, ttl_ms, &o).await {
-                    Ok(()) => has_beaten.store(true, Ordering::Relaxed),
+                    Ok(()) => heartbeat_succeeded.store(true, Ordering::Relaxed),
                     Err(error) => tracing::debug!(%error, %start_ts, "lock heartbeat failed"),
                 }
             });
@@ -158,7 +162,7 @@ impl Inner {
     ///
     /// This pays off within one Region, where everything commits in a single step. Across Regions it
     /// would only make readers of the same key block each other.
-    async fn reads_are_to_be_locked(&self, txn: &Transaction, o: &CallOptions) -> bool {
+    async fn should_lock_reads(&self, txn: &Transaction, o: &CallOptions) -> bool {
         if !txn.is_serializable() || !txn.reads.can_be_locked() || txn.binds_keys() {
             return false;
         }
@@ -194,11 +198,11 @@ impl Inner {
             Prewritten::OnePhase(commit_ts) => {
                 self.decided().note(start_ts, commit_ts);
                 let by = CommittedBy::OnePhase;
-                Ended { outcome: Ok(Committed { commit_ts, by }), then: Aftermath::Nothing }
+                Ended { outcome: Ok(Committed { commit_ts, by }), then: Cleanup::Nothing }
             }
             Prewritten::Async(commit_ts) => {
                 self.decided().note(start_ts, commit_ts);
-                let then = Aftermath::Commit { keys, start_ts, commit_ts };
+                let then = Cleanup::Commit { keys, start_ts, commit_ts };
                 Ended { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), then }
             }
             Prewritten::Locked => self.commit_primary(txn, plan, must_validate, o).await,
@@ -210,7 +214,7 @@ impl Inner {
                 let mut keys = may_be_locked;
                 keys.extend(txn.may_be_locked.iter().cloned());
                 // A late duplicate of the prewrite must not commit a transaction reported as failed.
-                if commits_alone && has_waited_in_vain(txn, &error) {
+                if commits_alone && gave_up_on_lock(txn, &error) {
                     match self.settle(&plan.primary, start_ts, &self.within(SETTLE_TIME, o)).await {
                         Ok(Timestamp::ZERO) => {}
                         Ok(commit_ts) => return committed_alone(plan, start_ts, commit_ts),
@@ -221,9 +225,9 @@ impl Inner {
                 keys.sort();
                 keys.dedup();
                 let then = if keys.is_empty() {
-                    Aftermath::Nothing
+                    Cleanup::Nothing
                 } else {
-                    Aftermath::RollBack { keys, start_ts }
+                    Cleanup::RollBack { keys, start_ts }
                 };
                 Ended { outcome: Err(error), then }
             }
@@ -242,11 +246,11 @@ impl Inner {
         let primary = plan.primary.clone();
         match self.settle(&primary, start_ts, o).await {
             Ok(Timestamp::ZERO) => {
-                Ended { outcome: Err(error), then: Aftermath::RollBack { keys, start_ts } }
+                Ended { outcome: Err(error), then: Cleanup::RollBack { keys, start_ts } }
             }
             Ok(commit_ts) => committed_alone(plan, start_ts, commit_ts),
             Err(_) => {
-                let then = Aftermath::Settle { primary, keys, start_ts };
+                let then = Cleanup::Settle { primary, keys, start_ts };
                 Ended { outcome: Err(unknown(error)), then }
             }
         }
@@ -263,7 +267,7 @@ impl Inner {
         let start_ts = txn.start_ts;
         let keys = plan.locked_keys();
         let failed = |error| {
-            let then = Aftermath::RollBack { keys: keys.clone(), start_ts };
+            let then = Cleanup::RollBack { keys: keys.clone(), start_ts };
             Ended { outcome: Err(error), then }
         };
         let mut last = None;
@@ -278,10 +282,10 @@ impl Inner {
             let primary = plan.primary.clone();
             let command = TxnCommand::Commit { keys: vec![primary.clone()], start_ts, commit_ts };
             let mut causes = Causes::default();
-            match self.tell_one(&primary, command, o, &mut causes).await {
+            match self.send_to_key(&primary, command, o, &mut causes).await {
                 Ok(Ok(_)) => {
                     self.decided().note(start_ts, commit_ts);
-                    let then = Aftermath::Commit { keys, start_ts, commit_ts };
+                    let then = Cleanup::Commit { keys, start_ts, commit_ts };
                     let by = CommittedBy::TwoPhase;
                     return Ended { outcome: Ok(Committed { commit_ts, by }), then };
                 }
@@ -297,11 +301,11 @@ impl Inner {
                 // An earlier attempt may have arrived, so long ago that its outcome is now lost.
                 Ok(Err(error @ TxnError::SnapshotGone { .. })) if causes.may_have_arrived() => {
                     let error = unknown(ServiceError::of_txn(error, &causes));
-                    return Ended { outcome: Err(error), then: Aftermath::Nothing };
+                    return Ended { outcome: Err(error), then: Cleanup::Nothing };
                 }
                 Ok(Err(error)) => return failed(ServiceError::of_txn(error, &causes)),
                 Err(error) if causes.may_have_arrived() => {
-                    let then = Aftermath::Recommit { primary, keys, start_ts, commit_ts };
+                    let then = Cleanup::Recommit { primary, keys, start_ts, commit_ts };
                     return Ended { outcome: Err(unknown(error)), then };
                 }
                 Err(error) => return failed(error),
@@ -321,22 +325,22 @@ impl Inner {
     /// An unanswered lock request may still arrive. Its lock would be orphaned and would block other
     /// transactions until it expired. In that case a rollback record is written, which either rejects
     /// the late request or shows that the lock's transaction has finished.
-    pub(crate) fn release(&self, txn: &Transaction) -> Aftermath {
+    pub(crate) fn release(&self, txn: &Transaction) -> Cleanup {
         if !txn.may_lock_late {
             return self.release_if(txn, |_| true);
         }
         let keys = txn.may_be_locked.iter().cloned().collect();
-        Aftermath::RollBack { keys, start_ts: txn.start_ts }
+        Cleanup::RollBack { keys, start_ts: txn.start_ts }
     }
 
     /// Returns the cleanup that releases the pessimistic locks on the keys selected by `wanted`.
-    pub(crate) fn release_if(&self, txn: &Transaction, wanted: impl Fn(&Key) -> bool) -> Aftermath {
+    pub(crate) fn release_if(&self, txn: &Transaction, wanted: impl Fn(&Key) -> bool) -> Cleanup {
         let keys: Vec<Key> = txn.may_be_locked.iter().filter(|key| wanted(key)).cloned().collect();
         if keys.is_empty() {
-            return Aftermath::Nothing;
+            return Cleanup::Nothing;
         }
         let (start_ts, for_update_ts) = (txn.start_ts, txn.for_update_ts);
-        Aftermath::Release { keys, start_ts, for_update_ts }
+        Cleanup::Release { keys, start_ts, for_update_ts }
     }
 }
 
@@ -348,11 +352,11 @@ pub(crate) fn unknown(error: ServiceError) -> ServiceError {
 
 /// Builds the result of a transaction that was committed by its prewrites alone.
 fn committed_alone(plan: &Plan, start_ts: Timestamp, commit_ts: Timestamp) -> Ended {
-    let then = Aftermath::Commit { keys: plan.locked_keys(), start_ts, commit_ts };
+    let then = Cleanup::Commit { keys: plan.locked_keys(), start_ts, commit_ts };
     Ended { outcome: Ok(Committed { commit_ts, by: CommittedBy::Async }), then }
 }
 
 /// Returns whether a prewrite gave up waiting for locks, which a late duplicate might find gone.
-fn has_waited_in_vain(txn: &Transaction, error: &ServiceError) -> bool {
+fn gave_up_on_lock(txn: &Transaction, error: &ServiceError) -> bool {
     txn.lock_wait_ms() > 0 && matches!(error.txn.as_deref(), Some(TxnError::Locked(_)))
 }

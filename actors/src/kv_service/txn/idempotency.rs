@@ -15,7 +15,7 @@
 //! commit after the client was told that the request had no effect.
 use super::core::buffer::Written;
 use super::core::fate::removal;
-use super::resolve::growing;
+use super::resolve::backoff_delay;
 use super::steps::Transaction;
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
@@ -137,10 +137,10 @@ impl Inner {
                 Read::Blocked(lock) => lock,
                 Read::Moved => continue,
             };
-            let fate = self.fate_of(&lock, Timestamp::ZERO, o).await?;
+            let fate = self.lock_outcome(&lock, Timestamp::ZERO, o).await?;
             if removal(&lock, fate).is_some() {
                 self.remove(&lock, fate, o).await?;
-                self.pause(growing(waits), o.deadline).await;
+                self.pause(backoff_delay(waits), o.deadline).await;
             } else {
                 let locked = ServiceError::of_txn(TxnError::Locked(lock), &Causes::default());
                 return Err(still_running(locked));
@@ -186,7 +186,7 @@ pub(crate) fn store_record(txn: &mut Transaction, idempotency: &Idempotency, set
     let mut more = 0;
     for part in rest.chunks(PART_BYTES) {
         let value = settled.slice_ref(part);
-        let expires_at = Some(record_end(txn));
+        let expires_at = Some(record_expiry(txn));
         txn.buffer.write(part_key(idempotency, more), Written::Value { value, expires_at });
         more += 1;
     }
@@ -195,13 +195,13 @@ pub(crate) fn store_record(txn: &mut Transaction, idempotency: &Idempotency, set
     put_record(txn, record_key(idempotency), codec::encode(&record).into());
 }
 
-fn record_end(txn: &Transaction) -> UnixMillis {
+fn record_expiry(txn: &Transaction) -> UnixMillis {
     UnixMillis(txn.start_ts.physical_ms() + RECORD_MS)
 }
 
 /// Adds a coordinator record to the writes of `txn`. The record must not already exist.
 pub(crate) fn put_record(txn: &mut Transaction, key: Key, value: Bytes) {
-    let expires_at = Some(record_end(txn));
+    let expires_at = Some(record_expiry(txn));
     if txn.locked.contains_key(&key) {
         txn.buffer.write(key.clone(), Written::Value { value, expires_at });
     } else {

@@ -1,6 +1,6 @@
 //! Deletes the keys of ended leases and sweeps stale bindings of live ones. See `leases` for the
 //! rules and their rationale.
-use super::aftermath::Aftermath;
+use super::aftermath::Cleanup;
 use super::commit::Ended;
 use super::core::buffer::Written;
 use super::leases::{Revoked, binding, bindings_of, split_bindings};
@@ -21,14 +21,14 @@ use troupe_types::{Code, Key, KeyRange, Moment, RegionId, Timestamp};
 /// Timeout for reading a page of bindings, and for a transaction in one Region.
 const REGION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent transactions per lease and Region.
-const PARTS_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_PARTS: usize = 16;
 
 /// How long a deletion waits for a key's lock, at the front of the queue.
 const LOCK_WAIT_MS: u64 = 2_000;
 /// Timeout for the lock wait and the deletion together.
 const DELETE_TIMEOUT: Duration = Duration::from_millis(2 * LOCK_WAIT_MS);
 /// Maximum number of locked keys that a node waits for concurrently. Half may be repeated waits.
-const MOST_WAITS: usize = 256;
+const MAX_WAITS: usize = 256;
 
 /// A key, and the version that it had when it was bound.
 type Binding = (Key, Timestamp);
@@ -165,7 +165,7 @@ impl Inner {
     ) -> Result<bool, ServiceError> {
         let (mut parts, mut locked) = (VecDeque::from([bindings]), Vec::new());
         while !parts.is_empty() && self.parts.env.now() < until {
-            let some = parts.split_off(parts.len().saturating_sub(PARTS_AT_ONCE));
+            let some = parts.split_off(parts.len().saturating_sub(MAX_CONCURRENT_PARTS));
             let short = &self.within(REGION_TIMEOUT, o);
             let tries = some.iter().map(|part| self.delete_if_bound(id, part, short));
             let mut refused = None;
@@ -188,7 +188,7 @@ impl Inner {
         }
         // Wait in the background for keys that are still locked.
         for bound in &locked {
-            if self.claim_wait(&binding(id, &bound.0), MOST_WAITS) {
+            if self.claim_wait(&binding(id, &bound.0), MAX_WAITS) {
                 self.delete_when_free(id, bound.clone());
             }
         }
@@ -210,7 +210,7 @@ impl Inner {
         done: &mut Revoked,
     ) -> bool {
         let mut is_done = true;
-        for some in bindings.chunks(PARTS_AT_ONCE) {
+        for some in bindings.chunks(MAX_CONCURRENT_PARTS) {
             if self.parts.env.now() >= until {
                 return false;
             }
@@ -257,7 +257,7 @@ impl Inner {
                 let deleted = inner.delete_in_turn(id, bound.clone(), Moment::NEVER).await;
                 inner.txn.awaited_keys.forget(&row);
                 let is_locked = matches!(&deleted, Ok(Err(e)) if e.code == Code::LockWaitTimeout);
-                if !is_locked || !inner.claim_wait(&row, MOST_WAITS / 2) {
+                if !is_locked || !inner.claim_wait(&row, MAX_WAITS / 2) {
                     return;
                 }
             }
@@ -277,7 +277,7 @@ impl Inner {
         self.spawn(async move {
             let o = CallOptions { deadline: until, ..inner.background() };
             let o = inner.within(DELETE_TIMEOUT, &o);
-            let _nobody_waits = tell.send(inner.lock_and_delete(id, &bound, &o).await);
+            let _receiver_may_be_gone = tell.send(inner.lock_and_delete(id, &bound, &o).await);
         });
         answer
     }
@@ -304,7 +304,7 @@ impl Inner {
             Ok(is_bound) => is_bound,
             Err(error) => {
                 let keys = txn.may_be_locked.into_iter().collect();
-                self.finish(Aftermath::RollBack { keys, start_ts: txn.start_ts });
+                self.finish(Cleanup::RollBack { keys, start_ts: txn.start_ts });
                 return Err(error);
             }
         };

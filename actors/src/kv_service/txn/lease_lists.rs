@@ -16,24 +16,24 @@ use troupe_types::{Code, Key, KeyRange, Moment, Timestamp, codec};
 /// Rows per page.
 const ROWS: u32 = 256;
 /// Maximum number of leases processed concurrently. Each may hold a page of keys in memory.
-const LEASES_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_LEASES: usize = 32;
 /// A list row must be written within this long of its due time.
 pub(super) const LISTED_WITHIN: Duration = Duration::from_secs(60);
 /// Rows due before `t` are committed at most this long after the oracle issued `t`. Twice
 /// [`LISTED_WITHIN`], measured on the node's clock because the oracle's clock can jump.
-const LATEST: Duration = Duration::from_secs(120);
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(120);
 /// Most rows are committed within this time.
-const USUAL_MS: u64 = 5_000;
+const TYPICAL_COMMIT_DELAY_MS: u64 = 5_000;
 /// Interval between scans for late rows.
-const PASS_EVERY_MS: u64 = 60_000;
+const LATE_PASS_INTERVAL_MS: u64 = 60_000;
 /// A longer gap between checks counts as an outage, during which keepalives may have failed too.
-const BREAK_MS: u64 = 3_000;
+const OUTAGE_THRESHOLD_MS: u64 = 3_000;
 /// While shorter leases exist, every check also writes. Longer leases survive a 30 s outage anyway.
 const SHORT_MS: u64 = 60_000;
 /// Maximum grace period for a lease after an outage.
 const MAX_GRACE_MS: u64 = 600_000;
 /// Interval between sweeps of a lease.
-const SWEEP_EVERY_MS: u64 = 600_000;
+const SWEEP_INTERVAL_MS: u64 = 600_000;
 /// Time budget for one lease's keys in a round. Work in progress may overrun it slightly.
 const LEASE_TIME: Duration = Duration::from_secs(1);
 /// Initial backoff after a failed deletion. Doubles with each failure.
@@ -100,7 +100,7 @@ pub struct LeaseRounds {
     /// A local time and the oracle's time at that moment.
     given: Option<(Moment, u64)>,
     /// When leases were last checked; 0 after a failure.
-    looked_ms: u64,
+    checked_ms: u64,
     /// When the last outage ended.
     since_ms: u64,
     /// When the list last had due rows. Short leases come due frequently.
@@ -126,7 +126,7 @@ impl LeaseRounds {
             pass: None,
             next_pass_ms: 0,
             given: None,
-            looked_ms: 0,
+            checked_ms: 0,
             since_ms: 0,
             had_rows_ms: 0,
         }
@@ -137,19 +137,20 @@ impl LeaseRounds {
         if self.pass.is_none() && began_ms >= self.next_pass_ms {
             let (given_at, given_ms) = *self.given.get_or_insert((now, began_ms));
             let mut settled_ms = self.all_done_ms;
-            if now.since(given_at) >= LATEST {
+            if now.since(given_at) >= MAX_COMMIT_DELAY {
                 settled_ms = given_ms;
                 self.given = Some((now, began_ms));
             }
             self.pass = Some(LatePass { reached_ms: self.all_done_ms, settled_ms });
-            self.next_pass_ms = began_ms + PASS_EVERY_MS;
+            self.next_pass_ms = began_ms + LATE_PASS_INTERVAL_MS;
         }
         self.pass.map_or(self.done_ms, |pass| pass.reached_ms)
     }
 
     /// Records that the round started at `began_ms` has processed all rows due before `reached_ms`.
     fn reach(&mut self, reached_ms: u64, began_ms: u64) {
-        self.done_ms = self.done_ms.max(reached_ms.min(began_ms.saturating_sub(USUAL_MS)));
+        self.done_ms =
+            self.done_ms.max(reached_ms.min(began_ms.saturating_sub(TYPICAL_COMMIT_DELAY_MS)));
         let Some(pass) = &mut self.pass else { return };
         pass.reached_ms = reached_ms;
         if reached_ms >= began_ms {
@@ -160,10 +161,10 @@ impl LeaseRounds {
 
     /// Records a check of the leases, and detects an outage since the previous check.
     fn look_at(&mut self, now_ms: u64) {
-        if now_ms > self.looked_ms + BREAK_MS {
+        if now_ms > self.checked_ms + OUTAGE_THRESHOLD_MS {
             self.since_ms = now_ms;
         }
-        self.looked_ms = now_ms;
+        self.checked_ms = now_ms;
     }
 
     /// Returns when a lease expires if it gets no more keepalives.
@@ -189,7 +190,7 @@ impl KvService {
     pub async fn tend_leases(&self, rounds: &mut LeaseRounds) -> Result<(), ServiceError> {
         let done = self.0.tend_list(rounds).await;
         if done.is_err() {
-            rounds.looked_ms = 0;
+            rounds.checked_ms = 0;
         }
         done
     }
@@ -262,20 +263,21 @@ impl Inner {
             leases.map(|((id, notes), record)| Listed { id, notes: notes.clone(), record });
         let next = futures::stream::iter(leases).map(|lease| async move {
             match list {
-                LeaseList::Due => self.end_if_over(lease, now_ms, rounds, o).await,
+                LeaseList::Due => self.expire_if_due(lease, now_ms, rounds, o).await,
                 LeaseList::Ended | LeaseList::Later => {
                     Ok(self.tend_keys(lease, (list, now_ms), failed).await)
                 }
             }
         });
-        let next: Vec<Vec<TxnOp>> = next.buffer_unordered(LEASES_AT_ONCE).try_collect().await?;
+        let next: Vec<Vec<TxnOp>> =
+            next.buffer_unordered(MAX_CONCURRENT_LEASES).try_collect().await?;
         let done = rows.iter().map(|row| TxnOp::Delete { key: row.key.clone() });
         self.change(Vec::new(), done.chain(next.into_iter().flatten()).collect(), o).await?;
         Ok(())
     }
 
     /// Expires a lease unless it was kept alive. Returns the rows that replace its due row.
-    async fn end_if_over(
+    async fn expire_if_due(
         self: &Arc<Self>,
         Listed { id, notes, record }: Listed,
         now_ms: u64,
@@ -294,7 +296,7 @@ impl Inner {
         if now_ms < sweep_ms {
             return Ok(vec![LeaseList::Due.put(end_ms, id, notes)]);
         }
-        let notes = codec::encode(&(now_ms + SWEEP_EVERY_MS)).into();
+        let notes = codec::encode(&(now_ms + SWEEP_INTERVAL_MS)).into();
         let sweep = LeaseList::Later.put(now_ms, id, Bytes::new());
         Ok(vec![LeaseList::Due.put(end_ms, id, notes), sweep])
     }

@@ -1,9 +1,9 @@
 //! Lists locks, versions and lock waits for operators and garbage collection.
 use super::api::ResolvedLocks;
-use super::core::fate::{Fate, removal};
+use super::core::fate::{TxnOutcome, removal};
 use super::tell::{at_leaders, resolve_keys};
 use crate::kv_service::api::Inner;
-use crate::kv_service::ask::Answered;
+use crate::kv_service::ask::RequestOutcome;
 use crate::kv_service::core::Causes;
 use crate::kv_service::ranges::left_of;
 use crate::kv_service::reads::Read;
@@ -19,7 +19,7 @@ use troupe_types::{
 };
 
 /// Maximum number of locks scanned per batch.
-const LOCKS_AT_ONCE: u32 = 256;
+const LOCKS_PER_BATCH: u32 = 256;
 
 /// Groups `locks` by transaction, with pessimistic locks in separate groups.
 pub(super) fn by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
@@ -93,10 +93,10 @@ impl Inner {
         let mut done = ResolvedLocks::default();
         let mut left = Some(range);
         while let Some(range) = left {
-            let (locks, rest) = self.list_locks(range, max_ts, LOCKS_AT_ONCE, o).await?;
+            let (locks, rest) = self.list_locks(range, max_ts, LOCKS_PER_BATCH, o).await?;
             for locks in by_txn(locks) {
                 let count = locks.len() as u64;
-                let fate = self.fate_of(&locks[0], Timestamp::ZERO, o).await?;
+                let fate = self.lock_outcome(&locks[0], Timestamp::ZERO, o).await?;
                 if self.resolve_txn(&locks, fate, o).await? {
                     done.resolved += count;
                 } else {
@@ -112,7 +112,7 @@ impl Inner {
     pub(super) async fn resolve_txn(
         self: &Arc<Self>,
         locks: &[LockInfo],
-        fate: Fate,
+        fate: TxnOutcome,
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
         let first = &locks[0];
@@ -126,12 +126,15 @@ impl Inner {
             return Ok(true);
         }
         let commit_ts = match fate {
-            Fate::Committed(commit_ts) => commit_ts,
-            Fate::RolledBack | Fate::LocksVoid | Fate::Pushed | Fate::Alive => Timestamp::ZERO,
+            TxnOutcome::Committed(commit_ts) => commit_ts,
+            TxnOutcome::RolledBack
+            | TxnOutcome::LocksVoid
+            | TxnOutcome::Pushed
+            | TxnOutcome::Alive => Timestamp::ZERO,
         };
         let keys: Vec<Key> = locks.iter().map(|lock| lock.key.clone()).collect();
         let make = resolve_keys(first.start_ts, commit_ts);
-        self.tell_all(&keys, &make, o, |_, answer| {
+        self.send_to_regions(&keys, &make, o, |_, answer| {
             answer.map(|_| ()).map_err(|e| ServiceError::of_txn(e, &Causes::default()))
         })
         .await?;
@@ -164,11 +167,12 @@ impl Inner {
         let anchor = KeyRange::system().start;
         let body = RegionBody::Detect(DetectRequest::List);
         match self.ask(&anchor, &body, o, &mut Causes::default()).await? {
-            Answered::Reply(RegionReply::Detected(DetectReply::Waits { edges, recent }), _) => {
-                Ok((edges, recent))
-            }
-            Answered::Reply(other, _) => Err(ServiceError::unexpected(&other)),
-            Answered::Moved => Err(Self::error(
+            RequestOutcome::Reply(
+                RegionReply::Detected(DetectReply::Waits { edges, recent }),
+                _,
+            ) => Ok((edges, recent)),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Err(Self::error(
                 Code::RegionUnavailable,
                 "the Region with the deadlock detector moved; try again",
             )),

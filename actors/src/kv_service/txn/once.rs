@@ -1,11 +1,11 @@
 //! One-shot transactions, which run in a single request and retry with a new snapshot on conflict.
-use super::aftermath::Aftermath;
+use super::aftermath::Cleanup;
 use super::commit::{Committed, Ended, unknown};
 use super::core::eval;
 use super::idempotency::{
     RECORD_TAKE_BYTES, Settled, check_reads, is_final, record_key, still_running, store_record,
 };
-use super::resolve::growing;
+use super::resolve::backoff_delay;
 use super::steps::{Transaction, not_an_integer};
 use super::turns::HeldTurn;
 use crate::kv_service::api::Inner;
@@ -22,21 +22,21 @@ use troupe_types::{Code, Key, Moment, Timestamp};
 
 /// Caps the backoff of the transaction that holds the turn at 4 ms (1 ms, doubled this many times).
 /// It competes with only one transaction from each other node.
-const MOST_DOUBLINGS: u32 = 2;
+const MAX_DOUBLINGS: u32 = 2;
 /// After this long, the turn passes to the next waiter.
-const LONGEST_TURN: Duration = Duration::from_millis(500);
+const MAX_TURN_DURATION: Duration = Duration::from_millis(500);
 
 /// The result of one attempt, and the cleanup that it needs.
-struct Tried {
+struct AttemptResult {
     answer: Result<Outcome, ServiceError>,
-    then: Aftermath,
+    then: Cleanup,
 }
 
 /// A request's outcome: completed or, with an idempotency key, recorded as permanently rejected.
 type Outcome = Result<OneShotOutcome, SessionError>;
 
 /// The inputs of one attempt.
-struct Try<'a> {
+struct Attempt<'a> {
     request: &'a OneShot,
     /// If set, this attempt only records the rejection.
     refusal: Option<&'a SessionError>,
@@ -62,7 +62,7 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<OneShotOutcome, ServiceError> {
         check_keys(&request.conditions, request.then.iter().chain(&request.otherwise))?;
-        if request.only_reads() {
+        if request.is_read_only() {
             // A read-only request is safe to repeat, so its response need not be stored.
             request.idempotency = None;
         }
@@ -88,14 +88,14 @@ impl Inner {
         let (mut conflict, mut refusal) = (None, None);
         let turn = HeldTurn::default();
         for attempt in 1_u32.. {
-            let this = Try {
+            let this = Attempt {
                 request: &request,
                 refusal: refusal.as_ref(),
                 number: attempt,
                 client: &client,
                 turn: &turn,
             };
-            let Tried { answer, then } = self.in_turn(&turn, self.try_once(this, o)).await;
+            let AttemptResult { answer, then } = self.in_turn(&turn, self.try_once(this, o)).await;
             match or_conflict(answer, conflict.take()) {
                 // Record the rejection before returning it. If time runs out first, the client gets
                 // the error from the attempt to record it.
@@ -145,10 +145,10 @@ impl Inner {
         o: &CallOptions,
     ) {
         let (Some(key), Ok(_waiting)) = (key, Self::wait_for_lock(o)) else {
-            return self.pause(growing(attempt), o.deadline).await;
+            return self.pause(backoff_delay(attempt), o.deadline).await;
         };
         if turn.is_at(key) {
-            return self.pause(growing(attempt.min(MOST_DOUBLINGS)), o.deadline).await;
+            return self.pause(backoff_delay(attempt.min(MAX_DOUBLINGS)), o.deadline).await;
         }
         turn.pass_on();
         let time_left = o.deadline.since(self.parts.env.now());
@@ -180,7 +180,7 @@ impl Inner {
     async fn in_turn<T>(&self, turn: &HeldTurn, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         if let Some(since) = turn.since() {
-            let left = LONGEST_TURN.saturating_sub(self.parts.env.now().since(since));
+            let left = MAX_TURN_DURATION.saturating_sub(self.parts.env.now().since(since));
             tokio::select! {
                 biased;
                 done = &mut work => return done,
@@ -191,12 +191,12 @@ impl Inner {
         work.await
     }
 
-    async fn try_once(self: &Arc<Self>, this: Try<'_>, o: &CallOptions) -> Tried {
+    async fn try_once(self: &Arc<Self>, this: Attempt<'_>, o: &CallOptions) -> AttemptResult {
         let request = this.request;
         let began = self.parts.env.now();
         let start_ts = match self.timestamp(o).await {
             Ok(start_ts) => start_ts,
-            Err(error) => return Tried { answer: Err(error), then: Aftermath::Nothing },
+            Err(error) => return AttemptResult { answer: Err(error), then: Cleanup::Nothing },
         };
         let mut txn = Transaction::new(request.settings, start_ts, began);
         (txn.client, txn.turn) = (Some(this.client.clone()), this.turn.clone());
@@ -211,17 +211,17 @@ impl Inner {
             committed_by: by.unwrap_or_default(),
         };
         match self.run_request(&mut txn, &this, o).await {
-            Err(error) => Tried { answer: Err(error), then: self.release(&txn) },
+            Err(error) => AttemptResult { answer: Err(error), then: self.release(&txn) },
             Ok(Ran::Before(settled, commit_ts)) => {
                 let answer = Ok(settled.map(|done| outcome(done, commit_ts, None)));
-                Tried { answer, then: self.release(&txn) }
+                AttemptResult { answer, then: self.release(&txn) }
             }
             Ok(Ran::Now(settled)) => {
                 let Ended { outcome: end, then } = self.commit(&txn, Timestamp::ZERO, o).await;
                 let answer = end.map(|Committed { commit_ts, by }| {
                     settled.map(|done| outcome(done, commit_ts, Some(by)))
                 });
-                Tried { answer: self.in_progress(answer, request), then }
+                AttemptResult { answer: self.in_progress(answer, request), then }
             }
         }
     }
@@ -249,10 +249,10 @@ impl Inner {
     async fn run_request(
         self: &Arc<Self>,
         txn: &mut Transaction,
-        this: &Try<'_>,
+        this: &Attempt<'_>,
         o: &CallOptions,
     ) -> Result<Ran, ServiceError> {
-        txn.take_memory(o)?;
+        txn.reserve_memory(o)?;
         let request = this.request;
         if let Some(idempotency) = &request.idempotency {
             let key = record_key(idempotency);

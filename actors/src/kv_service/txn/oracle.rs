@@ -9,7 +9,7 @@ use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Code, Moment, Timestamp, UnixMillis};
 
 /// Timeout for querying the oracle to decide whether a value has expired.
-const PATIENCE: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The latest timestamp that this node received. TTLs use the oracle's clock, from which the local
 /// clock may differ arbitrarily.
@@ -67,7 +67,8 @@ impl Inner {
         if let Some(has_ended) = known {
             return has_ended;
         }
-        let o = CallOptions { deadline: o.deadline.min(now.after(PATIENCE)), ..o.clone() };
+        let o =
+            CallOptions { deadline: o.deadline.min(now.after(EXPIRY_CHECK_TIMEOUT)), ..o.clone() };
         match self.timestamp(&o).await {
             Ok(now) => end.get() <= now.physical_ms(),
             Err(_) => end <= self.cluster_time(),

@@ -4,7 +4,9 @@ use super::commit::unknown;
 use super::session::{Recorded, committed};
 use crate::kv_service::api::Inner;
 use crate::kv_service::ask::Failure;
-use crate::kv_service::core::{Causes, Pauses, Reaction, on_region_error, on_transport_error};
+use crate::kv_service::core::{
+    Causes, Reaction, RetryBackoff, on_region_error, on_transport_error,
+};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +21,7 @@ use troupe_types::txn::session::{
 use troupe_types::{Class, Code, Moment, RegionEpoch, SYSTEM_REGION, StoreId, UnixMillis};
 
 /// How long to retry an unreachable owner before falling back to the transaction's record.
-const PATIENCE: Duration = Duration::from_secs(2);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tracks how long an owner has been unreachable. A rejection resets it: the owner is alive, so the
 /// transaction may be too, and falling back to the record would abort it.
@@ -30,7 +32,7 @@ impl Silence {
     /// Records a failed request and returns whether the owner is now presumed dead.
     fn is_too_long(&mut self, failure: &Failure, now: Moment) -> bool {
         match failure {
-            Failure::Transport(_) => now.since(*self.0.get_or_insert(now)) >= PATIENCE,
+            Failure::Transport(_) => now.since(*self.0.get_or_insert(now)) >= OWNER_TIMEOUT,
             Failure::Region(_) => {
                 self.0 = None;
                 false
@@ -45,7 +47,7 @@ impl Inner {
         request: SessionRequest,
         o: &CallOptions,
     ) -> Result<SessionReply, ServiceError> {
-        let (request, answer) = self.ask_with_room(request, o).await;
+        let (request, answer) = self.ask_with_reservation(request, o).await;
         let error = match answer {
             Ok(reply) => return Ok(reply),
             Err(error) => error,
@@ -63,7 +65,7 @@ impl Inner {
 
     /// Sends `request` to the owner. A remote owner may return large results only once this node has
     /// reserved memory for them; until then, it undoes the steps and reports the size needed.
-    async fn ask_with_room(
+    async fn ask_with_reservation(
         self: &Arc<Self>,
         mut request: SessionRequest,
         o: &CallOptions,
@@ -80,7 +82,7 @@ impl Inner {
             let answer = self.ask_owner(&request, o).await;
             let longer = match &answer {
                 Err(ServiceError { txn: Some(error), .. }) => match **error {
-                    TxnError::AnswerTooLong { bytes } => Some(bytes),
+                    TxnError::ReplyTooLong { bytes } => Some(bytes),
                     _ => None,
                 },
                 _ => None,
@@ -90,7 +92,7 @@ impl Inner {
                 return (request, answer);
             };
             *max_bytes = bytes;
-            let room = self.take_memory(before, bytes, o).await;
+            let room = self.reserve_memory(before, bytes, o).await;
             // The steps may wait for locks.
             match room.and_then(|()| Self::wait_for_lock(o)) {
                 Ok(waits) => drop(waiting.replace(waits)),
@@ -141,7 +143,7 @@ impl Inner {
             Some(id) if self.is_member(id.store, o).await? => id.store,
             Some(id) => return KvService(self.clone()).without_owner(&id, request, None, o).await,
         };
-        let (mut silence, mut pauses) = (Silence::default(), Pauses::default());
+        let (mut silence, mut pauses) = (Silence::default(), RetryBackoff::default());
         let mut causes = Causes::default();
         loop {
             if self.parts.env.now() >= o.deadline {
@@ -201,7 +203,7 @@ impl Inner {
         store: StoreId,
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
-        let mut pauses = Pauses::default();
+        let mut pauses = RetryBackoff::default();
         while !self.parts.directory.load().stores.contains_key(&store) {
             let view = match KvService(self.clone()).pd(PdRequest::Cluster, o.deadline).await? {
                 PdReply::Cluster(view) => view,
@@ -238,9 +240,9 @@ impl KvService {
         since: Option<UnixMillis>,
         o: &CallOptions,
     ) -> Result<SessionReply, ServiceError> {
-        let is_question = matches!(request, SessionRequest::Status { .. });
-        let ends_it = !is_question || since.is_some();
-        let phase = match self.recorded(id, ends_it, o).await? {
+        let is_status_query = matches!(request, SessionRequest::Status { .. });
+        let aborts_txn = !is_status_query || since.is_some();
+        let phase = match self.recorded(id, aborts_txn, o).await? {
             Recorded::Committed(commit_ts) => SessionPhase::Committed { commit_ts, by: None },
             Recorded::RolledBack => {
                 if since.is_some_and(|since| id.start_ts.physical_ms() > since.get()) {
@@ -256,9 +258,11 @@ impl KvService {
         let is_commit = matches!(request, SessionRequest::Commit { .. });
         let is_rollback = matches!(request, SessionRequest::Rollback { .. });
         let fits = match phase {
-            SessionPhase::Committed { .. } => is_question || is_commit,
-            SessionPhase::RolledBack => is_question || is_rollback,
-            SessionPhase::Open | SessionPhase::Committing | SessionPhase::Unknown => is_question,
+            SessionPhase::Committed { .. } => is_status_query || is_commit,
+            SessionPhase::RolledBack => is_status_query || is_rollback,
+            SessionPhase::Open | SessionPhase::Committing | SessionPhase::Unknown => {
+                is_status_query
+            }
         };
         if fits {
             return Ok(SessionReply::State(SessionState {

@@ -1,9 +1,9 @@
 //! Acquires pessimistic locks and keeps them alive with heartbeats.
-use super::core::patience::Patience;
-use super::resolve::{growing, or_locked};
+use super::core::patience::LockWaitBudget;
+use super::resolve::{backoff_delay, or_locked};
 use super::session::is_session_key;
 use super::steps::{LOCK_TTL_MS, Transaction};
-use super::tell::{Told, at_leaders};
+use super::tell::{CommandOutcome, at_leaders};
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
 use crate::kv_service::{CallOptions, ServiceError};
@@ -14,7 +14,7 @@ use troupe_types::txn::error::ConflictReason;
 use troupe_types::txn::{HeartBeat, LockInfo, PessimisticLock, TxnCommand, TxnError, TxnReply};
 use troupe_types::{Code, Key, Moment, Timestamp};
 
-pub(crate) const BEAT_EVERY: Duration = Duration::from_millis(LOCK_TTL_MS / 3);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(LOCK_TTL_MS / 3);
 
 fn is_not_found(error: &ServiceError) -> bool {
     matches!(error.txn.as_deref(), Some(TxnError::TxnNotFound { .. }))
@@ -22,10 +22,10 @@ fn is_not_found(error: &ServiceError) -> bool {
 
 /// Returns how many milliseconds a lock request may wait in the Region. Leaves time to report the
 /// blocking lock before the deadline.
-fn most_at_once(patience: &Patience, deadline: Moment, now: Moment) -> u64 {
+fn region_wait_ms(patience: &LockWaitBudget, deadline: Moment, now: Moment) -> u64 {
     let millis = |wait: Duration| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
     let (wanted, left) = (millis(patience.until.since(now)), millis(deadline.since(now)));
-    wanted.min(left - left / 8).min(millis(patience.longest_request()))
+    wanted.min(left - left / 8).min(millis(patience.max_request_wait()))
 }
 
 impl Inner {
@@ -57,7 +57,8 @@ impl Inner {
         keys.sort_by_key(|key| *key != primary);
         let for_update_ts = txn.for_update_ts;
         let until = self.parts.env.now().after(Duration::from_millis(wait_ms));
-        let (mut patience, mut causes) = (Patience::new(until, for_update_ts), Causes::default());
+        let (mut patience, mut causes) =
+            (LockWaitBudget::new(until, for_update_ts), Causes::default());
         let mut groups = self.group_keys(&keys, (0..keys.len()).collect(), o, &mut causes).await?;
         groups.make_contiguous().sort_by_key(|group| group[0]);
         while let Some(group) = groups.pop_front() {
@@ -84,7 +85,7 @@ impl Inner {
         self: &Arc<Self>,
         txn: &mut Transaction,
         part: &[Key],
-        (is_seen, patience): (bool, &mut Patience),
+        (is_seen, patience): (bool, &mut LockWaitBudget),
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
         if part.is_empty() {
@@ -113,24 +114,24 @@ impl Inner {
         self: &Arc<Self>,
         txn: &mut Transaction,
         part: &[Key],
-        (is_seen, patience): (bool, &mut Patience),
+        (is_seen, patience): (bool, &mut LockWaitBudget),
         (o, causes): (&CallOptions, &mut Causes),
     ) -> Result<bool, ServiceError> {
-        let (mut waits, mut in_the_way, mut waiting) = (0, None, None);
-        txn.pass_turn_on();
+        let (mut waits, mut blocking_lock, mut waiting) = (0, None, None);
+        txn.release_turn();
         loop {
             self.keep_alive(txn, o).await?;
             let now = self.parts.env.now();
-            let wait_ms = most_at_once(patience, o.deadline, now);
+            let wait_ms = region_wait_ms(patience, o.deadline, now);
             let unchanged_since = is_seen.then_some(txn.start_ts);
             let command = self.lock_command(txn, part, unchanged_since, wait_ms);
             let told = self.tell(&part[0], command, o, causes).await;
-            let told = told.map_err(|error| match &in_the_way {
+            let told = told.map_err(|error| match &blocking_lock {
                 Some(lock) => or_locked(error, lock),
                 None => error,
             });
             let error = match told? {
-                Told::Answer(Ok(TxnReply::Locked(locked))) => {
+                CommandOutcome::Answer(Ok(TxnReply::Locked(locked))) => {
                     let taken = locked.iter().map(|one| one.for_update_ts(txn.for_update_ts));
                     txn.locked.extend(part.iter().cloned().zip(taken));
                     if txn.primary.as_ref().is_some_and(|primary| part.contains(primary)) {
@@ -141,9 +142,9 @@ impl Inner {
                     txn.for_update_ts = txn.for_update_ts.max(latest.unwrap_or_default());
                     return Ok(true);
                 }
-                Told::Answer(Ok(other)) => return Err(ServiceError::unexpected(&other)),
-                Told::Answer(Err(error)) => error,
-                Told::Moved => return Ok(false),
+                CommandOutcome::Answer(Ok(other)) => return Err(ServiceError::unexpected(&other)),
+                CommandOutcome::Answer(Err(error)) => error,
+                CommandOutcome::Moved => return Ok(false),
             };
             match error {
                 TxnError::Locked(lock) => {
@@ -154,9 +155,9 @@ impl Inner {
                         return Err(ServiceError::of_txn(TxnError::Locked(lock), causes));
                     }
                     // A Region with a full wait queue replies immediately, so back off here.
-                    self.pause(growing(waits), o.deadline.min(patience.until)).await;
+                    self.pause(backoff_delay(waits), o.deadline.min(patience.until)).await;
                     waits += 1;
-                    in_the_way = Some(*lock);
+                    blocking_lock = Some(*lock);
                 }
                 mut other => {
                     if let TxnError::WriteConflict { reason, .. } = &mut other {
@@ -174,7 +175,7 @@ impl Inner {
         self: &Arc<Self>,
         txn: &Transaction,
         lock: &LockInfo,
-        patience: &mut Patience,
+        patience: &mut LockWaitBudget,
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
         let cleared = self.clear(std::slice::from_ref(lock), o).await;
@@ -236,7 +237,7 @@ impl Inner {
     ) -> Result<(), ServiceError> {
         let now = self.parts.env.now();
         let primary = txn.primary.clone().filter(|primary| txn.locked.contains_key(primary));
-        let Some(primary) = primary.filter(|_| now.since(txn.beaten) >= BEAT_EVERY) else {
+        let Some(primary) = primary.filter(|_| now.since(txn.beaten) >= HEARTBEAT_INTERVAL) else {
             return Ok(());
         };
         let ttl_ms = txn.ttl_from(now, LOCK_TTL_MS);
@@ -265,7 +266,7 @@ impl Inner {
     ) -> Result<(), ServiceError> {
         let keys = std::slice::from_ref(&primary);
         let command = self.lock_command(txn, keys, None, 0);
-        match self.tell_one(&primary, command, o, &mut Causes::default()).await? {
+        match self.send_to_key(&primary, command, o, &mut Causes::default()).await? {
             Ok(_) => Ok(()),
             Err(error) => Err(ServiceError::of_txn(error, &Causes::default())),
         }
@@ -298,7 +299,7 @@ impl Inner {
     async fn send_heartbeat(&self, beat: HeartBeat, o: &CallOptions) -> Result<(), ServiceError> {
         let key = beat.primary.clone();
         let command = TxnCommand::HeartBeat(beat);
-        match self.tell_one(&key, command, o, &mut Causes::default()).await? {
+        match self.send_to_key(&key, command, o, &mut Causes::default()).await? {
             Ok(_) => Ok(()),
             Err(error) => Err(ServiceError::of_txn(error, &Causes::default())),
         }

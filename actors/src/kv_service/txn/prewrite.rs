@@ -1,9 +1,9 @@
 //! Phase one of a commit: prewrites the mutations in all Regions concurrently.
 use super::core::plan::{self, Plan, Protocol};
-use super::resolve::{growing, or_locked};
+use super::resolve::{backoff_delay, or_locked};
 use super::session::is_session_key;
 use super::steps::Transaction;
-use super::tell::{Told, at_leaders};
+use super::tell::{CommandOutcome, at_leaders};
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
 use crate::kv_service::{CallOptions, ServiceError};
@@ -16,7 +16,7 @@ use troupe_types::txn::{LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnR
 use troupe_types::{Code, Key, Timestamp};
 
 /// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
-const UNSYNCED_REFUSALS: u32 = 6;
+const MAX_UNSYNCED_REJECTIONS: u32 = 6;
 
 /// The outcome of phase one.
 #[derive(Debug)]
@@ -155,46 +155,52 @@ impl Inner {
         o: &CallOptions,
     ) -> (Batch, BatchEnd) {
         let quick = protocol != Protocol::TWO_PHASE && !batch.is_unsure;
-        let mut causes =
-            if quick { Causes::with_sync_patience(UNSYNCED_REFUSALS) } else { Causes::default() };
+        let mut causes = if quick {
+            Causes::with_sync_retries(MAX_UNSYNCED_REJECTIONS)
+        } else {
+            Causes::default()
+        };
         let began = self.parts.env.now();
-        let (mut waits, mut in_the_way) = (0, None);
+        let (mut waits, mut blocking_lock) = (0, None);
         loop {
             let command = self.prewrite_command(phase, &batch.mutations, protocol);
             let anchor = batch.mutations[0].key.clone();
             let told = self.tell(&anchor, command, o, &mut causes).await;
             batch.is_unsure |= causes.may_have_arrived();
             let blocked = match told {
-                Ok(Told::Answer(Ok(TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts }))) => {
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Prewritten {
+                    min_commit_ts,
+                    one_pc_commit_ts,
+                }))) => {
                     return (batch, BatchEnd::Done { min_commit_ts, one_pc: one_pc_commit_ts });
                 }
-                Ok(Told::Answer(Ok(TxnReply::Blocked(locks)))) => locks,
-                Ok(Told::Answer(Err(TxnError::Locked(lock)))) => vec![*lock],
-                Ok(Told::Answer(Ok(other))) => {
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Blocked(locks)))) => locks,
+                Ok(CommandOutcome::Answer(Err(TxnError::Locked(lock)))) => vec![*lock],
+                Ok(CommandOutcome::Answer(Ok(other))) => {
                     return (batch, BatchEnd::Failed(ServiceError::unexpected(&other)));
                 }
-                Ok(Told::Answer(Err(error))) => {
+                Ok(CommandOutcome::Answer(Err(error))) => {
                     let error = ServiceError::of_txn(as_insert(error), &causes);
                     return (batch, BatchEnd::Failed(error));
                 }
-                Ok(Told::Moved) => return (batch, BatchEnd::Moved),
-                Err(_) if causes.is_tired_of_unsynced() && !batch.is_unsure => {
+                Ok(CommandOutcome::Moved) => return (batch, BatchEnd::Moved),
+                Err(_) if causes.sync_retries_exhausted() && !batch.is_unsure => {
                     return (batch, BatchEnd::Unsynced);
                 }
                 // An earlier attempt may still arrive, so the protocol must not change.
-                Err(_) if causes.is_tired_of_unsynced() => {
+                Err(_) if causes.sync_retries_exhausted() => {
                     causes = Causes::default();
                     continue;
                 }
                 Err(error) => {
-                    let error = match &in_the_way {
+                    let error = match &blocking_lock {
                         Some(lock) => or_locked(error, lock),
                         None => error,
                     };
                     return (batch, BatchEnd::Failed(error));
                 }
             };
-            in_the_way = blocked.first().cloned();
+            blocking_lock = blocked.first().cloned();
             if let Err(error) = self.wait_for(phase, &blocked, (began, waits, is_alone), o).await {
                 return (batch, BatchEnd::Failed(error));
             }
@@ -218,16 +224,16 @@ impl Inner {
         });
         let Some(alive) = cleared? else { return Ok(()) };
         let holds_locks = !is_alone || !txn.may_be_locked.is_empty();
-        let patience_ms =
-            plan::patience_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), holds_locks);
+        let wait_limit_ms =
+            plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), holds_locks);
         let now = self.parts.env.now();
-        let is_late = now.since(began) >= Duration::from_millis(patience_ms) || now >= o.deadline;
+        let is_late = now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= o.deadline;
         if is_late || txn.is_abandoned() {
             let error = TxnError::Locked(Box::new(alive.clone()));
             return Err(ServiceError::of_txn(error, &Causes::default()));
         }
-        txn.pass_turn_on();
-        self.pause(growing(waits), o.deadline).await;
+        txn.release_turn();
+        self.pause(backoff_delay(waits), o.deadline).await;
         Ok(())
     }
 
@@ -252,7 +258,7 @@ impl Inner {
             for_update_ts: if txn.locks_early() { txn.for_update_ts } else { Timestamp::ZERO },
             for_update_ts_checks: checks.collect(),
             min_commit_ts: *min_commit_ts,
-            max_commit_ts: txn.reads.last_before_end(),
+            max_commit_ts: txn.reads.last_ts_before_expiry(),
             async_commit: protocol.asynchronous.then(secondaries),
             try_one_pc: protocol.one_phase,
         })

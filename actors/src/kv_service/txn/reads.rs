@@ -1,6 +1,6 @@
 //! Snapshot reads across any number of Regions. Blocking locks are resolved or waited for.
 use super::api::TxnScanPage;
-use super::resolve::Look;
+use super::resolve::ReadContext;
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
 use crate::kv_service::core::rounds::{Group, Quota};
@@ -75,7 +75,7 @@ impl Inner {
     pub(super) async fn snapshot_rows(
         self: &Arc<Self>,
         keys: &[Key],
-        look: &Look,
+        look: &ReadContext,
         o: &CallOptions,
     ) -> Result<Vec<Option<TxnRow>>, ServiceError> {
         // Carry what is known about locks from one round to the next.
@@ -89,7 +89,7 @@ impl Inner {
         self: &Arc<Self>,
         keys: &[Key],
         left: Vec<usize>,
-        (known, quota): (&Mutex<Look>, Quota),
+        (known, quota): (&Mutex<ReadContext>, Quota),
         o: &CallOptions,
     ) -> Result<Group<TxnRow>, ServiceError> {
         let known = || known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -149,7 +149,7 @@ impl Inner {
         self: &Arc<Self>,
         range: KeyRange,
         scan: ScanOptions,
-        look: &mut Look,
+        look: &mut ReadContext,
         o: &CallOptions,
     ) -> Result<TxnScanPage, ServiceError> {
         let read_ts = look.ts();
@@ -173,7 +173,7 @@ impl Inner {
         self: &Arc<Self>,
         range: &KeyRange,
         scan: ScanOptions,
-        (look, causes): (&mut Look, &mut Causes),
+        (look, causes): (&mut ReadContext, &mut Causes),
         o: &CallOptions,
     ) -> Result<ScanPart<TxnRow>, ServiceError> {
         let ScanOptions { limit, max_bytes, reverse, keys_only } = scan;

@@ -9,7 +9,8 @@
 //! A lock that committed within a read's snapshot is resolved before the read continues, rather than
 //! read through, so that the row carries its commit timestamp.
 use super::core::fate::{
-    Fate, ForReader, Judged, Secondaries, for_reader, is_expired, judge, removal, secondaries_of,
+    ReaderAction, Secondaries, StatusVerdict, TxnOutcome, for_reader, is_expired, judge, removal,
+    secondaries_of,
 };
 use super::tell::{at_leaders, expect_done, resolve_keys};
 use crate::kv_service::api::Inner;
@@ -31,7 +32,7 @@ pub(super) const BACKGROUND: Duration = Duration::from_secs(20);
 
 /// A read's settings, and what it has learned about locks so far.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct ReadContext {
     view: ReadView,
     /// Omit values from point reads.
     pub(super) keys_only: bool,
@@ -42,7 +43,7 @@ pub(super) struct Look {
     pub(super) has_passed_lock: bool,
 }
 
-impl Look {
+impl ReadContext {
     /// Returns the read timestamp.
     pub(super) fn ts(&self) -> Timestamp {
         self.view.ts
@@ -84,7 +85,7 @@ impl Look {
 }
 
 /// Returns an exponential backoff: 1, 2, 4 … 64 milliseconds.
-pub(super) fn growing(waits: u32) -> Duration {
+pub(super) fn backoff_delay(waits: u32) -> Duration {
     Duration::from_millis(1 << waits.min(6))
 }
 
@@ -99,9 +100,9 @@ pub(super) fn or_locked(error: ServiceError, lock: &LockInfo) -> ServiceError {
 
 impl Inner {
     /// Creates the context for a new read at `ts`.
-    pub(super) fn look(&self, ts: Timestamp) -> Look {
+    pub(super) fn look(&self, ts: Timestamp) -> ReadContext {
         let (view, room) = (ReadView::at(ts), self.parts.read_bytes);
-        Look { view, keys_only: false, room, waits: 0, has_passed_lock: false }
+        ReadContext { view, keys_only: false, room, waits: 0, has_passed_lock: false }
     }
 
     pub(super) fn decided(&self) -> MutexGuard<'_, super::core::decided::Decided> {
@@ -112,27 +113,28 @@ impl Inner {
     pub(super) async fn pass(
         self: &Arc<Self>,
         locks: &[LockInfo],
-        look: &mut Look,
+        look: &mut ReadContext,
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
         let _waiting = Self::wait_for_lock(o)?;
         let mut waits_for = None;
         for lock in locks {
-            let fate = self.fate_of(lock, look.ts(), o).await.map_err(|e| or_locked(e, lock))?;
+            let fate =
+                self.lock_outcome(lock, look.ts(), o).await.map_err(|e| or_locked(e, lock))?;
             match for_reader(fate, look.ts()) {
-                ForReader::Bypass => {
+                ReaderAction::Bypass => {
                     look.bypass(lock.start_ts);
                     self.remove_later(lock, fate);
                 }
-                ForReader::Remove => self.remove(lock, fate, o).await?,
-                ForReader::Wait => {
+                ReaderAction::Remove => self.remove(lock, fate, o).await?,
+                ReaderAction::Wait => {
                     self.remove_later(lock, fate);
                     waits_for = Some(lock);
                 }
             }
         }
         let Some(lock) = waits_for else { return Ok(()) };
-        self.pause(growing(look.waits), o.deadline).await;
+        self.pause(backoff_delay(look.waits), o.deadline).await;
         look.waits += 1;
         if self.parts.env.now() >= o.deadline {
             return Err(locked(lock));
@@ -157,12 +159,12 @@ impl Inner {
     ) -> Result<Option<&'a LockInfo>, ServiceError> {
         let mut alive = None;
         for lock in locks {
-            if self.is_held_for_sure(lock, o).await {
+            if self.is_certainly_held(lock, o).await {
                 alive = Some(lock);
                 continue;
             }
             // A writer does not read past the lock, so it does not push the holder.
-            let fate = self.fate_of(lock, Timestamp::ZERO, o).await?;
+            let fate = self.lock_outcome(lock, Timestamp::ZERO, o).await?;
             if removal(lock, fate).is_some() {
                 self.remove(lock, fate, o).await?;
             } else {
@@ -174,7 +176,7 @@ impl Inner {
 
     /// Returns whether the lock's TTL alone shows that its transaction is alive. This avoids hundreds
     /// of waiters sending status checks to the Store that has to release the lock.
-    async fn is_held_for_sure(self: &Arc<Self>, lock: &LockInfo, o: &CallOptions) -> bool {
+    async fn is_certainly_held(self: &Arc<Self>, lock: &LockInfo, o: &CallOptions) -> bool {
         let end = UnixMillis(lock.start_ts.physical_ms().saturating_add(lock.ttl_ms));
         lock.key == lock.primary
             && self.decided().get(lock.start_ts).is_none()
@@ -182,28 +184,28 @@ impl Inner {
     }
 
     /// Returns the state of the lock's transaction. `caller` is the read timestamp, or 0 for a write.
-    pub(super) async fn fate_of(
+    pub(super) async fn lock_outcome(
         self: &Arc<Self>,
         lock: &LockInfo,
         caller: Timestamp,
         o: &CallOptions,
-    ) -> Result<Fate, ServiceError> {
+    ) -> Result<TxnOutcome, ServiceError> {
         if let Some(commit_ts) = self.decided().get(lock.start_ts) {
-            return Ok(decided_fate(commit_ts));
+            return Ok(decided_outcome(commit_ts));
         }
         let now = self.timestamp(&at_leaders(o)).await?;
-        self.fate_at(lock, caller, now, o).await
+        self.lock_outcome_at(lock, caller, now, o).await
     }
 
-    /// Like [`Self::fate_of`], with `now` as the current time. At [`Timestamp::MAX`] every lock has
+    /// Like [`Self::lock_outcome`], with `now` as the current time. At [`Timestamp::MAX`] every lock has
     /// expired, which forces an outcome.
-    pub(super) async fn fate_at(
+    pub(super) async fn lock_outcome_at(
         self: &Arc<Self>,
         lock: &LockInfo,
         caller: Timestamp,
         now: Timestamp,
         o: &CallOptions,
-    ) -> Result<Fate, ServiceError> {
+    ) -> Result<TxnOutcome, ServiceError> {
         let o = &at_leaders(o);
         let mut check = CheckTxnStatus {
             primary: lock.primary.clone(),
@@ -221,29 +223,29 @@ impl Inner {
                 Err(TxnError::TxnNotFound { .. }) if is_expired(lock, now) => {
                     if check.rollback_if_not_exist {
                         // Even a forced rollback left no record, so the primary will never decide.
-                        return Ok(Fate::LocksVoid);
+                        return Ok(TxnOutcome::LocksVoid);
                     }
                     check.rollback_if_not_exist = true;
                     continue;
                 }
                 // The request that locks the primary may still be in flight.
-                Err(TxnError::TxnNotFound { .. }) => return Ok(Fate::Alive),
+                Err(TxnError::TxnNotFound { .. }) => return Ok(TxnOutcome::Alive),
                 // A stale pessimistic lock from before the transaction changed its primary.
                 Err(TxnError::PrimaryMismatch(_)) if lock.kind == LockKind::Pessimistic => {
-                    return Ok(Fate::LocksVoid);
+                    return Ok(TxnOutcome::LocksVoid);
                 }
                 Err(other) => return Err(ServiceError::of_txn(other, &Causes::default())),
             };
             match judged {
-                Judged::Fate(fate) => {
-                    self.note_fate(lock.start_ts, fate);
+                StatusVerdict::TxnOutcome(fate) => {
+                    self.cache_outcome(lock.start_ts, fate);
                     return Ok(fate);
                 }
-                Judged::AskSecondaries { keys, min_commit_ts } => {
+                StatusVerdict::AskSecondaries { keys, min_commit_ts } => {
                     let all = (lock.start_ts, &keys[..], min_commit_ts);
                     match self.ask_secondaries(all, o).await? {
                         Some(fate) => {
-                            self.note_fate(lock.start_ts, fate);
+                            self.cache_outcome(lock.start_ts, fate);
                             self.finish_async(lock, keys, fate);
                             return Ok(fate);
                         }
@@ -254,12 +256,12 @@ impl Inner {
         }
     }
 
-    pub(super) fn note_fate(&self, start_ts: Timestamp, fate: Fate) {
+    pub(super) fn cache_outcome(&self, start_ts: Timestamp, fate: TxnOutcome) {
         match fate {
-            Fate::Committed(commit_ts) => self.decided().note(start_ts, commit_ts),
-            Fate::RolledBack => self.decided().note(start_ts, Timestamp::ZERO),
+            TxnOutcome::Committed(commit_ts) => self.decided().note(start_ts, commit_ts),
+            TxnOutcome::RolledBack => self.decided().note(start_ts, Timestamp::ZERO),
             // Not final.
-            Fate::LocksVoid | Fate::Pushed | Fate::Alive => {}
+            TxnOutcome::LocksVoid | TxnOutcome::Pushed | TxnOutcome::Alive => {}
         }
     }
 
@@ -270,7 +272,7 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<Result<TxnStatus, TxnError>, ServiceError> {
         let command = TxnCommand::CheckTxnStatus(check.clone());
-        match self.tell_one(&check.primary, command, o, &mut Causes::default()).await? {
+        match self.send_to_key(&check.primary, command, o, &mut Causes::default()).await? {
             Ok(TxnReply::Status(status)) => Ok(Ok(status)),
             Ok(other) => Err(ServiceError::unexpected(&other)),
             Err(error) => Ok(Err(error)),
@@ -282,10 +284,10 @@ impl Inner {
         &self,
         (start_ts, keys, min_commit_ts): (Timestamp, &[troupe_types::Key], Timestamp),
         o: &CallOptions,
-    ) -> Result<Option<Fate>, ServiceError> {
+    ) -> Result<Option<TxnOutcome>, ServiceError> {
         let make = move |keys| TxnCommand::CheckSecondaryLocks { keys, start_ts };
         let mut all = Secondaries::none(min_commit_ts);
-        self.tell_all(keys, &make, o, |part, answer| {
+        self.send_to_regions(keys, &make, o, |part, answer| {
             let reply = answer.map_err(|e| ServiceError::of_txn(e, &Causes::default()))?;
             let Some((locks, commit_ts)) = secondaries_of(&reply) else {
                 return Err(ServiceError::unexpected(&reply));
@@ -295,18 +297,23 @@ impl Inner {
         })
         .await?;
         Ok(match all {
-            Secondaries::Locked(commit_ts) => Some(Fate::Committed(commit_ts)),
-            Secondaries::Decided(commit_ts) => Some(decided_fate(commit_ts)),
+            Secondaries::Locked(commit_ts) => Some(TxnOutcome::Committed(commit_ts)),
+            Secondaries::Decided(commit_ts) => Some(decided_outcome(commit_ts)),
             Secondaries::Ordinary => None,
         })
     }
 
     /// Resolves all locks of a decided async commit in the background.
-    fn finish_async(self: &Arc<Self>, lock: &LockInfo, keys: Vec<troupe_types::Key>, fate: Fate) {
+    fn finish_async(
+        self: &Arc<Self>,
+        lock: &LockInfo,
+        keys: Vec<troupe_types::Key>,
+        fate: TxnOutcome,
+    ) {
         let commit_ts = match fate {
-            Fate::Committed(commit_ts) => commit_ts,
-            Fate::RolledBack => Timestamp::ZERO,
-            Fate::LocksVoid | Fate::Pushed | Fate::Alive => return,
+            TxnOutcome::Committed(commit_ts) => commit_ts,
+            TxnOutcome::RolledBack => Timestamp::ZERO,
+            TxnOutcome::LocksVoid | TxnOutcome::Pushed | TxnOutcome::Alive => return,
         };
         let mut all = keys;
         all.push(lock.primary.clone());
@@ -314,7 +321,7 @@ impl Inner {
         self.spawn(async move {
             let o = inner.background();
             let make = resolve_keys(start_ts, commit_ts);
-            if let Err(error) = inner.tell_all(&all, &make, &o, |_, _| Ok(())).await {
+            if let Err(error) = inner.send_to_regions(&all, &make, &o, |_, _| Ok(())).await {
                 tracing::debug!(%error, %start_ts, "failed to resolve a finished transaction's locks");
             }
         });
@@ -324,7 +331,7 @@ impl Inner {
     pub(super) async fn remove(
         &self,
         lock: &LockInfo,
-        fate: Fate,
+        fate: TxnOutcome,
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
         let Some(command) = removal(lock, fate) else { return Ok(()) };
@@ -339,16 +346,16 @@ impl Inner {
             command => command,
         };
         match self.tell(&lock.key, command, o, &mut causes).await? {
-            super::tell::Told::Answer(answer) => match answer {
+            super::tell::CommandOutcome::Answer(answer) => match answer {
                 Ok(reply) => expect_done(reply),
                 Err(error) => Err(ServiceError::of_txn(error, &causes)),
             },
             // The caller retries, and will run into the lock again if it is still there.
-            super::tell::Told::Moved => Ok(()),
+            super::tell::CommandOutcome::Moved => Ok(()),
         }
     }
 
-    fn remove_later(self: &Arc<Self>, lock: &LockInfo, fate: Fate) {
+    fn remove_later(self: &Arc<Self>, lock: &LockInfo, fate: TxnOutcome) {
         if removal(lock, fate).is_none() {
             return;
         }
@@ -376,6 +383,10 @@ impl Inner {
     }
 }
 
-fn decided_fate(commit_ts: Timestamp) -> Fate {
-    if commit_ts == Timestamp::ZERO { Fate::RolledBack } else { Fate::Committed(commit_ts) }
+fn decided_outcome(commit_ts: Timestamp) -> TxnOutcome {
+    if commit_ts == Timestamp::ZERO {
+        TxnOutcome::RolledBack
+    } else {
+        TxnOutcome::Committed(commit_ts)
+    }
 }

@@ -3,9 +3,9 @@
 //! A transaction that writes also stores a record as its primary, under a key derived from its id.
 //! Any node can therefore find the outcome from the id alone, even if the owner is gone or its reply
 //! was lost, and a repeated commit takes effect only once.
-use super::aftermath::Aftermath;
-use super::commit::{Ended, Pulse};
-use super::core::fate::Fate;
+use super::aftermath::Cleanup;
+use super::commit::{Ended, HeartbeatTarget};
+use super::core::fate::TxnOutcome;
 use super::idempotency::{RECORD_MS, put_record, record_key, store_record};
 use super::once::check_keys;
 use super::steps::{LOCK_TTL_MS, Transaction};
@@ -82,19 +82,19 @@ impl KvService {
         let inner = &self.0;
         let takes_rows = ops.iter().any(|op| matches!(op, TxnOp::Take { .. }));
         let primary = txn.primary.clone().filter(|_| txn.locks_early() || takes_rows);
-        let pulse = primary.map(|primary| Pulse::new(txn, primary, LOCK_TTL_MS));
+        let pulse = primary.map(|primary| HeartbeatTarget::new(txn, primary, LOCK_TTL_MS));
         let ran = async {
             inner.keep_alive(txn, o).await?;
             let known = inner.prepare(txn, ops, &[], o).await?;
             inner.run_steps(txn, ops, &known, o).await
         };
         let ran = match pulse {
-            Some(pulse) => inner.beating(pulse, ran).await,
+            Some(pulse) => inner.with_heartbeats(pulse, ran).await,
             None => ran.await,
         };
         if let Err(error) = &ran {
             txn.buffer.undo();
-            if txn.is_serializable() && tells_what_was_read(error.code) {
+            if txn.is_serializable() && reveals_stored_data(error.code) {
                 txn.keep_locks_of_reads();
             } else {
                 txn.reads.undo();
@@ -103,7 +103,7 @@ impl KvService {
         }
         (txn.bytes_read, txn.bytes_asked) = (0, 0);
         // This only shrinks the reservation.
-        let _ = txn.take_memory(o);
+        let _ = txn.reserve_memory(o);
         ran.map_err(|error| match error.code {
             // At worst a lock was acquired, and it is released when the transaction ends.
             Code::OutcomeUnknown => ServiceError { code: Code::DeadlineExceeded, ..error },
@@ -139,28 +139,28 @@ impl KvService {
     }
 
     /// Returns the cleanup for locks that `txn` may have acquired but did not use.
-    pub(crate) fn stray_locks(&self, txn: &Transaction) -> Aftermath {
+    pub(crate) fn stray_locks(&self, txn: &Transaction) -> Cleanup {
         self.0.release_if(txn, |key| !txn.buffer.holds(key))
     }
 
     /// Returns the cleanup for all locks of an aborted transaction.
-    pub(crate) fn all_locks(&self, txn: &Transaction) -> Aftermath {
+    pub(crate) fn all_locks(&self, txn: &Transaction) -> Cleanup {
         self.0.release(txn)
     }
 
     /// Runs a transaction's cleanup in the background.
-    pub(crate) fn end_session(&self, then: Aftermath) {
+    pub(crate) fn end_session(&self, then: Cleanup) {
         self.0.finish(then);
     }
 
     /// Runs `work` in a task that may outlive the caller.
-    pub(crate) fn run_beside(&self, work: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn_detached(&self, work: impl Future<Output = ()> + 'static) {
         self.0.spawn(work);
     }
 
     /// Determines the outcome of an unanswered commit, retrying for as long as its record is kept.
     /// Returns the commit timestamp, or 0 if the transaction was rolled back.
-    pub(crate) async fn settle_session(&self, id: &TxnId, then: Aftermath) -> Option<Timestamp> {
+    pub(crate) async fn settle_session(&self, id: &TxnId, then: Cleanup) -> Option<Timestamp> {
         const PAUSE: Duration = Duration::from_millis(500);
         loop {
             let o = self.0.background();
@@ -184,7 +184,7 @@ impl KvService {
     ///
     /// # Errors
     /// Carries the Region's error if another request has rolled the transaction back.
-    pub(crate) async fn session_beat(
+    pub(crate) async fn session_heartbeat(
         &self,
         txn: &mut Transaction,
         o: &CallOptions,
@@ -224,8 +224,8 @@ impl KvService {
         match inner.ask_status(&check, o).await? {
             Ok(TxnStatus::Committed { commit_ts }) => Ok(Recorded::Committed(commit_ts)),
             Ok(TxnStatus::RolledBack { .. }) => Ok(Recorded::RolledBack),
-            Ok(TxnStatus::Alive { lock, .. }) if end_it => inner.end_alive(*lock, o).await,
-            Ok(TxnStatus::Alive { lock, .. }) => inner.look_alive(&lock, o).await,
+            Ok(TxnStatus::Alive { lock, .. }) if end_it => inner.force_outcome(*lock, o).await,
+            Ok(TxnStatus::Alive { lock, .. }) => inner.live_lock_state(&lock, o).await,
             Err(TxnError::TxnNotFound { .. }) => Ok(Recorded::Unknown),
             Err(error) => Err(ServiceError::of_txn(error, &Default::default())),
         }
@@ -246,7 +246,7 @@ fn key_is_taken() -> ServiceError {
 
 /// Returns whether the error reveals stored data. If so, it counts as a read for a serializable
 /// transaction, even though the steps failed.
-fn tells_what_was_read(code: Code) -> bool {
+fn reveals_stored_data(code: Code) -> bool {
     matches!(code, Code::AlreadyExists | Code::NotAnInteger)
 }
 
@@ -262,7 +262,7 @@ impl Inner {
             return;
         }
         let (start_ts, for_update_ts) = (txn.start_ts, txn.for_update_ts);
-        let release = Aftermath::Release { keys: keys.clone(), start_ts, for_update_ts };
+        let release = Cleanup::Release { keys: keys.clone(), start_ts, for_update_ts };
         let is_done = self.finish_once(&release, o).await.is_ok();
         for key in keys {
             if txn.locked.remove(&key).is_some() && is_done {
@@ -297,7 +297,7 @@ impl Inner {
         Ok(now)
     }
 
-    async fn end_alive(
+    async fn force_outcome(
         self: &Arc<Self>,
         lock: LockInfo,
         o: &CallOptions,
@@ -305,7 +305,7 @@ impl Inner {
         if lock.kind == LockKind::Pessimistic {
             let keys = vec![lock.key.clone()];
             let command = TxnCommand::Rollback { keys, start_ts: lock.start_ts };
-            return match self.tell_one(&lock.key, command, o, &mut Default::default()).await? {
+            return match self.send_to_key(&lock.key, command, o, &mut Default::default()).await? {
                 Ok(_) => Ok(Recorded::RolledBack),
                 Err(TxnError::Committed { commit_ts, .. }) => Ok(Recorded::Committed(commit_ts)),
                 Err(error) => Err(ServiceError::of_txn(error, &Default::default())),
@@ -317,18 +317,20 @@ impl Inner {
         })
     }
 
-    async fn look_alive(
+    async fn live_lock_state(
         self: &Arc<Self>,
         lock: &LockInfo,
         o: &CallOptions,
     ) -> Result<Recorded, ServiceError> {
-        Ok(match self.fate_of(lock, Timestamp::ZERO, o).await? {
-            Fate::Committed(commit_ts) => Recorded::Committed(commit_ts),
-            Fate::RolledBack => Recorded::RolledBack,
+        Ok(match self.lock_outcome(lock, Timestamp::ZERO, o).await? {
+            TxnOutcome::Committed(commit_ts) => Recorded::Committed(commit_ts),
+            TxnOutcome::RolledBack => Recorded::RolledBack,
             // The owner may reacquire the lock.
-            Fate::LocksVoid => Recorded::Unknown,
-            Fate::Pushed | Fate::Alive if lock.kind == LockKind::Pessimistic => Recorded::Open,
-            Fate::Pushed | Fate::Alive => Recorded::Committing,
+            TxnOutcome::LocksVoid => Recorded::Unknown,
+            TxnOutcome::Pushed | TxnOutcome::Alive if lock.kind == LockKind::Pessimistic => {
+                Recorded::Open
+            }
+            TxnOutcome::Pushed | TxnOutcome::Alive => Recorded::Committing,
         })
     }
 }

@@ -28,7 +28,7 @@ use troupe_types::{Code, Footprint, Key, KeyRange, Moment, Timestamp, UnixMillis
 
 /// Maximum size of a one-shot transaction's writes, and of its read set. Gateways impose a lower
 /// limit on writes.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// Maximum total size of the rows returned by one scan.
 pub(super) const SCAN_BYTES: u64 = 8 << 20;
 
@@ -46,7 +46,7 @@ pub(crate) struct Transaction {
     pub(crate) began: Moment,
     pub(crate) buffer: WriteBuffer,
     /// Maximum size of the write buffer, and of the read set.
-    pub(crate) most_bytes: usize,
+    pub(crate) size_limit: usize,
     /// Memory held between requests. `None` for a one-shot transaction, which uses its request's.
     pub(crate) share: Option<Arc<MemoryShare>>,
     /// Size of the current request.
@@ -91,7 +91,7 @@ impl Transaction {
             for_update_ts: start_ts,
             began,
             buffer: WriteBuffer::default(),
-            most_bytes: MOST_BYTES,
+            size_limit: MAX_BYTES,
             share: None,
             bytes_asked: 0,
             client: None,
@@ -125,7 +125,7 @@ impl Transaction {
     }
 
     /// Releases the turn on a contended key to the next waiter.
-    pub(crate) fn pass_turn_on(&self) {
+    pub(crate) fn release_turn(&self) {
         self.turn.pass_on();
     }
 
@@ -195,7 +195,7 @@ impl Transaction {
     }
 
     fn check_size(&self, o: &CallOptions) -> Result<(), ServiceError> {
-        let (written, read, allowed) = (self.buffer.bytes(), self.reads.bytes(), self.most_bytes);
+        let (written, read, allowed) = (self.buffer.bytes(), self.reads.bytes(), self.size_limit);
         if written > allowed {
             let detail = format!(
                 "the transaction writes {written} bytes; the limit is {allowed}: split it up"
@@ -209,11 +209,11 @@ impl Transaction {
             );
             return Err(Inner::error(Code::TooLarge, detail));
         }
-        self.take_memory(o)
+        self.reserve_memory(o)
     }
 
     /// Updates the memory accounting. Rows read are charged to the current request.
-    pub(crate) fn take_memory(&self, o: &CallOptions) -> Result<(), ServiceError> {
+    pub(crate) fn reserve_memory(&self, o: &CallOptions) -> Result<(), ServiceError> {
         let (written, read, asked) = (self.buffer.bytes(), self.reads.bytes(), self.bytes_asked);
         let taken = match &self.share {
             Some(share) => share
@@ -228,7 +228,7 @@ impl Transaction {
 
 /// Returns the keys for which `ops` need point reads.
 fn read_keys(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
-    let key = |op: &TxnOp| match op.written_as() {
+    let key = |op: &TxnOp| match op.without_lease() {
         TxnOp::Get { key, .. } | TxnOp::Add { key, .. } | TxnOp::Touch { key, .. } => {
             Some(key.clone())
         }
@@ -246,7 +246,7 @@ fn read_keys(ops: &[TxnOp], pessimistic: bool) -> Vec<Key> {
 
 /// Returns whether `op` uses or returns the value of a point read.
 fn reads_value(op: &TxnOp) -> bool {
-    match op.written_as() {
+    match op.without_lease() {
         TxnOp::Get { keys_only, .. } => !keys_only,
         TxnOp::Add { .. } | TxnOp::Touch { .. } => true,
         TxnOp::Insert { .. }
@@ -261,7 +261,7 @@ fn reads_value(op: &TxnOp) -> bool {
 
 /// Returns the keys that a pessimistic transaction must lock for `ops`.
 fn lock_keys(ops: &[TxnOp]) -> Vec<Key> {
-    let keys = |op: &TxnOp| match op.written_as() {
+    let keys = |op: &TxnOp| match op.without_lease() {
         TxnOp::Get { key, for_update: true, .. }
         | TxnOp::Add { key, .. }
         | TxnOp::Insert { key, .. }
@@ -321,7 +321,7 @@ impl Inner {
             look.room = look.room.saturating_sub(txn.bytes_read);
             let rows = self.snapshot_rows(&keys, &look, o).await?;
             txn.bytes_read += rows.footprint();
-            txn.take_memory(o)?;
+            txn.reserve_memory(o)?;
             known.extend(keys.into_iter().zip(rows));
         }
         Ok(known)
@@ -337,7 +337,7 @@ impl Inner {
     ) -> Result<Vec<TxnOpResult>, ServiceError> {
         let (mut results, mut bytes) = (Vec::with_capacity(ops.len()), 0);
         for op in ops {
-            let result = self.run_step(txn, op.written_as(), known, o).await;
+            let result = self.run_step(txn, op.without_lease(), known, o).await;
             txn.bind(op);
             // Check the size first, because the reads of a rejected step may be kept too.
             txn.check_size(o)?;
@@ -347,7 +347,7 @@ impl Inner {
             results.push(result);
         }
         if bytes > txn.answer_bytes {
-            let error = TxnError::AnswerTooLong { bytes };
+            let error = TxnError::ReplyTooLong { bytes };
             return Err(ServiceError::of_txn(error, &Causes::default()));
         }
         Ok(results)
@@ -467,7 +467,7 @@ impl Inner {
                 txn.bytes_read += row.footprint();
                 rows.push(row);
             }
-            txn.take_memory(o)?;
+            txn.reserve_memory(o)?;
             if rows.len() >= scan.limit as usize {
                 break;
             }
@@ -551,4 +551,4 @@ pub(super) fn not_an_integer(error: eval::NotAnInteger, key: &Key) -> ServiceErr
 }
 
 /// A lock's TTL, both initially and after each heartbeat.
-pub(crate) const LOCK_TTL_MS: u64 = plan::LONGEST_TTL_MS;
+pub(crate) const LOCK_TTL_MS: u64 = plan::MAX_LOCK_TTL_MS;

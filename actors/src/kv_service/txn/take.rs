@@ -14,12 +14,12 @@
 use super::core::buffer::Written;
 use super::core::fate::is_expired;
 use super::locks::by_txn;
-use super::resolve::Look;
+use super::resolve::ReadContext;
 use super::steps::{SCAN_BYTES, Transaction};
-use super::tell::{Told, at_leaders};
+use super::tell::{CommandOutcome, at_leaders};
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
-use crate::kv_service::reads::COMMANDS_AT_ONCE;
+use crate::kv_service::reads::MAX_CONCURRENT_COMMANDS;
 use crate::kv_service::{CallOptions, ScanOptions, ServiceError};
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
@@ -33,26 +33,26 @@ use troupe_types::{Footprint, Key, KeyRange, Moment, Timestamp};
 
 /// Extra candidates fetched by the first scan. Each further scan doubles the number of candidates.
 const SPARE_KEYS: u32 = 32;
-const MOST_KEYS: u32 = 1024;
+const MAX_KEYS: u32 = 1024;
 /// Maximum number of scans per step. Each skips at most a few thousand deleted rows.
-const MOST_LOOKS: u32 = 256;
+const MAX_SCANS: u32 = 256;
 /// Locks per page of a search, in addition to the transaction's own.
 const PAGE_LOCKS: usize = 256;
 /// Maximum number of pages in a background search. A `take` itself waits for only one page.
-const MOST_PAGES: usize = 16;
+const MAX_PAGES: usize = 16;
 /// Minimum interval between searches for dead workers' rows from the same key, and between status
 /// checks of the same worker. The locks of live, long-running workers expire too.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of searches that a node starts per interval.
-const MOST_SEARCHES: usize = 64;
+const MAX_SEARCHES: usize = 64;
 /// Maximum number of workers that a node checks per interval.
-const MOST_WORKERS: usize = 4096;
+const MAX_WORKERS: usize = 4096;
 
 /// Rate-limits work per item. Maps each recent item to the time at which it is allowed again.
 #[derive(Default)]
-pub(super) struct Lately<T>(Mutex<BTreeMap<T, Moment>>);
+pub(super) struct Throttle<T>(Mutex<BTreeMap<T, Moment>>);
 
-impl<T: Clone + Ord> Lately<T> {
+impl<T: Clone + Ord> Throttle<T> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<T, Moment>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,9 +80,9 @@ impl<T: Clone + Ord> Lately<T> {
 /// Resume positions of searches for dead workers' rows, keyed by the end of the range. Searches must
 /// resume because the locks of a live worker can fill many pages.
 #[derive(Default)]
-pub(super) struct Stops(Mutex<BTreeMap<Key, Key>>);
+pub(super) struct ResumeKeys(Mutex<BTreeMap<Key, Key>>);
 
-impl Stops {
+impl ResumeKeys {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Key>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -98,7 +98,7 @@ impl Stops {
         let mut stops = self.lock();
         stops.remove(&range.end);
         let Some(rest) = rest else { return };
-        if stops.len() >= MOST_SEARCHES {
+        if stops.len() >= MAX_SEARCHES {
             stops.pop_first();
         }
         stops.insert(range.end.clone(), rest.start);
@@ -180,9 +180,9 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<TakeStop, ServiceError> {
         let mut look = self.look(txn.start_ts).past_locks();
-        let mut keys = taken.limit.saturating_add(SPARE_KEYS).min(MOST_KEYS);
+        let mut keys = taken.limit.saturating_add(SPARE_KEYS).min(MAX_KEYS);
         let mut left = range.clone();
-        for _ in 0..MOST_LOOKS {
+        for _ in 0..MAX_SCANS {
             self.keep_alive(txn, o).await?;
             let (candidates, rest) = self.candidates(txn, &left, (keys, &mut look), o).await?;
             taken.has_passed_lock |= look.has_passed_lock;
@@ -193,7 +193,7 @@ impl Inner {
                 }
                 let Some(rest) = rest else { return Ok(TakeStop::End) };
                 left = rest;
-                keys = keys.saturating_mul(2).min(MOST_KEYS);
+                keys = keys.saturating_mul(2).min(MAX_KEYS);
             }
         }
         taken.next = Some(left.start);
@@ -206,7 +206,7 @@ impl Inner {
         self: &Arc<Self>,
         txn: &Transaction,
         range: &KeyRange,
-        (limit, look): (u32, &mut Look),
+        (limit, look): (u32, &mut ReadContext),
         o: &CallOptions,
     ) -> Result<(Vec<Key>, Option<KeyRange>), ServiceError> {
         let scan = ScanOptions { limit, max_bytes: SMALL_READ, reverse: false, keys_only: true };
@@ -243,10 +243,10 @@ impl Inner {
         let told = self.tell(&keys[0], command, o, &mut causes).await;
         txn.may_lock_late = may_lock_late || causes.may_have_arrived();
         let locked = match told? {
-            Told::Answer(Ok(TxnReply::Locked(locked))) => locked,
-            Told::Answer(Ok(other)) => return Err(ServiceError::unexpected(&other)),
-            Told::Answer(Err(error)) => return Err(ServiceError::of_txn(error, &causes)),
-            Told::Moved => Vec::new(),
+            CommandOutcome::Answer(Ok(TxnReply::Locked(locked))) => locked,
+            CommandOutcome::Answer(Ok(other)) => return Err(ServiceError::unexpected(&other)),
+            CommandOutcome::Answer(Err(error)) => return Err(ServiceError::of_txn(error, &causes)),
+            CommandOutcome::Moved => Vec::new(),
         };
         let is_moved = locked.is_empty();
         for (key, locked) in keys.iter().zip(locked) {
@@ -271,13 +271,13 @@ impl Inner {
 
     /// Runs [`Inner::free_page`] on several pages in the background, unless it ran recently.
     fn free_later(self: &Arc<Self>, txn: &Transaction, range: KeyRange) {
-        if !self.txn.searches.begin(&range.start, (MOST_SEARCHES, PAUSE), self.parts.env.now()) {
+        if !self.txn.searches.begin(&range.start, (MAX_SEARCHES, PAUSE), self.parts.env.now()) {
             return;
         }
         let (inner, own) = (self.clone(), (txn.start_ts, txn.for_update_ts));
         self.spawn(async move {
             let o = inner.background();
-            for _ in 0..MOST_PAGES {
+            for _ in 0..MAX_PAGES {
                 if let Err(error) = inner.free_page(&range, own, PAGE_LOCKS, &o).await {
                     tracing::debug!(%error, "failed to reclaim rows locked by dead workers");
                     return;
@@ -307,7 +307,7 @@ impl Inner {
         locks.retain(|lock| lock.start_ts != start_ts);
         let (mut is_freed, mut is_held) = (false, !is_whole || rest.is_some());
         stops.note(range, rest);
-        for txns in by_txn(locks).chunks(COMMANDS_AT_ONCE) {
+        for txns in by_txn(locks).chunks(MAX_CONCURRENT_COMMANDS) {
             let freed = txns.iter().map(|locks| self.free_txn(locks, now, o));
             for is_over in try_join_all(freed).await? {
                 is_freed |= is_over;
@@ -326,12 +326,12 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
         let (first, asked) = (&locks[0], &self.txn.asked_workers);
-        let may_ask = || asked.begin(&first.start_ts, (MOST_WORKERS, PAUSE), self.parts.env.now());
+        let may_ask = || asked.begin(&first.start_ts, (MAX_WORKERS, PAUSE), self.parts.env.now());
         // Heartbeats extend only the primary lock, so the row locks of a long job do expire.
         if first.kind == LockKind::Pessimistic && !(is_expired(first, now) && may_ask()) {
             return Ok(false);
         }
-        let fate = self.fate_of(first, Timestamp::ZERO, o).await?;
+        let fate = self.lock_outcome(first, Timestamp::ZERO, o).await?;
         let is_over = self.resolve_txn(locks, fate, o).await?;
         if is_over {
             // It may have more locks than were listed.

@@ -1,8 +1,8 @@
 //! Sends transaction commands to one or many Regions, and spawns work that outlives its caller.
 use crate::kv_service::api::Inner;
-use crate::kv_service::ask::Answered;
+use crate::kv_service::ask::RequestOutcome;
 use crate::kv_service::core::Causes;
-use crate::kv_service::reads::COMMANDS_AT_ONCE;
+use crate::kv_service::reads::MAX_CONCURRENT_COMMANDS;
 use crate::kv_service::{CallOptions, ServiceError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -13,7 +13,7 @@ use troupe_types::txn::{TxnCommand, TxnReply, TxnResult};
 use troupe_types::{Key, Timestamp};
 
 /// The outcome of a command.
-pub(super) enum Told {
+pub(super) enum CommandOutcome {
     /// The Region executed or rejected the command.
     Answer(TxnResult),
     /// The keys are no longer in a single Region. The command had no effect.
@@ -31,17 +31,19 @@ impl Inner {
         command: TxnCommand,
         o: &CallOptions,
         causes: &mut Causes,
-    ) -> Result<Told, ServiceError> {
+    ) -> Result<CommandOutcome, ServiceError> {
         let body = RegionBody::Txn(Box::new(command));
         match self.ask(anchor, &body, o, causes).await? {
-            Answered::Reply(RegionReply::Txn(answer), _) => Ok(Told::Answer(*answer)),
-            Answered::Reply(other, _) => Err(ServiceError::unexpected(&other)),
-            Answered::Moved => Ok(Told::Moved),
+            RequestOutcome::Reply(RegionReply::Txn(answer), _) => {
+                Ok(CommandOutcome::Answer(*answer))
+            }
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Ok(CommandOutcome::Moved),
         }
     }
 
     /// Sends a single-key `command` to the Region that contains `key`.
-    pub(super) async fn tell_one(
+    pub(super) async fn send_to_key(
         &self,
         key: &Key,
         command: TxnCommand,
@@ -50,16 +52,16 @@ impl Inner {
     ) -> Result<TxnResult, ServiceError> {
         loop {
             match self.tell(key, command.clone(), o, causes).await? {
-                Told::Answer(answer) => return Ok(answer),
+                CommandOutcome::Answer(answer) => return Ok(answer),
                 // A single key cannot span Regions, so only its route has changed. Retry.
-                Told::Moved => {}
+                CommandOutcome::Moved => {}
             }
         }
     }
 
     /// Groups `keys` by Region, concurrently sends the command that `make` builds for each group,
     /// and passes the replies to `take`.
-    pub(super) async fn tell_all(
+    pub(super) async fn send_to_regions(
         &self,
         keys: &[Key],
         make: Make<'_>,
@@ -70,29 +72,31 @@ impl Inner {
         let mut groups = self.group_keys(keys, (0..keys.len()).collect(), o, &mut causes).await?;
         let mut running = FuturesUnordered::new();
         loop {
-            while running.len() < COMMANDS_AT_ONCE
+            while running.len() < MAX_CONCURRENT_COMMANDS
                 && let Some(group) = groups.pop_front()
             {
-                running.push(self.tell_group(keys, group, make, o));
+                running.push(self.send_to_group(keys, group, make, o));
             }
             let Some((group, told)) = running.next().await else { return Ok(()) };
             match told? {
-                Told::Answer(answer) => {
+                CommandOutcome::Answer(answer) => {
                     let part: Vec<Key> = group.iter().map(|i| keys[*i].clone()).collect();
                     take(&part, answer)?;
                 }
-                Told::Moved => groups.extend(self.group_keys(keys, group, o, &mut causes).await?),
+                CommandOutcome::Moved => {
+                    groups.extend(self.group_keys(keys, group, o, &mut causes).await?)
+                }
             }
         }
     }
 
-    async fn tell_group(
+    async fn send_to_group(
         &self,
         keys: &[Key],
         group: Vec<usize>,
         make: Make<'_>,
         o: &CallOptions,
-    ) -> (Vec<usize>, Result<Told, ServiceError>) {
+    ) -> (Vec<usize>, Result<CommandOutcome, ServiceError>) {
         let part: Vec<Key> = group.iter().map(|i| keys[*i].clone()).collect();
         let anchor = part[0].clone();
         let told = self.tell(&anchor, make(part), o, &mut Causes::default()).await;

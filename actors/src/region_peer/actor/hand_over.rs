@@ -19,7 +19,7 @@
 //!   never overtakes a prewrite that is about to replace one.
 //! * **In T only**: locks from T are never stored in a later term, when other transactions may have
 //!   locked the keys.
-//! * **Always proceeds**: after [`PATIENCE`] leadership is transferred without the locks, which are
+//! * **Always proceeds**: after [`PERSIST_LOCKS_TIMEOUT`] leadership is transferred without the locks, which are
 //!   lost as in a crash. A leader with a hung disk must not keep its Region.
 //!
 //! | event | consequence |
@@ -42,36 +42,36 @@ use troupe_types::request::{AdminCommand, RegionTarget};
 use troupe_types::txn::TxnCommand;
 
 /// How long a leader transfer waits for the locks to be replicated.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PERSIST_LOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RegionPeer {
     /// Replicates the in-memory locks, then executes `order`, which gives up leadership.
     fn hand_over(&mut self, order: Input<Waiter>, cx: &mut Cx<'_, Self>) {
-        let Some(term) = self.serves.filter(|_| !self.core.gives_up_lead()) else {
+        let Some(term) = self.serves.filter(|_| !self.core.is_giving_up_leadership()) else {
             self.step(order, FaultPoint::PeerStep, cx);
             return;
         };
-        self.waiting_orders += 1;
+        self.pending_transfers += 1;
         let (reply, persisted) = ReplyTo::channel();
         let message = SubmitTxn {
             command: Box::new(TxnCommand::PersistLocks { term }),
             target: RegionTarget { region: self.region, epoch: self.epoch },
-            deadline: cx.now().after(PATIENCE),
+            deadline: cx.now().after(PERSIST_LOCKS_TIMEOUT),
             reply,
         };
         let asked = self.parts.submit_txn.tell(message);
-        let patience = cx.env().spawner.sleep(PATIENCE);
+        let timeout = cx.env().spawner.sleep(PERSIST_LOCKS_TIMEOUT);
         let settled = async move {
             if asked.is_ok() {
                 tokio::select! {
                     biased;
                     _ = persisted => {}
-                    () = patience => {}
+                    () = timeout => {}
                 }
             }
         };
         cx.spawn(settled, move |peer, (), cx| {
-            peer.waiting_orders -= 1;
+            peer.pending_transfers -= 1;
             peer.step(order, FaultPoint::PeerStep, cx);
             peer.unseal(term);
         });
@@ -79,8 +79,8 @@ impl RegionPeer {
 
     /// Unseals the Region if the transfer was rejected and the replica still leads in `term`.
     fn unseal(&self, term: Term) {
-        let leads_on = self.serves == Some(term) && !self.core.gives_up_lead();
-        if leads_on && self.waiting_orders == 0 {
+        let still_leads = self.serves == Some(term) && !self.core.is_giving_up_leadership();
+        if still_leads && self.pending_transfers == 0 {
             let (region, leader) = (self.region, Some(self.me));
             self.parts.lead_changed.cast(LeadChanged { region, term: self.serves, leader });
         }
@@ -104,9 +104,9 @@ impl On<StepAside> for RegionPeer {
     /// The Store repeats this request until it succeeds, so seal the Region only if another replica
     /// can take over.
     fn on(&mut self, order: StepAside, cx: &mut Cx<'_, Self>) {
-        let StepAside { only_to_room } = order;
-        if self.waiting_orders == 0 && self.core.may_step_aside(only_to_room) {
-            self.hand_over(Input::StepAside { only_to_room }, cx);
+        let StepAside { require_free_space } = order;
+        if self.pending_transfers == 0 && self.core.may_step_aside(require_free_space) {
+            self.hand_over(Input::StepAside { require_free_space }, cx);
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use troupe_types::{Moment, TraceTags};
 
 /// Maximum number of entries whose traces are tracked; older ones are dropped.
-const ENTRIES: usize = 256;
+const MAX_TRACKED_ENTRIES: usize = 256;
 
 /// Trace tags of pending requests and unapplied entries.
 #[derive(Default)]
@@ -70,7 +70,7 @@ impl EntryTraces {
                 self.logged.push_back(Logged { index: last.index, proposed, tags });
             }
         }
-        self.logged.drain(..self.logged.len().saturating_sub(ENTRIES));
+        self.logged.drain(..self.logged.len().saturating_sub(MAX_TRACKED_ENTRIES));
     }
 
     /// Clears the tags gathered for the flush that has just finished.

@@ -6,7 +6,7 @@ use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
 use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionError};
 
 /// How long a stopping node takes, at most, to transfer its leaders and exit.
-const STOPS_WITHIN: Duration = Duration::from_secs(10);
+const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 
 impl<W> RegionCore<W> {
     pub(super) fn on_admin(&mut self, command: AdminCommand, waiter: W, out: &mut Vec<Output<W>>) {
@@ -45,7 +45,7 @@ impl<W> RegionCore<W> {
         if self.node.raft.has_pending_conf() {
             return Some("another change is in progress");
         }
-        if changes.iter().any(|change| self.is_vote_for_the_dead(change)) {
+        if changes.iter().any(|change| self.promotes_unresponsive_learner(change)) {
             return Some("the learner to be promoted is not responding");
         }
         if !self.leaves_a_majority(changes) {
@@ -60,12 +60,12 @@ impl<W> RegionCore<W> {
 
     /// Returns whether `change` promotes an unresponsive learner. A dead voter can cost the Region
     /// its quorum, and PD learns of failures late.
-    fn is_vote_for_the_dead(&self, change: &PeerChange) -> bool {
+    fn promotes_unresponsive_learner(&self, change: &PeerChange) -> bool {
         let PeerChange::AddVoter(peer) = change else { return false };
         let role = self.region().peer(peer.id).map(|known| known.role);
-        let patience = self.options.election_timeout() * 2;
+        let timeout = self.options.election_timeout() * 2;
         let heard = self.heard.get(&peer.id);
-        let is_silent = heard.is_none_or(|heard| self.now.since(heard.at) >= patience);
+        let is_silent = heard.is_none_or(|heard| self.now.since(heard.at) >= timeout);
         role == Some(PeerRole::Learner) && is_silent
     }
 
@@ -79,8 +79,9 @@ impl<W> RegionCore<W> {
         if self.region().peers.iter().filter(votes).all(keeps_vote) {
             return true;
         }
-        let patience = self.options.election_timeout() * 2;
-        let responds = |peer: &&&Peer| peer.id == self.me.id || self.silence_of(peer.id) < patience;
+        let timeout = self.options.election_timeout() * 2;
+        let responds =
+            |peer: &&&Peer| peer.id == self.me.id || self.time_since_contact(peer.id) < timeout;
         voters.iter().filter(responds).count() * 2 > voters.len()
     }
 
@@ -101,7 +102,7 @@ impl<W> RegionCore<W> {
         if self.is_far_behind(to.id) {
             return Some("the target is far behind");
         }
-        if self.silence_of(to.id) >= self.options.election_timeout() {
+        if self.time_since_contact(to.id) >= self.options.election_timeout() {
             return Some("the target is not responding");
         }
         self.hand_over(to, out);
@@ -110,7 +111,7 @@ impl<W> RegionCore<W> {
 
     /// Returns whether this leader has started to give up leadership. If so, its term ends whether
     /// or not the target takes over.
-    pub fn gives_up_lead(&self) -> bool {
+    pub fn is_giving_up_leadership(&self) -> bool {
         self.is_leader() && self.lease.is_forfeited()
     }
 
@@ -122,7 +123,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Re-sends `MsgTimeoutNow` in case it was lost, since writes are rejected during a transfer.
-    pub(super) fn repeat_transfer_order(&mut self, target: u64) {
+    pub(super) fn resend_timeout_now(&mut self, target: u64) {
         let last = self.node.raft.raft_log.last_index();
         if self.node.raft.prs().get(target).is_some_and(|progress| progress.matched == last) {
             self.node.raft.send_timeout_now(target);
@@ -131,29 +132,29 @@ impl<W> RegionCore<W> {
 
     /// Returns whether `StepAside` would start a leader transfer. False until the term's first
     /// commit, as the followers' progress is unknown until then. The Store repeats the request.
-    pub fn may_step_aside(&self, only_to_room: bool) -> bool {
+    pub fn may_step_aside(&self, require_free_space: bool) -> bool {
         self.is_leader()
             && self.node.raft.commit_to_current_term()
-            && self.next_leader(only_to_room).is_some()
+            && self.next_leader(require_free_space).is_some()
     }
 
-    pub(super) fn on_step_aside(&mut self, only_to_room: bool, out: &mut Vec<Output<W>>) {
-        if self.may_step_aside(only_to_room) {
-            self.step_aside(only_to_room, out);
+    pub(super) fn on_step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {
+        if self.may_step_aside(require_free_space) {
+            self.step_aside(require_free_space, out);
         }
     }
 
     /// Returns whether `peer` transferred leadership to us for this term and has not been heard
     /// from after the point by which a stopping node would have exited.
     fn may_be_stopping(&self, peer: PeerId) -> bool {
-        let led_until = self.led_since.after(STOPS_WITHIN);
+        let led_until = self.led_since.after(MAX_SHUTDOWN_TIME);
         self.received_lead_from == Some((peer, self.term()))
             && self.heard.get(&peer).is_none_or(|heard| heard.at < led_until)
     }
 
-    pub(super) fn step_aside(&mut self, only_to_room: bool, out: &mut Vec<Output<W>>) {
+    pub(super) fn step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {
         if self.is_leader()
-            && let Some(peer) = self.next_leader(only_to_room)
+            && let Some(peer) = self.next_leader(require_free_space)
         {
             self.hand_over(peer, out);
         }
@@ -161,12 +162,12 @@ impl<W> RegionCore<W> {
 
     /// Picks the most up-to-date active voter, preferring one with free disk space. A replica that
     /// has just transferred leadership to us ranks last, because it may be stopping too.
-    fn next_leader(&self, only_to_room: bool) -> Option<Peer> {
+    fn next_leader(&self, require_free_space: bool) -> Option<Peer> {
         let may_lead = |peer: &&Peer| {
             peer.id != self.me.id
                 && peer.role == PeerRole::Voter
                 && !self.is_peer_halted(peer.id)
-                && (!only_to_room || self.takes_values(peer.id))
+                && (!require_free_space || self.takes_values(peer.id))
         };
         let fitness = |peer: &&Peer| {
             let progress = self.node.raft.prs().get(peer.id.get());
@@ -175,7 +176,7 @@ impl<W> RegionCore<W> {
             let is_fit = matched > 0
                 && !self.may_be_stopping(peer.id)
                 && !self.is_far_behind(peer.id)
-                && (has_room || self.lacks_little(peer.id));
+                && (has_room || self.is_nearly_caught_up(peer.id));
             (is_fit, has_room, matched)
         };
         self.region().peers.iter().filter(may_lead).max_by_key(fitness).copied()

@@ -28,7 +28,7 @@ const MESSAGES_AHEAD: u64 = 4;
 
 /// A follower stops accepting entries once its backlog reaches this multiple of `log_keep_bytes`.
 /// With a much lower limit, a brief RocksDB stall would cost it a snapshot.
-const LONGEST_BACKLOG: u64 = 16;
+const MAX_BACKLOG_FACTOR: u64 = 16;
 
 /// Tracks committed entries from their release by raft-rs until they are applied.
 pub(super) struct Backlog {
@@ -44,7 +44,7 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) fn new(applied: LogIndex, memory: &Arc<EntryMemory>) -> Self {
         let (released, handed) = (applied.get(), applied.get());
-        Self { released, handed, pages: VecDeque::new(), held: Held::none_of(memory) }
+        Self { released, handed, pages: VecDeque::new(), held: Held::empty(memory) }
     }
 
     /// Returns whether committed entries are being held back because Apply lags.
@@ -85,7 +85,7 @@ impl<W> RegionCore<W> {
     /// Charges this replica's entries to the Store-wide budget. Call before the first step.
     pub fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
         self.node.mut_store().share_memory(memory);
-        self.backlog.held = Held::none_of(memory);
+        self.backlog.held = Held::empty(memory);
     }
 
     /// Passes the entries that raft-rs has released to Apply, or holds them back.
@@ -93,7 +93,7 @@ impl<W> RegionCore<W> {
         let Some(last) = entries.last() else { return };
         let was_behind = self.backlog.is_behind();
         self.backlog.released = last.index;
-        if !was_behind && !self.has_apply_enough() && !self.halted {
+        if !was_behind && !self.is_apply_saturated() && !self.halted {
             self.backlog.add_page(&entries);
             self.apply(entries, out);
         } else {
@@ -103,7 +103,7 @@ impl<W> RegionCore<W> {
 
     /// Returns whether committed entries must wait in the log. A leader rejects writes while they
     /// do, so it holds entries back only under memory pressure.
-    fn has_apply_enough(&self) -> bool {
+    fn is_apply_saturated(&self) -> bool {
         let ahead = MESSAGES_AHEAD * self.options.max_message_bytes.max(SMALL_PAGE);
         let held = &self.backlog.held;
         held.memory().is_short() || (!self.is_leader() && held.bytes() >= ahead)
@@ -111,7 +111,7 @@ impl<W> RegionCore<W> {
 
     /// Sends the next page to Apply, if there is one and Apply has capacity.
     fn feed_apply(&mut self, out: &mut Vec<Output<W>>) {
-        let must_wait = !self.backlog.pages.is_empty() && self.has_apply_enough();
+        let must_wait = !self.backlog.pages.is_empty() && self.is_apply_saturated();
         if self.halted || !self.backlog.is_behind() || must_wait {
             return;
         }
@@ -134,7 +134,7 @@ impl<W> RegionCore<W> {
     /// appends as if they were empty, and the leader re-sends the entries.
     pub(super) fn is_overrun(&self) -> bool {
         let (handed, released) = (LogIndex(self.backlog.handed), LogIndex(self.backlog.released));
-        let limit = self.options.log_keep_bytes.saturating_mul(LONGEST_BACKLOG);
+        let limit = self.options.log_keep_bytes.saturating_mul(MAX_BACKLOG_FACTOR);
         self.backlog.is_behind() && self.node.store().bytes_between(handed, released) >= limit
     }
 
@@ -162,13 +162,13 @@ impl<W> RegionCore<W> {
             return handed;
         }
         let me = self.me.id.get();
-        let reads_on = |id: u64, one: &Progress| {
+        let is_replicating = |id: u64, one: &Progress| {
             let takes_entries = one.state != ProgressState::Snapshot
                 && !self.is_installing(PeerId(id), one.matched);
             let is_throttled = self.throttled.contains_key(&PeerId(id));
             id != me && one.recent_active && takes_entries && !is_throttled
         };
-        let others = self.node.raft.prs().iter().filter(|(id, one)| reads_on(**id, one));
+        let others = self.node.raft.prs().iter().filter(|(id, one)| is_replicating(**id, one));
         let sent = others.map(|(_, one)| one.next_idx - 1);
         sent.min().unwrap_or(handed).min(handed)
     }
@@ -181,7 +181,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns whether this append must be dropped for lack of memory. The leader re-sends it.
-    pub(super) fn has_no_room_for(&self, message: &Message) -> bool {
+    pub(super) fn lacks_memory_for(&self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgAppend
             && !message.entries.is_empty()
             && self.is_out_of_memory()

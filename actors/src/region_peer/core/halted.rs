@@ -21,13 +21,14 @@ use troupe_types::{Moment, PeerId, RegionError};
 
 /// Number of leaderless election timeouts after which a halted replica regains normal priority.
 /// Needed because raft-rs compares priorities even if the candidate's log is newer but shorter.
-const PATIENCE: u32 = 4;
+const LOW_PRIORITY_TIMEOUTS: u32 = 4;
 
 impl<W> RegionCore<W> {
     pub(super) fn set_priority(&mut self) {
         let leaderless = self.now.since(self.leader_known);
-        let stands_back = self.halted && leaderless < self.options.election_timeout() * PATIENCE;
-        self.node.raft.set_priority(if stands_back { -1 } else { 0 });
+        let has_low_priority =
+            self.halted && leaderless < self.options.election_timeout() * LOW_PRIORITY_TIMEOUTS;
+        self.node.raft.set_priority(if has_low_priority { -1 } else { 0 });
     }
 
     pub(super) fn halt(&mut self, out: &mut Vec<Output<W>>) {
@@ -55,7 +56,7 @@ impl<W> RegionCore<W> {
     ///
     /// An emptied append gets the usual response, so the leader learns where this log ends. Entries
     /// are accepted until the log ends in the leader's term, as a snapshot request requires.
-    pub(super) fn restrain(&mut self, message: &mut Message) -> bool {
+    pub(super) fn filter_while_halted(&mut self, message: &mut Message) -> bool {
         let is_full = self.halted_backlog >= self.options.max_uncommitted_bytes;
         let has_more = is_full && !message.entries.is_empty();
         if has_more && self.node.raft.raft_log.last_term() == message.term {

@@ -7,7 +7,7 @@ use troupe_types::{Moment, PeerId};
 
 /// The state that another replica last reported.
 #[derive(Clone, Copy)]
-pub(super) struct Heard {
+pub(super) struct LastContact {
     pub at: Moment,
     pub is_halted: bool,
     /// Free disk space on its Store.
@@ -18,7 +18,7 @@ pub(super) struct Heard {
     progress_at: Moment,
 }
 
-impl Heard {
+impl LastContact {
     pub(super) fn new(at: Moment, is_halted: bool, room: DiskRoom) -> Self {
         Self { at, is_halted, room, matched: 0, progress_at: Moment(0) }
     }
@@ -27,13 +27,13 @@ impl Heard {
 impl<W> RegionCore<W> {
     /// Records the state reported by `from`. A Store responds for a quarantined replica with an
     /// empty Raft message, which does not count as contact with the replica.
-    pub(super) fn hear(
+    pub(super) fn record_contact(
         &mut self,
         from: PeerId,
         (is_halted, room): (bool, DiskRoom),
         message: &Message,
     ) {
-        let heard = self.heard.entry(from).or_insert(Heard::new(Moment(0), is_halted, room));
+        let heard = self.heard.entry(from).or_insert(LastContact::new(Moment(0), is_halted, room));
         let before = std::mem::replace(&mut heard.room, room);
         heard.is_halted = is_halted;
         if message.from != raft::INVALID_ID {
@@ -43,7 +43,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns the time since the last message from `peer`, or since this replica started.
-    pub(super) fn silence_of(&self, peer: PeerId) -> Duration {
+    pub(super) fn time_since_contact(&self, peer: PeerId) -> Duration {
         self.now.since(self.heard.get(&peer).map_or(self.started, |heard| heard.at))
     }
 
@@ -58,7 +58,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns the time since `peer` last acknowledged an entry or was up to date.
-    pub(super) fn standstill_of(&self, peer: PeerId) -> Duration {
+    pub(super) fn time_since_progress(&self, peer: PeerId) -> Duration {
         self.now.since(self.heard.get(&peer).map_or(Moment(0), |heard| heard.progress_at))
     }
 }

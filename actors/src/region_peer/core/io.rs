@@ -105,7 +105,7 @@ pub enum Input<W> {
     /// Transfer leadership to another voter, because the node is stopping or low on disk space.
     StepAside {
         /// Remain leader unless a follower has free disk space.
-        only_to_room: bool,
+        require_free_space: bool,
     },
     /// Another replica or PD reports that this replica is not a member as of `epoch`. An epoch
     /// older than the replica's own predates its addition and is ignored.

@@ -49,7 +49,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub(super) fn none_of(memory: &Arc<EntryMemory>) -> Self {
+    pub(super) fn empty(memory: &Arc<EntryMemory>) -> Self {
         Self { memory: memory.clone(), bytes: 0 }
     }
 

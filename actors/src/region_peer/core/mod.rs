@@ -51,7 +51,7 @@ mod snapshots;
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
 
 use backlog::Backlog;
-use heard::Heard;
+use heard::LastContact;
 use lease::Lease;
 use memory::EntryMemory;
 use propose::Proposals;
@@ -106,7 +106,7 @@ pub struct CoreOptions {
     /// How long a replica may be silent before it is reported as down.
     pub down_after: Duration,
     /// Interval between reports to PD when nothing changes.
-    pub report_every: Duration,
+    pub report_interval: Duration,
 }
 
 impl CoreOptions {
@@ -157,8 +157,8 @@ pub struct RegionCore<W> {
     durable_term: Term,
     conf_waiters: Vec<W>,
     /// Peers that have sent messages to this replica but are not in its descriptor.
-    strangers: BTreeMap<PeerId, Peer>,
-    heard: BTreeMap<PeerId, Heard>,
+    unknown_peers: BTreeMap<PeerId, Peer>,
+    heard: BTreeMap<PeerId, LastContact>,
     /// Replicas that are low on disk space or catching up afterwards; see `room.rs`.
     throttled: BTreeMap<PeerId, Throttle>,
     published: Option<Delegate>,
@@ -248,7 +248,7 @@ impl<W> RegionCore<W> {
             persisted_number: 0,
             durable_term: Term(state.hard_state.term),
             conf_waiters: Vec::new(),
-            strangers: BTreeMap::new(),
+            unknown_peers: BTreeMap::new(),
             heard: BTreeMap::new(),
             throttled: BTreeMap::new(),
             published: None,
@@ -273,10 +273,10 @@ impl<W> RegionCore<W> {
         match input {
             Input::Tick => self.on_tick(out),
             Input::Raft { from, epoch, is_halted, room, message } => {
-                if let Some(why) = self.flaw_of(from.id, &message) {
+                if let Some(why) = self.invalid_reason(from.id, &message) {
                     return out.push(Output::Refuse { from: from.id, why });
                 }
-                self.hear(from.id, (is_halted, room), &message);
+                self.record_contact(from.id, (is_halted, room), &message);
                 // Throttle before raft-rs responds with every entry the sender lacks.
                 self.throttle_full_disks();
                 self.forget_snapshot_request(from.id, is_halted);
@@ -311,7 +311,7 @@ impl<W> RegionCore<W> {
                 self.on_cut_log(durable, is_nearly_full, out);
             }
             Input::LogIsLarge => self.node.mut_store().keep_less(),
-            Input::StepAside { only_to_room } => self.on_step_aside(only_to_room, out),
+            Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::Flush => self.on_flush(out),
         }
@@ -373,7 +373,7 @@ impl<W> RegionCore<W> {
         if self.is_leader() {
             self.tick_leader(out);
         } else {
-            self.doubt_leader();
+            self.forget_silent_leader();
         }
         if self.node.raft.leader_id != raft::INVALID_ID {
             self.leader_known = self.now;
@@ -381,13 +381,13 @@ impl<W> RegionCore<W> {
     }
 
     fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
-        if self.now.since(self.last_report) >= self.options.report_every {
+        if self.now.since(self.last_report) >= self.options.report_interval {
             self.report_due = true;
         }
         match self.node.raft.lead_transferee {
-            Some(target) => self.repeat_transfer_order(target),
+            Some(target) => self.resend_timeout_now(target),
             None if self.lease.is_forfeited() => self.end_term(),
-            None if self.must_leave() => self.step_aside(false, out),
+            None if self.must_step_down() => self.step_aside(false, out),
             None => self.renew_idle_lease(),
         }
     }
@@ -396,7 +396,7 @@ impl<W> RegionCore<W> {
     /// term (see `lease.rs`), so the leader campaigns for the next term unless it should not lead.
     fn end_term(&mut self) {
         let term = self.term();
-        let may_return = !self.must_leave();
+        let may_return = !self.must_step_down();
         if self.is_only_voter() && self.has_unpersisted_entries() {
             return; // It would win immediately, which raft-rs allows only with a durable log.
         }
@@ -408,8 +408,8 @@ impl<W> RegionCore<W> {
 
     /// Returns whether this leader must step down. With a stuck disk it would complete no writes,
     /// while its heartbeats kept other replicas from taking over (etcd#15247).
-    fn must_leave(&self) -> bool {
-        self.halted || self.is_no_voter() || self.is_stalled_alone()
+    fn must_step_down(&self) -> bool {
+        self.halted || self.is_demoted() || self.is_stalled_alone()
     }
 
     fn is_only_voter(&self) -> bool {
@@ -418,7 +418,7 @@ impl<W> RegionCore<W> {
 
     /// A replica may win an election while the entry that demotes it to learner is in flight.
     /// raft-rs lets it keep leading, which would block its removal: a leader cannot be removed.
-    fn is_no_voter(&self) -> bool {
+    fn is_demoted(&self) -> bool {
         self.region().peer(self.me.id).is_some_and(|peer| peer.role == PeerRole::Learner)
     }
 
@@ -434,12 +434,12 @@ impl<W> RegionCore<W> {
     /// Forgets a silent leader. raft-rs does so only when it campaigns, which a learner never does,
     /// nor a replica that cannot apply a membership change. A removed replica must notice that it
     /// has no leader, or it is never destroyed.
-    fn doubt_leader(&mut self) {
+    fn forget_silent_leader(&mut self) {
         let leader = self.node.raft.leader_id;
         if leader == raft::INVALID_ID || (self.may_campaign() && !self.halted) {
             return;
         }
-        if self.silence_of(PeerId(leader)) >= self.options.election_timeout() * 2 {
+        if self.time_since_contact(PeerId(leader)) >= self.options.election_timeout() * 2 {
             self.node.raft.become_follower(self.node.raft.term, raft::INVALID_ID);
         }
     }
@@ -457,16 +457,16 @@ impl<W> RegionCore<W> {
                 out.push(Output::Tombstone(from));
                 return;
             }
-            self.strangers.insert(from.id, from);
+            self.unknown_peers.insert(from.id, from);
         }
         let is_refused = is_vote_request(&message) && !self.may_vote()
             || message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign()
-            || self.would_desert_leader(&message)
-            || self.has_no_room_for(&message);
+            || self.would_abandon_leader(&message)
+            || self.lacks_memory_for(&message);
         if is_refused {
             return;
         }
-        if self.halted && !self.restrain(&mut message) {
+        if self.halted && !self.filter_while_halted(&mut message) {
             return;
         }
         if !self.halted && self.is_overrun() {
@@ -496,12 +496,12 @@ impl<W> RegionCore<W> {
     /// A response with a higher term makes raft-rs forget its leader, freeing it to vote at once.
     /// That response may be a late one to an old campaign, while the leader's lease still relies on
     /// this follower not voting for an election timeout. Leaders and candidates do step down.
-    fn would_desert_leader(&self, message: &Message) -> bool {
+    fn would_abandon_leader(&self, message: &Message) -> bool {
         let raft = &self.node.raft;
         let follows = raft.state == StateRole::Follower
             && raft.leader_id != raft::INVALID_ID
             && raft.election_elapsed < raft.election_timeout();
-        follows && message.term > raft.term && is_answer(message)
+        follows && message.term > raft.term && is_response(message)
     }
 
     fn on_unreachable(&mut self, store: StoreId) {
@@ -511,9 +511,9 @@ impl<W> RegionCore<W> {
     }
 
     fn on_expelled(&mut self, epoch: RegionEpoch, out: &mut Vec<Output<W>>) {
-        let is_news = epoch.conf_ver > self.region().epoch.conf_ver;
+        let is_newer = epoch.conf_ver > self.region().epoch.conf_ver;
         // Apply finishes any snapshot installation before it removes the data.
-        if is_news && !self.is_leader() {
+        if is_newer && !self.is_leader() {
             self.destroy(out);
         }
     }
@@ -554,7 +554,7 @@ impl<W> RegionCore<W> {
 
     fn leader(&self) -> Option<Peer> {
         let id = PeerId(self.node.raft.leader_id);
-        self.region().peer(id).or_else(|| self.strangers.get(&id).copied())
+        self.region().peer(id).or_else(|| self.unknown_peers.get(&id).copied())
     }
 
     fn not_leader(&self) -> RegionError {
@@ -567,7 +567,7 @@ fn is_vote_request(message: &Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
 }
 
-fn is_answer(message: &Message) -> bool {
+fn is_response(message: &Message) -> bool {
     matches!(
         message.get_msg_type(),
         MessageType::MsgAppendResponse

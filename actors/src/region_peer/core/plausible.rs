@@ -7,16 +7,16 @@ use troupe_types::PeerId;
 use troupe_types::raft_message::SnapshotManifest;
 
 /// Maximum number of terms that a replica can have missed: one every few seconds for years.
-const MISSED_TERMS: u64 = 1 << 26;
+const MAX_MISSED_TERMS: u64 = 1 << 26;
 
 impl<W> RegionCore<W> {
     /// Returns why `message` is invalid, or `None` if a correct replica could have sent it.
-    pub(super) fn flaw_of(&self, from: PeerId, message: &Message) -> Option<&'static str> {
+    pub(super) fn invalid_reason(&self, from: PeerId, message: &Message) -> Option<&'static str> {
         let raft = &self.node.raft;
         let last = raft.raft_log.last_index();
         // A replica waiting for its first snapshot does not know its Region's term.
         let is_new = self.region().peers.is_empty();
-        let latest = if is_new { u64::MAX / 2 } else { raft.term.saturating_add(MISSED_TERMS) };
+        let latest = if is_new { u64::MAX / 2 } else { raft.term.saturating_add(MAX_MISSED_TERMS) };
         let kind = message.get_msg_type();
         if matches!(kind, MessageType::MsgHup | MessageType::MsgPropose | MessageType::MsgReadIndex)
         {
@@ -27,7 +27,7 @@ impl<W> RegionCore<W> {
             Some("its sender does not match the envelope")
         } else if message.term == 0 || message.term > latest {
             Some("its term is out of range")
-        } else if kind == MessageType::MsgAppend && !is_continuous(message) {
+        } else if kind == MessageType::MsgAppend && !is_contiguous(message) {
             Some("its entries are not contiguous")
         } else if kind == MessageType::MsgHeartbeat
             && message.term >= raft.term
@@ -44,22 +44,26 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// Like `flaw_of`, but also checks that a snapshot message matches `manifest`.
-    pub(super) fn flaw_of_snapshot(
+    /// Like `invalid_reason`, but also checks that a snapshot message matches `manifest`.
+    pub(super) fn invalid_snapshot_reason(
         &self,
         from: PeerId,
         message: &Message,
         manifest: &SnapshotManifest,
     ) -> Option<&'static str> {
         let metadata = message.get_snapshot().get_metadata();
-        let is_its_own = message.get_msg_type() == MessageType::MsgSnapshot
+        let matches_manifest = message.get_msg_type() == MessageType::MsgSnapshot
             && (metadata.index, metadata.term) == (manifest.index.get(), manifest.term.get());
-        if is_its_own { self.flaw_of(from, message) } else { Some("its manifest does not match") }
+        if matches_manifest {
+            self.invalid_reason(from, message)
+        } else {
+            Some("its manifest does not match")
+        }
     }
 }
 
 /// Returns whether the entries have consecutive indexes and non-decreasing terms.
-fn is_continuous(message: &Message) -> bool {
+fn is_contiguous(message: &Message) -> bool {
     let (mut index, mut term) = (message.index, message.log_term);
     message.entries.iter().all(|entry| {
         let fits = index.checked_add(1) == Some(entry.index)

@@ -35,19 +35,19 @@ struct Pending<W> {
 pub(super) struct Proposals<W> {
     pending: Vec<Pending<W>>,
     /// In the order proposed: terms never decrease, and indexes grow within a term.
-    book: VecDeque<Proposal<W>>,
-    /// Number of waiters in `pending` and `book`.
+    outstanding: VecDeque<Proposal<W>>,
+    /// Number of waiters in `pending` and `outstanding`.
     in_flight: usize,
 }
 
 impl<W> Default for Proposals<W> {
     fn default() -> Self {
-        Self { pending: Vec::new(), book: VecDeque::new(), in_flight: 0 }
+        Self { pending: Vec::new(), outstanding: VecDeque::new(), in_flight: 0 }
     }
 }
 
 /// The proposals that a committed entry resolves.
-pub(super) struct Fate<W> {
+pub(super) struct Resolution<W> {
     /// When the entry was proposed; `None` if another replica proposed it.
     pub sent: Option<Moment>,
     pub waiters: Vec<W>,
@@ -56,34 +56,35 @@ pub(super) struct Fate<W> {
 }
 
 impl<W> Proposals<W> {
-    pub(super) fn on_committed(&mut self, entry: &Entry) -> Fate<W> {
-        let mut fate = Fate { sent: None, waiters: Vec::new(), overtaken: Vec::new() };
-        while let Some(first) = self.book.front() {
-            let is_it = (first.index.get(), first.term.get()) == (entry.index, entry.term);
+    pub(super) fn on_committed(&mut self, entry: &Entry) -> Resolution<W> {
+        let mut resolution = Resolution { sent: None, waiters: Vec::new(), overtaken: Vec::new() };
+        while let Some(first) = self.outstanding.front() {
+            let is_match = (first.index.get(), first.term.get()) == (entry.index, entry.term);
             let is_open = match planted!(FateByIndex) {
                 true => first.index.get() > entry.index,
-                false => !is_it && first.term.get() >= entry.term,
+                false => !is_match && first.term.get() >= entry.term,
             };
             if is_open {
                 break;
             }
-            let Some(first) = self.book.pop_front() else { break };
+            let Some(first) = self.outstanding.pop_front() else { break };
             self.in_flight -= first.waiters.len();
-            if is_it {
-                fate.sent = Some(first.sent);
-                fate.waiters = first.waiters;
+            if is_match {
+                resolution.sent = Some(first.sent);
+                resolution.waiters = first.waiters;
                 break;
             }
-            fate.overtaken.extend(first.waiters);
+            resolution.overtaken.extend(first.waiters);
         }
-        fate
+        resolution
     }
 
     /// A snapshot replaced the log up to `through`. Returns the waiters of proposals that may be in it.
     pub(super) fn on_snapshot(&mut self, through: LogIndex) -> Vec<W> {
-        let book = std::mem::take(&mut self.book).into_iter();
-        let (lost, kept): (VecDeque<_>, VecDeque<_>) = book.partition(|one| one.index <= through);
-        self.book = kept;
+        let outstanding = std::mem::take(&mut self.outstanding).into_iter();
+        let (lost, kept): (VecDeque<_>, VecDeque<_>) =
+            outstanding.partition(|one| one.index <= through);
+        self.outstanding = kept;
         let lost: Vec<W> = lost.into_iter().flat_map(|one| one.waiters).collect();
         self.in_flight -= lost.len();
         lost
@@ -92,7 +93,7 @@ impl<W> Proposals<W> {
     pub(super) fn take_all(&mut self) -> Vec<W> {
         self.in_flight = 0;
         let pending = std::mem::take(&mut self.pending).into_iter().map(|one| one.waiter);
-        let booked = std::mem::take(&mut self.book).into_iter().flat_map(|one| one.waiters);
+        let booked = std::mem::take(&mut self.outstanding).into_iter().flat_map(|one| one.waiters);
         pending.chain(booked).collect()
     }
 }
@@ -137,7 +138,7 @@ impl<W> RegionCore<W> {
             return Some(RegionError::NotReady { region: region.id, why });
         }
         if command.stores_values()
-            && let Some(store) = self.store_without_room()
+            && let Some(store) = self.store_out_of_space()
         {
             return Some(RegionError::DiskFull { store });
         }
@@ -197,7 +198,7 @@ impl<W> RegionCore<W> {
         if proposed.is_ok() && index == before + 1 {
             let proposal =
                 Proposal { term: self.term(), index: LogIndex(index), sent: self.now, waiters };
-            self.proposals.book.push_back(proposal);
+            self.proposals.outstanding.push_back(proposal);
             return;
         }
         assert!(index == before, "a rejected proposal leaves no entry");

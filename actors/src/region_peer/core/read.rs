@@ -133,8 +133,8 @@ impl<W> RegionCore<W> {
 
     pub(super) fn on_read_states(&mut self, states: Vec<ReadState>, out: &mut Vec<Output<W>>) {
         for state in states {
-            let is_it = |r: &Round<W>| context(r.term, r.number) == state.request_ctx;
-            let Some(at) = self.reads.rounds.iter().position(is_it) else { continue };
+            let is_match = |r: &Round<W>| context(r.term, r.number) == state.request_ctx;
+            let Some(at) = self.reads.rounds.iter().position(is_match) else { continue };
             let index = LogIndex(state.index);
             // A round that a majority confirmed also confirms the rounds before it.
             let confirmed: Vec<_> = self.reads.rounds.drain(..=at).collect();

@@ -32,18 +32,18 @@ impl<W> RegionCore<W> {
         self.throttle_full_disks();
         self.submit_proposals(out);
         self.submit_reads();
-        self.work_off(out);
+        self.drain_ready(out);
         // If the term's first commit happened in this batch, waiting readers can now proceed.
         self.submit_reads();
-        self.work_off(out);
-        self.ask_for_snapshot(out);
+        self.drain_ready(out);
+        self.maybe_generate_snapshot(out);
         self.drop_refused_snapshots(out);
         self.publish(out);
         self.report(out);
         self.evict_entries();
     }
 
-    fn work_off(&mut self, out: &mut Vec<Output<W>>) {
+    fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {
         self.on_role(out);
         while self.node.has_ready() {
             self.on_ready(out);
@@ -74,7 +74,7 @@ impl<W> RegionCore<W> {
             let metadata = ready.snapshot().get_metadata().clone();
             write.reset_to = self.accept_snapshot(&metadata, out);
         }
-        self.answer_heartbeats(&mut answers, out);
+        self.respond_to_heartbeats(&mut answers, out);
         let needs_sync = has_snapshot || ready.must_sync() || !ready.entries().is_empty();
         write.entries = ready.take_entries();
         self.node.mut_store().append(&write.entries);
@@ -162,7 +162,7 @@ impl<W> RegionCore<W> {
         let mut outgoing = Vec::with_capacity(messages.len());
         for mut message in messages {
             let id = PeerId(message.to);
-            let known = self.region().peer(id).or_else(|| self.strangers.get(&id).copied());
+            let known = self.region().peer(id).or_else(|| self.unknown_peers.get(&id).copied());
             let Some(to) = known else { continue };
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.send_snapshot(to, message, out);
@@ -179,13 +179,13 @@ impl<W> RegionCore<W> {
     pub(super) fn apply(&mut self, entries: Vec<Entry>, out: &mut Vec<Output<W>>) {
         let mut committed = Vec::with_capacity(entries.len());
         for entry in entries {
-            let fate = self.proposals.on_committed(&entry);
-            let overtaken = fate.overtaken.into_iter();
+            let resolution = self.proposals.on_committed(&entry);
+            let overtaken = resolution.overtaken.into_iter();
             out.extend(overtaken.map(|w| Output::Reply(w, Err(RegionError::StaleCommand))));
-            if let Some(sent) = fate.sent {
+            if let Some(sent) = resolution.sent {
                 self.renew_lease(Term(entry.term), sent, out);
             }
-            committed.push(CommittedEntry { entry, waiters: fate.waiters });
+            committed.push(CommittedEntry { entry, waiters: resolution.waiters });
         }
         if !committed.is_empty() {
             out.push(Output::Apply(committed));

@@ -42,7 +42,7 @@ impl<W> RegionCore<W> {
         let lacks_room = self.snapshots.lacks_room && !pending.is_empty();
         let trouble = (down.clone(), pending.clone(), lacks_room);
         let is_due = self.report_due
-            || self.now.since(self.last_report) >= self.options.report_every
+            || self.now.since(self.last_report) >= self.options.report_interval
             || self.reported_trouble != trouble;
         if !is_due {
             return;
@@ -75,7 +75,7 @@ impl<W> RegionCore<W> {
             if id == self.me.id {
                 return self.halted;
             }
-            let is_silent = self.silence_of(id).min(led_for) >= self.options.down_after;
+            let is_silent = self.time_since_contact(id).min(led_for) >= self.options.down_after;
             let gets_no_snapshot = without_room.contains(&id) || self.is_stranded(peer);
             is_silent || self.is_peer_halted(id) || gets_no_snapshot
         };

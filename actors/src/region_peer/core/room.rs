@@ -38,15 +38,15 @@ pub(super) struct Throttle {
 
 impl<W> RegionCore<W> {
     /// Returns the Store whose full disk keeps this leader from accepting values, if any.
-    pub(super) fn store_without_room(&self) -> Option<StoreId> {
+    pub(super) fn store_out_of_space(&self) -> Option<StoreId> {
         let is_short = |peer: &&Peer| {
             peer.role != PeerRole::Learner && !self.has_room(peer.id) && self.answers(peer.id)
         };
         let short = self.region().peers.iter().find(is_short)?;
         // A new leader does not know its followers' progress yet.
         let may_take = |id| self.has_room(id) && !self.is_peer_halted(id);
-        let is_accepted = self.majority_takes_values()
-            || self.has_just_begun_to_lead() && self.is_majority(may_take);
+        let is_accepted =
+            self.majority_takes_values() || self.is_new_leader() && self.is_majority(may_take);
         (!is_accepted).then_some(short.store)
     }
 
@@ -59,14 +59,14 @@ impl<W> RegionCore<W> {
         }
         let is_needed = !self.majority_takes_values();
         // A disk that has free space again may still not fit all the missing entries.
-        let catches_up = |id| self.throttled.contains_key(&id) && !self.lacks_little(id);
+        let catches_up = |id| self.throttled.contains_key(&id) && !self.is_nearly_caught_up(id);
         let short = peers.iter().filter(|peer| !self.has_room(peer.id) || catches_up(peer.id));
         let limits: BTreeMap<PeerId, Throttle> = short
             .map(|peer| {
                 let gets_values =
                     is_needed && peer.role != PeerRole::Learner && self.may_catch_up(peer.id);
-                let shall_lead = self.node.raft.lead_transferee == Some(peer.id.get());
-                let gets_next = shall_lead
+                let is_transfer_target = self.node.raft.lead_transferee == Some(peer.id.get());
+                let gets_next = is_transfer_target
                     || self.has_room(peer.id)
                     || !self.lacks_value(peer.id)
                     || gets_values;
@@ -99,7 +99,7 @@ impl<W> RegionCore<W> {
         self.throttled.get(&id).is_some_and(|throttle| throttle.messages == 0)
     }
 
-    fn has_just_begun_to_lead(&self) -> bool {
+    fn is_new_leader(&self) -> bool {
         self.now.since(self.led_since) < self.options.election_timeout()
     }
 
@@ -115,7 +115,7 @@ impl<W> RegionCore<W> {
     /// withheld for `down_after`.
     pub(super) fn without_room(&self) -> Vec<PeerId> {
         // A new leader does not know its followers' progress yet.
-        if self.has_just_begun_to_lead() {
+        if self.is_new_leader() {
             return Vec::new();
         }
         let lacks_room = |id: &PeerId| !self.has_room(*id) || !self.takes_last_snapshot(*id);
@@ -126,7 +126,7 @@ impl<W> RegionCore<W> {
         let waits = |id: &PeerId| {
             (self.needs_snapshot(*id) || gets_nothing(*id))
                 && !self.is_installing(*id, self.matched_by(*id))
-                && self.silence_of(*id) < self.options.down_after
+                && self.time_since_contact(*id) < self.options.down_after
         };
         self.region().peers.iter().map(|peer| peer.id).filter(lacks_room).filter(waits).collect()
     }
@@ -155,12 +155,13 @@ impl<W> RegionCore<W> {
     }
 
     fn may_catch_up(&self, id: PeerId) -> bool {
-        self.matched_by(id) > 0 && (self.room_of(id) != Room::Exhausted || self.lacks_little(id))
+        self.matched_by(id) > 0
+            && (self.room_of(id) != Room::Exhausted || self.is_nearly_caught_up(id))
     }
 
     /// Returns whether `id` lacks at most `max_message_bytes` of entries. A replica with every
     /// committed entry always qualifies, so a majority does.
-    pub(super) fn lacks_little(&self, id: PeerId) -> bool {
+    pub(super) fn is_nearly_caught_up(&self, id: PeerId) -> bool {
         let (log, matched) = (&self.node.raft.raft_log, LogIndex(self.matched_by(id)));
         let store = self.node.store();
         let lacking = store.bytes_between(matched, LogIndex(log.last_index()));
@@ -171,7 +172,7 @@ impl<W> RegionCore<W> {
 
     /// Returns whether `id` has responded to a recent heartbeat.
     pub(super) fn answers(&self, id: PeerId) -> bool {
-        self.silence_of(id) < self.options.election_timeout() / 2
+        self.time_since_contact(id) < self.options.election_timeout() / 2
     }
 
     /// Returns whether `id` can help commit values. A replica may respond yet accept no entries, if
@@ -180,8 +181,8 @@ impl<W> RegionCore<W> {
         self.has_room(id)
             && self.answers(id)
             && !self.is_peer_halted(id)
-            && self.standstill_of(id) < self.options.election_timeout()
-            && self.lacks_little(id)
+            && self.time_since_progress(id) < self.options.election_timeout()
+            && self.is_nearly_caught_up(id)
     }
 
     fn majority_takes_values(&self) -> bool {

@@ -14,7 +14,7 @@
 //!
 //! A snapshot is generated only if some receiver has space for it. Each message carries the largest
 //! snapshot size that its sender can store, and generation starts as soon as that is enough.
-use super::{Heard, Output, RegionCore};
+use super::{LastContact, Output, RegionCore};
 use crate::snapshot::{NoSnapshot, Receivers};
 use raft::SnapshotStatus;
 use raft::eraftpb::{Message, MessageType, SnapshotMetadata};
@@ -28,7 +28,7 @@ use troupe_types::{LogIndex, Moment, Peer, PeerId, RAFT_INIT_TERM, RegionError, 
 type Files = (SnapshotManifest, PathBuf);
 
 /// A snapshot that has been generated but not yet sent.
-struct Made {
+struct UnsentSnapshot {
     files: Files,
     at: Moment,
 }
@@ -50,11 +50,11 @@ enum NextSnapshot {
     Idle {
         not_before: Moment,
     },
-    Asked,
+    Requested,
     /// Being generated at this index.
-    Making(LogIndex),
+    Generating(LogIndex),
     /// Generated, but not yet sent to a replica.
-    Ready(Made),
+    Ready(UnsentSnapshot),
 }
 
 impl Default for NextSnapshot {
@@ -64,22 +64,25 @@ impl Default for NextSnapshot {
 }
 
 impl NextSnapshot {
-    fn is_under_way(&self) -> bool {
-        matches!(self, Self::Asked | Self::Making(_))
+    fn is_in_progress(&self) -> bool {
+        matches!(self, Self::Requested | Self::Generating(_))
     }
 
     fn index(&self) -> Option<LogIndex> {
         match self {
-            Self::Idle { .. } | Self::Asked => None,
-            Self::Making(index) => Some(*index),
+            Self::Idle { .. } | Self::Requested => None,
+            Self::Generating(index) => Some(*index),
             Self::Ready(made) => Some(made.files.0.index),
         }
     }
 
-    /// Takes the snapshot if it is ready and `is_it` accepts it.
-    fn take_if(&mut self, is_it: impl FnOnce(&Made) -> bool) -> Option<Made> {
+    /// Takes the snapshot if it is ready and `is_match` accepts it.
+    fn take_if(
+        &mut self,
+        is_match: impl FnOnce(&UnsentSnapshot) -> bool,
+    ) -> Option<UnsentSnapshot> {
         match std::mem::take(self) {
-            Self::Ready(made) if is_it(&made) => Some(made),
+            Self::Ready(made) if is_match(&made) => Some(made),
             other => {
                 *self = other;
                 None
@@ -136,7 +139,7 @@ impl<W> Snapshots<W> {
 impl<W> RegionCore<W> {
     /// Requests a snapshot if a replica needs one and none is being generated. A replica that needs
     /// a later index than is applied here will repeat its request.
-    pub(super) fn ask_for_snapshot(&mut self, out: &mut Vec<Output<W>>) {
+    pub(super) fn maybe_generate_snapshot(&mut self, out: &mut Vec<Output<W>>) {
         // Let requests accumulate during the backoff, so the next attempt lists every receiver.
         if let NextSnapshot::Idle { not_before } = self.snapshots.next
             && self.now < not_before
@@ -148,18 +151,18 @@ impl<W> RegionCore<W> {
         let receivers = wanted.keys().filter_map(|id| self.region().peer(*id));
         let room = receivers.clone().map(|peer| self.disk_of(peer.id).snapshot).max().unwrap_or(0);
         let stores: Vec<StoreId> = receivers.map(|peer| peer.store).collect();
-        let may_ask = self.is_leader() && !self.halted && !self.snapshots.next.is_under_way();
+        let may_ask = self.is_leader() && !self.halted && !self.snapshots.next.is_in_progress();
         if stores.is_empty() || !may_ask {
             return;
         }
         // Any existing snapshot is older than what is needed now.
-        self.discard_made_snapshot(out);
-        self.snapshots.next = NextSnapshot::Asked;
+        self.discard_unsent_snapshot(out);
+        self.snapshots.next = NextSnapshot::Requested;
         let is_urgent = !self.is_majority(|id| self.answers(id) && !self.needs_snapshot(id));
         out.push(Output::GenerateSnapshot(Receivers { stores, room, is_urgent }));
     }
 
-    fn discard_made_snapshot(&mut self, out: &mut Vec<Output<W>>) {
+    fn discard_unsent_snapshot(&mut self, out: &mut Vec<Output<W>>) {
         if let Some(made) = self.snapshots.next.take_if(|_| true) {
             self.node.mut_store().withdraw_snapshot();
             out.push(Output::DiscardSnapshot(made.files.1));
@@ -168,7 +171,7 @@ impl<W> RegionCore<W> {
 
     /// Drops all outgoing snapshot state after a loss of leadership.
     pub(super) fn stop_sending_snapshots(&mut self, out: &mut Vec<Output<W>>) {
-        self.discard_made_snapshot(out);
+        self.discard_unsent_snapshot(out);
         self.snapshots.bytes = 0;
         self.snapshots.lacks_room = false;
         self.snapshots.catching_up.clear();
@@ -184,11 +187,11 @@ impl<W> RegionCore<W> {
         out: &mut Vec<Output<W>>,
     ) -> Option<LogIndex> {
         // An unclaimed snapshot's receiver has died or has caught up from the log.
-        let patience = self.options.election_timeout();
+        let timeout = self.options.election_timeout();
         if let NextSnapshot::Ready(made) = &self.snapshots.next
-            && self.now.since(made.at) > patience
+            && self.now.since(made.at) > timeout
         {
-            self.discard_made_snapshot(out);
+            self.discard_unsent_snapshot(out);
         }
         let mut catching_up = std::mem::take(&mut self.snapshots.catching_up);
         catching_up.retain(|peer, receiver| {
@@ -198,7 +201,8 @@ impl<W> RegionCore<W> {
             // Only the acknowledged index counts: a fresh snapshot may be stale once installed.
             let is_slow = matched < kept && receiver.has >= oldest;
             is_slow
-                && (receiver.sending.is_some() || self.silence_of(*peer) < self.options.down_after)
+                && (receiver.sending.is_some()
+                    || self.time_since_contact(*peer) < self.options.down_after)
         });
         self.snapshots.catching_up = catching_up;
         let all = self.snapshots.catching_up.values().map(|receiver| receiver.has);
@@ -206,8 +210,8 @@ impl<W> RegionCore<W> {
     }
 
     pub(super) fn on_snapshot_begun(&mut self, index: LogIndex) {
-        if self.snapshots.next.is_under_way() {
-            self.snapshots.next = NextSnapshot::Making(index);
+        if self.snapshots.next.is_in_progress() {
+            self.snapshots.next = NextSnapshot::Generating(index);
         }
     }
 
@@ -238,7 +242,8 @@ impl<W> RegionCore<W> {
         self.snapshots.bytes = manifest.bytes();
         let not_for = self.without_room_for(manifest.bytes());
         self.node.mut_store().offer_snapshot(manifest.clone(), not_for);
-        self.snapshots.next = NextSnapshot::Ready(Made { files: (manifest, folder), at: self.now });
+        self.snapshots.next =
+            NextSnapshot::Ready(UnsentSnapshot { files: (manifest, folder), at: self.now });
     }
 
     /// Returns the replicas that need a snapshot but have no space for `bytes`. Empty if that is
@@ -254,7 +259,7 @@ impl<W> RegionCore<W> {
     pub(super) fn send_snapshot(&mut self, to: Peer, message: Message, out: &mut Vec<Output<W>>) {
         let index = message.get_snapshot().get_metadata().index;
         match self.snapshots.next.take_if(|made| made.files.0.index.get() == index) {
-            Some(Made { files: (manifest, folder), .. }) => {
+            Some(UnsentSnapshot { files: (manifest, folder), .. }) => {
                 self.node.mut_store().withdraw_snapshot();
                 let (has, sending) = (manifest.index, Some(manifest.index));
                 let receiver = Receiver { has, sending, since: self.now };
@@ -291,15 +296,15 @@ impl<W> RegionCore<W> {
         files: Files,
         out: &mut Vec<Output<W>>,
     ) {
-        if let Some(why) = self.flaw_of_snapshot(from.id, &message, &files.0) {
+        if let Some(why) = self.invalid_snapshot_reason(from.id, &message, &files.0) {
             out.push(Output::Refuse { from: from.id, why });
             out.push(Output::DiscardSnapshot(files.1));
             return;
         }
         let room = self.disk_of(from.id);
-        self.heard.insert(from.id, Heard::new(self.now, false, room));
+        self.heard.insert(from.id, LastContact::new(self.now, false, room));
         if self.region().peer(from.id).is_none() {
-            self.strangers.insert(from.id, from);
+            self.unknown_peers.insert(from.id, from);
         }
         if self.snapshots.installing.is_some() {
             out.push(Output::DiscardSnapshot(files.1));
@@ -315,10 +320,10 @@ impl<W> RegionCore<W> {
         metadata: &SnapshotMetadata,
         out: &mut Vec<Output<W>>,
     ) -> Option<(LogIndex, Term)> {
-        let is_it = |(manifest, _): &Files| {
+        let is_match = |(manifest, _): &Files| {
             (manifest.index.get(), manifest.term.get()) == (metadata.index, metadata.term)
         };
-        let at = self.snapshots.incoming.iter().position(is_it);
+        let at = self.snapshots.incoming.iter().position(is_match);
         let at = at.expect("invariant: raft-rs accepts only a received snapshot");
         let (manifest, folder) = self.snapshots.incoming.swap_remove(at);
         assert!(manifest.index >= self.applied, "the snapshot is older than the applied index");
@@ -340,7 +345,7 @@ impl<W> RegionCore<W> {
     /// for an election timeout, which `may_vote` upholds after a crash unless the durable term is
     /// still the initial one. At most one is sent per tick, because each makes the leader re-send
     /// the first entries after the snapshot.
-    pub(super) fn answer_heartbeats(
+    pub(super) fn respond_to_heartbeats(
         &mut self,
         answers: &mut Vec<Message>,
         out: &mut Vec<Output<W>>,
@@ -348,9 +353,9 @@ impl<W> RegionCore<W> {
         if self.snapshots.installing.is_none() || self.durable_term <= RAFT_INIT_TERM {
             return;
         }
-        let is_it =
+        let is_match =
             |answer: &mut Message| answer.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        let last = answers.extract_if(.., is_it).last();
+        let last = answers.extract_if(.., is_match).last();
         if self.now.since(self.snapshots.answered) >= self.options.tick {
             self.snapshots.answered = self.now;
             self.send(last.into_iter().collect(), out);
@@ -371,10 +376,10 @@ impl<W> RegionCore<W> {
     /// for example because the disk filled up. During an installation, responses report the
     /// snapshot's index as committed unless they were delayed.
     pub(super) fn note_refused_snapshot(&mut self, peer: PeerId, message: &Message) {
-        let patience = self.options.election_timeout();
+        let timeout = self.options.election_timeout();
         let is_refused = |receiver: &Receiver| {
             receiver.sending.is_none()
-                && self.now.since(receiver.since) >= patience
+                && self.now.since(receiver.since) >= timeout
                 && message.commit < receiver.has.get()
         };
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse
@@ -404,6 +409,6 @@ impl<W> RegionCore<W> {
         self.note_applied();
         self.on_backlog_applied(out);
         self.permit_reads(out);
-        self.strangers.clear();
+        self.unknown_peers.clear();
     }
 }

@@ -93,7 +93,7 @@ impl PeerStorage {
             last_index: state.last_index,
             last_value: state.last_index,
             cache: VecDeque::new(),
-            held: Held::none_of(memory),
+            held: Held::empty(memory),
             outline: Outline::new(size_step),
             keeps_less: false,
             snapshot: None,
@@ -185,7 +185,7 @@ impl PeerStorage {
     /// Charges cached entries to `memory` from now on.
     pub(super) fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
         assert!(self.cache.is_empty(), "the memory is shared before anything is cached");
-        self.held = Held::none_of(memory);
+        self.held = Held::empty(memory);
     }
 
     /// Returns the memory used by cached entries.

@@ -49,7 +49,7 @@ pub(super) fn options() -> CoreOptions {
         log_after_snapshot: 64 << 10,
         log_memory: 1 << 20,
         down_after: Duration::from_secs(5),
-        report_every: Duration::from_secs(60),
+        report_interval: Duration::from_secs(60),
     }
 }
 

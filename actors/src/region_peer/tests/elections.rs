@@ -6,7 +6,7 @@ use troupe_types::raft_message::DiskRoom;
 use troupe_types::{RegionEpoch, Term};
 
 #[test]
-fn a_replica_that_hears_nothing_is_elected_and_all_know_it() {
+fn all_replicas_learn_the_elected_leader() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 3);
     for store in 1..=3 {
@@ -17,7 +17,7 @@ fn a_replica_that_hears_nothing_is_elected_and_all_know_it() {
 }
 
 #[test]
-fn a_region_of_one_replica_leads_at_once() {
+fn a_sole_replica_leads_immediately() {
     let mut cluster = Cluster::of(1);
     cluster.node(1).core.campaign_if_alone();
     cluster.step(1, Input::Flush);
@@ -28,7 +28,7 @@ fn a_region_of_one_replica_leads_at_once() {
 /// Regression: a sole voter sent entries before its term was durable. After a crash it won the same
 /// term again and reused the indexes. The learner compares only terms, so it kept the old entries.
 #[test]
-fn a_sole_voter_sends_nothing_of_a_term_that_it_may_forget() {
+fn a_sole_voter_sends_nothing_until_its_term_is_durable() {
     let mut cluster = Cluster::with(region_of(vec![voter(1), learner(2)]));
     cluster.node(1).hold_disk = true;
     cluster.tick(&[1], 25);
@@ -50,7 +50,7 @@ fn a_sole_voter_sends_nothing_of_a_term_that_it_may_forget() {
 }
 
 #[test]
-fn a_leader_without_majority_steps_down() {
+fn a_leader_without_a_quorum_steps_down() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     cluster.tick(&[1], 30);
@@ -101,7 +101,7 @@ fn a_restarted_replica_does_not_vote_within_one_election_timeout() {
 }
 
 #[test]
-fn a_newborn_replica_votes_at_once() {
+fn a_new_replica_votes_immediately() {
     let mut cluster = Cluster::of(3);
     ask_for_vote(&mut cluster);
     assert!(answers_vote(&cluster));

@@ -19,7 +19,7 @@ pub(super) fn halt(cluster: &mut Cluster, store: u64) {
 
 /// When the executor reports a panicking entry, pending writes fail with an unknown outcome.
 #[test]
-fn a_halted_replica_serves_nothing_and_answers_everyone() {
+fn a_halted_replica_fails_every_request() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     let written = cluster.write(1, put("b", "1"));
@@ -40,7 +40,7 @@ fn a_halted_replica_serves_nothing_and_answers_everyone() {
 
 /// Regression: a halted leader kept leading, so the Region was down despite two healthy replicas.
 #[test]
-fn a_halted_leader_hands_over() {
+fn a_halted_leader_transfers_leadership() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     halt(&mut cluster, 1);
@@ -69,7 +69,7 @@ fn a_halted_replica_is_not_elected_while_another_has_the_same_log() {
 /// Leader 1 dies after replicating its last writes only to the halted replica. The Region cannot
 /// make progress without that replica's log.
 #[test]
-fn a_halted_replica_leads_to_pass_on_what_only_it_has() {
+fn a_halted_replica_leads_to_replicate_entries_the_others_lack() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);
@@ -88,7 +88,7 @@ fn a_halted_replica_leads_to_pass_on_what_only_it_has() {
 /// Found by the simulator: a replica that cannot apply its own removal cannot campaign either. It
 /// kept its last leader, so it was never reported to PD as an orphan and never destroyed.
 #[test]
-fn a_halted_replica_that_was_removed_misses_its_leader() {
+fn a_removed_halted_replica_forgets_its_leader() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     halt(&mut cluster, 3);
@@ -113,7 +113,7 @@ fn a_halted_replica_is_reported_as_down() {
 /// The Store responds on the replica's behalf with an empty Raft message. Previously each new
 /// leader had to wait for a timeout first.
 #[test]
-fn a_replica_in_quarantine_is_reported_as_down_at_once() {
+fn a_quarantined_replica_is_reported_as_down_immediately() {
     let mut cluster = Cluster::led();
     cluster.isolate(2);
     let (from, epoch) = (voter(2), cluster.status(1).region.epoch);
@@ -126,7 +126,7 @@ fn a_replica_in_quarantine_is_reported_as_down_at_once() {
 /// A log can be truncated only up to the applied index, so a halted replica's log must eventually
 /// stop growing. The snapshot that it then receives repairs it.
 #[test]
-fn a_halted_replica_stops_taking_entries_and_is_mended_by_a_snapshot() {
+fn a_halted_replica_stops_accepting_entries_and_is_repaired_by_a_snapshot() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);
@@ -203,7 +203,7 @@ fn replicas_that_apply_again_need_no_snapshot() {
 /// A full log lacks the new leader's entries, and raft-rs requests a snapshot only if the log ends
 /// in the leader's term.
 #[test]
-fn a_halted_replica_with_a_full_log_is_mended_by_the_next_leader() {
+fn a_halted_replica_with_a_full_log_is_repaired_by_the_next_leader() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);

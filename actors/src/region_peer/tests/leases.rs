@@ -69,7 +69,7 @@ fn a_confirmed_read_renews_the_lease_from_when_its_round_began() {
 }
 
 #[test]
-fn without_answers_there_is_no_lease() {
+fn the_lease_is_not_renewed_without_responses() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     let granted = cluster.node(1).lease;
@@ -109,7 +109,7 @@ fn a_transfer_ends_the_lease_for_the_rest_of_the_term() {
 /// Regression: `MsgTimeoutNow` was sent only once. If it was lost, writes were rejected for an
 /// election timeout, and then there was no leader for up to two more.
 #[test]
-fn a_lost_transfer_order_is_repeated() {
+fn a_lost_timeout_now_is_resent() {
     let mut cluster = Cluster::led();
     cluster.loses = Box::new(|p| p.is(MessageType::MsgTimeoutNow));
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
@@ -120,7 +120,7 @@ fn a_lost_transfer_order_is_repeated() {
 }
 
 #[test]
-fn a_leader_that_nobody_takes_over_from_leads_on_in_a_new_term() {
+fn a_leader_is_reelected_after_a_failed_transfer() {
     let mut cluster = Cluster::led();
     let term = cluster.status(1).term;
     cluster.isolate(2);
@@ -136,7 +136,7 @@ fn a_leader_that_nobody_takes_over_from_leads_on_in_a_new_term() {
 /// Store 3, already in a later term, rejected an old campaign by store 2. The rejection arrives
 /// long after store 2 has acknowledged leader 1, which may still be serving lease reads.
 #[test]
-fn a_late_answer_does_not_free_a_follower_to_vote_within_the_lease() {
+fn a_late_response_does_not_let_a_follower_vote_within_the_lease() {
     for kind in [
         MessageType::MsgRequestPreVoteResponse,
         MessageType::MsgRequestVoteResponse,
@@ -165,12 +165,12 @@ fn a_late_answer_does_not_free_a_follower_to_vote_within_the_lease() {
 /// Regression: a stopping node's leader transfer forfeited the core's lease without publishing that,
 /// so gateways kept reading from the old leader while the new one accepted writes.
 #[test]
-fn stepping_aside_withdraws_the_lease_before_the_order_goes_out() {
+fn stepping_aside_withdraws_the_lease_before_sending_timeout_now() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     assert!(cluster.status(1).lease_valid);
     cluster.node(1).kinds.clear();
-    cluster.give(1, Input::StepAside { only_to_room: false });
+    cluster.give(1, Input::StepAside { require_free_space: false });
     let kinds = cluster.node(1).kinds.clone();
     let at = |kind| kinds.iter().position(|other| *other == kind);
     assert!(at("lease").is_some() && at("lease") < at("send"), "{kinds:?}");
@@ -181,24 +181,24 @@ fn stepping_aside_withdraws_the_lease_before_the_order_goes_out() {
 
 /// Regression: two nodes stopping together passed leadership back and forth, never to the third.
 #[test]
-fn who_steps_aside_does_not_hand_back() {
+fn stepping_aside_avoids_the_previous_leader() {
     let mut cluster = Cluster::of(3);
     cluster.elect(2);
     cluster.write(2, put("b", "1"));
     cluster.loses = Box::new(|p| p.is(MessageType::MsgAppendResponse));
     cluster.admin(2, AdminCommand::TransferLeader { to: voter(3) });
-    cluster.give(3, Input::StepAside { only_to_room: false });
+    cluster.give(3, Input::StepAside { require_free_space: false });
     cluster.settle();
     assert!(cluster.node(3).leads(), "follower progress is not known yet");
     cluster.heal();
     cluster.tick(&[3], 3);
-    cluster.give(3, Input::StepAside { only_to_room: false });
+    cluster.give(3, Input::StepAside { require_free_space: false });
     cluster.settle();
     assert!(cluster.node(1).leads());
     // The former leader is better than none.
     cluster.isolate(2);
     cluster.tick(&[1], 21);
-    cluster.give(1, Input::StepAside { only_to_room: false });
+    cluster.give(1, Input::StepAside { require_free_space: false });
     cluster.settle();
     assert!(cluster.node(3).leads());
 }

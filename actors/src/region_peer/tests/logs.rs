@@ -11,7 +11,7 @@ pub(super) fn cut(cluster: &mut Cluster, store: u64) -> LogIndex {
 }
 
 #[test]
-fn a_leader_cuts_what_all_have_and_keeps_some_for_the_slow() {
+fn a_leader_truncates_its_log_but_keeps_entries_for_slow_replicas() {
     let mut cluster = Cluster::led();
     for i in 0..20 {
         cluster.write(1, put("b", &i.to_string()));
@@ -32,7 +32,7 @@ fn a_leader_cuts_what_all_have_and_keeps_some_for_the_slow() {
 }
 
 #[test]
-fn a_slow_replica_holds_back_the_cut_only_as_long_as_it_is_near() {
+fn a_slightly_lagging_replica_delays_truncation() {
     let mut cluster = Cluster::led();
     cluster.isolate(3);
     let has = cluster.status(3).last_index;
@@ -43,7 +43,7 @@ fn a_slow_replica_holds_back_the_cut_only_as_long_as_it_is_near() {
 }
 
 #[test]
-fn nothing_is_cut_that_is_not_applied() {
+fn unapplied_entries_are_never_truncated() {
     let mut cluster = Cluster::led();
     let before = cluster.status(1).first_index;
     cluster.give(1, Input::CutLog { durable: LogIndex(0), is_nearly_full: false });
@@ -56,7 +56,7 @@ fn nothing_is_cut_that_is_not_applied() {
 /// Regression: followers truncated their whole log, so after a leader change every slightly lagging
 /// replica needed a full snapshot.
 #[test]
-fn a_follower_keeps_entries_for_the_slow_too() {
+fn a_follower_also_keeps_entries_for_slow_replicas() {
     let mut cluster = Cluster::led();
     for i in 0..20 {
         cluster.write(1, put("b", &i.to_string()));
@@ -68,7 +68,7 @@ fn a_follower_keeps_entries_for_the_slow_too() {
 
 /// A limit on the count is not enough: 4,096 entries of 6 MiB take 24 GiB.
 #[test]
-fn a_log_is_kept_by_bytes_too() {
+fn log_retention_is_also_limited_by_bytes() {
     let mut cluster = Cluster::led();
     cluster.isolate(3);
     for _ in 0..9 {
@@ -85,7 +85,7 @@ fn a_log_is_kept_by_bytes_too() {
 
 /// All Regions share the log files, so one Region's old entries pin the others' newer ones on disk.
 #[test]
-fn a_log_that_holds_back_space_keeps_less_once() {
+fn a_log_that_pins_disk_space_keeps_fewer_entries() {
     let mut cluster = Cluster::led();
     for i in 0..20 {
         cluster.write(1, put("b", &i.to_string()));

@@ -12,7 +12,7 @@ fn with_role(store: u64, role: PeerRole) -> Peer {
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_membership_changes_are_rejected() {
     use PeerChange::{AddLearner, AddVoter, Remove};
     let region = region_of(vec![voter(1), voter(2), voter(3), learner(4)]);
     let same_store = Peer::learner(PeerId(999), StoreId(2));
@@ -72,7 +72,7 @@ fn a_replica_is_swapped_through_a_joint_configuration() {
 }
 
 #[test]
-fn one_change_alone_is_simple() {
+fn a_single_change_needs_no_joint_configuration() {
     let region = region_of(vec![voter(1), voter(2), learner(3)]);
     let table = [
         (PeerChange::AddLearner(voter(4)), vec![voter(1), voter(2), learner(3), learner(4)]),
@@ -113,7 +113,7 @@ fn a_replica_joins_as_learner_and_becomes_a_voter() {
 
 /// Regression: a Region's only voter promoted a replica that had just died, and lost its quorum.
 #[test]
-fn a_learner_that_does_not_answer_gets_no_vote() {
+fn an_unresponsive_learner_is_not_promoted() {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -138,7 +138,7 @@ fn a_learner_that_does_not_answer_gets_no_vote() {
 /// Regression: PD removed one replica before learning that another had died, leaving the remaining
 /// two without a quorum.
 #[test]
-fn no_vote_is_taken_away_that_a_region_needs() {
+fn a_voter_needed_for_the_quorum_is_not_demoted() {
     let mut cluster = Cluster::led();
     cluster.isolate(2);
     cluster.tick(&[1, 3], 40);
@@ -160,7 +160,7 @@ fn no_vote_is_taken_away_that_a_region_needs() {
 /// Found by the simulator: a replica was elected while the entry demoting it was in flight. It then
 /// led indefinitely, since a leader cannot be removed.
 #[test]
-fn a_leader_that_becomes_a_learner_hands_over() {
+fn a_demoted_leader_transfers_leadership() {
     let mut cluster = Cluster::led();
     // Followers with a live leader refuse to elect another, so transfer leadership.
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
@@ -181,7 +181,7 @@ fn a_leader_that_becomes_a_learner_hands_over() {
 /// Found by the simulator: PD mistook such a leader for a learner and tried to remove it directly,
 /// so its Store was never drained.
 #[test]
-fn a_leader_that_was_made_as_a_learner_reports_itself_as_a_voter() {
+fn a_leader_created_as_a_learner_reports_itself_as_a_voter() {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -197,7 +197,7 @@ fn a_leader_that_was_made_as_a_learner_reports_itself_as_a_voter() {
 /// Found by the simulator: a voter was demoted and removed while partitioned. As a learner it never
 /// campaigned and kept its last leader, so it was never reported to PD as an orphan.
 #[test]
-fn a_learner_that_hears_nothing_misses_its_leader() {
+fn an_isolated_learner_forgets_its_leader() {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -212,7 +212,7 @@ fn a_learner_that_hears_nothing_misses_its_leader() {
 }
 
 #[test]
-fn a_swap_answers_once_it_is_no_longer_joint() {
+fn a_swap_completes_after_leaving_the_joint_configuration() {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -260,7 +260,7 @@ fn a_swap_that_is_repeated_changes_nothing() {
 }
 
 #[test]
-fn changes_that_the_leader_cannot_take() {
+fn self_demotion_concurrent_changes_and_changes_on_followers_are_rejected() {
     let mut cluster = Cluster::led();
     let refused = |why: &str| Some(Err(RegionError::ChangeRefused { why: why.to_owned() }));
     let me = cluster.change(1, vec![PeerChange::AddLearner(learner(1))]);
@@ -275,7 +275,7 @@ fn changes_that_the_leader_cannot_take() {
 }
 
 /// Returns a cluster led by 1, from which learner 4 was removed while unreachable.
-fn removed_behind_its_back() -> Cluster {
+fn removed_while_unreachable() -> Cluster {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -289,8 +289,8 @@ fn removed_behind_its_back() -> Cluster {
 }
 
 #[test]
-fn a_removed_replica_ends_when_a_member_with_a_newer_shape_says_so() {
-    let mut cluster = removed_behind_its_back();
+fn a_replica_is_destroyed_when_expelled_with_a_newer_epoch() {
+    let mut cluster = removed_while_unreachable();
     let own = cluster.node(4).region.epoch;
     cluster.give(4, Input::Expelled { epoch: own });
     assert!(!cluster.node(4).is_destroyed, "the epoch is not newer");
@@ -306,8 +306,8 @@ fn a_removed_replica_ends_when_a_member_with_a_newer_shape_says_so() {
 
 /// Regression: a write sent to a replica that was being removed failed with an unknown outcome.
 #[test]
-fn what_comes_to_a_removed_replica_is_refused_and_had_no_effect() {
-    let mut cluster = removed_behind_its_back();
+fn a_removed_replica_rejects_writes_as_not_applied() {
+    let mut cluster = removed_while_unreachable();
     let newer = cluster.node(1).region.epoch;
     cluster.give(4, Input::Expelled { epoch: newer });
     let region = cluster.node(4).region.id;
@@ -318,7 +318,7 @@ fn what_comes_to_a_removed_replica_is_refused_and_had_no_effect() {
 
 /// PD's descriptor may predate the replica's addition; acting on it would lose the replica's data.
 #[test]
-fn a_replica_stays_when_it_is_missing_in_a_shape_from_before_it_was_added() {
+fn a_replica_ignores_an_expulsion_with_a_stale_epoch() {
     let mut cluster = Cluster::led();
     let before = cluster.node(1).region.epoch;
     cluster.create(learner(4));
@@ -329,7 +329,7 @@ fn a_replica_stays_when_it_is_missing_in_a_shape_from_before_it_was_added() {
 }
 
 #[test]
-fn a_replica_that_applies_its_own_removal_ends() {
+fn a_replica_that_applies_its_own_removal_is_destroyed() {
     let mut cluster = Cluster::led();
     cluster.create(learner(4));
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -342,8 +342,8 @@ fn a_replica_that_applies_its_own_removal_ends() {
 }
 
 #[test]
-fn a_stranger_that_campaigns_with_an_older_shape_is_told_that_it_is_out() {
-    let mut cluster = removed_behind_its_back();
+fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
+    let mut cluster = removed_while_unreachable();
     let mut message = Message::default();
     message.set_msg_type(MessageType::MsgRequestPreVote);
     message.from = learner(4).id.get();
@@ -373,7 +373,7 @@ fn a_stranger_that_campaigns_with_an_older_shape_is_told_that_it_is_out() {
 }
 
 #[test]
-fn leadership_is_handed_to_a_voter_only() {
+fn leadership_is_transferred_only_to_a_voter() {
     use troupe_types::request::AdminCommand::TransferLeader;
     let mut cluster = Cluster::led();
     let refused = cluster.admin(1, TransferLeader { to: learner(9) });
@@ -388,7 +388,7 @@ fn leadership_is_handed_to_a_voter_only() {
 }
 
 #[test]
-fn a_leader_tells_pd_of_its_election_of_changes_and_of_silence() {
+fn a_leader_reports_elections_membership_changes_and_down_replicas() {
     let mut cluster = Cluster::led();
     let first = cluster.node(1).reports.clone();
     assert_eq!((first[0].leader, first[0].term.get()), (voter(1), 6));
@@ -416,11 +416,11 @@ fn a_leader_tells_pd_of_its_election_of_changes_and_of_silence() {
 }
 
 #[test]
-fn reports_without_news_come_now_and_then() {
+fn unchanged_reports_are_sent_periodically() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 5);
     cluster.node(1).reports.clear();
-    let every = u32::try_from(options().report_every.as_millis() / 100).unwrap();
+    let every = u32::try_from(options().report_interval.as_millis() / 100).unwrap();
     cluster.tick(&[1], 2 * every);
     assert_eq!(cluster.node(1).reports.len(), 2);
     assert!(cluster.now > Moment(0));
@@ -429,7 +429,7 @@ fn reports_without_news_come_now_and_then() {
 /// Found by the simulator: a report rejected by a full mailbox was not re-sent until the next
 /// interval, when the mailbox was full again. PD never learned about the Region.
 #[test]
-fn a_report_that_was_not_taken_comes_again_at_once() {
+fn a_rejected_report_is_resent_immediately() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 5);
     cluster.node(1).reports.clear();
@@ -443,7 +443,7 @@ fn a_report_that_was_not_taken_comes_again_at_once() {
 /// Regression: the leader transfer target was demoted to learner. On the next tick the only
 /// remaining voter campaigned with entries that were not yet durable, and crashed.
 #[test]
-fn the_only_voter_left_leads_on_after_a_hand_over_that_was_cut_short() {
+fn the_last_voter_keeps_leading_after_an_aborted_transfer() {
     let mut cluster = Cluster::of(2);
     cluster.elect(1);
     cluster.write(1, put("b", "1"));

@@ -120,7 +120,7 @@ fn a_follower_that_is_far_behind_in_applying_takes_no_more_entries() {
 }
 
 #[test]
-fn a_leader_that_cannot_apply_refuses_writes_and_answers_those_it_took() {
+fn a_leader_that_cannot_apply_rejects_new_writes_and_completes_accepted_ones() {
     let (mut cluster, _) = with_limit(1);
     cluster.node(1).hold_apply = true;
     let busy = RegionError::ServerIsBusy { what: BusyReason::Proposals, backoff_ms: 5 };
@@ -143,7 +143,7 @@ fn a_leader_that_cannot_apply_refuses_writes_and_answers_those_it_took() {
 
 /// Entries must stay in memory until they are durable, so the follower has to stop accepting them.
 #[test]
-fn a_follower_whose_disk_stands_still_takes_no_more_than_it_can_hold() {
+fn a_follower_with_a_stalled_disk_bounds_its_memory() {
     let (mut cluster, memory) = with_limit(2);
     cluster.node(2).hold_disk = true;
     let mut all = Vec::new();
@@ -196,7 +196,7 @@ fn a_replica_that_is_far_behind_in_applying_votes_but_does_not_campaign() {
 
 /// A snapshot replaces the entries that are waiting in the log for Apply.
 #[test]
-fn a_snapshot_overtakes_what_is_held_back() {
+fn a_snapshot_replaces_the_apply_backlog() {
     let (mut cluster, memory) = with_limit(2);
     cluster.node(2).hold_apply = true;
     for n in 0..30 {

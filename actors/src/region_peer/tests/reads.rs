@@ -53,7 +53,7 @@ fn reads_of_a_batch_share_one_round() {
 
 /// raft-rs tells rounds apart by their context alone.
 #[test]
-fn a_context_never_comes_twice() {
+fn a_read_context_is_never_reused() {
     let mut cluster = Cluster::led();
     let mut seen = BTreeSet::new();
     for leader in [1, 2, 1] {
@@ -77,7 +77,7 @@ fn a_context_never_comes_twice() {
 /// etcd#20418: a leader that is unaware it was deposed must not let a response to an earlier round,
 /// or a replayed read context, confirm a later read.
 #[test]
-fn late_answers_of_an_earlier_round_confirm_nothing() {
+fn late_responses_to_an_earlier_round_confirm_nothing() {
     let mut cluster = Cluster::led();
     cluster.arrived.clear();
     let first = cluster.read(1);
@@ -111,7 +111,7 @@ fn late_answers_of_an_earlier_round_confirm_nothing() {
 
 /// tikv#7971: a read that follows a write sees it, regardless of batching.
 #[test]
-fn a_read_behind_an_answered_write_sees_it() {
+fn a_read_sees_an_acknowledged_write() {
     let mut cluster = Cluster::led();
     let early = cluster.read(1);
     cluster.propose(1, put("b", "1"));
@@ -142,7 +142,7 @@ fn a_reader_waits_until_its_index_is_applied() {
 }
 
 #[test]
-fn a_follower_sends_readers_away_but_waits_for_an_index() {
+fn a_follower_redirects_readers_but_waits_for_an_index() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 2);
     let asked = cluster.read(2);
@@ -195,7 +195,7 @@ fn readers_that_gave_up_are_dropped_while_a_leader_cannot_commit() {
 }
 
 #[test]
-fn readers_of_a_deposed_leader_are_sent_away() {
+fn a_deposed_leader_fails_its_pending_reads() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     let waiting = cluster.read(1);

@@ -31,7 +31,7 @@ fn is_done(cluster: &mut Cluster, waiter: u64) -> bool {
 /// Regression: two of three disks were nearly full, but the leader on the third kept writing until
 /// they had no space even for deletes or membership changes.
 #[test]
-fn values_are_refused_while_too_few_replicas_have_room() {
+fn values_are_rejected_while_too_few_replicas_have_space() {
     let mut cluster = Cluster::led();
     set_room(&mut cluster, 2, Room::Short);
     let taken = cluster.write(1, put("b", "1"));
@@ -56,7 +56,7 @@ fn values_are_refused_while_too_few_replicas_have_room() {
 /// Regression: the leader relied on a halted replica until it reached its limit. The throttled
 /// replica got no entries either, so nothing could commit.
 #[test]
-fn a_halted_replica_and_a_full_disk_do_not_stop_deletes_and_member_changes() {
+fn a_halted_replica_and_a_full_disk_do_not_block_deletes_or_membership_changes() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);
@@ -108,7 +108,7 @@ fn a_full_disk_gets_all_entries_if_another_replica_takes_no_more() {
 
 /// Regression: a replica received values until its disk was exhausted, then could take no deletes.
 #[test]
-fn a_full_disk_is_spared_values_while_the_others_have_room() {
+fn a_full_disk_gets_no_values_while_the_others_have_space() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     set_room(&mut cluster, 2, Room::Short);
@@ -128,7 +128,7 @@ fn a_full_disk_is_spared_values_while_the_others_have_room() {
 
 /// Regression: a full replica was sent another value after every lost connection.
 #[test]
-fn a_full_disk_is_spared_values_when_its_store_can_be_reached_again() {
+fn a_full_disk_gets_no_values_after_a_reconnect() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 4);
@@ -206,14 +206,14 @@ fn a_full_disk_takes_the_first_entry_of_a_new_leader() {
 /// Regression: after a leader transfer, the previous leader was assumed to be stopping for the whole
 /// term, so a replica with a full disk was preferred over it.
 #[test]
-fn a_leader_that_stops_hands_over_to_a_disk_with_room() {
+fn a_stopping_leader_transfers_to_a_replica_with_space() {
     let mut cluster = Cluster::of(3);
     cluster.elect(2);
     cluster.admin(2, AdminCommand::TransferLeader { to: voter(1) });
     cluster.write(1, put("b", "1"));
     set_room(&mut cluster, 3, Room::Short);
     cluster.tick(&[1], 100);
-    cluster.give(1, Input::StepAside { only_to_room: false });
+    cluster.give(1, Input::StepAside { require_free_space: false });
     cluster.settle();
     assert!(cluster.node(2).leads());
 }
@@ -231,7 +231,7 @@ fn a_replica_with_a_full_disk_can_lead_if_the_other_one_is_stopping() {
         cluster.write(1, put("b", "2"));
         // The first message may be lost.
         cluster.loses = Box::new(move |p| ticks > 0 && p.is(MessageType::MsgAppend));
-        cluster.give(1, Input::StepAside { only_to_room: false });
+        cluster.give(1, Input::StepAside { require_free_space: false });
         cluster.settle();
         cluster.heal();
         cluster.tick(&[1], ticks);
@@ -242,7 +242,7 @@ fn a_replica_with_a_full_disk_can_lead_if_the_other_one_is_stopping() {
 
 /// Regression: snapshots were generated, sent and rejected in a loop.
 #[test]
-fn no_snapshot_is_made_before_its_receiver_has_room_for_it() {
+fn no_snapshot_is_generated_until_its_receiver_has_space() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).snapshot_bytes = 100;
@@ -256,7 +256,7 @@ fn no_snapshot_is_made_before_its_receiver_has_room_for_it() {
 
 /// Regression: the replica was only reported as behind, so PD never replaced it.
 #[test]
-fn a_replica_without_room_for_its_snapshot_is_reported_as_down() {
+fn a_replica_without_space_for_its_snapshot_is_reported_as_down() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).snapshot_bytes = 100;
@@ -272,7 +272,7 @@ fn a_replica_without_room_for_its_snapshot_is_reported_as_down() {
 
 /// The replica is sent no values, so it never triggers a snapshot request.
 #[test]
-fn a_replica_whose_disk_stays_full_is_reported_as_down_once_the_log_is_cut() {
+fn a_full_replica_is_reported_as_down_once_the_log_is_truncated() {
     let mut cluster = Cluster::led();
     set_room(&mut cluster, 3, Room::Short);
     for i in 0..20 {
@@ -292,16 +292,16 @@ fn a_replica_whose_disk_stays_full_is_reported_as_down_once_the_log_is_cut() {
 /// Regression: a Store transferred each Region's leadership only once. If leadership came back,
 /// values were rejected from then on.
 #[test]
-fn a_leader_with_a_full_disk_goes_where_there_is_room() {
+fn a_leader_with_a_full_disk_transfers_to_a_replica_with_space() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     set_room(&mut cluster, 2, Room::Short);
     set_room(&mut cluster, 3, Room::Short);
-    cluster.give(1, Input::StepAside { only_to_room: true });
+    cluster.give(1, Input::StepAside { require_free_space: true });
     cluster.settle();
     assert!(cluster.node(1).leads());
     set_room(&mut cluster, 3, Room::Enough);
-    cluster.give(1, Input::StepAside { only_to_room: true });
+    cluster.give(1, Input::StepAside { require_free_space: true });
     cluster.settle();
     assert!(cluster.node(3).leads());
 }
@@ -309,7 +309,7 @@ fn a_leader_with_a_full_disk_goes_where_there_is_room() {
 /// Regression: the only replica with free space was halted and could not lead. Leadership bounced
 /// between the two full disks, sealing the Region each time.
 #[test]
-fn a_leader_with_a_full_disk_stays_if_the_replica_with_room_is_halted() {
+fn a_leader_with_a_full_disk_stays_if_the_replica_with_space_is_halted() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);
@@ -318,7 +318,7 @@ fn a_leader_with_a_full_disk_stays_if_the_replica_with_room_is_halted() {
     set_room(&mut cluster, 3, Room::Short);
     assert!(!cluster.node(1).core.may_step_aside(true), "no candidate has free space");
     assert!(cluster.node(1).core.may_step_aside(false));
-    cluster.give(1, Input::StepAside { only_to_room: true });
+    cluster.give(1, Input::StepAside { require_free_space: true });
     cluster.settle();
     assert!(cluster.node(1).leads());
 }
@@ -326,7 +326,7 @@ fn a_leader_with_a_full_disk_stays_if_the_replica_with_room_is_halted() {
 /// Regression: a replica missing one value received no deletes either. PD learned of it only once
 /// the log was truncated, which never happens in a Region with few writes.
 #[test]
-fn a_replica_that_gets_no_values_for_long_is_reported_as_down() {
+fn a_replica_throttled_for_too_long_is_reported_as_down() {
     let mut cluster = Cluster::led();
     set_room(&mut cluster, 3, Room::Short);
     cluster.write(1, put("b", "1"));
@@ -355,7 +355,7 @@ fn a_learner_that_gets_no_values_has_not_caught_up() {
 
 /// Regression: every lost connection and every new leader caused a probe that carried values.
 #[test]
-fn probes_bring_no_values_to_a_full_disk() {
+fn probes_carry_no_values_to_a_full_disk() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     set_room(&mut cluster, 3, Room::Exhausted);
@@ -390,7 +390,7 @@ fn a_new_leader_takes_values_although_one_disk_is_full() {
 
 /// Otherwise the replica with the full disk would tie up the snapshot for minutes.
 #[test]
-fn a_snapshot_goes_to_the_replica_that_has_room_for_it() {
+fn a_snapshot_goes_to_the_replica_that_has_space_for_it() {
     let mut cluster = two_far_behind();
     cluster.node(1).snapshot_bytes = 100;
     cluster.node(4).snapshot_room = 99;
@@ -502,7 +502,7 @@ impl World {
     }
 
     /// Retries `command` until it succeeds.
-    fn insist(&mut self, command: &WriteCommand) {
+    fn retry_until_done(&mut self, command: &WriteCommand) {
         for _ in 0..20 {
             self.tick();
             let Some(leader) = self.leader() else { continue };
@@ -522,7 +522,7 @@ impl World {
 /// Whichever disk fills first and whichever replica leads, no disk fills completely, deletes
 /// succeed, and values are accepted again afterwards.
 #[test]
-fn disks_that_fill_up_at_different_times_have_room_for_deletes() {
+fn disks_that_fill_up_at_different_times_keep_space_for_deletes() {
     for seed in 0..60 {
         println!("seed {seed}");
         let rng = &mut *SeededRngs::new(seed).rng("disks");
@@ -539,12 +539,12 @@ fn disks_that_fill_up_at_different_times_have_room_for_deletes() {
         assert!(world.keys > 20, "{} values were written", world.keys);
         world.cluster.heal();
         for key in 1..=world.keys {
-            world.insist(&delete(&format!("b{key}")));
+            world.retry_until_done(&delete(&format!("b{key}")));
         }
         // A halted replica does not count towards values, and the remaining disk may be too full
         // for the values withheld from it.
         if halts_at.is_none() {
-            world.insist(&put("c", "1"));
+            world.retry_until_done(&put("c", "1"));
         }
     }
 }
@@ -552,7 +552,7 @@ fn disks_that_fill_up_at_different_times_have_room_for_deletes() {
 /// Regression: the last write of a burst was rejected as busy. When a disk later ran low, its
 /// replica was reported as down despite having every entry.
 #[test]
-fn a_refused_value_is_not_missing_anywhere() {
+fn a_rejected_value_does_not_count_as_missing() {
     let mut cluster = Cluster::led();
     cluster.node(1).hold_disk = true;
     let mut propose = || {
@@ -572,7 +572,7 @@ fn a_refused_value_is_not_missing_anywhere() {
 
 /// Regression: the leader assumed that the replica was still installing, so PD did not replace it.
 #[test]
-fn a_replica_that_had_no_room_to_install_its_snapshot_is_reported() {
+fn a_replica_without_space_to_install_its_snapshot_is_reported() {
     let mut cluster = far_behind();
     cluster.node(3).hold_apply = true;
     cluster.heal();

@@ -37,7 +37,7 @@ pub(super) fn two_far_behind() -> Cluster {
 }
 
 #[test]
-fn a_replica_behind_the_cut_gets_a_snapshot_and_then_the_log() {
+fn a_replica_missing_truncated_entries_gets_a_snapshot_and_then_the_log() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.tick(&[1], 4);
@@ -139,7 +139,7 @@ fn a_replica_can_be_removed_while_it_installs_a_snapshot() {
 /// Regression: a busy Region truncated its log while the snapshot was sent and installed. The
 /// replica then lacked entries that no longer existed and needed another snapshot, indefinitely.
 #[test]
-fn a_busy_region_regains_a_replica_by_one_snapshot() {
+fn a_replica_of_a_busy_region_catches_up_with_one_snapshot() {
     let mut cluster = far_behind();
     let busy = |cluster: &mut Cluster| {
         for i in 0..options().log_keep_entries * 2 {
@@ -182,7 +182,7 @@ fn a_busy_region_regains_a_replica_by_one_snapshot() {
 /// Regression: each Region retained its log from the moment it requested a snapshot, although a
 /// thousand Regions may be waiting for the snapshot thread.
 #[test]
-fn nothing_is_kept_for_a_snapshot_that_waits_for_its_turn() {
+fn no_entries_are_kept_for_a_queued_snapshot() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).hold_snapshots = true;
@@ -223,7 +223,7 @@ fn a_log_is_kept_for_a_snapshot_up_to_a_limit() {
 /// Regression: a replica with no space to install its snapshot still responded to heartbeats, so the
 /// log kept for it filled the leader's disk too.
 #[test]
-fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_room() {
+fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_space() {
     let mut cluster = far_behind();
     let waits = catch_snapshot(&mut cluster);
     cluster.give(1, waits.sent(true));
@@ -240,7 +240,7 @@ fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_room() {
 /// Regression: PD kept requesting a leader transfer to a replica that was waiting for a snapshot.
 /// Each attempt blocked writes for an election timeout and restarted the snapshot.
 #[test]
-fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
+fn leadership_is_not_transferred_to_a_replica_that_needs_a_snapshot() {
     let mut cluster = far_behind();
     let refused = cluster.admin(1, AdminCommand::TransferLeader { to: voter(3) });
     let why = "the target is far behind".to_owned();
@@ -267,13 +267,13 @@ fn the_log_is_kept_for_a_silent_replica_while_its_snapshot_is_being_sent() {
     cluster.settle();
     cluster.tick(&[1], 4);
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
-    assert_eq!(asked(&mut cluster), 1, "the snapshot came too late");
+    assert_eq!(snapshot_requests(&mut cluster), 1, "the snapshot came too late");
 }
 
 /// Regression: a snapshot from an earlier term failed minutes later, and the failure was attributed
 /// to the one then in flight. The log was truncated past it, so a third was needed.
 #[test]
-fn the_end_of_an_older_snapshot_does_not_count_for_a_newer_one() {
+fn the_failure_of_an_older_snapshot_does_not_affect_a_newer_one() {
     let mut cluster = far_behind();
     let older = catch_snapshot(&mut cluster);
     cluster.loses = Box::new(|_| true);
@@ -297,7 +297,7 @@ fn the_end_of_an_older_snapshot_does_not_count_for_a_newer_one() {
     cluster.settle();
     cluster.tick(&[1], 4);
     assert_eq!(cluster.status(3).applied, cluster.status(1).applied);
-    assert_eq!(asked(&mut cluster), 0, "another snapshot was generated");
+    assert_eq!(snapshot_requests(&mut cluster), 0, "another snapshot was generated");
 }
 
 /// Found by the simulator: the leader was re-elected while its snapshot was in flight. The snapshot
@@ -327,7 +327,7 @@ fn a_snapshot_that_its_leader_sent_in_an_earlier_term_is_installed() {
 
 /// A busy Region's log must not keep growing for a replica that died after receiving its snapshot.
 #[test]
-fn nothing_is_kept_for_long_for_a_replica_that_fell_silent() {
+fn entries_kept_for_a_silent_replica_are_eventually_truncated() {
     let mut cluster = far_behind();
     let lost = catch_snapshot(&mut cluster);
     cluster.give(1, lost.sent(true));
@@ -345,7 +345,7 @@ fn nothing_is_kept_for_long_for_a_replica_that_fell_silent() {
 }
 
 #[test]
-fn a_snapshot_that_was_lost_is_made_and_sent_again() {
+fn a_lost_snapshot_is_regenerated_and_resent() {
     let mut cluster = far_behind();
     cluster.loses = Box::new(|p| p.snapshot.is_some());
     cluster.tick(&[1], 6);
@@ -394,7 +394,7 @@ fn two_snapshots_of_one_batch_do_not_mix_up_their_files() {
 }
 
 #[test]
-fn a_snapshot_of_what_is_there_already_is_discarded() {
+fn a_duplicate_snapshot_is_discarded() {
     let mut cluster = far_behind();
     let packet = catch_snapshot(&mut cluster);
     cluster.give(3, packet.clone().input());
@@ -419,7 +419,7 @@ fn a_snapshot_message_without_its_files_is_ignored() {
 /// Regression: a membership change was still queued for Apply when a later snapshot was accepted.
 /// The change was then applied a second time, on top of the snapshot's newer descriptor.
 #[test]
-fn a_member_change_that_a_snapshot_has_overtaken_is_not_made_again() {
+fn a_membership_change_covered_by_a_snapshot_is_not_reapplied() {
     let mut cluster = Cluster::led();
     cluster.node(3).hold_apply = true;
     cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
@@ -443,7 +443,7 @@ fn a_member_change_that_a_snapshot_has_overtaken_is_not_made_again() {
 }
 
 #[test]
-fn a_snapshot_that_comes_too_late_is_thrown_away() {
+fn a_snapshot_generated_after_losing_leadership_is_discarded() {
     let mut cluster = far_behind();
     cluster.isolate(1);
     cluster.tick(&[1], 30);
@@ -461,33 +461,33 @@ fn a_snapshot_that_comes_too_late_is_thrown_away() {
     assert_eq!(cluster.node(1).discarded, [folder]);
 }
 
-fn asked(cluster: &mut Cluster) -> usize {
+fn snapshot_requests(cluster: &mut Cluster) -> usize {
     cluster.node(1).kinds.iter().filter(|kind| **kind == "generate").count()
 }
 
 /// Regression: a failed snapshot was requested again with every message to the lagging replica.
 #[test]
-fn a_leader_asks_again_after_a_while_when_no_snapshot_was_made() {
+fn a_leader_backs_off_after_a_failed_snapshot_generation() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).kinds.clear();
     cluster.node(1).hold_snapshots = true;
     cluster.tick(&[1], 4);
-    assert_eq!(asked(&mut cluster), 1);
+    assert_eq!(snapshot_requests(&mut cluster), 1);
     cluster.give(1, Input::SnapshotGenerated(Err(NoSnapshot::NotNow)));
     for i in 0..5 {
         cluster.write(1, put("c", &i.to_string()));
         cluster.tick(&[1], 1);
     }
-    assert_eq!(asked(&mut cluster), 1);
+    assert_eq!(snapshot_requests(&mut cluster), 1);
     cluster.tick(&[1], 8);
-    assert_eq!(asked(&mut cluster), 2);
+    assert_eq!(snapshot_requests(&mut cluster), 2);
     assert!(cluster.wire.iter().all(|p| !p.is(MessageType::MsgSnapshot)));
 }
 
 /// Regression: a repeated request in the batch in which the snapshot became ready regenerated it.
 #[test]
-fn a_late_request_does_not_replace_the_snapshot_that_was_made() {
+fn a_late_request_does_not_replace_the_generated_snapshot() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).hold_snapshots = true;
@@ -507,7 +507,7 @@ fn a_late_request_does_not_replace_the_snapshot_that_was_made() {
 /// Regression: a leader without space for a copy of its Region never caught a replica up, and did
 /// not report the problem.
 #[test]
-fn a_leader_without_room_for_a_snapshot_says_so_until_one_is_made() {
+fn a_leader_reports_lack_of_space_until_a_snapshot_is_generated() {
     let mut cluster = far_behind();
     cluster.heal();
     cluster.node(1).hold_snapshots = true;
@@ -523,7 +523,7 @@ fn a_leader_without_room_for_a_snapshot_says_so_until_one_is_made() {
 /// Regression: two replicas needed a snapshot, and the disk had space for one. Leadership was moved
 /// away during the first transfer, which wasted it.
 #[test]
-fn a_leader_that_sends_a_snapshot_does_not_lack_room() {
+fn a_leader_reports_no_lack_of_space_while_sending_a_snapshot() {
     let mut cluster = two_far_behind();
     cluster.holds_snapshots = true;
     cluster.isolate(5);
@@ -547,7 +547,7 @@ fn a_leader_that_sends_a_snapshot_does_not_lack_room() {
 /// No snapshot is generated for a Store that cannot accept one. That must not block another replica
 /// of the Region, which may be its replacement.
 #[test]
-fn a_snapshot_is_asked_for_on_behalf_of_all_who_need_one() {
+fn a_snapshot_request_lists_all_receivers() {
     let mut cluster = two_far_behind();
     cluster.node(1).hold_snapshots = true;
     cluster.loses = Box::new(|p| p.to.store.get() == 5 || p.from.store.get() == 5);

@@ -12,7 +12,7 @@ fn stalled() -> Cluster {
 }
 
 #[test]
-fn the_lease_ends_before_the_order_goes_out() {
+fn the_lease_is_withdrawn_before_timeout_now_is_sent() {
     let mut cluster = stalled();
     cluster.tick(&[1], 9);
     cluster.node(1).kinds.clear();
@@ -25,7 +25,7 @@ fn the_lease_ends_before_the_order_goes_out() {
 
 /// The other replica cannot commit without this one, so stepping down would not help.
 #[test]
-fn a_leader_stays_while_no_majority_does_better() {
+fn a_stalled_leader_stays_if_the_quorum_needs_it() {
     let mut pair = Cluster::of(2);
     pair.elect(1);
     pair.node(1).hold_disk = true;
@@ -36,7 +36,7 @@ fn a_leader_stays_while_no_majority_does_better() {
 
 /// RocksDB may block writes for a long time, for instance on a full disk.
 #[test]
-fn reads_go_on_while_nothing_is_applied() {
+fn reads_continue_while_apply_is_stalled() {
     for voters in [1, 3] {
         let mut cluster = Cluster::of(voters);
         cluster.elect(1);

@@ -8,7 +8,7 @@ use troupe_types::request::{AdminCommand, RegionReply};
 use troupe_types::{RegionEpoch, RegionError, UnixMillis, WriteCommand, WriteReply, codec};
 
 #[test]
-fn a_write_is_answered_and_reaches_all() {
+fn a_write_is_acknowledged_and_reaches_all_replicas() {
     let mut cluster = Cluster::led();
     let waiter = cluster.write(1, put("b", "1"));
     assert_eq!(cluster.reply(1, waiter), Some(Ok(RegionReply::Write(WriteReply::Done))));
@@ -34,7 +34,7 @@ fn commands_of_a_batch_share_entries() {
 }
 
 #[test]
-fn an_entry_is_full_by_bytes_too() {
+fn entry_batching_is_also_limited_by_bytes() {
     let mut cluster = Cluster::led();
     let before = cluster.status(1).last_index.get();
     for key in ["a", "b", "c"] {
@@ -67,7 +67,7 @@ fn a_command_that_may_copy_a_large_value_has_an_entry_of_its_own() {
 /// Raft thesis 10.2.1: followers may write in parallel with the leader, but no replica acknowledges
 /// an entry before its own sync completes.
 #[test]
-fn a_leader_sends_before_its_sync_and_a_follower_answers_after_its_own() {
+fn a_leader_sends_before_syncing_and_a_follower_responds_after_syncing() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 2);
     for store in 1..=3 {
@@ -94,7 +94,7 @@ fn a_leader_sends_before_its_sync_and_a_follower_answers_after_its_own() {
 
 /// A commit index alone needs no sync, but responses that follow unsynced entries wait for them.
 #[test]
-fn answers_behind_an_unwritten_entry_keep_their_order() {
+fn responses_after_an_unsynced_entry_keep_their_order() {
     let mut cluster = Cluster::led();
     cluster.node(2).hold_disk = true;
     cluster.write(1, put("b", "1"));
@@ -183,7 +183,7 @@ fn an_old_write_may_still_be_committed_by_another_leader() {
 }
 
 #[test]
-fn a_write_that_cannot_be_taken_is_refused_at_once() {
+fn an_invalid_write_is_rejected_immediately() {
     let mut cluster = Cluster::led();
     cluster.tick(&[1], 2);
     let region = cluster.node(1).region.clone();
@@ -209,7 +209,7 @@ fn a_write_that_cannot_be_taken_is_refused_at_once() {
 }
 
 #[test]
-fn too_many_writes_in_flight_are_refused_until_some_are_done() {
+fn writes_are_rejected_while_too_many_are_in_flight() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     let taken: Vec<u64> = (0..12).map(|_| cluster.propose(1, put("b", "1"))).collect();
@@ -226,7 +226,7 @@ fn too_many_writes_in_flight_are_refused_until_some_are_done() {
 }
 
 #[test]
-fn no_write_is_taken_while_leadership_is_handed_over() {
+fn writes_are_rejected_during_a_leader_transfer() {
     let mut cluster = Cluster::led();
     cluster.isolate(1);
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
@@ -237,7 +237,7 @@ fn no_write_is_taken_while_leadership_is_handed_over() {
 }
 
 #[test]
-fn a_restarted_replica_goes_on_from_its_disks() {
+fn a_restarted_replica_resumes_from_disk() {
     let mut cluster = Cluster::led();
     cluster.write(1, put("b", "1"));
     cluster.tick(&[1], 2);

@@ -8,7 +8,7 @@
 //! The time comes from PD, since nodes' wall clocks may differ. A value is kept for [`GRACE`] after
 //! it expires.
 use super::Store;
-use crate::apply::expiry::{GRACE, LookResult, later};
+use crate::apply::expiry::{ExpiryScanResult, GRACE, later};
 use crate::cell::{Cx, ReplyTo};
 use crate::env::{Env, Worker, essential};
 use crate::region_peer::ProposeWrite;
@@ -17,27 +17,27 @@ use crate::store::chores;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvEngine;
-use troupe_storage::expiry::{Ended, find_ended};
+use troupe_storage::expiry::{Ended, find_expired};
 use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{Key, KeyRange, Moment, RegionEpoch, RegionId, UnixMillis, WriteCommand};
 
 /// Per-batch limits: values removed and bytes of rows scanned.
-const AT_ONCE: (usize, usize) = (256, 2 << 20);
+const BATCH_LIMITS: (usize, usize) = (256, 2 << 20);
 /// Timeout for one step: querying PD or removing a batch of values.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of Regions to skip per call, for example because another Store leads them.
-const PASSED_OVER: usize = 256;
+const MAX_SKIPPED_REGIONS: usize = 256;
 
 impl Store {
     /// Starts scanning the next Region that is due, unless a scan is already running.
-    pub(super) fn remove_ended(&mut self, cx: &mut Cx<'_, Self>) {
-        if self.removing_ended {
+    pub(super) fn remove_expired(&mut self, cx: &mut Cx<'_, Self>) {
+        if self.removing_expired {
             return;
         }
         let now = cx.env().clock.unix();
         let Some((region, walk)) = self.next_walk(now, cx) else { return };
-        self.removing_ended = true;
+        self.removing_expired = true;
         let began = cx.now();
         let asked = self.parts.pd.call(PdRequest::Timestamps { count: 1 }, walk.deadline());
         let walked = async move {
@@ -45,19 +45,19 @@ impl Store {
                 Ok(PdReply::Timestamps { last, .. }) => {
                     walk.run(UnixMillis(last.physical_ms())).await
                 }
-                Ok(_) | Err(_) => LookResult::Incomplete,
+                Ok(_) | Err(_) => ExpiryScanResult::Incomplete,
             }
         };
         cx.spawn(walked, move |store, result, cx| {
-            store.removing_ended = false;
+            store.removing_expired = false;
             let (now, took) = (cx.env().clock.unix(), cx.now().since(began));
-            store.parts.figures.expiry.finish_look(region, now, took, result);
+            store.parts.figures.expiry.finish_scan(region, now, took, result);
         });
     }
 
     fn next_walk(&self, now: UnixMillis, cx: &Cx<'_, Self>) -> Option<(RegionId, Walk)> {
         let schedule = &self.parts.figures.expiry;
-        for _ in 0..PASSED_OVER {
+        for _ in 0..MAX_SKIPPED_REGIONS {
             let region = schedule.take_due(now)?;
             if !self.children.contains_key(&region) {
                 continue;
@@ -73,7 +73,7 @@ impl Store {
                 continue;
             };
             let (env, engine) = (self.parts.env.clone(), self.parts.engine.clone());
-            let (worker, epoch) = (self.parts.collects.clone(), delegate.region.epoch);
+            let (worker, epoch) = (self.parts.gc_worker.clone(), delegate.region.epoch);
             return Some((region, Walk { env, engine, worker, peer, epoch, range }));
         }
         None
@@ -92,20 +92,20 @@ struct Walk {
 
 impl Walk {
     fn deadline(&self) -> Moment {
-        self.env.now().after(PATIENCE)
+        self.env.now().after(STEP_TIMEOUT)
     }
 
     /// Removes the values that expired at least [`GRACE`] before `now`.
-    async fn run(self, now: UnixMillis) -> LookResult {
-        let ended_by = UnixMillis(now.get().saturating_sub(later(UnixMillis(0), GRACE).get()));
+    async fn run(self, now: UnixMillis) -> ExpiryScanResult {
+        let expired_by = UnixMillis(now.get().saturating_sub(later(UnixMillis(0), GRACE).get()));
         let (mut rest, mut next) = (Some(self.range.clone()), None);
         while let Some(range) = rest {
             let began = self.env.now();
-            let Some(found) = self.look(range, ended_by).await else {
-                return LookResult::Incomplete;
+            let Some(found) = self.look(range, expired_by).await else {
+                return ExpiryScanResult::Incomplete;
             };
-            if !found.keys.is_empty() && self.remove(found.keys, ended_by).await.is_none() {
-                return LookResult::Incomplete;
+            if !found.keys.is_empty() && self.remove(found.keys, expired_by).await.is_none() {
+                return ExpiryScanResult::Incomplete;
             }
             next = next.into_iter().chain(found.next).min();
             rest = found.rest;
@@ -113,26 +113,26 @@ impl Walk {
                 self.env.spawner.sleep(self.env.now().since(began)).await;
             }
         }
-        next.map_or(LookResult::NoneExpire, LookResult::NextExpiry)
+        next.map_or(ExpiryScanResult::NoneExpire, ExpiryScanResult::NextExpiry)
     }
 
-    async fn look(&self, range: KeyRange, ended_by: UnixMillis) -> Option<Ended> {
+    async fn look(&self, range: KeyRange, expired_by: UnixMillis) -> Option<Ended> {
         let (reply, found) = ReplyTo::channel();
         let engine = self.engine.clone();
         self.worker.run(essential("the scan for expired values", move || {
-            let found = find_ended(&*engine.snapshot(), &range, ended_by, AT_ONCE);
+            let found = find_expired(&*engine.snapshot(), &range, expired_by, BATCH_LIMITS);
             reply.send(chores::or_fatal(found));
         }));
         found.await.ok()
     }
 
     /// Removes the expired `keys`. Returns `None` if any of them may remain.
-    async fn remove(&self, keys: Vec<Key>, ended_by: UnixMillis) -> Option<()> {
+    async fn remove(&self, keys: Vec<Key>, expired_by: UnixMillis) -> Option<()> {
         let deadline = self.deadline();
         let mut answers = Vec::with_capacity(keys.len());
         for key in keys {
             let (expect, change) = (RawExpectation::Absent, RawChange::Delete);
-            let (now, max_copied) = (ended_by, 0);
+            let (now, max_copied) = (expired_by, 0);
             let command = WriteCommand::RawCompareAndSwap { key, expect, change, now, max_copied };
             let (reply, answer) = ReplyTo::channel();
             let message = ProposeWrite { epoch: self.epoch, term: None, command, reply };
@@ -143,7 +143,7 @@ impl Walk {
         let answers = tokio::select! {
             biased;
             answers = all => answers,
-            () = self.env.spawner.sleep(PATIENCE) => return None,
+            () = self.env.spawner.sleep(STEP_TIMEOUT) => return None,
         };
         answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))).then_some(())
     }

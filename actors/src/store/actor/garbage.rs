@@ -10,7 +10,7 @@ use troupe_types::txn::gc::GcState;
 
 impl Store {
     /// Fetches the safe points from PD. The trust period starts before the request is sent.
-    pub(super) fn ask_safe_point(&mut self, cx: &mut Cx<'_, Self>) {
+    pub(super) fn refresh_safe_points(&mut self, cx: &mut Cx<'_, Self>) {
         let asked = cx.now();
         self.ask_pd(PdRequest::GcState, cx, move |store, result, _| match result {
             Ok(PdReply::Gc(state)) => store.on_safe_points(&state, asked),
@@ -22,7 +22,7 @@ impl Store {
     }
 
     /// Refreshes the estimate of PD's time, so that requests rarely need to query PD themselves.
-    pub(super) fn ask_time(&self, cx: &mut Cx<'_, Self>) {
+    pub(super) fn refresh_oracle_time(&self, cx: &mut Cx<'_, Self>) {
         let oracle_time = self.parts.oracle_time.clone();
         cx.spawn(async move { oracle_time.ask().await }, |_, _, _| {});
     }
@@ -31,7 +31,7 @@ impl Store {
         let safe_point = &self.parts.safe_point;
         // Order matters: reads of a version must be rejected before it can be garbage-collected.
         safe_point.heard(state.txn_safe_point, asked);
-        safe_point.heard_gc(state.gc_safe_point);
+        safe_point.record_gc_safe_point(state.gc_safe_point);
         self.parts.engine.set_gc_safe_point(state.gc_safe_point);
         self.collector.heard(state.gc_safe_point);
     }
@@ -41,7 +41,7 @@ impl Store {
             return;
         }
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
-        self.parts.collects.run(essential("the Store's garbage collection", move || {
+        self.parts.gc_worker.run(essential("the Store's garbage collection", move || {
             let collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
             tell(&me, GarbageCollected { collected });
         }));

@@ -12,7 +12,7 @@ use troupe_types::pd::{
 use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId};
 
 /// Minimum timeout for a call to PD.
-const PD_PATIENCE: Duration = Duration::from_secs(2);
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Store {
     fn stats(&self, now: Moment) -> StoreStats {
@@ -46,9 +46,10 @@ impl Store {
         let running = running.map(|(region, handle)| (region, handle.peer));
         let starting = self.starting.iter();
         let starting = starting.filter(|(region, _)| self.parts.router.get(**region).is_none());
-        let deaf = self.quarantined.iter().chain(starting);
-        let deaf = deaf.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
-        running.chain(deaf).collect()
+        let not_running = self.quarantined.iter().chain(starting);
+        let not_running =
+            not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
+        running.chain(not_running).collect()
     }
 
     pub(super) fn ask_pd(
@@ -57,7 +58,7 @@ impl Store {
         cx: &mut Cx<'_, Self>,
         then: impl FnOnce(&mut Self, PdResult, &mut Cx<'_, Self>) + 'static,
     ) {
-        let deadline = cx.now().after(self.parts.options.times.heartbeat.max(PD_PATIENCE));
+        let deadline = cx.now().after(self.parts.options.times.heartbeat.max(PD_TIMEOUT));
         cx.spawn(self.parts.pd.call(request, deadline), then);
     }
 
@@ -71,9 +72,11 @@ impl Store {
             directory: self.parts.directory.load().version,
         };
         self.ask_pd(request, cx, |store, result, cx| {
-            store.heartbeat_under_way = false;
+            store.heartbeat_in_flight = false;
             match result {
-                Ok(PdReply::StoreHeartbeat(instructions)) => store.obey(instructions, cx),
+                Ok(PdReply::StoreHeartbeat(instructions)) => {
+                    store.follow_instructions(instructions, cx)
+                }
                 Ok(other) => {
                     tracing::error!(?other, "unexpected reply from PD to a store heartbeat");
                 }
@@ -82,7 +85,7 @@ impl Store {
         });
     }
 
-    fn obey(&mut self, instructions: StoreInstructions, cx: &mut Cx<'_, Self>) {
+    fn follow_instructions(&mut self, instructions: StoreInstructions, cx: &mut Cx<'_, Self>) {
         self.parts.directory.update(&instructions.directory);
         for expulsion in instructions.destroy {
             self.expel(&expulsion, cx);

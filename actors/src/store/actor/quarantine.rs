@@ -35,12 +35,12 @@ impl Store {
         cx: &mut Cx<'_, Self>,
     ) {
         if self.quarantined.remove(&region).is_some() {
-            self.remove_left(region, peer, cx);
+            self.remove_expelled(region, peer, cx);
         }
     }
 
     /// Stops supervising a replica that left its group while waiting to start, so that it cannot
-    /// start while its data is being removed. [`Store::remove_left`] then removes the data.
+    /// start while its data is being removed. [`Store::remove_expelled`] then removes the data.
     pub(super) fn stop_starting(&self, region: RegionId) {
         if let Some(child) = self.children.get(&region) {
             child.stop();
@@ -48,7 +48,12 @@ impl Store {
     }
 
     /// Removes a replica that has left its group and is not running.
-    pub(super) fn remove_left(&mut self, region: RegionId, peer: PeerId, cx: &mut Cx<'_, Self>) {
+    pub(super) fn remove_expelled(
+        &mut self,
+        region: RegionId,
+        peer: PeerId,
+        cx: &mut Cx<'_, Self>,
+    ) {
         tracing::info!(%region, %peer, "removing a stopped replica that has left its group");
         self.changing.insert(region);
         let (reply, removed) = ReplyTo::channel();
@@ -62,7 +67,7 @@ impl Store {
 
     /// Replies on behalf of a quarantined replica, so that a new leader immediately reports it as
     /// down. Returns `false` if the recipient is not quarantined.
-    pub(super) fn answer_for_quarantined(&self, envelope: &RaftEnvelope) -> bool {
+    pub(super) fn reply_for_quarantined(&self, envelope: &RaftEnvelope) -> bool {
         let known = self.quarantined.get(&envelope.region);
         let Some((_, epoch)) = known.filter(|(peer, _)| *peer == envelope.to.id) else {
             return false;

@@ -11,7 +11,7 @@ fn collector() -> Collector {
 }
 
 #[test]
-fn nothing_is_collected_before_a_safe_point_is_heard() {
+fn nothing_is_collected_before_a_safe_point_is_received() {
     let mut one = collector();
     assert!(!one.begin(at(0)));
     assert!(!one.begin(at(9999)));
@@ -20,7 +20,7 @@ fn nothing_is_collected_before_a_safe_point_is_heard() {
 }
 
 #[test]
-fn each_safe_point_is_collected_behind_once() {
+fn each_safe_point_triggers_one_run() {
     let mut one = collector();
     one.heard(Timestamp(7));
     assert!(one.begin(at(0)));
@@ -33,7 +33,7 @@ fn each_safe_point_is_collected_behind_once() {
 }
 
 #[test]
-fn a_safe_point_heard_during_a_run_is_not_forgotten() {
+fn a_safe_point_received_during_a_run_triggers_another() {
     let mut one = collector();
     one.heard(Timestamp(7));
     assert!(one.begin(at(0)));
@@ -45,7 +45,7 @@ fn a_safe_point_heard_during_a_run_is_not_forgotten() {
 }
 
 #[test]
-fn a_run_is_followed_by_a_rest_as_long_as_itself() {
+fn the_delay_after_a_run_matches_its_duration() {
     let mut one = collector();
     one.heard(Timestamp(7));
     assert!(one.begin(at(0)));
@@ -58,7 +58,7 @@ fn a_run_is_followed_by_a_rest_as_long_as_itself() {
 }
 
 #[test]
-fn a_run_comes_after_a_long_time_without_news() {
+fn a_run_starts_periodically_without_a_new_safe_point() {
     let mut one = collector();
     one.heard(Timestamp(7));
     assert!(one.begin(at(0)));

@@ -31,30 +31,30 @@ fn at(ms: u64) -> Timestamp {
 }
 
 #[test]
-fn timestamps_count_as_given_up_to_the_present_and_no_further() {
+fn only_timestamps_up_to_the_present_count_as_issued() {
     run(|env| async move {
         let pd = Arc::new(Pd::default());
         pd.ms.store(1_000_000, Ordering::Relaxed);
         let time = OracleTime::new(env, pd.clone());
         let judge = |ts| time.judge(ts);
         pd.is_silent.store(true, Ordering::Relaxed);
-        assert_eq!(judge(at(1)).await, Given::Unknown);
+        assert_eq!(judge(at(1)).await, Issued::Unknown);
         pd.is_silent.store(false, Ordering::Relaxed);
-        assert_eq!(judge(at(1_000_000)).await, Given::Possibly);
+        assert_eq!(judge(at(1_000_000)).await, Issued::Possibly);
         assert_eq!(pd.asked.swap(0, Ordering::Relaxed), 2);
         // A timestamp explained by the elapsed time needs no request to PD.
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(judge(at(1_060_000)).await, Given::Possibly);
+        assert_eq!(judge(at(1_060_000)).await, Issued::Possibly);
         assert_eq!(pd.asked.swap(0, Ordering::Relaxed), 0);
         pd.ms.store(1_060_000, Ordering::Relaxed);
         for ts in [at(1_070_000), Timestamp(u64::MAX - 1), Timestamp::MAX] {
-            assert_eq!(judge(ts).await, Given::Never, "{ts}");
+            assert_eq!(judge(ts).await, Issued::Never, "{ts}");
         }
         assert_eq!(pd.asked.swap(0, Ordering::Relaxed), 3);
         // PD's clock was set forward.
         pd.ms.store(9_000_000, Ordering::Relaxed);
-        assert_eq!(judge(at(9_000_000)).await, Given::Possibly);
-        assert_eq!(judge(at(9_000_000)).await, Given::Possibly);
+        assert_eq!(judge(at(9_000_000)).await, Issued::Possibly);
+        assert_eq!(judge(at(9_000_000)).await, Issued::Possibly);
         assert_eq!(pd.asked.load(Ordering::Relaxed), 1);
     });
 }

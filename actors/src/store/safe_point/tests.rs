@@ -8,14 +8,14 @@ fn at(seconds: u64) -> Moment {
 }
 
 #[test]
-fn nothing_is_served_before_pd_was_heard_but_the_newest_version() {
+fn only_the_newest_version_is_served_until_pd_replies() {
     let cell = TxnSafePoint::unknown(TRUST);
     assert_eq!(cell.admit(Timestamp(5), at(10)), Err(SafePointRefusal::Unknown));
     assert_eq!(cell.admit(Timestamp::MAX, at(10)), Ok(()));
 }
 
 #[test]
-fn what_was_heard_is_trusted_from_the_question_on() {
+fn the_trust_period_starts_when_the_request_is_sent() {
     let cell = TxnSafePoint::unknown(TRUST);
     cell.heard(Timestamp(5), at(10));
     assert_eq!(cell.admit(Timestamp(5), at(69)), Ok(()));
@@ -27,7 +27,7 @@ fn what_was_heard_is_trusted_from_the_question_on() {
 }
 
 #[test]
-fn an_answer_that_comes_late_takes_nothing_back() {
+fn a_late_reply_does_not_lower_the_safe_point() {
     let cell = TxnSafePoint::unknown(TRUST);
     cell.heard(Timestamp(9), at(20));
     cell.heard(Timestamp(5), at(10));

@@ -43,7 +43,7 @@ fn names(page: &Page) -> Vec<Key> {
 }
 
 #[test]
-fn a_page_ends_at_a_published_lock_that_lies_in_it() {
+fn a_page_is_truncated_at_a_published_lock() {
     let cut = page(&["b", "c", "d"], None).cut(&range("a", "z"), false, lock("c"));
     assert_eq!(names(&cut), [key("b")]);
     assert_eq!((cut.rest, cut.lock.unwrap().key), (Some(range("c", "z")), key("c")));
@@ -53,7 +53,7 @@ fn a_page_ends_at_a_published_lock_that_lies_in_it() {
 }
 
 #[test]
-fn a_page_that_ends_before_the_lock_stays() {
+fn a_page_that_ends_before_the_lock_is_unchanged() {
     let whole = page(&["b", "c"], Some(range("d", "z")));
     assert_eq!(
         page(&["b", "c"], Some(range("d", "z"))).cut(&range("a", "z"), false, lock("d")),
@@ -67,7 +67,7 @@ fn a_page_that_ends_before_the_lock_stays() {
 }
 
 #[test]
-fn a_page_from_the_end_is_cut_from_the_other_side() {
+fn a_reverse_page_is_truncated_in_scan_order() {
     let cut = page(&["y", "x", "w"], Some(range("a", "w"))).cut(&range("a", "z"), true, lock("x"));
     assert_eq!(names(&cut), [key("y")]);
     let rest = KeyRange::new(key("a"), successor(&key("x")));

@@ -3,7 +3,7 @@
 use super::{Outcome, refused_by};
 use crate::cell::ReplyTo;
 use crate::store::inbox::LocalStores;
-use crate::store::oracle_time::Given;
+use crate::store::oracle_time::Issued;
 use crate::store::{SafePointRefusal, StoreHandle};
 use crate::txn_scheduler::{LockWaitsQuery, SubmitTxn};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const RESOLVE_PAGE: u32 = 256;
 
 /// The published locks that blocked a snapshot read before its snapshot was taken.
 #[derive(Default)]
-pub(super) struct InTheWay {
+pub(super) struct BlockingLocks {
     /// For a point read: each blocked key's position and its lock.
     of_keys: Vec<(usize, LockInfo)>,
     /// For a scan: the first blocking lock.
@@ -35,8 +35,8 @@ pub(super) struct InTheWay {
 
 impl StoreHandle {
     /// Performs steps 1 and 2 of the reader protocol (see `txn_scheduler/concurrency.rs`).
-    pub(super) fn note_read(&self, command: &ReadCommand) -> InTheWay {
-        let mut found = InTheWay::default();
+    pub(super) fn note_read(&self, command: &ReadCommand) -> BlockingLocks {
+        let mut found = BlockingLocks::default();
         let Some(view) = command.view() else { return found };
         self.concurrency.note_read(view);
         match command {
@@ -70,9 +70,9 @@ impl StoreHandle {
         ts: Timestamp,
     ) -> Result<Option<TxnError>, RegionError> {
         match self.oracle_time.judge(ts).await {
-            Given::Possibly => Ok(None),
-            Given::Never => Ok(Some(TxnError::FutureTimestamp { ts })),
-            Given::Unknown => {
+            Issued::Possibly => Ok(None),
+            Issued::Never => Ok(Some(TxnError::FutureTimestamp { ts })),
+            Issued::Unknown => {
                 let (region, why) = (target.region, NotReadyReason::TimestampUnchecked);
                 Err(RegionError::NotReady { region, why })
             }
@@ -141,7 +141,7 @@ impl StoreHandle {
         let told = self.scheduler.submit.tell_by(message, deadline);
         told.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let patience = deadline.after(GRACE);
-        self.await_answer(answer, patience, Outcome::Unknown, target.region).await
+        self.await_reply(answer, patience, Outcome::Unknown, target.region).await
     }
 
     /// Scans for the locks of `txns` page by page and resolves each page with ordinary commands.
@@ -281,7 +281,7 @@ impl LocalStores {
     }
 }
 
-impl InTheWay {
+impl BlockingLocks {
     /// Returns whether no lock blocked the read.
     pub(super) fn is_empty(&self) -> bool {
         self.of_keys.is_empty() && self.of_scan.is_none()

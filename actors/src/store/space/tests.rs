@@ -1,11 +1,11 @@
 //! Tests of when writes are rejected and when the reserve is released.
 use super::Room::{Enough, Exhausted, Short};
-use super::Step::{GiveBack, Keep, Take};
+use super::Step::{Keep, Release, Take};
 use super::*;
 use troupe_types::pd::snapshot_fits;
 
 #[test]
-fn the_reserve_is_given_back_late_and_taken_again_when_there_is_much_room() {
+fn the_reserve_is_released_and_recreated_with_hysteresis() {
     const RESERVE: u64 = 400;
     // (free, reserve held, previous state) → (state, step)
     let table = [
@@ -16,8 +16,8 @@ fn the_reserve_is_given_back_late_and_taken_again_when_there_is_much_room() {
         ((450, true, Short), (Short, Keep)),
         ((500, true, Short), (Enough, Keep)),
         ((100, true, Short), (Short, Keep)),
-        ((99, true, Short), (Short, GiveBack)),
-        ((0, true, Enough), (Short, GiveBack)),
+        ((99, true, Short), (Short, Release)),
+        ((0, true, Enough), (Short, Release)),
         ((499, false, Short), (Short, Keep)),
         ((99, false, Short), (Exhausted, Keep)),
         ((100, false, Exhausted), (Short, Keep)),
@@ -36,12 +36,12 @@ fn the_reserve_is_given_back_late_and_taken_again_when_there_is_much_room() {
 /// Regression: compactions stopped for lack of space, so deletes freed nothing and values were
 /// rejected permanently.
 #[test]
-fn the_reserve_is_given_back_when_the_engine_needs_it_to_free_space() {
+fn the_reserve_is_released_when_a_compaction_needs_it() {
     const RESERVE: u64 = 400;
     // (free, needed by the engine, reserve held, previous state) → (state, step)
     let table = [
         ((700, 700, true, Enough), (Enough, Keep)),
-        ((699, 700, true, Enough), (Short, GiveBack)),
+        ((699, 700, true, Enough), (Short, Release)),
         ((1099, 700, false, Short), (Short, Keep)),
         // Deletes and compactions have freed some space.
         ((1199, 700, false, Short), (Short, Keep)),
@@ -86,13 +86,13 @@ fn a_real_disk_gets_a_reserve() {
 
 /// Regression: logs kept for snapshot receivers were not truncated until writes were being rejected.
 #[test]
-fn a_disk_is_nearly_full_before_values_are_refused() {
+fn a_disk_is_nearly_full_before_values_are_rejected() {
     assert!(is_nearly_full(1599, 400) && !is_nearly_full(1600, 400));
     assert_eq!(decide((1599, 0), 400, true, Enough), (Enough, Keep));
 }
 
 #[test]
-fn a_disk_that_tells_nothing_has_room() {
+fn a_disk_with_unknown_free_space_accepts_writes() {
     let space = DiskSpace::new(PathBuf::from("/no/such/folder"), space_of, 8192);
     assert_eq!(space.look(0), (0, 0));
     assert!(!space.refuses(true));

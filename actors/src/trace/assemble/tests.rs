@@ -68,7 +68,7 @@ fn question(clock_of_2: i64) -> Vec<WireSpan> {
 }
 
 #[test]
-fn spans_stand_in_the_order_of_time_behind_their_causes() {
+fn spans_are_ordered_by_time_and_follow_their_causes() {
     let mut spans = question(0);
     spans.reverse();
     let trace = assemble(TRACE, spans, Vec::new());
@@ -81,7 +81,7 @@ fn spans_stand_in_the_order_of_time_behind_their_causes() {
 }
 
 #[test]
-fn a_clock_that_is_wrong_is_corrected_by_cause_and_said() {
+fn clock_skew_is_corrected_and_reported() {
     for clock_of_2 in [-1_000_000, -11, 11, 500_000] {
         let trace = assemble(TRACE, question(clock_of_2), Vec::new());
         assert_eq!(names(&trace), ["1.1", "2.1", "2.2", "1.2", "1.3"]);
@@ -92,7 +92,7 @@ fn a_clock_that_is_wrong_is_corrected_by_cause_and_said() {
 }
 
 #[test]
-fn a_clock_is_corrected_by_the_node_that_it_talks_to() {
+fn a_clock_is_corrected_relative_to_the_node_it_talks_to() {
     let mut spans = question(5_000);
     // Node 2 calls node 3, whose clock is correct.
     spans.push(hop(N3, 1, id(N2, 2), (N2, 120), 125));
@@ -114,7 +114,7 @@ fn work_for_several_causes_has_the_last_as_parent_and_links_to_the_others() {
 }
 
 #[test]
-fn other_traces_of_a_batch_are_named() {
+fn other_traces_in_a_batch_are_listed() {
     let mut wire = message(N1, 1, &[], (0, 1));
     wire.span.causes.merge(&TraceTags::start(9));
     let trace = assemble(TRACE, vec![wire], Vec::new());
@@ -122,7 +122,7 @@ fn other_traces_of_a_batch_are_named() {
 }
 
 #[test]
-fn what_is_missing_is_said() {
+fn missing_spans_are_reported() {
     let mut spans = question(0);
     spans.remove(2);
     spans.push(message(N1, 9, &[id(N3, 5)], (200, 201)));
@@ -136,7 +136,7 @@ fn what_is_missing_is_said() {
 }
 
 #[test]
-fn whoever_is_no_actor_is_known_by_its_work() {
+fn a_non_actor_sender_is_inferred_from_the_parent_span() {
     let mut spans = question(0);
     spans[2].span.to = "store-2/raft_log".into();
     spans[4].span.from = Some("link-2".into());

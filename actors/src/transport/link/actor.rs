@@ -149,9 +149,9 @@ impl PeerLink {
             }
             Output::ReportUnreachable(store) => self.parts.inbox.report_unreachable(store),
             Output::WakeAfter(wait, attempt) => cx.wake_after(wait, attempt),
-            Output::TellRoom { raft, calls } => {
+            Output::NotifyOnCapacity { raft, calls } => {
                 if let Some(connection) = &self.connection {
-                    connection.tell_room(raft, calls);
+                    connection.notify_on_capacity(raft, calls);
                 }
             }
         }

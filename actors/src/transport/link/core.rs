@@ -78,7 +78,7 @@ pub enum Output {
     /// Deliver [`Input::Woken`] after this delay.
     WakeAfter(Duration, Attempt),
     /// Frames are waiting: deliver [`Input::Flush`] when one of these streams has capacity.
-    TellRoom { raft: bool, calls: bool },
+    NotifyOnCapacity { raft: bool, calls: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ enum State {
 }
 
 #[derive(Debug, Default)]
-struct StoreBox {
+struct StoreOutbox {
     messages: VecDeque<(RaftEnvelope, TraceTags)>,
     reported: Option<Moment>,
 }
@@ -106,7 +106,7 @@ pub struct LinkCore {
     state: State,
     attempt: Attempt,
     failures: u32,
-    stores: BTreeMap<StoreId, StoreBox>,
+    stores: BTreeMap<StoreId, StoreOutbox>,
     /// Invariant: the total message count and size across `stores`.
     held: (usize, usize),
     calls: VecDeque<QueuedCall>,
@@ -117,7 +117,7 @@ pub struct LinkCore {
 }
 
 /// A connection that lasts this long resets the backoff.
-const GOOD_CONNECTION: Duration = Duration::from_secs(5);
+const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(5);
 /// Size of an envelope, excluding its message.
 const ENVELOPE_BYTES: usize = 96;
 
@@ -225,7 +225,7 @@ impl LinkCore {
     fn report(&mut self, now: Moment, to: StoreId, out: &mut Vec<Output>) {
         let store = self.stores.entry(to).or_default();
         let is_due =
-            store.reported.is_none_or(|at| now.since(at) >= self.options.unreachable_every);
+            store.reported.is_none_or(|at| now.since(at) >= self.options.unreachable_interval);
         if is_due {
             store.reported = Some(now);
             out.push(Output::ReportUnreachable(to));
@@ -262,7 +262,7 @@ impl LinkCore {
         }
         let (raft, calls) = (self.held.0 > 0, self.has_calls());
         if raft || calls {
-            out.push(Output::TellRoom { raft, calls });
+            out.push(Output::NotifyOnCapacity { raft, calls });
         }
     }
 
@@ -310,7 +310,7 @@ impl LinkCore {
             return;
         }
         match self.state {
-            State::Up(since) if now.since(since) >= GOOD_CONNECTION => self.failures = 0,
+            State::Up(since) if now.since(since) >= STABLE_CONNECTION_AGE => self.failures = 0,
             State::Up(_) | State::Connecting => {}
             State::Idle | State::BackingOff => return,
         }

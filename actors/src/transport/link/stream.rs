@@ -52,7 +52,7 @@ impl Window {
     }
 
     /// Requests an event when the next frame is consumed.
-    fn tell_room(&self) {
+    fn notify_on_capacity(&self) {
         self.is_room_wanted.store(true, Ordering::SeqCst);
         // If the queue has just drained, no later frame would trigger the event.
         let is_empty = self.ahead.load(Ordering::SeqCst) == 0;
@@ -138,12 +138,12 @@ impl Connection {
     }
 
     /// Requests an event when a selected stream consumes a frame.
-    pub(super) fn tell_room(&self, raft: bool, calls: bool) {
+    pub(super) fn notify_on_capacity(&self, raft: bool, calls: bool) {
         if raft {
-            self.raft.window.tell_room();
+            self.raft.window.notify_on_capacity();
         }
         if calls {
-            self.calls.window.tell_room();
+            self.calls.window.notify_on_capacity();
         }
     }
 

@@ -42,7 +42,7 @@ fn envelope(number: u64, bytes: usize) -> RaftEnvelope {
 
 /// Regression test: the keys of a follower read were not counted, so frame size was unbounded.
 #[test]
-fn the_keys_of_a_follower_read_count() {
+fn the_size_of_a_follower_read_includes_its_keys() {
     let key = txn_key(0, &[7; 100]);
     let ranges = vec![KeyRange::new(key.clone(), successor(&key)); 1000];
     let view = Box::new(ReadView::at(Timestamp(5)));
@@ -113,7 +113,7 @@ fn frames(outputs: &[Output]) -> Vec<Vec<u64>> {
 }
 
 #[test]
-fn connects_on_demand_and_sends_what_waited_in_order() {
+fn connects_on_demand_and_sends_queued_messages_in_order() {
     let mut link = Link::new();
     assert_eq!(link.raft(0..2, 10), [Output::Connect(1)]);
     assert_eq!(link.flush(), [], "nothing is sent before the connection is up");
@@ -124,7 +124,7 @@ fn connects_on_demand_and_sends_what_waited_in_order() {
 }
 
 #[test]
-fn frames_end_at_their_bytes_but_a_large_message_goes_alone() {
+fn frames_respect_the_byte_limit_and_a_large_message_is_sent_alone() {
     let mut link = Link::up();
     link.raft(0..1, 500);
     link.raft(1..2, 500);
@@ -133,7 +133,7 @@ fn frames_end_at_their_bytes_but_a_large_message_goes_alone() {
 }
 
 #[test]
-fn a_full_outbox_drops_counts_and_reports_once_in_a_while() {
+fn a_full_outbox_drops_messages_and_rate_limits_reports() {
     let mut link = Link::up();
     let out = link.raft(0..6, 10);
     assert_eq!(out, [Output::Dropped { messages: 2 }, Output::ReportUnreachable(TO)]);
@@ -151,17 +151,17 @@ fn the_outbox_is_also_limited_by_bytes() {
 }
 
 #[test]
-fn asks_to_be_told_when_there_is_room_again() {
+fn requests_a_notification_when_a_stream_is_full() {
     let mut link = Link::up();
     link.raft(0..4, 10);
     let out = link.step(Input::Flush { raft_room: 1, call_room: 0 });
     assert_eq!(frames(&out), [vec![0, 1, 2]]);
-    assert!(out.contains(&Output::TellRoom { raft: true, calls: false }));
+    assert!(out.contains(&Output::NotifyOnCapacity { raft: true, calls: false }));
     assert_eq!(frames(&link.step(Input::Flush { raft_room: 1, call_room: 1 })), [vec![3]]);
 }
 
 #[test]
-fn a_loss_fails_what_waits_and_refuses_until_the_wait_is_over() {
+fn a_lost_connection_fails_queued_and_new_requests_until_backoff_ends() {
     let mut link = Link::up();
     link.raft(0..2, 10);
     link.step(call(1));
@@ -186,7 +186,7 @@ fn a_loss_fails_what_waits_and_refuses_until_the_wait_is_over() {
 }
 
 #[test]
-fn waits_double_up_to_a_limit_and_a_good_connection_forgives() {
+fn backoff_doubles_up_to_a_limit_and_resets_after_a_stable_connection() {
     let mut link = Link::up();
     let mut waits = Vec::new();
     for attempt in 1..=8 {
@@ -201,7 +201,7 @@ fn waits_double_up_to_a_limit_and_a_good_connection_forgives() {
 }
 
 #[test]
-fn requests_beyond_the_limit_are_refused() {
+fn requests_beyond_the_limit_are_rejected() {
     let mut link = Link::up();
     assert_eq!(link.step(call(1)), []);
     assert_eq!(link.step(call(2)), []);
@@ -209,7 +209,7 @@ fn requests_beyond_the_limit_are_refused() {
 }
 
 #[test]
-fn the_other_node_hears_of_askers_that_left() {
+fn the_remote_node_is_notified_of_abandoned_requests() {
     let mut link = Link::up();
     link.step(Input::Abandon(7));
     link.step(Input::Abandon(8));

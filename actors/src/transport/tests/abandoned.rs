@@ -3,7 +3,7 @@ use super::*;
 
 /// Regression test: disconnected clients released their memory, but the leader kept reading for them.
 #[actix::test]
-async fn nobody_reads_for_an_asker_that_left() {
+async fn abandoned_reads_are_cancelled() {
     let net = Net::start();
     net.connect().await;
     let read = || {

@@ -28,7 +28,7 @@ fn snapshot(folder: &Path, contents: &[&[u8]]) -> OutgoingSnapshot {
 }
 
 #[actix::test]
-async fn snapshot_files_arrive_equal() {
+async fn snapshot_files_arrive_intact() {
     let net = Net::start();
     let source = tempfile::tempdir().unwrap();
     let large: Vec<u8> = (0..3_000_000_u32).map(|i| i.to_le_bytes()[i as usize % 2]).collect();
@@ -43,7 +43,7 @@ async fn snapshot_files_arrive_equal() {
 }
 
 #[actix::test]
-async fn damaged_short_and_misdirected_snapshots_are_refused_and_leave_nothing() {
+async fn corrupt_short_and_misdirected_snapshots_are_rejected_and_cleaned_up() {
     let net = Net::start();
     let source = tempfile::tempdir().unwrap();
     let good = snapshot(source.path(), &[b"first", b"second"]);
@@ -69,11 +69,11 @@ async fn damaged_short_and_misdirected_snapshots_are_refused_and_leave_nothing()
     assert!(net.there.snapshots.lock().unwrap().is_empty());
     let folder = net.there.folder.clone().unwrap();
     until("cleanup", || std::fs::read_dir(&folder).unwrap().count() == 0).await;
-    assert_eq!(net.wrong("snapshots_refused"), 5);
+    assert_eq!(net.counter("snapshots_refused"), 5);
 }
 
 #[actix::test]
-async fn too_many_snapshots_at_once_are_refused() {
+async fn snapshots_over_the_concurrency_limit_are_rejected() {
     let net = Net::with(CLUSTER, CLUSTER, |_, options| {
         options.snapshots_in_flight = 0;
         options.transport.snapshot_stall = Duration::from_millis(100);
@@ -85,7 +85,7 @@ async fn too_many_snapshots_at_once_are_refused() {
 
 /// Regression test: the sender waited a day for the response to the last chunk.
 #[actix::test]
-async fn a_receiver_that_does_not_answer_is_given_up() {
+async fn a_transfer_to_an_unresponsive_receiver_times_out() {
     let net = Net::with(CLUSTER, CLUSTER, |client, server| {
         client.snapshot_stall = Duration::from_millis(100);
         // Every snapshot waits several seconds for a slot.
@@ -99,7 +99,7 @@ async fn a_receiver_that_does_not_answer_is_given_up() {
 /// Regression test: snapshots waiting for a slot exhausted the connection window, which stalled the
 /// active snapshot until they were rejected.
 #[actix::test]
-async fn a_snapshot_that_waits_holds_up_no_other() {
+async fn a_waiting_snapshot_does_not_block_others() {
     let net = Net::with(CLUSTER, CLUSTER, |_, server| {
         server.snapshots_in_flight = 1;
         server.transport.window_bytes = 64 << 10;

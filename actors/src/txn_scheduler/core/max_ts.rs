@@ -14,7 +14,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The sync state of each Region. One PD request covers every leader elected before it was sent.
 #[derive(Debug, Default)]
-pub struct MaxTsBook {
+pub struct MaxTsSync {
     synced: BTreeMap<RegionId, Term>,
     /// New leaders that no request covers yet.
     wanted: BTreeMap<RegionId, Term>,
@@ -30,7 +30,7 @@ pub fn may_choose_commit_ts(synced: Option<Term>, term: Term) -> bool {
     synced == Some(term) || planted!(MaxTsNotSynced)
 }
 
-impl MaxTsBook {
+impl MaxTsSync {
     /// Records that the local replica of `region` is serving as leader in `term`.
     pub fn on_led(&mut self, region: RegionId, term: Term) {
         let covers = |known: Option<&Term>| known.is_some_and(|known| *known >= term);

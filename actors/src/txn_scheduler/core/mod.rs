@@ -28,7 +28,7 @@ pub mod waits;
 pub use io::{CommandId, Effects, GivenUp, Input, MemoryView, Output, Task};
 
 use latches::{Latches, Slots};
-use max_ts::MaxTsBook;
+use max_ts::MaxTsSync;
 use memory_locks::MemoryLocks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub struct SchedulerOptions {
     pub store_lock_bytes: usize,
     /// Interval at which waits are re-sent to the deadlock detector, which expires a wait after
     /// several missed reports.
-    pub retell: Duration,
+    pub resend_interval: Duration,
 }
 
 impl Default for SchedulerOptions {
@@ -73,7 +73,7 @@ impl Default for SchedulerOptions {
             latch_slots: 1 << 15,
             region_lock_bytes: 512 << 10,
             store_lock_bytes: 100 << 20,
-            retell: Duration::from_secs(1),
+            resend_interval: Duration::from_secs(1),
         }
     }
 }
@@ -114,9 +114,9 @@ pub struct SchedulerCore<W> {
     /// Deadlines of the commands waiting for latches.
     deadlines: BTreeSet<(Moment, CommandId)>,
     waits: WaitQueues<W>,
-    retell_at: Option<Moment>,
+    resend_at: Option<Moment>,
     memory: MemoryLocks,
-    max_ts: MaxTsBook,
+    max_ts: MaxTsSync,
     /// Total size of the commands in `entries`.
     bytes: usize,
 }
@@ -134,9 +134,9 @@ impl<W> SchedulerCore<W> {
             ready: VecDeque::new(),
             deadlines: BTreeSet::new(),
             waits: WaitQueues::default(),
-            retell_at: None,
+            resend_at: None,
             memory: MemoryLocks::new(options.region_lock_bytes, options.store_lock_bytes),
-            max_ts: MaxTsBook::default(),
+            max_ts: MaxTsSync::default(),
             bytes: 0,
         }
     }
@@ -172,7 +172,7 @@ impl<W> SchedulerCore<W> {
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-        let all = [deadline, self.waits.next_end(), self.retell_at, self.max_ts.retry_at()];
+        let all = [deadline, self.waits.next_end(), self.resend_at, self.max_ts.retry_at()];
         all.into_iter().flatten().min()
     }
 
@@ -250,7 +250,8 @@ impl<W> SchedulerCore<W> {
             match std::mem::replace(&mut entry.stage, Stage::Running) {
                 Stage::Queued(task) => {
                     self.deadlines.remove(&(task.deadline, id));
-                    let in_the_way = if has_its_turn { None } else { self.lock_in_the_way(&task) };
+                    let in_the_way =
+                        if has_its_turn { None } else { self.known_blocking_lock(&task) };
                     if task.deadline <= self.now {
                         out.push(Output::Answer(task.waiter, Err(RegionError::DeadlineExceeded)));
                         self.on_no_effect(id, out);
@@ -308,7 +309,7 @@ impl<W> SchedulerCore<W> {
         let is_free = |key: &Key| !is_locked(key) && !released.contains(key);
         let still_free = entry.woken_on.filter(is_free);
         for lock in locked {
-            self.pass_on_hold(lock, out);
+            self.on_lock_acquired(lock, out);
         }
         for key in released.iter().chain(&still_free) {
             self.wake_oldest(key, out);
@@ -330,7 +331,7 @@ impl<W> SchedulerCore<W> {
             self.answer_queued(id, Err(RegionError::DeadlineExceeded), out);
         }
         self.end_overdue_waits(out);
-        self.retell_waits(out);
+        self.resend_waits(out);
     }
 
     /// Replies to a command that is waiting for latches. It will not be executed.

@@ -10,10 +10,10 @@ use troupe_types::txn::{LockInfo, TxnCommand, TxnError};
 use troupe_types::{Key, Timestamp};
 
 /// A command may wait only if its size is at most the free wait capacity divided by this.
-const PARTS_OF_ROOM: usize = 64;
+const WAIT_CAPACITY_DIVISOR: usize = 64;
 /// How long after a lock was last seen new commands queue for it without checking that it exists. A
 /// lock can be lost silently, so it must be rechecked periodically.
-const LOCK_STAYS_KNOWN: Duration = Duration::from_secs(1);
+const LOCK_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the reply for a blocked command that cannot wait or has timed out.
 pub fn locked(lock: Box<LockInfo>) -> RegionResult {
@@ -27,13 +27,13 @@ fn wait_ended<W>(waiting: &Waiting<W>) -> Output<W> {
 impl<W> SchedulerCore<W> {
     /// Returns a lock that already has waiters and would block `task`. Queueing without executing
     /// keeps the many requests for a hot key from occupying the latches that its holder needs.
-    pub(super) fn lock_in_the_way(&self, task: &Task<W>) -> Option<SeenLock> {
+    pub(super) fn known_blocking_lock(&self, task: &Task<W>) -> Option<SeenLock> {
         task.command.lock_wait()?;
         let start_ts = task.command.start_ts();
         let keys = task.command.keys();
         let mut locks = keys.into_iter().filter_map(|key| self.waits.lock(key));
         let is_in_the_way = |seen: &&SeenLock| {
-            start_ts != Some(seen.lock.start_ts) && self.now < seen.at.after(LOCK_STAYS_KNOWN)
+            start_ts != Some(seen.lock.start_ts) && self.now < seen.at.after(LOCK_RECHECK_INTERVAL)
         };
         locks.find(is_in_the_way).cloned()
     }
@@ -55,7 +55,8 @@ impl<W> SchedulerCore<W> {
         let until = task.wait_until.unwrap_or_else(|| self.now.after(wait).min(task.deadline));
         task.wait_until = Some(until);
         let room = self.options.wait_bytes.saturating_sub(self.waits.bytes());
-        let is_full = self.waits.len() >= self.options.waits || entry.bytes > room / PARTS_OF_ROOM;
+        let is_full =
+            self.waits.len() >= self.options.waits || entry.bytes > room / WAIT_CAPACITY_DIVISOR;
         if until <= self.now || is_full {
             out.push(Output::Answer(task.waiter, locked(held_by.lock)));
             return;
@@ -69,7 +70,7 @@ impl<W> SchedulerCore<W> {
         let waiting = Waiting { task, start_ts, ends_lease, key, since: self.now, until };
         self.waits.add(id, waiting, held_by);
         out.push(Output::Report(WaitChange::Waiting(edge)));
-        self.retell_at.get_or_insert(self.now.after(self.options.retell));
+        self.resend_at.get_or_insert(self.now.after(self.options.resend_interval));
     }
 
     /// Retries the first waiter for `key`.
@@ -86,7 +87,7 @@ impl<W> SchedulerCore<W> {
 
     /// Makes everything in the key's queue wait for the newly acquired `lock`. Only one of these waits
     /// is reported; deadlocks involving the others are found by the next full report.
-    pub(super) fn pass_on_hold(&mut self, lock: LockInfo, out: &mut Vec<Output<W>>) {
+    pub(super) fn on_lock_acquired(&mut self, lock: LockInfo, out: &mut Vec<Output<W>>) {
         let changed = self.waits.set_lock(SeenLock { lock: Box::new(lock), at: self.now });
         out.extend(changed.map(|edge| Output::Report(WaitChange::Waiting(edge))));
     }
@@ -173,15 +174,15 @@ impl<W> SchedulerCore<W> {
 
     /// Re-sends all waits, in case the detector has moved to a new leader. Also rechecks leadership,
     /// which is lost silently when a replica crashes.
-    pub(super) fn retell_waits(&mut self, out: &mut Vec<Output<W>>) {
-        if self.retell_at.is_none_or(|at| self.now < at) {
+    pub(super) fn resend_waits(&mut self, out: &mut Vec<Output<W>>) {
+        if self.resend_at.is_none_or(|at| self.now < at) {
             return;
         }
-        self.retell_at = None;
+        self.resend_at = None;
         if self.waits.is_empty() {
             return;
         }
-        self.retell_at = Some(self.now.after(self.options.retell));
+        self.resend_at = Some(self.now.after(self.options.resend_interval));
         let mut regions = BTreeSet::new();
         for (waiting, edge) in self.waits.iter() {
             regions.insert(waiting.task.target.region);

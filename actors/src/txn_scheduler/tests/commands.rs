@@ -2,7 +2,7 @@
 use super::*;
 
 #[test]
-fn commands_on_a_key_run_one_after_the_other_and_others_beside_them() {
+fn commands_run_serially_per_key_and_concurrently_across_keys() {
     let mut script = Script::new();
     script.submit("a", commit(&["k", "l"], 1));
     script.submit("b", commit(&["l", "m"], 2));
@@ -22,7 +22,7 @@ fn commands_on_a_key_run_one_after_the_other_and_others_beside_them() {
 
 /// Commands join all their queues atomically in arrival order, so they cannot deadlock.
 #[test]
-fn keys_in_any_order_are_no_deadlock() {
+fn key_order_cannot_cause_a_latch_deadlock() {
     let mut script = Script::new();
     script.submit("a", commit(&["k"], 1));
     script.submit("b", commit(&["l", "k"], 2));
@@ -35,7 +35,7 @@ fn keys_in_any_order_are_no_deadlock() {
 }
 
 #[test]
-fn a_key_named_twice_is_one_latch() {
+fn a_duplicate_key_takes_one_latch() {
     let mut script = Script::new();
     script.submit("a", commit(&["k", "k"], 1));
     script.saw(&["run a"]);
@@ -44,7 +44,7 @@ fn a_key_named_twice_is_one_latch() {
 }
 
 #[test]
-fn who_queues_beyond_his_deadline_is_answered_then_and_never_runs() {
+fn a_queued_command_fails_at_its_deadline_and_never_runs() {
     let mut script = Script::new();
     script.submit("a", commit(&["k"], 1));
     script.submit_by("b", commit(&["k"], 2), ms(50));
@@ -62,7 +62,7 @@ fn who_queues_beyond_his_deadline_is_answered_then_and_never_runs() {
 }
 
 #[test]
-fn who_comes_beyond_his_deadline_is_answered_at_once() {
+fn an_already_expired_command_fails_immediately() {
     let mut script = Script::new();
     script.now = ms(100);
     script.submit_by("late", commit(&["k"], 1), ms(100));
@@ -71,7 +71,7 @@ fn who_comes_beyond_his_deadline_is_answered_at_once() {
 }
 
 #[test]
-fn a_full_scheduler_refuses_and_takes_more_when_there_is_room() {
+fn a_full_scheduler_rejects_commands_until_it_has_capacity() {
     let options = SchedulerOptions { commands: 2, ..SchedulerOptions::default() };
     let mut script = Script::with(options);
     script.submit("a", commit(&["k"], 1));

@@ -14,7 +14,7 @@ fn published(name: &str, start_ts: u64, min_commit_ts: u64) -> LockInfo {
 }
 
 #[test]
-fn a_snapshot_read_is_noted_and_others_are_not() {
+fn only_snapshot_reads_raise_max_ts() {
     let memory = ConcurrencyManager::default();
     memory.note_read(&view(10));
     memory.note_read(&view(5));

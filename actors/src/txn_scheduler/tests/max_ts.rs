@@ -1,10 +1,10 @@
 //! Tests of `max_ts` synchronisation after a leader change.
 use super::*;
-use crate::txn_scheduler::core::max_ts::{MaxTsBook, may_choose_commit_ts};
+use crate::txn_scheduler::core::max_ts::{MaxTsSync, may_choose_commit_ts};
 
 #[test]
-fn only_a_timestamp_that_was_asked_for_later_counts() {
-    let mut book = MaxTsBook::default();
+fn only_a_timestamp_requested_after_the_election_counts() {
+    let mut book = MaxTsSync::default();
     assert!(!book.begin(ms(0)), "there is no leader yet");
     book.on_led(REGION, Term(6));
     assert!(book.begin(ms(1)));
@@ -22,8 +22,8 @@ fn only_a_timestamp_that_was_asked_for_later_counts() {
 }
 
 #[test]
-fn what_pd_does_not_answer_is_asked_again() {
-    let mut book = MaxTsBook::default();
+fn a_failed_max_ts_sync_is_retried() {
+    let mut book = MaxTsSync::default();
     book.on_led(REGION, Term(6));
     assert!(book.begin(ms(0)));
     book.on_answer(ms(10), false);
@@ -35,7 +35,7 @@ fn what_pd_does_not_answer_is_asked_again() {
 }
 
 #[test]
-fn the_term_must_be_the_very_one() {
+fn the_synced_term_must_match_exactly() {
     let table =
         [(None, false), (Some(Term(5)), false), (Some(Term(6)), true), (Some(Term(7)), false)];
     for (synced, expected) in table {
@@ -44,7 +44,7 @@ fn the_term_must_be_the_very_one() {
 }
 
 #[test]
-fn a_new_leader_asks_pd_by_itself() {
+fn a_new_leader_syncs_max_ts_automatically() {
     let mut script = Script::new();
     script.step(Input::Led { region: REGION, term: TERM });
     script.saw(&["ask PD"]);

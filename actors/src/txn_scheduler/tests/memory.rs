@@ -29,7 +29,7 @@ fn starts(locks: &MemoryLocks, names: &[&str]) -> (Term, Vec<u64>) {
 }
 
 #[test]
-fn locks_hold_in_their_term_and_are_lost_with_it() {
+fn locks_are_valid_only_in_their_term() {
     let mut locks = MemoryLocks::new(1 << 20, 1 << 20);
     locks.remember(REGION, TERM, vec![(key("a"), held(1)), (key("b"), held(2))]);
     assert_eq!(starts(&locks, &["a", "b", "c"]), (TERM, vec![1, 2]));
@@ -46,7 +46,7 @@ fn locks_hold_in_their_term_and_are_lost_with_it() {
 }
 
 #[test]
-fn room_is_bounded_in_a_region_and_in_all() {
+fn lock_memory_is_bounded_per_region_and_per_store() {
     let one = key("a").len() + key("p").len() + 128;
     let mut locks = MemoryLocks::new(2 * one, 3 * one);
     let other = RegionId(8);
@@ -92,7 +92,7 @@ fn told(script: &Script) -> Vec<Key> {
 }
 
 #[test]
-fn locks_are_persisted_behind_what_runs_and_before_what_comes() {
+fn locks_are_persisted_after_running_commands_and_before_later_ones() {
     let mut script = Script::new();
     for (name, start_ts) in [("a", 1), ("b", 2)] {
         script.submit(name, lock(&[name], start_ts, None));
@@ -116,7 +116,7 @@ fn locks_are_persisted_behind_what_runs_and_before_what_comes() {
 }
 
 #[test]
-fn no_lock_is_held_in_memory_from_the_order_to_hand_over_until_the_leader_stays() {
+fn a_region_is_sealed_while_a_leader_transfer_is_pending() {
     let mut script = Script::new();
     let sealed = |script: &mut Script| {
         script.submit("lock", lock(&["k"], 3, None));

@@ -85,7 +85,7 @@ fn prewrite(names: &[&str], start_ts: u64, is_async: bool) -> TxnCommand {
 }
 
 #[test]
-fn of_conflicting_prewrites_one_is_first() {
+fn the_first_of_two_conflicting_prewrites_wins() {
     run(|env| async {
         let world = World::start(env).await;
         let both = [10, 20].map(|start_ts| world.begin(prewrite(&["a", "b"], start_ts, false)));
@@ -102,7 +102,7 @@ fn of_conflicting_prewrites_one_is_first() {
 }
 
 #[test]
-fn a_released_lock_wakes_who_waits_for_it() {
+fn releasing_a_lock_wakes_its_waiter() {
     run(|env| async {
         let world = World::start(env).await;
         assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
@@ -121,7 +121,7 @@ fn a_released_lock_wakes_who_waits_for_it() {
 }
 
 #[test]
-fn a_deadlock_of_two_is_broken() {
+fn a_deadlock_between_two_transactions_is_broken() {
     run(|env| async {
         let world = World::start(env).await;
         assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
@@ -143,7 +143,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         world.until_prewritten("another", 10).await;
         assert!(!world.is_blocked("a", 500).await);
         world.inline.holds_log.store(true, Ordering::SeqCst);
-        let under_way = world.begin(prewrite(&["a"], 100, true));
+        let in_flight = world.begin(prewrite(&["a"], 100, true));
         let published = world.store.concurrency.clone();
         until("the lock is published", || published.published() == 1).await;
         // The transaction will commit at 501 or later, but its lock is not in the engine yet.
@@ -154,7 +154,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         assert!(world.is_blocked("a", 501).await);
         assert!(!world.is_blocked("b", 501).await);
         world.inline.release_log();
-        let answer = under_way.await.unwrap();
+        let answer = in_flight.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
         assert_eq!(published.published(), 0, "the stored lock has taken over");
     });
@@ -162,7 +162,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
 
 /// B19, across leaders: a new leader does not know what was read from its predecessor.
 #[test]
-fn a_new_leader_chooses_no_commit_timestamp_before_pd_gave_it_one() {
+fn a_new_leader_chooses_no_commit_timestamp_until_max_ts_is_synced() {
     run(|env| async {
         let world = World::start(env).await;
         world.until_prewritten("a", 10).await;
@@ -203,15 +203,15 @@ fn locks_in_memory_are_lost_with_the_term() {
 /// The replica crashes while a write is in its log but not yet durable. The outcome is unknown, and
 /// the latch is released only when the term is over.
 #[test]
-fn an_unknown_outcome_keeps_the_key_until_the_term_is_over() {
+fn an_unknown_outcome_holds_the_latch_until_the_term_is_over() {
     run(|env| async {
         let world = World::start(env).await;
         world.inline.holds_log.store(true, Ordering::SeqCst);
-        let under_way = world.begin(prewrite(&["a"], 10, false));
+        let in_flight = world.begin(prewrite(&["a"], 10, false));
         until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         let behind = world.begin(prewrite(&["a"], 20, false));
         world.crash.0.store(true, Ordering::SeqCst);
-        let answer = under_way.await.unwrap();
+        let answer = in_flight.await.unwrap();
         assert!(answer.contains("unknown"), "{answer}");
         world.inline.release_log();
         world.until_led().await;
@@ -225,7 +225,7 @@ fn an_unknown_outcome_keeps_the_key_until_the_term_is_over() {
 }
 
 #[test]
-fn commands_that_do_not_fit_the_region_are_refused() {
+fn commands_with_the_wrong_epoch_or_range_are_rejected() {
     run(|env| async {
         let world = World::start(env).await;
         let older = RegionTarget { epoch: RegionEpoch { conf_ver: 1, version: 0 }, ..target() };
@@ -246,7 +246,7 @@ fn commands_that_do_not_fit_the_region_are_refused() {
 
 /// Regression test: the error named Region 0 instead of the replica's Region.
 #[test]
-fn a_replica_that_has_just_ended_is_called_by_its_region() {
+fn the_error_for_a_crashed_replica_names_its_region() {
     run(|env| async {
         let world = World::start(env).await;
         let peer = world.store.router.get(REGION).unwrap();
@@ -275,11 +275,11 @@ fn nothing_new_begins_below_the_safe_point() {
 /// When the scheduler crashes, queued commands fail with an unknown outcome and in-flight ones continue.
 /// The next incarnation starts once those have finished.
 #[test]
-fn a_scheduler_that_crashes_begins_anew_when_all_has_landed() {
+fn a_crashed_scheduler_restarts_once_nothing_is_in_flight() {
     run(|env| async {
         let world = World::start(env).await;
         world.inline.holds_log.store(true, Ordering::SeqCst);
-        let under_way = world.begin(prewrite(&["a"], 10, false));
+        let in_flight = world.begin(prewrite(&["a"], 10, false));
         until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         let queued = world.begin(prewrite(&["a"], 20, false));
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -290,7 +290,7 @@ fn a_scheduler_that_crashes_begins_anew_when_all_has_landed() {
         let meanwhile = world.txn(prewrite(&["a"], 30, false)).await;
         assert!(meanwhile.contains("not ready"), "{meanwhile}");
         world.inline.release_log();
-        assert!(under_way.await.unwrap().starts_with("Prewritten"));
+        assert!(in_flight.await.unwrap().starts_with("Prewritten"));
         let mut after = world.txn(prewrite(&["a"], 30, false)).await;
         while after.contains("not ready") {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -301,7 +301,7 @@ fn a_scheduler_that_crashes_begins_anew_when_all_has_landed() {
 }
 
 #[test]
-fn a_command_that_panics_fails_alone() {
+fn a_panicking_command_does_not_affect_others() {
     run(|env| async {
         let world = World::start(env).await;
         let unknown = TxnCommand::Rollback { keys: keys(&["a"]), start_ts: Timestamp(10) };

@@ -19,7 +19,7 @@ fn waiting(names: &[(&'static str, u64)]) -> Script {
 }
 
 #[test]
-fn who_waits_holds_no_latch_and_runs_when_the_lock_is_released() {
+fn a_waiter_holds_no_latch_and_runs_when_the_lock_is_released() {
     let mut script = Script::new();
     script.submit("wait", lock(&["k"], 5, Some(1000)));
     script.blocked("wait", lock_on("k", 1));
@@ -34,7 +34,7 @@ fn who_waits_holds_no_latch_and_runs_when_the_lock_is_released() {
 }
 
 #[test]
-fn the_oldest_transaction_is_woken_and_the_others_wait_for_it_then() {
+fn the_oldest_transaction_is_woken_and_becomes_the_holder() {
     let mut script = waiting(&[("c", 9), ("a", 3), ("b", 6)]);
     script.submit("commit", commit(&["k"], 1));
     script.done("commit", releasing(&["k"], 1));
@@ -67,7 +67,7 @@ fn a_lock_that_changes_hands_costs_the_same_however_many_wait_for_it() {
 /// Regression test: the holder's prewrite queued behind hundreds of requests for its lock, each of which
 /// was executed only to find the key locked.
 #[test]
-fn the_holder_of_a_lock_does_not_queue_behind_those_who_want_it() {
+fn a_lock_holder_does_not_queue_behind_its_waiters() {
     let mut script = waiting(&[("a", 3)]);
     script.submit("another", commit(&["k"], 9));
     for (name, start_ts) in [("b", 4), ("c", 5), ("d", 6)] {
@@ -87,7 +87,7 @@ fn the_holder_of_a_lock_does_not_queue_behind_those_who_want_it() {
 
 /// A lock can be lost silently.
 #[test]
-fn a_lock_that_many_wait_for_is_looked_for_every_second() {
+fn a_contended_lock_is_rechecked_every_second() {
     let mut script = Script::new();
     script.submit("a", lock(&["k"], 3, Some(10_000)));
     script.blocked("a", lock_on("k", 1));
@@ -104,7 +104,7 @@ fn a_lock_that_many_wait_for_is_looked_for_every_second() {
 
 /// Regression test: the error named the original holder, so the caller checked the wrong transaction.
 #[test]
-fn who_has_waited_in_vain_hears_who_holds_the_lock_now() {
+fn a_wait_timeout_reports_the_current_holder() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
     script.submit("commit", commit(&["k"], 1));
     script.done("commit", releasing(&["k"], 1));
@@ -116,7 +116,7 @@ fn who_has_waited_in_vain_hears_who_holds_the_lock_now() {
 
 /// Candidates to replace a dead leader may keep its key locked continuously.
 #[test]
-fn the_deletion_of_a_key_whose_lease_is_over_comes_first() {
+fn deleting_a_key_with_an_expired_lease_has_priority() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
     let TxnCommand::PessimisticLock(deletes) = lock(&["k"], 9, Some(1000)) else { panic!() };
     let primary = txn_key(COORDINATOR_KEYSPACE, b"leased/7/k");
@@ -133,7 +133,7 @@ fn the_deletion_of_a_key_whose_lease_is_over_comes_first() {
 
 /// A woken command that does not take the lock must not leave the others waiting for a free key.
 #[test]
-fn the_next_is_woken_when_the_woken_one_does_not_take_the_lock() {
+fn a_woken_command_that_does_not_take_the_lock_wakes_the_next() {
     let mut script = waiting(&[("a", 3), ("b", 6), ("c", 9)]);
     script.submit("commit", commit(&["k"], 1));
     script.done("commit", releasing(&["k"], 1));
@@ -157,7 +157,7 @@ fn giving_up(names: &[&str], start_ts: u64, for_update_ts: u64) -> Effects {
 
 /// A client gives up while waiting. Its lock command must not acquire the key later.
 #[test]
-fn a_transaction_that_gives_up_its_locks_waits_for_none() {
+fn giving_up_a_lock_cancels_the_wait_for_it() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
     script.submit("elsewhere", rollback(&["m"], 3));
     script.done("elsewhere", giving_up(&["m"], 3, 3));
@@ -193,7 +193,7 @@ fn a_woken_command_of_a_transaction_that_gives_up_does_not_run() {
 }
 
 #[test]
-fn a_woken_one_that_is_too_late_passes_its_turn_on() {
+fn a_woken_command_that_expires_wakes_the_next() {
     let mut script = Script::new();
     for (name, start_ts, deadline) in [("a", 3, ms(60)), ("b", 6, ms(900))] {
         script.submit_by(name, lock(&["k"], start_ts, Some(1000)), deadline);
@@ -211,7 +211,7 @@ fn a_woken_one_that_is_too_late_passes_its_turn_on() {
 }
 
 #[test]
-fn a_wait_ends_after_its_time_and_that_does_not_begin_anew() {
+fn the_wait_timeout_is_not_reset_by_a_wake_up() {
     let mut script = waiting(&[("a", 3)]);
     assert_eq!(script.core.next_wake(), Some(ms(1001)));
     script.now = ms(400);
@@ -227,7 +227,7 @@ fn a_wait_ends_after_its_time_and_that_does_not_begin_anew() {
 }
 
 #[test]
-fn a_wait_ends_with_the_deadline_too() {
+fn a_wait_also_ends_at_the_request_deadline() {
     let mut script = Script::new();
     script.submit_by("a", lock(&["k"], 3, Some(60_000)), ms(70));
     script.blocked("a", lock_on("k", 1));
@@ -237,7 +237,7 @@ fn a_wait_ends_with_the_deadline_too() {
 }
 
 #[test]
-fn who_does_not_wait_is_answered_at_once() {
+fn a_no_wait_request_fails_immediately() {
     for wait in [None, Some(0)] {
         let mut script = Script::new();
         script.submit("a", lock(&["k"], 3, wait));
@@ -251,7 +251,7 @@ fn edge(waiter: u64, holder: u64) -> WaitEdge {
 }
 
 #[test]
-fn a_deadlock_ends_the_wait_unless_it_is_another_one_by_now() {
+fn a_deadlock_ends_the_wait_unless_the_holder_has_changed() {
     let mut script = waiting(&[("a", 3)]);
     let judged = |holder| Input::Deadlock(vec![edge(3, holder), edge(holder, 3)]);
     script.step(judged(2));
@@ -263,7 +263,7 @@ fn a_deadlock_ends_the_wait_unless_it_is_another_one_by_now() {
 }
 
 #[test]
-fn waits_are_told_again_every_second() {
+fn waits_are_resent_every_second() {
     let mut script = Script::new();
     script.submit("a", lock(&["k"], 3, Some(10_000)));
     script.blocked("a", lock_on("k", 1));
@@ -275,7 +275,7 @@ fn waits_are_told_again_every_second() {
 }
 
 #[test]
-fn who_waits_at_a_leader_that_is_none_any_more_is_sent_on() {
+fn waiters_are_redirected_when_leadership_is_lost() {
     let mut script = waiting(&[("a", 3), ("b", 6)]);
     let leader = Some(Peer::voter(troupe_types::PeerId(9), troupe_types::StoreId(2)));
     script.step(Input::LeadLost { region: RegionId(8), leader });
@@ -291,7 +291,7 @@ fn who_waits_at_a_leader_that_is_none_any_more_is_sent_on() {
 
 /// Commands that release locks must be admitted however many waiters there are.
 #[test]
-fn those_who_wait_leave_room_for_commits() {
+fn waiters_do_not_crowd_out_commits() {
     let options = SchedulerOptions { commands: 2, waits: 2, ..SchedulerOptions::default() };
     let mut script = Script::with(options);
     for (name, start_ts) in [("a", 3), ("b", 6), ("c", 9)] {
@@ -307,7 +307,7 @@ fn those_who_wait_leave_room_for_commits() {
 }
 
 #[test]
-fn bytes_of_those_who_wait_are_bounded_apart() {
+fn waiters_have_a_separate_byte_limit() {
     let options = SchedulerOptions { bytes: 1000, wait_bytes: 1, ..SchedulerOptions::default() };
     let mut script = Script::with(options);
     for _ in 0..20 {
@@ -319,7 +319,7 @@ fn bytes_of_those_who_wait_are_bounded_apart() {
 
 /// A client locks one key and makes large commands wait for it.
 #[test]
-fn large_commands_leave_others_room_to_wait() {
+fn large_waiters_do_not_crowd_out_small_ones() {
     let options = SchedulerOptions { wait_bytes: 1 << 20, ..SchedulerOptions::default() };
     let mut script = Script::with(options);
     let mut wait = |names: &[&str], times: u64| {
@@ -339,7 +339,7 @@ fn large_commands_leave_others_room_to_wait() {
 
 /// Regression test: a take lets the Region choose its primary, and waiters saw an empty primary.
 #[test]
-fn who_waits_for_a_row_that_was_taken_learns_its_primary() {
+fn a_waiter_for_a_taken_row_learns_its_primary() {
     let TxnCommand::PessimisticLock(lock) = lock(&["a", "b", "c"], 10, None) else {
         unreachable!()
     };

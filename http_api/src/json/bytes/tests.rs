@@ -1,5 +1,5 @@
 //! Bytes round-trip in every encoding, both in JSON and in URLs.
-use super::{BytesIn, BytesOut, Enc, KeyEnc, key_in_words, percent_decode};
+use super::{BytesIn, BytesOut, Enc, KeyEnc, display_key, percent_decode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const SPARSE: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
 
 proptest! {
     #[test]
-    fn any_bytes_come_back(bytes: Vec<u8>) {
+    fn arbitrary_bytes_round_trip(bytes: Vec<u8>) {
         for enc in [Enc::Auto, Enc::Base64, Enc::Hex] {
             prop_assert_eq!(&round_trip(&bytes, enc)[..], &bytes[..]);
         }
@@ -30,7 +30,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_comes_back(text: String) {
+    fn arbitrary_text_round_trips(text: String) {
         prop_assert_eq!(&round_trip(text.as_bytes(), Enc::Utf8)[..], text.as_bytes());
         for set in [SPARSE, NON_ALPHANUMERIC] {
             let encoded = percent_encode(text.as_bytes(), set).to_string();
@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn json_is_kept_as_it_was_written() {
+fn json_is_stored_verbatim() {
     for text in ["007.0e+1", "{ \"a\" :1 }", "[1e400,-0]", "\"\\u0041\""] {
         let body = format!("{{\"json\":{text}}}");
         let read = serde_json::from_str::<BytesIn>(&body);
@@ -66,8 +66,8 @@ fn json_is_kept_as_it_was_written() {
 }
 
 #[test]
-fn a_key_is_clear_inside_a_sentence() {
-    let shown = |key: &'static [u8]| key_in_words(&Bytes::from_static(key));
+fn keys_are_unambiguous_in_messages() {
+    let shown = |key: &'static [u8]| display_key(&Bytes::from_static(key));
     assert_eq!(shown(b"user/42"), "user/42");
     assert_eq!(shown(b"two words"), "\"two words\"");
     assert_eq!(shown(b""), "\"\"");
@@ -76,7 +76,7 @@ fn a_key_is_clear_inside_a_sentence() {
 }
 
 #[test]
-fn auto_shows_text_that_a_terminal_shows() {
+fn auto_uses_strings_only_for_printable_text() {
     let shown = |bytes: &[u8]| {
         let out = BytesOut::key(Bytes::copy_from_slice(bytes), Enc::Auto);
         serde_json::to_string(&out).unwrap()

@@ -17,7 +17,7 @@ fn a_query_is_decoded() {
 }
 
 #[test]
-fn an_unknown_field_is_named_with_the_nearest_known_one() {
+fn an_unknown_field_suggests_the_closest_name() {
     let problem = from_json::<ScanBody>(b"{\"revers\":true}").unwrap_err();
     assert_eq!(problem.code, Code::UnknownField);
     assert_eq!(problem.detail, "there is no field `revers`; did you mean `reverse`?");

@@ -2,7 +2,7 @@
 use super::id;
 use super::row::{KvItem, KvRow, RowStyle};
 use super::when::WallTime;
-use crate::cursor::{self, Place, Question};
+use crate::cursor::{self, ListingParams, Place};
 use crate::json::bytes::BytesOut;
 use crate::json::reply::{Decimal, user_part};
 use serde::Serialize;
@@ -50,23 +50,23 @@ pub enum StepOut {
 
 /// The parts of a step that are needed to render its result.
 #[derive(Clone, Debug, Default)]
-pub struct Asked {
+pub struct StepInfo {
     /// The step's key, if it has one.
     pub key: Key,
     /// For a scan, the cluster and parameters that its cursors are bound to.
-    pub scan: Option<(ClusterId, Question)>,
+    pub scan: Option<(ClusterId, ListingParams)>,
     pub keys_only: bool,
 }
 
 /// Renders the result of each step.
 #[must_use]
-pub fn steps_out(asked: &[Asked], results: Vec<TxnOpResult>, style: RowStyle) -> Vec<StepOut> {
-    let unknown = Asked::default();
+pub fn steps_out(asked: &[StepInfo], results: Vec<TxnOpResult>, style: RowStyle) -> Vec<StepOut> {
+    let unknown = StepInfo::default();
     let asked = asked.iter().chain(std::iter::repeat(&unknown));
     results.into_iter().zip(asked).map(|(result, asked)| step_out(asked, result, style)).collect()
 }
 
-fn step_out(asked: &Asked, result: TxnOpResult, style: RowStyle) -> StepOut {
+fn step_out(asked: &StepInfo, result: TxnOpResult, style: RowStyle) -> StepOut {
     let style = RowStyle { keys_only: asked.keys_only, ..style };
     let rows_out = |rows: Vec<TxnRow>| rows.into_iter().map(|row| KvRow::new(row, style)).collect();
     match result {
@@ -120,7 +120,7 @@ pub struct TxnOut {
 impl TxnOut {
     /// Converts `outcome`. `asked` describes the steps of the branch that was executed.
     #[must_use]
-    pub fn new(outcome: OneShotOutcome, asked: &[Asked], style: RowStyle) -> Self {
+    pub fn new(outcome: OneShotOutcome, asked: &[StepInfo], style: RowStyle) -> Self {
         let version = wrote(&outcome).then_some(outcome.commit_ts);
         let read_ts = version.is_none().then_some(outcome.commit_ts);
         Self {

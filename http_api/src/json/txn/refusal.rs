@@ -1,7 +1,7 @@
 //! Turns a transaction error into a one-sentence message that names the user key, plus context.
 use super::locks::EdgeOut;
 use crate::error::Fact;
-use crate::json::bytes::{BytesOut, Enc, key_in_words};
+use crate::json::bytes::{BytesOut, Enc, display_key};
 use crate::json::reply::user_part;
 use serde_json::Value;
 use troupe_types::txn::{LockInfo, TxnError};
@@ -37,7 +37,7 @@ pub fn lock_facts(lock: &LockInfo) -> Facts {
 /// Returns one sentence on what happened to which key and what to do. [`facts`] has the details.
 #[must_use]
 pub fn detail(error: &TxnError) -> String {
-    let named = |key: &Key| key_in_words(&user_part(key));
+    let named = |key: &Key| display_key(&user_part(key));
     match error {
         TxnError::Locked(lock) => {
             format!("key {} is locked by another transaction", named(&lock.key))
@@ -90,7 +90,7 @@ pub fn detail(error: &TxnError) -> String {
         }
         TxnError::LockIfExistsNeedsValues { .. }
         | TxnError::GenerationPassed { .. }
-        | TxnError::AnswerTooLong { .. } => error.to_string(),
+        | TxnError::ReplyTooLong { .. } => error.to_string(),
     }
 }
 
@@ -154,7 +154,7 @@ pub fn facts(error: &TxnError) -> Facts {
         TxnError::NotAnInteger { key: at, .. } => vec![("key", Fact::Json(key(at)))],
         TxnError::LockIfExistsNeedsValues { start_ts }
         | TxnError::GenerationPassed { start_ts, .. } => vec![("start_ts", ts(*start_ts))],
-        TxnError::AnswerTooLong { .. } => Vec::new(),
+        TxnError::ReplyTooLong { .. } => Vec::new(),
     }
 }
 

@@ -10,7 +10,7 @@ use troupe_config::units::duration;
 use troupe_types::{Timestamp, UnixMillis};
 
 /// The oracle never issues a timestamp above this.
-const LARGEST: u64 = i64::MAX as u64;
+const MAX_TIMESTAMP: u64 = i64::MAX as u64;
 const MS_PER_DAY: i64 = 24 * 3600 * 1000;
 
 /// An absolute or relative point in time.
@@ -46,7 +46,7 @@ fn read(text: &str) -> Option<When> {
         return duration::from_text(ago).ok().map(When::Ago);
     }
     if let Some(number) = digits(text) {
-        return (1..=LARGEST).contains(&number).then_some(When::At(Timestamp(number)));
+        return (1..=MAX_TIMESTAMP).contains(&number).then_some(When::At(Timestamp(number)));
     }
     rfc3339(text).map(When::Wall)
 }
@@ -110,10 +110,10 @@ fn offset_ms(zone: &str) -> Option<i64> {
 /// Returns the number of days from 1970-01-01 to a Gregorian date. Works in 400-year eras whose
 /// years start in March, so that a leap day falls at the end of the year.
 fn days([year, month, day]: [i64; 3]) -> Option<i64> {
-    const OF_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+    const DAYS_IN_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
     let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let index = usize::try_from(month - 1).ok()?;
-    let length = OF_MONTH.get(index)? + i64::from(leap && month == 2);
+    let length = DAYS_IN_MONTH.get(index)? + i64::from(leap && month == 2);
     if !(1..=length).contains(&day) {
         return None;
     }

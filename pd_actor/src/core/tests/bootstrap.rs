@@ -1,6 +1,6 @@
 //! Tests creation of the initial rows and Regions.
 use super::*;
-use crate::core::bootstrap::{Place, assign, cut_space, initial_ranges};
+use crate::core::bootstrap::{Place, assign, initial_ranges, split_space};
 use troupe_types::key::raw_key;
 
 fn assert_covers(space: &KeyRange, ranges: &[KeyRange]) {
@@ -30,10 +30,10 @@ fn ranges_cover_each_space_and_favour_printable_keys() {
 }
 
 #[test]
-fn split_keys_outside_or_repeated_are_left_out() {
+fn duplicate_and_out_of_range_split_keys_are_skipped() {
     let keys = [&b"a"[..], b"r\0\0\0m", b"r\0\0\0m", b"r\0\0\0z", b"x"];
     let space = KeyRange::raw_space();
-    let ranges = cut_space(&space, keys.iter().map(|key| Bytes::copy_from_slice(key)));
+    let ranges = split_space(&space, keys.iter().map(|key| Bytes::copy_from_slice(key)));
     assert_eq!(ranges.len(), 3);
     assert_covers(&space, &ranges);
 }
@@ -76,7 +76,7 @@ fn replicas_and_leaders_are_even_and_on_distinct_nodes() {
 }
 
 #[test]
-fn three_stores_get_their_regions_until_all_have_made_them() {
+fn initial_regions_are_resent_until_every_store_has_created_them() {
     let mut pd = Bench::first(3, 32);
     pd.register(1, StoreId(1));
     pd.join(2);
@@ -112,7 +112,7 @@ fn three_stores_get_their_regions_until_all_have_made_them() {
 }
 
 #[test]
-fn another_leader_goes_on_with_the_plan() {
+fn a_new_leader_resumes_the_bootstrap_plan() {
     let mut pd = Bench::first(1, 4);
     pd.register(1, StoreId(1));
     let planned = pd.heartbeat(1, false).create;

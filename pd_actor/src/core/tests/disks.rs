@@ -1,6 +1,6 @@
 //! Tests automatic placement when disks are full.
 use super::operators::{Group, cluster, views};
-use super::placement::{begin_move, data, hear, settle, settle_after};
+use super::placement::{begin_move, data, send_heartbeats, settle, settle_after};
 use super::*;
 use std::collections::BTreeSet;
 use troupe_types::PeerRole;
@@ -13,12 +13,12 @@ pub(super) fn full_disk() -> StoreStats {
 
 /// A new PD leader does not yet know how full the disks are.
 #[test]
-fn a_store_gets_no_replica_before_it_has_told_of_its_disk() {
+fn a_store_gets_no_replica_until_it_reports_its_disk_space() {
     let mut pd = cluster(4);
     let mut group = data(10, &[1, 2], 1);
     group.report(&mut pd);
     assert!(views(&mut pd).is_empty());
-    hear(&mut pd, 3..=3);
+    send_heartbeats(&mut pd, 3..=3);
     group.report(&mut pd);
     let request = OperatorRequest::AddPeer { store: StoreId(3) };
     assert_eq!(views(&mut pd)[0].request, request);
@@ -55,11 +55,11 @@ fn a_learner_that_has_caught_up_is_used_although_its_disk_is_full() {
 
 /// Regression: the leader had no space to create a snapshot, so no replica could ever be replaced.
 #[test]
-fn a_leader_without_room_for_a_snapshot_gives_way_to_one_that_has_it() {
+fn leadership_moves_to_a_store_with_space_for_a_snapshot() {
     let mut pd = cluster(4);
     let little = StoreStats { available_bytes: 2 << 30, ..full_disk() };
     pd.stats.extend([(StoreId(1), little), (StoreId(2), little)]);
-    hear(&mut pd, 1..=4);
+    send_heartbeats(&mut pd, 1..=4);
     let learner = Peer::learner(PeerId(999), StoreId(4));
     let mut group = data(10, &[1, 2, 3], 1);
     group.bytes = 4 << 30;
@@ -77,12 +77,12 @@ fn a_leader_without_room_for_a_snapshot_gives_way_to_one_that_has_it() {
 }
 
 #[test]
-fn a_leader_without_room_for_a_snapshot_stays_if_no_other_has_it() {
+fn leadership_stays_if_no_store_has_space_for_a_snapshot() {
     let mut pd = cluster(4);
     for store in 1..=3 {
         pd.stats.insert(StoreId(store), full_disk());
     }
-    hear(&mut pd, 1..=4);
+    send_heartbeats(&mut pd, 1..=4);
     let mut group = data(10, &[1, 2, 3], 1);
     group.full = vec![StoreId(1)];
     group.pending = vec![group.region.peer_on(StoreId(3)).unwrap().id];
@@ -112,7 +112,7 @@ fn a_move_that_timed_out_goes_to_another_store() {
     groups[0].bytes = 4 << 30;
     let available_bytes = 2 << 30;
     pd.stats.insert(late.store, StoreStats { available_bytes, ..full_disk() });
-    hear(&mut pd, 1..=5);
+    send_heartbeats(&mut pd, 1..=5);
     groups[0].report(&mut pd);
     settle_after(601, &mut pd, &mut groups);
     settle_after(61, &mut pd, &mut groups);
@@ -128,7 +128,7 @@ fn a_large_snapshot_that_arrives_slowly_is_not_sent_to_others_too() {
     let mut groups = [data(10, &[1, 2, 3], 1)];
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
     for _ in 0..200 {
-        hear(&mut pd, 1..=5);
+        send_heartbeats(&mut pd, 1..=5);
         groups[0].report(&mut pd);
         let learners = groups[0].region.peers.iter().filter(|p| p.role == PeerRole::Learner);
         groups[0].pending = learners.map(|peer| peer.id).collect();
@@ -144,7 +144,7 @@ fn a_large_snapshot_that_arrives_slowly_is_not_sent_to_others_too() {
 /// The snapshot has already claimed its space. Requiring that much again would abort every transfer
 /// that outlasts an operator.
 #[test]
-fn a_snapshot_that_arrives_for_long_is_not_given_up() {
+fn a_long_snapshot_transfer_is_not_abandoned() {
     let mut pd = cluster(4);
     let available_bytes = 2 << 30;
     pd.stats.insert(StoreId(4), StoreStats { available_bytes, ..full_disk() });
@@ -155,7 +155,7 @@ fn a_snapshot_that_arrives_for_long_is_not_given_up() {
     groups[0].pending = vec![learner.id];
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
     for _ in 0..200 {
-        hear(&mut pd, 1..=4);
+        send_heartbeats(&mut pd, 1..=4);
         groups[0].report(&mut pd);
         pd.pass(Duration::from_secs(10));
         pd.tick(true);
@@ -181,7 +181,7 @@ fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
 
 /// Regression: the replica was removed for an in-place rebuild, but a draining Store takes none.
 #[test]
-fn a_halted_replica_on_a_store_that_leaves_stays_until_another_can_take_it() {
+fn a_halted_replica_on_a_draining_store_stays_until_it_can_move() {
     let mut pd = cluster(4);
     pd.stats.insert(StoreId(4), full_disk());
     let mut groups = [data(10, &[1, 2, 3], 1)];
@@ -197,7 +197,7 @@ fn a_halted_replica_on_a_store_that_leaves_stays_until_another_can_take_it() {
 
 /// Waiting for the learner would leave the Region without a third voter until space is freed.
 #[test]
-fn a_learner_without_room_does_not_keep_a_halted_replica_from_being_built_anew() {
+fn a_learner_without_space_does_not_block_rebuilding_a_halted_replica() {
     let mut pd = cluster(4);
     pd.stats.insert(StoreId(4), full_disk());
     let learner = Peer::learner(PeerId(999), StoreId(4));
@@ -239,7 +239,7 @@ fn voters(group: &Group) -> BTreeSet<u64> {
 
 /// Regression: the replica lagged until it was moved manually.
 #[test]
-fn a_replica_whose_disk_has_no_room_for_its_snapshot_moves_when_another_store_has_it() {
+fn a_replica_without_space_for_its_snapshot_moves_to_another_store() {
     let mut pd = cluster(4);
     pd.stats.extend([(StoreId(3), free(2)), (StoreId(4), free(5))]);
     let mut group = left_behind(&mut pd);
@@ -247,7 +247,7 @@ fn a_replica_whose_disk_has_no_room_for_its_snapshot_moves_when_another_store_ha
     settle_after(3600, &mut pd, std::slice::from_mut(&mut group));
     assert_eq!(group.stores(), [1, 2, 3], "no Store has space");
     pd.stats.insert(StoreId(4), free(6));
-    hear(&mut pd, 1..=4);
+    send_heartbeats(&mut pd, 1..=4);
     while group.stores() != [1, 2, 4] {
         assert!(group.report(&mut pd).is_some());
         assert_eq!(voters(&group).len(), 3, "the new replica is added first");
@@ -269,7 +269,7 @@ fn a_replica_whose_disk_has_room_now_and_then_does_not_move() {
 
 /// With three Stores there is nowhere to move. The old replica must be removed first to free space.
 #[test]
-fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
+fn a_replica_is_rebuilt_in_place_only_if_it_is_certain_to_fit() {
     type Change = fn(&mut Bench, &mut Group);
     let cases: [(&str, bool, Change); 8] = [
         ("half of the old files and 4 GiB are enough", true, |_, _| ()),
@@ -304,7 +304,7 @@ fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
             group.region.range = KeyRange::new(raw_key(0, b"x"), raw_key(0, b"y"));
         }),
     ];
-    for (what, is_built_anew, change) in cases {
+    for (what, is_rebuilt, change) in cases {
         let mut pd = cluster(3);
         pd.stats.insert(StoreId(3), free(4));
         let mut group = left_behind(&mut pd);
@@ -313,14 +313,14 @@ fn a_replica_is_built_anew_on_its_store_only_if_it_surely_has_room_then() {
         let before = voters(&group);
         settle(&mut pd, std::slice::from_mut(&mut group));
         settle_after(1801, &mut pd, std::slice::from_mut(&mut group));
-        assert_eq!(group.region.peer(old).is_none(), is_built_anew, "{what}");
+        assert_eq!(group.region.peer(old).is_none(), is_rebuilt, "{what}");
         assert_eq!(voters(&group), before, "{what}");
     }
 }
 
 /// Each rebuild temporarily leaves the Region with only two replicas.
 #[test]
-fn a_replica_whose_disk_is_full_again_is_not_built_anew_each_half_hour() {
+fn a_replica_whose_disk_fills_again_is_not_rebuilt_repeatedly() {
     let mut pd = cluster(3);
     pd.stats.insert(StoreId(3), free(4));
     let mut group = left_behind(&mut pd);

@@ -42,7 +42,7 @@ fn safe_points_only_grow_and_gc_stays_behind() {
 }
 
 #[test]
-fn the_future_is_no_safe_point() {
+fn a_safe_point_in_the_future_is_rejected() {
     let mut pd = Bench::first(1, 1);
     let ahead = Timestamp::compose(UNIX + 3_600_000, 0);
     assert_eq!(pd.code(txn_to(ahead)), "BAD_PARAMETER");
@@ -77,7 +77,7 @@ fn a_barrier_cannot_bring_versions_back() {
 }
 
 #[test]
-fn a_barrier_ends_by_the_oracles_clock() {
+fn a_barrier_expires_by_the_oracles_clock() {
     let mut pd = Bench::first(1, 1);
     let end = pd.unix.get() + 5000;
     assert_eq!(pd.code(barrier("backup", ago(60), Some(end))), "ok");
@@ -101,7 +101,7 @@ fn a_clock_that_steps_back_revives_no_barrier() {
 }
 
 #[test]
-fn nothing_is_answered_before_it_is_durable() {
+fn gc_replies_wait_until_the_change_is_durable() {
     let mut pd = Bench::first(1, 1);
     pd.holds_writes = true;
     let moved = pd.send(txn_to(ago(60)));
@@ -114,7 +114,7 @@ fn nothing_is_answered_before_it_is_durable() {
 }
 
 #[test]
-fn the_next_leader_goes_on_where_the_former_was_once_that_one_is_silent() {
+fn a_new_leader_advances_safe_points_only_after_the_old_lease_expires() {
     let mut old = Bench::first(3, 4);
     old.join(2);
     let mut new = Bench::new(2, &old.rows, None);

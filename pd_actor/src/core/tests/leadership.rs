@@ -23,7 +23,7 @@ fn no_claim_without_a_valid_lease() {
 }
 
 #[test]
-fn a_deposed_leader_answers_nothing_after_its_write_was_rejected() {
+fn a_deposed_leader_stops_serving_when_its_write_is_rejected() {
     let mut old = Bench::first(3, 4);
     old.holds_writes = true;
     let ids = old.send(PdRequest::AllocateIds { count: 5 });
@@ -44,7 +44,7 @@ fn a_deposed_leader_answers_nothing_after_its_write_was_rejected() {
 }
 
 #[test]
-fn a_lost_lead_refuses_those_who_wait_and_says_what_is_unknown() {
+fn losing_leadership_fails_waiting_requests_and_reports_unknown_outcomes() {
     let mut pd = Bench::first(3, 4);
     pd.holds_writes = true;
     let sent = pd.send(PdRequest::AllocateIds { count: 5 });
@@ -80,7 +80,7 @@ fn a_late_write_of_the_predecessor_is_loaded_or_rejected() {
 }
 
 #[test]
-fn two_claims_at_once_one_wins() {
+fn only_one_of_two_concurrent_claims_wins() {
     let rows = Rows::default();
     let (mut a, mut b) = (
         Bench::new(1, &rows, Some(bootstrap_plan(1, 1))),
@@ -96,7 +96,7 @@ fn two_claims_at_once_one_wins() {
 }
 
 #[test]
-fn an_unknown_outcome_ends_the_reign_and_begins_another() {
+fn an_unknown_write_outcome_forces_a_new_claim() {
     let mut pd = Bench::first(3, 4);
     pd.holds_writes = true;
     let id = pd.send(PdRequest::AllocateIds { count: 5 });
@@ -123,14 +123,14 @@ fn a_write_without_effect_is_sent_again() {
 }
 
 #[test]
-fn a_new_term_ends_the_reign() {
+fn a_new_raft_term_makes_the_pd_leader_step_down() {
     let mut pd = Bench::first(3, 4);
     pd.status(Some((Term(8), true)), None);
     assert!(!pd.core.is_serving(), "another node may have led in between");
 }
 
 #[test]
-fn without_a_confirmed_lease_nothing_is_answered() {
+fn nothing_is_served_without_a_confirmed_lease() {
     let mut pd = Bench::first(3, 4);
     for _ in 0..6 {
         pd.pass(TICK);

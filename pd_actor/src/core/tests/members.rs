@@ -29,7 +29,7 @@ fn joining_again_gives_the_same_ids() {
 }
 
 #[test]
-fn what_cannot_join() {
+fn invalid_joins_are_rejected() {
     let mut pd = Bench::first(3, 4);
     assert_eq!(pd.code(join("a:1", "a:2", &[5])), "ok");
     for (what, request) in [
@@ -60,7 +60,7 @@ fn register_checks_identity_and_writes_only_changes() {
 }
 
 #[test]
-fn the_view_shows_silence() {
+fn the_cluster_view_shows_time_since_last_contact() {
     let mut pd = Bench::first(3, 4);
     pd.join(2);
     pd.heartbeat(2, false);
@@ -114,7 +114,7 @@ fn a_store_is_removed_only_when_all_regions_say_it_is_empty() {
 
 /// Issue 11, 1.8: every Store could be drained, and a drain could not be undone.
 #[test]
-fn a_store_is_drained_only_if_enough_others_stay_and_can_be_taken_back() {
+fn draining_needs_enough_remaining_nodes_and_can_be_undone() {
     let mut pd = Bench::first(9, 4);
     for id in 2..=4 {
         pd.join(id);
@@ -170,7 +170,7 @@ fn told(pd: &mut Bench, directory: u64) -> Vec<(NodeInfo, Vec<StoreId>)> {
 /// Regression: clients looked for PD on every node that had ever joined, in id order. Once some of
 /// the first nodes had been replaced, the search timed out.
 #[test]
-fn the_directory_begins_with_the_nodes_of_pd_and_omits_those_without_stores() {
+fn the_directory_lists_pd_nodes_first_and_omits_nodes_without_stores() {
     let mut pd = Bench::first(9, 4);
     for id in 2..=5 {
         pd.join(id);
@@ -197,7 +197,7 @@ fn the_directory_begins_with_the_nodes_of_pd_and_omits_those_without_stores() {
 }
 
 #[test]
-fn a_store_gets_the_directory_only_when_it_has_another_one() {
+fn a_store_gets_the_directory_only_when_its_copy_is_stale() {
     let mut pd = Bench::first(9, 4);
     assert_eq!(told(&mut pd, 0), vec![], "PD does not yet know which nodes host it");
     let reports = vec![report(&region(1, KeyRange::system(), &[1]), 1)];

@@ -146,7 +146,7 @@ fn a_move_hands_leadership_over_first_and_swaps_in_one_joint_change() {
 /// Regression: catch-up was checked only once. If the new replica died afterwards, the old one was
 /// still removed and the Region lost a copy.
 #[test]
-fn nothing_more_is_done_for_a_new_replica_that_has_died_again() {
+fn an_operator_pauses_while_its_new_replica_is_down() {
     let requests = [move_peer(1, 4), OperatorRequest::AddPeer { store: StoreId(4) }];
     for request in requests {
         // The number of commands applied before the new replica dies.
@@ -256,7 +256,7 @@ fn removal_below_quorum_is_refused() {
 }
 
 #[test]
-fn what_an_operator_cannot_do() {
+fn invalid_operators_are_rejected() {
     let mut pd = cluster(4);
     let mut group = Group::new(&[1, 2, 3], 1);
     let lead = |store| OperatorRequest::TransferLeader { store: StoreId(store) };
@@ -298,7 +298,7 @@ fn a_region_without_a_known_leader_may_be_changed_later() {
 
 /// Issue 11, 1.4: a client that retried after a lost reply conflicted with its own operator.
 #[test]
-fn an_operator_that_is_asked_for_again_is_the_one_that_runs() {
+fn a_repeated_request_returns_the_running_operator() {
     let mut pd = cluster(4);
     let mut group = Group::new(&[1, 2, 3], 1);
     group.report(&mut pd);
@@ -312,7 +312,7 @@ fn an_operator_that_is_asked_for_again_is_the_one_that_runs() {
 }
 
 #[test]
-fn another_change_cancels_and_time_runs_out() {
+fn an_operator_ends_on_an_unexpected_change_or_a_timeout() {
     let mut pd = cluster(5);
     let mut group = Group::new(&[1, 2, 3], 1);
     group.report(&mut pd);

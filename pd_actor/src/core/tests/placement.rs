@@ -29,7 +29,7 @@ pub(super) fn settle(pd: &mut Bench, groups: &mut [Group]) {
 }
 
 /// Sends a heartbeat from each of `stores`.
-pub(super) fn hear(pd: &mut Bench, stores: std::ops::RangeInclusive<u64>) {
+pub(super) fn send_heartbeats(pd: &mut Bench, stores: std::ops::RangeInclusive<u64>) {
     stores.for_each(|store| drop(pd.heartbeat(store, true)));
 }
 
@@ -42,7 +42,7 @@ pub(super) fn settle_after(seconds: u64, pd: &mut Bench, groups: &mut [Group]) {
 
 /// Starts draining Store 3 and returns the learner added to replace its replica.
 pub(super) fn begin_move(pd: &mut Bench, group: &mut Group, stores: u64) -> Peer {
-    hear(pd, 1..=stores);
+    send_heartbeats(pd, 1..=stores);
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
     loop {
         group.report(pd);
@@ -71,7 +71,7 @@ fn the_system_region_grows_one_by_one_on_the_first_nodes() {
 /// Found by the simulator: with a replica on every Store there was nowhere to move to, so the
 /// draining Store kept its replica forever.
 #[test]
-fn a_drained_store_loses_a_replica_that_its_region_has_too_many_of() {
+fn a_surplus_replica_on_a_draining_store_is_removed() {
     let mut pd = cluster(4);
     let mut groups = vec![data(10, &[1, 2, 3, 4], 2)];
     settle(&mut pd, &mut groups);
@@ -124,7 +124,7 @@ fn without_a_free_store_only_the_leaders_leave() {
 }
 
 #[test]
-fn a_replica_that_is_down_for_long_is_replaced() {
+fn a_replica_that_stays_down_is_replaced() {
     let mut pd = cluster(4);
     let mut groups = [data(10, &[1, 2, 3], 1)];
     groups[0].down = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
@@ -173,7 +173,7 @@ fn add_store(pd: &mut Bench, id: u64) -> StoreId {
 /// Regression: a leftover learner on a node's second Store replaced a dead voter, giving that node
 /// two of the three votes.
 #[test]
-fn a_learner_beside_another_replica_of_its_node_gets_no_vote() {
+fn a_learner_that_shares_a_node_with_a_voter_is_not_promoted() {
     let mut pd = cluster(3);
     assert_eq!(add_store(&mut pd, 1), StoreId(4));
     pd.join(4);
@@ -201,8 +201,8 @@ fn a_learner_without_room_does_not_keep_a_dead_voter_from_being_replaced() {
     group.pending = vec![learner.id];
     group.down = vec![group.region.peer_on(StoreId(3)).unwrap().id];
     for _ in 0..200 {
-        hear(&mut pd, 1..=2);
-        hear(&mut pd, 4..=5);
+        send_heartbeats(&mut pd, 1..=2);
+        send_heartbeats(&mut pd, 4..=5);
         group.report(&mut pd);
         pd.pass(Duration::from_secs(10));
         pd.tick(true);
@@ -247,7 +247,7 @@ fn a_store_can_be_removed_after_a_replica_came_and_left() {
 
 /// An administrator chose the target Store and would have to repeat a cancelled request.
 #[test]
-fn a_move_that_somebody_asked_for_waits_for_its_new_replica() {
+fn a_manual_move_waits_for_its_new_replica() {
     let mut pd = cluster(5);
     let mut groups = [data(10, &[1, 2, 3], 1)];
     settle(&mut pd, &mut groups);
@@ -259,7 +259,7 @@ fn a_move_that_somebody_asked_for_waits_for_its_new_replica() {
         groups[0].report(&mut pd);
         pd.pass(Duration::from_secs(20));
         pd.tick(true);
-        hear(&mut pd, 1..=5);
+        send_heartbeats(&mut pd, 1..=5);
     }
     assert_eq!(views(&mut pd)[0].state, OperatorState::Running);
     groups[0].down.clear();
@@ -269,7 +269,7 @@ fn a_move_that_somebody_asked_for_waits_for_its_new_replica() {
 
 /// Regression: a few manual moves to a Store that could not take them blocked all automatic repair.
 #[test]
-fn operators_of_people_do_not_keep_pd_from_its_work() {
+fn manual_operators_do_not_block_automatic_placement() {
     let mut pd = cluster(5);
     let mut groups: Vec<Group> = (10..15).map(|id| data(id, &[1, 2, 3], 1)).collect();
     settle(&mut pd, &mut groups);
@@ -284,7 +284,7 @@ fn operators_of_people_do_not_keep_pd_from_its_work() {
 
 /// PD is moving leadership off a draining Store when an administrator moves the replica itself.
 #[test]
-fn what_people_ask_for_replaces_a_transfer_of_leadership_by_pd() {
+fn a_manual_operator_preempts_an_automatic_leader_transfer() {
     let mut pd = cluster(5);
     pd.stats.extend([(StoreId(4), full_disk()), (StoreId(5), full_disk())]);
     let mut groups = [data(10, &[1, 2, 3], 3)];
@@ -294,7 +294,7 @@ fn what_people_ask_for_replaces_a_transfer_of_leadership_by_pd() {
     pd.ask(PdRequest::RegionHeartbeat { reports: vec![shape] }).unwrap();
     assert!(matches!(views(&mut pd)[0].request, OperatorRequest::TransferLeader { .. }));
     pd.stats.remove(&StoreId(5));
-    hear(&mut pd, 5..=5);
+    send_heartbeats(&mut pd, 5..=5);
     let request = OperatorRequest::MovePeer { from: StoreId(3), to: StoreId(5) };
     assert_eq!(pd.code(PdRequest::AddOperator { region: RegionId(10), request }), "ok");
     assert_eq!(views(&mut pd)[1].state, OperatorState::Cancelled);
@@ -330,7 +330,7 @@ fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
     let mut tried = BTreeSet::new();
     let mut most = 0;
     for _ in 0..3 * 360 {
-        hear(&mut pd, 1..=30);
+        send_heartbeats(&mut pd, 1..=30);
         group.report(&mut pd);
         let learners = group.region.peers.iter().filter(|peer| peer.role == PeerRole::Learner);
         group.down = learners.clone().map(|peer| peer.id).collect();
@@ -345,14 +345,14 @@ fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
 
 /// The new replica's node restarts, and no other Store is available.
 #[test]
-fn a_move_goes_on_if_no_other_store_is_free() {
+fn a_move_continues_if_no_other_store_is_available() {
     let mut pd = cluster(4);
     let mut groups = [data(10, &[1, 2, 3], 1)];
     groups[0].down = vec![begin_move(&mut pd, &mut groups[0], 4).id];
     groups[0].report(&mut pd);
     pd.pass(Duration::from_secs(31));
     pd.tick(true);
-    hear(&mut pd, 1..=4);
+    send_heartbeats(&mut pd, 1..=4);
     groups[0].report(&mut pd);
     assert_eq!(views(&mut pd)[0].state, OperatorState::Running);
     groups[0].down.clear();
@@ -377,7 +377,7 @@ fn a_dead_learner_makes_room_for_another() {
 }
 
 #[test]
-fn a_halted_replica_is_built_anew_on_its_store_if_no_other_is_free() {
+fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     let mut pd = cluster(3);
     let mut groups = [data(10, &[1, 2, 3], 1)];
     let old = groups[0].region.peer_on(StoreId(3)).unwrap().id;

@@ -145,7 +145,7 @@ impl World {
 }
 
 #[test]
-fn any_order_of_changes_keeps_the_promises() {
+fn timestamps_increase_and_ids_are_unique_under_random_faults() {
     let (mut timestamps, mut ids, mut reigns) = (0, 0, 0);
     for seed in 0..60 {
         let mut world = World::new(seed);

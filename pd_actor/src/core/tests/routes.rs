@@ -5,7 +5,7 @@ use troupe_types::key::raw_key;
 
 /// The counts match the routes as Regions split, merge, move and change leaders.
 #[test]
-fn each_store_has_as_many_replicas_and_leaders_as_the_routes_say() {
+fn per_store_counts_match_the_routes() {
     let mut routes = Routes::default();
     let mut random = 1_u64;
     let mut roll = |sides: u64| {

@@ -40,7 +40,7 @@ fn no_client_pushes_timestamps_ahead_of_the_clock() {
 }
 
 #[test]
-fn timestamps_follow_the_clock_but_never_back() {
+fn timestamps_follow_the_clock_but_never_go_back() {
     let mut pd = Bench::first(1, 1);
     let before = take(&mut pd, 1);
     assert_eq!(before.physical_ms(), pd.unix.get());
@@ -55,7 +55,7 @@ fn timestamps_follow_the_clock_but_never_back() {
 /// Found by the simulator: after the wall clock was set back, dead transactions' locks did not
 /// expire until it caught up, and their keys were unreadable.
 #[test]
-fn time_goes_on_while_the_wall_clock_is_behind() {
+fn timestamps_advance_while_the_wall_clock_is_behind() {
     let mut pd = Bench::first(1, 1);
     let before = take(&mut pd, 1);
     pd.unix.0 -= 3_600_000;
@@ -108,7 +108,7 @@ fn a_new_leader_starts_above_the_old_ones_window_even_with_a_slow_clock() {
 }
 
 #[test]
-fn a_new_leader_waits_until_the_old_one_surely_gives_none() {
+fn a_new_leader_issues_no_timestamps_until_the_old_lease_expires() {
     let mut old = Bench::first(1, 1);
     old.tick(true);
     let mut new = Bench::new(2, &old.rows, None);
@@ -133,7 +133,7 @@ fn a_new_leader_waits_until_the_old_one_surely_gives_none() {
 /// A machine is suspended while another node takes over and issues timestamps. On waking it must
 /// not serve from its old window, even though it does not yet know it was deposed.
 #[test]
-fn a_leader_that_slept_gives_no_old_timestamps() {
+fn a_resumed_leader_issues_no_stale_timestamps() {
     let mut old = Bench::first(1, 1);
     take(&mut old, 1);
     let mut new = Bench::new(2, &old.rows, None);

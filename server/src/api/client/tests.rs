@@ -91,7 +91,7 @@ fn keyed() -> ApiRequest {
 /// Regression: with `--file <(dump)`, a busy node consumed the value and the next node stored an
 /// empty one.
 #[actix_web::test]
-async fn what_comes_from_a_pipe_is_sent_to_one_node() {
+async fn a_piped_body_is_sent_to_only_one_node() {
     let busy = Node::problem(503, "SERVER_BUSY", "not_applied");
     let ready = Node::new(200, "{}");
     let pipe = || {

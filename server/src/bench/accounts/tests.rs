@@ -1,5 +1,5 @@
 //! Tests for pairing accounts and detecting impossible balances.
-use super::{Accounts, Balances, OPENING, Pairing, Transfer};
+use super::{Accounts, Balances, OPENING_BALANCE, Pairing, Transfer};
 use crate::bench::data::{Keys, Random};
 
 /// Returns ten accounts: the even ones in one Region, the odd ones in another.
@@ -8,7 +8,7 @@ fn accounts() -> Accounts {
 }
 
 #[test]
-fn transfers_are_between_two_accounts_that_lie_as_wanted() {
+fn transfers_respect_the_pairing() {
     let (accounts, mut random) = (accounts(), Random::new(3));
     for _ in 0..1000 {
         let any = accounts.transfer(Pairing::Any, &mut random);
@@ -21,13 +21,13 @@ fn transfers_are_between_two_accounts_that_lie_as_wanted() {
 }
 
 #[test]
-fn without_regions_there_are_only_any_two_accounts() {
+fn region_pairings_require_known_regions() {
     let unknown = Accounts::new(Keys::others("", 10), Vec::new());
     let pairings = [Pairing::Any, Pairing::OneRegion, Pairing::TwoRegions];
-    assert_eq!(pairings.map(|pairing| unknown.have(pairing)), [true, false, false]);
-    assert_eq!(pairings.map(|pairing| accounts().have(pairing)), [true; 3]);
+    assert_eq!(pairings.map(|pairing| unknown.has_pair(pairing)), [true, false, false]);
+    assert_eq!(pairings.map(|pairing| accounts().has_pair(pairing)), [true; 3]);
     let alone = Accounts::new(Keys::others("", 2), vec![0, 0]);
-    assert_eq!(pairings.map(|pairing| alone.have(pairing)), [true, true, false]);
+    assert_eq!(pairings.map(|pairing| alone.has_pair(pairing)), [true, true, false]);
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn accounts_have_keys_of_their_own() {
 }
 
 #[test]
-fn acknowledged_transfers_must_be_there_and_those_in_doubt_may() {
+fn acknowledged_transfers_are_required_and_in_doubt_ones_optional() {
     let sure = Transfer { from: 0, to: 1, amount: 30 };
     let doubtful = Transfer { from: 1, to: 2, amount: 7 };
     let (mut balances, mut other) = (Balances::new(3), Balances::new(3));
@@ -46,7 +46,7 @@ fn acknowledged_transfers_must_be_there_and_those_in_doubt_may() {
     balances.acknowledged(sure);
     other.begin(doubtful);
     balances.merge(&other);
-    let wrong = |moved: [i64; 3]| balances.wrong(&moved.map(|moved| Some(OPENING + moved)));
+    let wrong = |moved: [i64; 3]| balances.wrong(&moved.map(|moved| Some(OPENING_BALANCE + moved)));
     assert_eq!(wrong([-30, 30, 0]), 0);
     assert_eq!(wrong([-30, 23, 7]), 0);
     // A half-applied transfer: each balance is possible, but the total is wrong.

@@ -98,20 +98,20 @@ fn body([from, to]: [&Bytes; 2], (amount, kind): (i64, TransferKind)) -> String 
 }
 
 fn succeeded(body: &[u8]) -> Result<(), ClientError> {
-    let outcome: Outcome = serde_json::from_slice(body).map_err(|_| strange(body))?;
-    if outcome.succeeded { Ok(()) } else { Err(strange(body)) }
+    let outcome: Outcome = serde_json::from_slice(body).map_err(|_| unexpected(body))?;
+    if outcome.succeeded { Ok(()) } else { Err(unexpected(body)) }
 }
 
 fn rows(body: &[u8]) -> Result<Vec<Option<i64>>, ClientError> {
-    let rows: Rows = serde_json::from_slice(body).map_err(|_| strange(body))?;
+    let rows: Rows = serde_json::from_slice(body).map_err(|_| unexpected(body))?;
     let number = |row: Row| {
         let parsed = row.value.map(|value| value.parse());
-        parsed.transpose().map_err(|_| strange(body))
+        parsed.transpose().map_err(|_| unexpected(body))
     };
     rows.items.into_iter().map(number).collect()
 }
 
-fn strange(body: &[u8]) -> ClientError {
+fn unexpected(body: &[u8]) -> ClientError {
     let body = String::from_utf8_lossy(&body[..body.len().min(300)]).into_owned();
     ClientError::Status { status: 200, body }
 }
@@ -126,11 +126,11 @@ async fn compare_and_put(
     let mut answer = client.txn(request).await?.into_inner();
     loop {
         let [Some(from), Some(to)] = &pairs(answer)[..] else {
-            return Err(strange(b"an account is missing"));
+            return Err(unexpected(b"an account is missing"));
         };
         let (gives, takes) = (balance(from)?, balance(to)?);
         if conditional && gives < amount {
-            return Err(strange(b"insufficient funds"));
+            return Err(unexpected(b"insufficient funds"));
         }
         let request = TxnRequest {
             compare: vec![etcd::unchanged(from), etcd::unchanged(to)],
@@ -158,7 +158,7 @@ fn pairs(answer: TxnResponse) -> Vec<Option<KeyValue>> {
 
 fn balance(pair: &KeyValue) -> Result<i64, ClientError> {
     let text = std::str::from_utf8(&pair.value).ok().and_then(|text| text.parse().ok());
-    text.ok_or_else(|| strange(&pair.value))
+    text.ok_or_else(|| unexpected(&pair.value))
 }
 
 #[cfg(test)]

@@ -8,15 +8,15 @@ fn run(throughputs: &[f64]) -> RunResult {
     result(throughputs.iter().map(|&ops| put(ops)).collect())
 }
 
-fn verdicts(before: &[f64], after: &[f64]) -> Vec<(Figure, Verdict)> {
+fn verdicts(before: &[f64], after: &[f64]) -> Vec<(Metric, Verdict)> {
     let (before, after) = (run(before), run(after));
     let differences = differences(&groups(&before), &groups(&after));
-    differences.iter().map(|found| (found.figure, found.verdict)).collect()
+    differences.iter().map(|found| (found.metric, found.verdict)).collect()
 }
 
 fn of_throughput(before: &[f64], after: &[f64]) -> Verdict {
     let all = verdicts(before, after);
-    all.iter().find(|(figure, _)| *figure == Figure::Throughput).map(|found| found.1).expect("one")
+    all.iter().find(|(metric, _)| *metric == Metric::Throughput).map(|found| found.1).expect("one")
 }
 
 #[test]
@@ -26,11 +26,11 @@ fn repetitions_that_overlap_are_noise() {
 }
 
 #[test]
-fn apart_and_far_enough_counts_in_the_direction_of_the_figure() {
+fn a_significant_change_is_judged_by_the_metrics_direction() {
     let slower = verdicts(&[100.0, 110.0], &[80.0, 90.0]);
-    for (figure, verdict) in slower {
-        let equal = matches!(figure, Figure::Syncs | Figure::Written);
-        assert_eq!(verdict, if equal { Verdict::Noise } else { Verdict::Worse }, "{figure:?}");
+    for (metric, verdict) in slower {
+        let equal = matches!(metric, Metric::Syncs | Metric::Written);
+        assert_eq!(verdict, if equal { Verdict::Noise } else { Verdict::Worse }, "{metric:?}");
     }
     assert_eq!(of_throughput(&[80.0, 90.0], &[100.0, 110.0]), Verdict::Better);
 }
@@ -42,7 +42,7 @@ fn a_single_repetition_proves_only_large_differences() {
 }
 
 #[test]
-fn what_only_one_of_them_measured_is_left_out() {
+fn measurements_in_only_one_result_are_skipped() {
     let before = run(&[100.0]);
     let after = result(vec![repetition(TargetName::Etcd, vec![cell(Workload::Put, 8, 1.0)])]);
     assert_eq!(differences(&groups(&before), &groups(&after)), []);

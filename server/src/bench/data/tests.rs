@@ -18,7 +18,7 @@ fn keys_differ_are_safe_in_a_url_and_are_spread() {
 }
 
 #[test]
-fn a_value_has_its_length_and_tells_its_write() {
+fn a_value_has_the_right_length_and_stamp() {
     let values = Values::new(1, 256);
     let mut random = Random::new(2);
     let (mut one, mut other) = (Vec::new(), Vec::new());

@@ -64,7 +64,7 @@ pub fn result(repetitions: Vec<Repetition>) -> RunResult {
 }
 
 #[test]
-fn a_spread_has_median_and_ends() {
+fn a_spread_has_a_median_min_and_max() {
     let spread = Spread::new(vec![3.0, 1.0, 2.0]);
     assert_eq!(spread, Some(Spread { median: 2.0, min: 1.0, max: 3.0, count: 3 }));
     let even = Spread::new(vec![4.0, 1.0]).map(|spread| spread.text());
@@ -73,13 +73,13 @@ fn a_spread_has_median_and_ends() {
 }
 
 #[test]
-fn numbers_have_as_many_digits_as_people_read() {
+fn numbers_are_rounded_for_readability() {
     let texts = [0.0, 0.066, 1.234, 12.34, 123.4, 1234.5, 1_234_567.0].map(number);
     assert_eq!(texts, ["0", "0.066", "1.23", "12.3", "123", "1,234", "1,234,567"]);
 }
 
 #[test]
-fn repetitions_are_taken_together_and_void_ones_left_out() {
+fn repetitions_are_grouped_and_void_ones_skipped() {
     let put = |ops| vec![cell(Workload::Put, 8, ops)];
     let mut void = repetition(TargetName::Troupe, put(1.0));
     void.void = Some("errors".to_owned());
@@ -92,7 +92,7 @@ fn repetitions_are_taken_together_and_void_ones_left_out() {
     let groups = groups(&run);
     let subject = Subject { value_bytes: 256, rate: None, workload: Workload::Put, clients: 8 };
     assert_eq!(groups.keys().copied().collect::<Vec<_>>(), [subject]);
-    let troupe = Spread::of(Figure::Throughput, &groups[&subject][&TargetName::Troupe]);
+    let troupe = Spread::of(Metric::Throughput, &groups[&subject][&TargetName::Troupe]);
     assert_eq!(troupe.map(|spread| (spread.median, spread.count)), Some((110.0, 2)));
     assert_eq!(groups[&subject][&TargetName::Etcd].len(), 1);
 }

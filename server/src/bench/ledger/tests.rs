@@ -2,7 +2,7 @@
 use super::Ledger;
 
 #[test]
-fn a_write_that_another_followed_is_not_the_last() {
+fn a_superseded_write_cannot_be_the_last() {
     let mut ledger = Ledger::new(1);
     ledger.begin(0, 1, 10);
     ledger.acknowledged(0, 1, 20);
@@ -15,7 +15,7 @@ fn a_write_that_another_followed_is_not_the_last() {
 }
 
 #[test]
-fn of_writes_that_overlap_either_may_be_the_last() {
+fn either_of_two_overlapping_writes_may_be_the_last() {
     let mut ledger = Ledger::new(1);
     ledger.begin(0, 1, 10);
     ledger.begin(0, 2, 15);
@@ -25,7 +25,7 @@ fn of_writes_that_overlap_either_may_be_the_last() {
 }
 
 #[test]
-fn a_write_without_an_answer_may_take_effect_at_any_time() {
+fn an_unacknowledged_write_may_take_effect_at_any_time() {
     let mut ledger = Ledger::new(1);
     ledger.begin(0, 1, 10);
     assert!(ledger.allows(0, None) && ledger.allows(0, Some(1)));
@@ -35,7 +35,7 @@ fn a_write_without_an_answer_may_take_effect_at_any_time() {
 }
 
 #[test]
-fn ledgers_of_several_clients_are_taken_together() {
+fn ledgers_of_several_clients_can_be_merged() {
     let (mut one, mut other) = (Ledger::new(2), Ledger::new(2));
     one.begin(0, 1, 10);
     one.acknowledged(0, 1, 20);

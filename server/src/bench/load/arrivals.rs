@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum sleep of the scheduling thread, so that it notices when the measurement ends.
-const NAP: Duration = Duration::from_millis(20);
+const MAX_SLEEP: Duration = Duration::from_millis(20);
 
 /// The queue of due requests. A dedicated thread fills it, because runtime timers have only
 /// millisecond resolution.
@@ -49,7 +49,7 @@ impl Arrivals {
                 arrivals.due.add_permits(usize::try_from(due - released).unwrap_or(0));
                 released = due;
                 let wait = arrivals.schedule.at(due).saturating_sub(data.now() - started);
-                std::thread::sleep(Duration::from_nanos(wait).min(NAP));
+                std::thread::sleep(Duration::from_nanos(wait).min(MAX_SLEEP));
             }
         });
         spawned.map(drop).map_err(|source| CliError::io("cannot start a thread", source))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Backoff after an error, to avoid flooding a server that rejects everything.
-const PAUSE: Duration = Duration::from_millis(5);
+const BACKOFF: Duration = Duration::from_millis(5);
 
 /// A client and the state its loop needs.
 pub(super) struct ClientLoop {
@@ -31,7 +31,7 @@ impl ClientLoop {
             let counts = self.window.phase() == Phase::Measuring;
             self.record(&outcome, counts.then_some(took));
             if outcome.is_err() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(BACKOFF).await;
             }
         }
     }

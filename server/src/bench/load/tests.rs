@@ -19,38 +19,38 @@ const FLOW: Duration = Duration::from_millis(150);
 /// Returns a fixed response to every request unless stalled. Its threads end with the test.
 struct Server {
     address: String,
-    still: Arc<(Mutex<bool>, Condvar)>,
+    stalled: Arc<(Mutex<bool>, Condvar)>,
 }
 
 impl Server {
     fn start(answer: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let still = Arc::new((Mutex::new(false), Condvar::new()));
-        let shared = Arc::clone(&still);
+        let stalled = Arc::new((Mutex::new(false), Condvar::new()));
+        let shared = Arc::clone(&stalled);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let still = Arc::clone(&shared);
-                std::thread::spawn(move || serve(stream, answer, &still));
+                let stalled = Arc::clone(&shared);
+                std::thread::spawn(move || serve(stream, answer, &stalled));
             }
         });
-        Self { address, still }
+        Self { address, stalled }
     }
 
-    fn stand_still(&self, still: bool) {
-        *self.still.0.lock().unwrap() = still;
-        self.still.1.notify_all();
+    fn set_stalled(&self, stalled: bool) {
+        *self.stalled.0.lock().unwrap() = stalled;
+        self.stalled.1.notify_all();
     }
 }
 
-fn serve(mut stream: TcpStream, answer: &str, still: &(Mutex<bool>, Condvar)) {
+fn serve(mut stream: TcpStream, answer: &str, stalled: &(Mutex<bool>, Condvar)) {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     while let Ok(read @ 1..) = stream.read(&mut chunk) {
         bytes.extend_from_slice(&chunk[..read]);
         let whole = Head::parse(&bytes).unwrap().filter(|head| head.total() <= bytes.len());
         if let Some(total) = whole.map(|head| head.total()) {
             bytes.drain(..total);
-            drop(still.1.wait_while(still.0.lock().unwrap(), |still| *still).unwrap());
+            drop(stalled.1.wait_while(stalled.0.lock().unwrap(), |stalled| *stalled).unwrap());
             if stream.write_all(answer.as_bytes()).is_err() {
                 return;
             }
@@ -74,7 +74,7 @@ async fn run(
     plan: CellPlan,
     during: impl Future<Output = ()>,
 ) -> (Recorder, Books, u64) {
-    let aim = Aim {
+    let setup = LoadSetup {
         protocol: Protocol::Http,
         addresses: vec![server.address.clone()],
         routes: None,
@@ -83,7 +83,7 @@ async fn run(
         seed: 1,
     };
     let data = data();
-    let load = Load::start(&aim, plan, &data).await.unwrap();
+    let load = Load::start(&setup, plan, &data).await.unwrap();
     load.window.open(data.now());
     during.await;
     load.window.close(data.now());
@@ -103,9 +103,9 @@ async fn with_a_stall(rate: Option<u32>) -> Latency {
     let server = Server::start(OK);
     let stall = async {
         tokio::time::sleep(FLOW).await;
-        server.stand_still(true);
+        server.set_stalled(true);
         tokio::time::sleep(STALL).await;
-        server.stand_still(false);
+        server.set_stalled(false);
         tokio::time::sleep(FLOW).await;
     };
     let plan = CellPlan { workload: Workload::Put, clients: 4, rate };
@@ -161,9 +161,9 @@ async fn a_get_that_finds_nothing_of_the_right_length_is_an_error() {
 }
 
 #[tokio::test]
-async fn nobody_listening_is_an_error() {
+async fn an_unreachable_server_is_an_error() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let aim = Aim {
+    let setup = LoadSetup {
         protocol: Protocol::Http,
         addresses: vec![free],
         routes: None,
@@ -172,6 +172,6 @@ async fn nobody_listening_is_an_error() {
         seed: 1,
     };
     let plan = CellPlan { workload: Workload::Get, clients: 1, rate: None };
-    let refused = Load::start(&aim, plan, &data()).await.map(drop);
+    let refused = Load::start(&setup, plan, &data()).await.map(drop);
     assert!(refused.is_err_and(|error| error.to_string().contains("cannot connect")));
 }

@@ -25,7 +25,7 @@ fn the_default_is_the_whole_matrix() {
 }
 
 #[test]
-fn quick_is_shorter_and_what_is_said_still_counts() {
+fn explicit_flags_override_the_quick_defaults() {
     let options = options("--quick --clients 8 --duration 500ms");
     let wanted = [cell(Workload::Put, 8, None), cell(Workload::Get, 8, None)];
     assert_eq!(options.cells, wanted);
@@ -44,7 +44,7 @@ fn a_rate_adds_open_loops_with_the_most_clients() {
 }
 
 #[test]
-fn what_only_troupe_can_do_is_not_asked_of_others() {
+fn troupe_only_workloads_are_skipped_for_other_targets() {
     let is_for = |target, workload: Workload| workload.is_for(target);
     let all = [Workload::Put, Workload::KvGet, Workload::Transfer, Workload::Async];
     assert_eq!(all.map(|workload| is_for(TargetName::Troupe, workload)), [true; 4]);

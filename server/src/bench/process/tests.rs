@@ -2,7 +2,7 @@
 use super::{Usage, cpu_ticks, field, sectors_written};
 
 #[test]
-fn cpu_time_is_found_behind_a_name_with_spaces_and_parentheses() {
+fn cpu_time_is_parsed_after_a_name_with_spaces_and_parentheses() {
     let stat = "17 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 250 75 0 0 20 0 9 0 1 2 3";
     assert_eq!(cpu_ticks(stat), Some((250, 75)));
     assert_eq!(cpu_ticks("17 no name"), None);
@@ -17,7 +17,7 @@ fn fields_are_found_by_their_whole_name() {
 }
 
 #[test]
-fn this_process_uses_memory_and_a_difference_is_of_what_grows() {
+fn usage_is_sampled_and_only_counters_are_subtracted() {
     let now = Usage::of(std::process::id()).expect("this process is running");
     assert!(now.memory_bytes > 1 << 20 && now.context_switches > 0, "{now:?}");
     let before = Usage { user_us: 5, system_us: 1, ..Usage::default() };
@@ -27,7 +27,7 @@ fn this_process_uses_memory_and_a_difference_is_of_what_grows() {
 }
 
 #[test]
-fn sectors_written_are_the_seventh_figure_of_a_disk() {
+fn sectors_written_is_the_seventh_field_of_disk_stat() {
     let stat = "  100  1  2000  30    400  5  60007  80  0  90  110  0  0  0  0  0  0\n";
     assert_eq!(sectors_written(stat), Some(60_007));
     assert_eq!(sectors_written("1 2 3"), None);

@@ -2,7 +2,7 @@
 use super::{Latency, Recorder};
 
 #[test]
-fn percentiles_are_those_of_what_was_recorded() {
+fn percentiles_match_the_recorded_latencies() {
     let mut recorder = Recorder::default();
     (1..=1000).for_each(|i| recorder.took(i * 1000));
     let latency = recorder.latency();
@@ -13,7 +13,7 @@ fn percentiles_are_those_of_what_was_recorded() {
 }
 
 #[test]
-fn nothing_recorded_is_zero_and_no_latency_is_too_long() {
+fn an_empty_recorder_reports_zero_and_extremes_are_clamped() {
     assert_eq!(Recorder::default().latency(), Latency::default());
     let mut recorder = Recorder::default();
     recorder.took(0);

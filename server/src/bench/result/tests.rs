@@ -52,7 +52,7 @@ fn a_lost_write_makes_a_repetition_void() {
 }
 
 #[test]
-fn a_file_reads_back_equal_and_another_one_is_refused() {
+fn a_result_round_trips_and_other_schemas_are_rejected() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("r.json");
     let mut result = RunResult {

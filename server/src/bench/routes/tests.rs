@@ -4,7 +4,7 @@ use crate::bench::data::Keys;
 use crate::bench::options::Space;
 
 #[test]
-fn a_key_goes_to_the_region_whose_start_is_the_last_at_or_below_it() {
+fn a_key_is_routed_to_the_region_that_contains_it() {
     let (keys, accounts) = (Keys::new("", 1000), Keys::others("", 1000));
     let starts = [raw_key(0, b"a"), txn_key(0, b""), txn_key(0, b"B")].map(|key| key.to_vec());
     let [raw, kv_start, kv] = starts;

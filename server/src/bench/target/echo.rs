@@ -1,5 +1,5 @@
 //! Starts an echo server in a separate process, to measure the load generator itself.
-use super::{Life, Servers};
+use super::{Guard, Servers};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
 use crate::error::CliError;
@@ -45,6 +45,6 @@ pub(super) async fn start(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         syncs: &[],
         disk: None,
-        life: Life::Echo(Echo { _child: child }),
+        guard: Guard::Echo(Echo { _child: child }),
     })
 }

@@ -1,5 +1,5 @@
 //! A three-node etcd cluster, started by `tests/peers/etcd.sh`, which can also be run by hand.
-use super::{Life, Servers};
+use super::{Guard, Servers};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
 use crate::error::CliError;
@@ -72,7 +72,7 @@ pub(super) async fn start(folder: &Path) -> Result<Servers, CliError> {
         return Err(CliError::Failed("etcd failed to start; see above".to_owned()));
     }
     let started: Started = serde_json::from_slice(&output.stdout)
-        .map_err(|error| CliError::BadAnswer(format!("tests/peers/etcd.sh: {error}")))?;
+        .map_err(|error| CliError::BadResponse(format!("tests/peers/etcd.sh: {error}")))?;
     Ok(Servers {
         name: TargetName::Etcd,
         protocol: Protocol::Grpc,
@@ -81,6 +81,6 @@ pub(super) async fn start(folder: &Path) -> Result<Servers, CliError> {
         version: started.version,
         syncs: SYNCS,
         disk: None,
-        life: Life::Etcd(nodes),
+        guard: Guard::Etcd(nodes),
     })
 }

@@ -35,10 +35,10 @@ pub struct Servers {
     /// The disk that the servers write to.
     disk: Option<Disk>,
     /// Stops the servers on drop.
-    life: Life,
+    guard: Guard,
 }
 
-enum Life {
+enum Guard {
     Cluster(Box<crate::scenario::Cluster>),
     Etcd(etcd::Nodes),
     Echo(echo::Echo),
@@ -110,11 +110,11 @@ impl Servers {
 
     /// Stops the servers gracefully.
     pub async fn stop(self) {
-        match self.life {
-            Life::Cluster(cluster) => cluster.stop().await,
-            Life::Etcd(nodes) => drop(nodes),
-            Life::Echo(echo) => drop(echo),
-            Life::NotOurs => {}
+        match self.guard {
+            Guard::Cluster(cluster) => cluster.stop().await,
+            Guard::Etcd(nodes) => drop(nodes),
+            Guard::Echo(echo) => drop(echo),
+            Guard::NotOurs => {}
         }
     }
 }

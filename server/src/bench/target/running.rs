@@ -1,6 +1,6 @@
 //! An already running Troupe cluster. Nothing is started or stopped, and the written keys remain.
 use super::troupe::{SYNCS, address};
-use super::{Life, Servers, Start};
+use super::{Guard, Servers, Start};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
 use crate::error::CliError;
@@ -35,6 +35,6 @@ pub(super) async fn find(start: &Start<'_>) -> Result<Servers, CliError> {
         version: cluster.nodes.first().map(|node| node.version.clone()).unwrap_or_default(),
         syncs: SYNCS,
         disk: None,
-        life: Life::NotOurs,
+        guard: Guard::NotOurs,
     })
 }

@@ -1,5 +1,5 @@
 //! A three-node Troupe cluster, run from the current executable.
-use super::{Life, Servers, Start};
+use super::{Guard, Servers, Start};
 use crate::bench::client::Protocol;
 use crate::bench::options::TargetName;
 use crate::error::CliError;
@@ -20,7 +20,7 @@ pub(super) async fn start(start: &Start<'_>) -> Result<Servers, CliError> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         syncs: SYNCS,
         disk: None,
-        life: Life::Cluster(Box::new(cluster)),
+        guard: Guard::Cluster(Box::new(cluster)),
     })
 }
 

@@ -45,7 +45,7 @@ fn env() -> Env {
 /// Regression: a node killed while creating a cluster had a cluster id but no Region 1, or rejected
 /// its own directories.
 #[test]
-fn an_interrupted_founding_is_done_again() {
+fn an_interrupted_cluster_creation_is_repeated() {
     let machine = Machine::new(3);
     // Fail each write in turn: Region 1, then the directories' ids, the first directory last.
     for directory in [0, 2, 1, 0] {
@@ -66,7 +66,7 @@ fn an_interrupted_founding_is_done_again() {
 }
 
 #[test]
-fn an_interrupted_join_is_done_again_with_the_same_identities() {
+fn an_interrupted_join_is_repeated_with_the_same_identities() {
     let machine = Machine::new(2);
     let identities = machine.identities();
     let (who, stores) = ((ClusterId(7), NodeId(2)), [StoreId(2), StoreId(3)]);
@@ -82,21 +82,21 @@ fn an_interrupted_join_is_done_again_with_the_same_identities() {
 }
 
 #[test]
-fn a_half_founded_cluster_joins_no_other() {
+fn a_half_created_cluster_cannot_join_another() {
     let machine = Machine::new(1);
-    assert!(check_not_founding(&machine.disks()).is_ok());
+    assert!(check_not_half_created(&machine.disks()).is_ok());
     found(&env(), &machine.disks()).unwrap();
-    assert!(check_not_founding(&machine.disks()).is_err());
+    assert!(check_not_half_created(&machine.disks()).is_err());
 }
 
 #[test]
-fn a_new_directory_is_refused_in_any_place() {
+fn a_new_directory_is_rejected_in_any_position() {
     for place in 0..2 {
         let mut machine = Machine::new(2);
         found(&env(), &machine.disks()).unwrap();
         machine.0[place] = Machine::new(1).0.remove(0);
         let refused = from_disks(&machine.disks());
-        assert!(matches!(refused, Err(BootError::NewDirectoryOfOldNode)), "place {place}");
+        assert!(matches!(refused, Err(BootError::NewDirectoryOnExistingNode)), "place {place}");
     }
 }
 

@@ -13,14 +13,14 @@ async fn cut(chunks: &[&'static str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn lines_are_found_whatever_the_chunks() {
+async fn lines_are_split_regardless_of_chunk_boundaries() {
     assert_eq!(cut(&["a\nb", "b\n\n", "\nc"]).await, ["a", "bb", "c"]);
     assert_eq!(cut(&["", "\n"]).await, Vec::<String>::new());
     assert_eq!(cut(&["x", "y", "z\n"]).await, ["xyz"]);
 }
 
 #[test]
-fn rows_are_told_from_the_closing_line() {
+fn rows_are_distinguished_from_the_closing_line() {
     assert!(closing(br#"{"key":"done","value":"{\"done\":true}"}"#).is_none());
     assert!(closing(br#"{"value":"x","key":{"hex":"00"}}"#).is_none());
     let done = closing(br#"{"done":true,"rows":3,"checksum":"00ff"}"#);

@@ -3,20 +3,20 @@ use super::*;
 
 /// One step of a history over a few keys: a commit and the actions that follow it.
 #[derive(Clone, Debug)]
-struct Moved {
+struct HistoryStep {
     key: u8,
     kind: WriteKind,
     is_long: bool,
     expires_in: Option<u64>,
     /// Sets `protects_rollback` on the record written this many steps earlier.
     mark: Option<usize>,
-    /// Random input for the [`Stir`] hook.
-    stir: u64,
+    /// Random input for the [`Perturb`] hook.
+    perturb: u64,
     /// Runs garbage collection with the safe point at this percentage of the history so far.
     collect_at: Option<u64>,
 }
 
-fn moved_strategy() -> impl Strategy<Value = Moved> {
+fn history_step_strategy() -> impl Strategy<Value = HistoryStep> {
     let kind = prop::sample::select(vec![
         WriteKind::Put,
         WriteKind::Put,
@@ -28,13 +28,13 @@ fn moved_strategy() -> impl Strategy<Value = Moved> {
     let collect_at = prop::option::weighted(0.2, 0_u64..100);
     let mark = prop::option::weighted(0.3, 0_usize..8);
     (0_u8..4, kind, any::<bool>(), expires_in, mark, any::<u64>(), collect_at).prop_map(
-        |(key, kind, is_long, expires_in, mark, stir, collect_at)| Moved {
+        |(key, kind, is_long, expires_in, mark, perturb, collect_at)| HistoryStep {
             key,
             kind,
             is_long: is_long && kind == WriteKind::Put,
             expires_in: expires_in.filter(|_| kind == WriteKind::Put),
             mark,
-            stir,
+            perturb,
             collect_at,
         },
     )
@@ -77,7 +77,7 @@ fn read_at(snapshot: &dyn KvSnapshot, key: u8, ts: Timestamp) -> Option<Bytes> {
 }
 
 /// A lagging replica may garbage-collect a record before applying a rollback mark to it.
-pub(crate) fn a_mark_never_brings_back_what_was_collected(engine: &dyn KvEngine) {
+pub(crate) fn a_mark_never_resurrects_a_collected_record(engine: &dyn KvEngine) {
     let at = |ms| Timestamp::compose(ms, 0);
     let record = |kind, start: u64| WriteRecord {
         kind,
@@ -125,23 +125,19 @@ fn old_put() -> WriteRecord {
 
 /// Bug B21 in other systems: a filter that saw only some of a key's records dropped a live value.
 pub(crate) fn garbage_collection_never_drops_a_live_value(engine: &dyn KvEngine) {
-    collects_like_a_twin_that_never_does(engine, 32, &|_, _| {});
+    assert_gc_preserves_reads(engine, 32, &|_, _| {});
 }
 
 /// Perturbs the engine. Takes a random number and a function that maps random numbers to row keys.
-pub(crate) type Stir<'a> = &'a dyn Fn(u64, &dyn Fn(u64) -> Bytes);
+pub(crate) type Perturb<'a> = &'a dyn Fn(u64, &dyn Fn(u64) -> Bytes);
 
 /// Runs random histories on `engine` and on a reference engine without garbage collection, and
-/// checks that reads at or above the safe point agree. Calls `stir` after each commit.
-pub(crate) fn collects_like_a_twin_that_never_does(
-    engine: &dyn KvEngine,
-    cases: u32,
-    stir: Stir<'_>,
-) {
+/// checks that reads at or above the safe point agree. Calls `perturb` after each commit.
+pub(crate) fn assert_gc_preserves_reads(engine: &dyn KvEngine, cases: u32, perturb: Perturb<'_>) {
     let config = ProptestConfig { cases, failure_persistence: None, ..Default::default() };
     // The safe point never moves back, so each case uses later timestamps than the previous one.
     let begin = Cell::new(1_u64);
-    proptest!(config, |(moves in prop::collection::vec(moved_strategy(), 1..40))| {
+    proptest!(config, |(moves in prop::collection::vec(history_step_strategy(), 1..40))| {
         let base = begin.get();
         begin.set(base + 1000);
         let twin = MemoryEngine::new();
@@ -185,7 +181,7 @@ pub(crate) fn collects_like_a_twin_that_never_does(
                 let at = Timestamp::compose(base + random % (2 * i + 2), 0);
                 versioned(u8::try_from(random / 7 % 4).unwrap(), at)
             };
-            stir(moved.stir, &some_row);
+            perturb(moved.perturb, &some_row);
             assert_no_value_is_missing(&*engine.snapshot());
             if let Some(percent) = moved.collect_at {
                 engine.make_durable().unwrap();

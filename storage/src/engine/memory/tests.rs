@@ -1,6 +1,6 @@
 //! Tests that the in-memory engine meets the contract and loses only non-durable data in a crash.
 use super::super::contract::{
-    self, apply_to_model, assert_like_model, buffered, put, step_strategy,
+    self, apply_to_model, assert_matches_model, buffered, put, step_strategy,
 };
 use super::*;
 use proptest::prelude::*;
@@ -62,6 +62,6 @@ proptest! {
         for (changes, _) in &steps[..(durable + kept).min(steps.len())] {
             apply_to_model(&mut model, changes);
         }
-        assert_like_model(&*engine.snapshot(), &model);
+        assert_matches_model(&*engine.snapshot(), &model);
     }
 }

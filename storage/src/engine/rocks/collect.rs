@@ -17,7 +17,7 @@
 use super::RocksEngine;
 use crate::engine::{Cf, Collected, KvEngine, Modify, WriteBatch};
 use crate::error::StorageError;
-use crate::gc::{self, Verdict, Waiting, WriteFilter};
+use crate::gc::{self, CleanupQueue, Verdict, WriteFilter};
 use bytes::Bytes;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
@@ -29,17 +29,17 @@ use troupe_types::key::TXN_PREFIX;
 use troupe_types::{KeyRange, Timestamp};
 
 /// Maximum number of records scanned while holding the lock and removed in one batch.
-const RECORDS_AT_ONCE: usize = 1000;
+const MAX_RECORDS_PER_BATCH: usize = 1000;
 /// The smallest number of records worth scanning.
-const LEAST_RECORDS: usize = 3;
+const MIN_RECORDS_PER_SCAN: usize = 3;
 /// Maximum number of cleanup batches per call.
-const LOOKS_AT_ONCE: usize = 200;
+const MAX_BATCHES_PER_CALL: usize = 200;
 /// Approximate number of bytes compacted per call.
-const PIECE_BYTES: u64 = 256 << 20;
+const CHUNK_BYTES: u64 = 256 << 20;
 /// A full compaction starts once one in this many records is new.
-const WORTH_A_COMPACTION: u64 = 4;
+const FULL_COMPACTION_RATIO: u64 = 4;
 /// A full compaction also starts once the safe point has advanced this far, if any record is new.
-const LONGEST_WAIT_MS: u64 = 24 * 3600 * 1000;
+const MAX_COMPACTION_INTERVAL_MS: u64 = 24 * 3600 * 1000;
 /// Below this size a full compaction is so cheap that any new record triggers one.
 const SMALL_BYTES: u64 = 64 << 20;
 
@@ -62,7 +62,7 @@ pub(super) struct Garbage {
     /// The value of `dropped` when it was last reported.
     reported: AtomicU64,
     /// Ranges queued for cleanup.
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<CleanupQueue>,
 }
 
 impl Garbage {
@@ -93,12 +93,12 @@ impl Garbage {
     }
 
     /// Queues a range that has not been scanned for garbage. `range` must be bounded.
-    pub(super) fn unseen(&self, range: KeyRange) {
+    pub(super) fn queue_scan(&self, range: KeyRange) {
         self.keys().add(range);
     }
 
     /// Never panics: the filter calls this from C++.
-    fn keys(&self) -> MutexGuard<'_, Waiting> {
+    fn keys(&self) -> MutexGuard<'_, CleanupQueue> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -173,18 +173,18 @@ impl RocksEngine {
         if bytes <= SMALL_BYTES {
             self.garbage.written(records);
         } else {
-            self.garbage.unseen(KeyRange::prefix(&[TXN_PREFIX]));
+            self.garbage.queue_scan(KeyRange::prefix(&[TXN_PREFIX]));
         }
         Ok(())
     }
 
     /// Estimates the number of records and their total size in bytes.
     fn records(&self) -> Result<(u64, u64), StorageError> {
-        let figure = |name: &properties::PropName| -> Result<u64, StorageError> {
+        let property = |name: &properties::PropName| -> Result<u64, StorageError> {
             let value = self.db.property_int_value_cf(self.cf(Cf::Write), name);
             Ok(value.map_err(StorageError::engine)?.unwrap_or_default())
         };
-        Ok((figure(properties::ESTIMATE_NUM_KEYS)?, figure(properties::LIVE_SST_FILES_SIZE)?))
+        Ok((property(properties::ESTIMATE_NUM_KEYS)?, property(properties::LIVE_SST_FILES_SIZE)?))
     }
 
     /// See [`crate::engine::KvEngine::collect_garbage`].
@@ -194,7 +194,7 @@ impl RocksEngine {
         if safe_point == Timestamp::ZERO {
             return Ok(Collected::default());
         }
-        let is_compacting = self.compact(safe_point, PIECE_BYTES)?;
+        let is_compacting = self.compact(safe_point, CHUNK_BYTES)?;
         let has_more = self.clean(safe_point)? || is_compacting;
         let dropped = garbage.dropped();
         let before = garbage.reported.swap(dropped, Ordering::Relaxed);
@@ -202,7 +202,7 @@ impl RocksEngine {
     }
 
     /// Compacts the next chunk of records, if worthwhile. Returns whether more chunks follow.
-    fn compact(&self, safe_point: Timestamp, piece_bytes: u64) -> Result<bool, StorageError> {
+    fn compact(&self, safe_point: Timestamp, chunk_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
         let all = KeyRange::prefix(&[TXN_PREFIX]);
         let under_way = garbage.compacted_to().take();
@@ -215,9 +215,9 @@ impl RocksEngine {
             }
             None => return Ok(false),
         };
-        let next = self.piece_behind(&start, piece_bytes.min(self.free_bytes() / 4))?;
+        let next = self.chunk_end(&start, chunk_bytes.min(self.free_bytes() / 4))?;
         let end = next.as_ref().unwrap_or(&all.end);
-        if !self.has_room_to_compact(&start, end)? {
+        if !self.has_space_to_compact(&start, end)? {
             *garbage.compacted_to() = Some(start);
             return Ok(false);
         }
@@ -237,8 +237,8 @@ impl RocksEngine {
         let waited = safe_point.physical_ms().saturating_sub(Timestamp(since).physical_ms());
         let (records, bytes) = self.records()?;
         Ok(bytes <= SMALL_BYTES
-            || fresh.saturating_mul(WORTH_A_COMPACTION) >= records
-            || waited >= LONGEST_WAIT_MS)
+            || fresh.saturating_mul(FULL_COMPACTION_RATIO) >= records
+            || waited >= MAX_COMPACTION_INTERVAL_MS)
     }
 
     /// Returns whether there is enough free space to compact the records from `start` to `end`.
@@ -247,7 +247,7 @@ impl RocksEngine {
     /// is left for flushes and the Raft log, which would block on a full disk. That margin is
     /// capped at what [`RocksEngine::adapt_stalls`] keeps free; otherwise garbage collection could
     /// stall on a disk that still accepts new values.
-    fn has_room_to_compact(&self, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
+    fn has_space_to_compact(&self, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
         let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
         let files = files.filter(|file| {
             file.column_family_name == Cf::Write.name()
@@ -255,12 +255,12 @@ impl RocksEngine {
                 && file.end_key.as_deref().is_some_and(|last| last >= start)
         });
         let replaced: u64 = files.map(|file| file.size as u64).sum();
-        let bytes = replaced + self.figure_sum(properties::SIZE_ALL_MEM_TABLES)?;
+        let bytes = replaced + self.property_sum(properties::SIZE_ALL_MEM_TABLES)?;
         Ok(self.free_bytes() >= bytes + bytes.min(self.options.memtable_bytes()))
     }
 
-    /// Returns the key about `piece_bytes` after `start`, or `None` if less data remains.
-    fn piece_behind(&self, start: &[u8], piece_bytes: u64) -> Result<Option<Bytes>, StorageError> {
+    /// Returns the key about `chunk_bytes` after `start`, or `None` if less data remains.
+    fn chunk_end(&self, start: &[u8], chunk_bytes: u64) -> Result<Option<Bytes>, StorageError> {
         let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
         let files = files.filter(|file| file.column_family_name == Cf::Write.name());
         let mut files: Vec<_> =
@@ -268,7 +268,7 @@ impl RocksEngine {
         files.sort_unstable();
         let mut bytes = 0;
         for (first, size) in files.into_iter().filter(|(first, _)| first.as_slice() > start) {
-            if bytes >= piece_bytes {
+            if bytes >= chunk_bytes {
                 return Ok(Some(first.into()));
             }
             bytes += size;
@@ -292,7 +292,7 @@ impl RocksEngine {
 
     /// Removes a bounded amount of garbage from the queued ranges. Returns whether any remain.
     fn clean(&self, safe_point: Timestamp) -> Result<bool, StorageError> {
-        for _ in 0..LOOKS_AT_ONCE {
+        for _ in 0..MAX_BATCHES_PER_CALL {
             if !self.clean_some(safe_point)? {
                 break;
             }
@@ -303,10 +303,10 @@ impl RocksEngine {
     /// Removes one batch of garbage and returns whether more can be done now. No record may change
     /// between the scan and the removal, or it could reappear without the record that shadows it.
     fn clean_some(&self, safe_point: Timestamp) -> Result<bool, StorageError> {
-        let replaced = self.look_at_records();
+        let replaced = self.lock_records();
         let snapshot = self.snapshot();
-        let (mut changes, mut left, mut later) = (Vec::new(), RECORDS_AT_ONCE, Vec::new());
-        while left >= LEAST_RECORDS {
+        let (mut changes, mut left, mut later) = (Vec::new(), MAX_RECORDS_PER_BATCH, Vec::new());
+        while left >= MIN_RECORDS_PER_SCAN {
             let Some(range) = self.garbage.keys().pop_first() else { break };
             // A delete would appear to shadow nothing if the key's older versions are in a file
             // that has not been ingested yet.

@@ -1,5 +1,5 @@
 //! Region snapshots in RocksDB: exports a range to SST files and replaces a range from them.
-use super::super::files::{self, SYNC_EVERY_BYTES, family};
+use super::super::files::{self, BYTES_PER_SYNC, family};
 use super::super::{Cf, ExportedFile, KvEngine, KvSnapshot, Modify};
 use super::{RocksEngine, end_of};
 use crate::error::StorageError;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use troupe_types::KeyRange;
 
 /// Level 0 file count at which an installation pauses to compact. RocksDB throttles writes at 20.
-const CROWDED: u64 = 8;
+const MAX_LEVEL0_FILES: u64 = 8;
 /// Property holding the sequence number of the oldest engine snapshot, or 0 if there is none.
 const OLDEST_VIEW: &CStr = c"rocksdb.oldest-snapshot-sequence";
 
@@ -39,7 +39,7 @@ impl OpenFile<'_> {
         self.writer.put(key, value).map_err(StorageError::engine)?;
         self.keys += 1;
         let bytes = self.writer.file_size();
-        if bytes >= self.synced_bytes + SYNC_EVERY_BYTES {
+        if bytes >= self.synced_bytes + BYTES_PER_SYNC {
             let synced = File::open(&self.path).and_then(|file| file.sync_data());
             synced.map_err(|e| StorageError::io("syncing", &self.path, e))?;
             self.synced_bytes = bytes;
@@ -132,7 +132,7 @@ pub(super) fn replace(
     }
     for (cf, file) in targets.into_iter().zip(files) {
         ingest(engine, cf, &file.path)?;
-        if level0_files(engine, cf)? >= CROWDED {
+        if level0_files(engine, cf)? >= MAX_LEVEL0_FILES {
             compact(engine, cf, range);
         }
     }
@@ -186,14 +186,14 @@ pub(super) struct Replacing<'a> {
 
 impl<'a> Replacing<'a> {
     pub(super) fn begin(engine: &'a RocksEngine, range: &'a KeyRange) -> Self {
-        engine.look_at_records().push(range.clone());
+        engine.lock_records().push(range.clone());
         Self { engine, range }
     }
 }
 
 impl Drop for Replacing<'_> {
     fn drop(&mut self) {
-        let mut all = self.engine.look_at_records();
+        let mut all = self.engine.lock_records();
         if let Some(at) = all.iter().position(|one| one == self.range) {
             all.swap_remove(at);
         }
@@ -265,7 +265,7 @@ fn drop_whole_files(
         if file.level > 0 && range.contains(&first) && range.contains(&last) {
             let dropped = engine.db.delete_file_in_range_cf(engine.cf(*cf), &first, &last);
             dropped.map_err(StorageError::engine)?;
-            std::thread::sleep(files::pause_after_freeing(file.size as u64));
+            std::thread::sleep(files::delay_after_freeing(file.size as u64));
         }
     }
     Ok(())

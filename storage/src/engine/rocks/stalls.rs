@@ -43,7 +43,7 @@ impl RocksEngine {
     pub(super) fn adapt_stalls(&self) -> Result<u64, StorageError> {
         // Called from several threads. Hold the lock until the options match the flag.
         let mut is_lifted = self.stalls_lifted.lock().unwrap_or_else(PoisonError::into_inner);
-        let (lifts, wanted) = self.room_to_compact()?;
+        let (lifts, wanted) = self.space_to_compact()?;
         if *is_lifted == lifts {
             return Ok(wanted);
         }
@@ -64,7 +64,7 @@ impl RocksEngine {
     }
 
     /// Returns whether the next compaction lacks space, and how many bytes should be free.
-    fn room_to_compact(&self) -> Result<(bool, u64), StorageError> {
+    fn space_to_compact(&self) -> Result<(bool, u64), StorageError> {
         // Fast path: there is space for twice the usual maximum of level 0 plus the level below.
         if self.free_bytes() >= 2 * (36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES) {
             return Ok((false, 0));
@@ -78,7 +78,7 @@ impl RocksEngine {
         }
         // Space used by a running compaction, which frees the same amount when it finishes.
         let taken: u64 = passing.into_values().sum();
-        let memtables = self.figure_sum(SIZE_ALL_MEM_TABLES)?;
+        let memtables = self.property_sum(SIZE_ALL_MEM_TABLES)?;
         let next = next_compaction(&levels);
         let lacks_room = next > 0 && free + taken < next + memtables;
         // Memtable data needs space twice: once to be flushed and once to be compacted.

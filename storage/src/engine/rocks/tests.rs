@@ -49,7 +49,7 @@ fn settle(engine: &RocksEngine) {
         properties::COMPACTION_PENDING,
     ];
     for _ in 0..1000 {
-        if busy.iter().all(|name| engine.figure_sum(name).unwrap() == 0) {
+        if busy.iter().all(|name| engine.property_sum(name).unwrap() == 0) {
             return;
         }
         std::thread::sleep(Duration::from_millis(10));
@@ -125,7 +125,7 @@ fn a_snapshot_keeps_its_database_alive() {
 }
 
 #[test]
-fn a_database_is_open_once() {
+fn a_database_cannot_be_opened_twice() {
     let (_engine, dir) = open();
     let again = RocksEngine::open(&dir.path().join("kv"), &small());
     assert!(matches!(again, Err(StorageError::Engine(_))));
@@ -215,9 +215,9 @@ fn rows_that_were_deleted_one_by_one_stay_deleted() {
 /// Regression test: after replicas moved away, the disk stayed full until their files were
 /// compacted.
 #[test]
-fn a_removed_range_frees_its_space_at_once() {
+fn removing_a_range_frees_its_space_immediately() {
     let (engine, _dir) = filled(20_000);
-    let bytes = || engine.figure_sum(properties::LIVE_SST_FILES_SIZE).unwrap();
+    let bytes = || engine.property_sum(properties::LIVE_SST_FILES_SIZE).unwrap();
     let before = bytes();
     engine.remove_range(&range("k", "l"), Vec::new()).unwrap();
     assert!(bytes() < before / 4, "{before} bytes before, {} after", bytes());
@@ -269,7 +269,7 @@ fn a_view_from_before_a_snapshot_keeps_its_rows_and_does_not_crowd_level_0() {
 }
 
 #[test]
-fn health_names_its_figures() {
+fn health_reports_named_statistics() {
     let (engine, _dir) = open();
     apply(&engine, 1);
     let figures = engine.health().unwrap();
@@ -281,7 +281,7 @@ fn health_names_its_figures() {
 
 /// The in-memory view is for threads that must not block on I/O.
 #[test]
-fn a_view_of_memory_says_what_it_does_not_hold() {
+fn an_in_memory_view_reports_cache_misses() {
     let (engine, dir) = open();
     buffered(&engine, vec![put(Cf::Default, "a", "1"), put(Cf::Default, "b", "2")]);
     let row = |engine: &RocksEngine| {
@@ -308,7 +308,7 @@ fn a_view_of_memory_says_what_it_does_not_hold() {
 
 /// Regression test: scanning for expired values evicted cached blocks that clients were reading.
 #[test]
-fn an_uncached_view_leaves_the_cache_to_others() {
+fn an_uncached_view_does_not_fill_the_cache() {
     let (engine, dir) = open();
     buffered(&engine, vec![put(Cf::Default, "a", "1"), put(Cf::Default, "b", "2")]);
     engine.make_durable().unwrap();

@@ -34,14 +34,14 @@ fn record() -> WriteRecord {
 }
 
 #[test]
-fn the_bytes_of_a_lock_stay() {
+fn the_lock_encoding_is_stable() {
     let bytes = [1, 0, 1, b'p', 5, 3, 1, 1, b'v', 1, 9, 6, 2, 7, 1, 1, 1, b's', 1, 8, 1, 0, 4];
     assert_eq!(lock().encode(), bytes[..]);
     assert_eq!(Lock::decode(&bytes).unwrap(), lock());
 }
 
 #[test]
-fn the_bytes_of_a_commit_record_stay() {
+fn the_commit_record_encoding_is_stable() {
     let bytes = [1, 2, 5, 1, 1, b'v', 0, 1, 1, 4, 2];
     assert_eq!(record().encode(), bytes[..]);
     assert_eq!(WriteRecord::decode(&bytes).unwrap(), record());
@@ -52,7 +52,7 @@ proptest! {
 
     /// Decoding never panics, either on random bytes or on a valid encoding with one byte changed.
     #[test]
-    fn no_bytes_make_the_decoder_panic(
+    fn decoding_a_lock_or_record_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..64), at in any::<usize>(), to in any::<u8>(),
     ) {
         for mut stored in [bytes, lock().encode().to_vec(), record().encode().to_vec()] {

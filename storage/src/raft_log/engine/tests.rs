@@ -58,7 +58,7 @@ fn files(dir: &TempDir) -> Vec<PathBuf> {
 contract::contract_tests!(open);
 
 #[test]
-fn a_reopened_log_knows_everything() {
+fn a_reopened_log_keeps_its_state_and_entries() {
     let (log, dir) = open();
     append(&log, 6..=60, 5);
     append(&log, 50..=70, 6);
@@ -74,7 +74,7 @@ fn a_reopened_log_knows_everything() {
 /// Regression test: a restarted process acknowledged records that its killed predecessor had
 /// written but not synced, so a power failure could still lose them.
 #[test]
-fn what_a_killed_process_has_written_is_synced_before_it_counts() {
+fn opening_a_log_syncs_the_writes_of_a_killed_process() {
     let (log, dir) = open();
     append(&log, 6..=8, 5);
     drop(log);
@@ -85,7 +85,7 @@ fn what_a_killed_process_has_written_is_synced_before_it_counts() {
 }
 
 #[test]
-fn a_log_is_open_once() {
+fn a_log_cannot_be_opened_twice() {
     let (_log, dir) = open();
     assert!(EngineRaftLog::open(dir.path(), &small()).is_err());
 }
@@ -106,7 +106,7 @@ fn one_thread_reads_two_logs() {
 
 /// Regression test: all Regions of a batch shared one block, which was read in full for each entry.
 #[test]
-fn an_entry_is_read_without_those_of_all_other_regions() {
+fn reading_an_entry_does_not_read_the_whole_batch() {
     let dir = tempfile::tempdir().unwrap();
     let watch = Arc::new(DiskWatch::default());
     let (target_file_bytes, purge_threshold_bytes) = (MIB, 4 * MIB);
@@ -168,7 +168,7 @@ proptest! {
 
     /// The in-memory log and raft-engine agree after every step, including restarts.
     #[test]
-    fn the_twin_is_one(steps in prop::collection::vec(step_strategy(), 1..25)) {
+    fn the_in_memory_log_matches_raft_engine(steps in prop::collection::vec(step_strategy(), 1..25)) {
         let (mut log, dir) = open();
         let twin = MemoryRaftLog::new();
         for (term, step) in (1..).zip(&steps) {
@@ -185,7 +185,7 @@ proptest! {
 
 /// Simulates a power failure during a write that has not been acknowledged.
 #[test]
-fn a_torn_tail_loses_the_torn_batch_alone() {
+fn a_torn_tail_loses_only_the_torn_batch() {
     let (log, dir) = open();
     append(&log, 6..=8, 5);
     let synced = std::fs::read(dir.path().join(SYNCED)).unwrap();
@@ -205,7 +205,7 @@ fn a_torn_tail_loses_the_torn_batch_alone() {
 /// Regression test: a flipped bit in the newest file was mistaken for a torn tail, and opening the
 /// log silently dropped all synced entries and votes after it.
 #[test]
-fn damage_in_front_of_synced_records_is_refused() {
+fn corruption_of_synced_records_is_rejected() {
     let (log, dir) = open();
     append(&log, 6..=8, 5);
     append(&log, 9..=11, 6);
@@ -234,7 +234,7 @@ fn damage_in_front_of_synced_records_is_refused() {
 }
 
 #[test]
-fn damage_in_front_of_the_last_file_is_refused() {
+fn corruption_before_the_last_file_is_rejected() {
     let (log, dir) = open();
     for index in 6..200 {
         append(&log, index..=index, 5);
@@ -248,7 +248,7 @@ fn damage_in_front_of_the_last_file_is_refused() {
 }
 
 #[test]
-fn a_torn_end_of_an_earlier_file_is_refused() {
+fn a_torn_tail_in_an_earlier_file_is_rejected() {
     let (log, dir) = open();
     for index in 6..200 {
         append(&log, index..=index, 5);
@@ -285,7 +285,7 @@ fn a_purge_frees_files_and_keeps_what_is_live() {
 /// Regression test: each truncation read a block to look up a term, and was synced separately
 /// during a purge. With many Regions, this blocked all other writes for seconds.
 #[test]
-fn logs_are_cut_together() {
+fn logs_are_truncated_in_one_batch() {
     let dir = tempfile::tempdir().unwrap();
     let watch = Arc::new(DiskWatch::default());
     let (target_file_bytes, purge_threshold_bytes) = (MIB, 4 * MIB);
@@ -324,7 +324,7 @@ fn a_reset_survives_a_purge_and_a_restart() {
 }
 
 #[test]
-fn a_full_disk_refuses_without_effect() {
+fn an_append_to_a_full_disk_has_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let watch = Arc::new(DiskWatch::default());
     let log = EngineRaftLog::open_watched(dir.path(), &small(), Arc::clone(&watch)).unwrap();

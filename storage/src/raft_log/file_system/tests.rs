@@ -4,7 +4,7 @@ use super::super::contract::{append, batch, entries, hard_state};
 use super::super::engine::{EngineRaftLog, RaftLogOptions};
 use super::super::{RaftLog, RegionLogWrite};
 use super::*;
-use crate::failure::tests::{assert_aborted, child_folder, run_as_child};
+use crate::failure::tests::{assert_aborted, child_dir, run_as_child};
 use crate::failure::{self, read_marks};
 use troupe_types::{LogIndex, RegionId, Term};
 
@@ -15,7 +15,7 @@ fn open(dir: &Path, watch: &Arc<DiskWatch>) -> EngineRaftLog {
 
 /// Appends from several threads concurrently, so that one writer syncs on behalf of the others.
 fn append_until_death(dir: PathBuf, fail: fn(&DiskWatch)) {
-    failure::set_mark_folder(dir.clone());
+    failure::set_mark_dir(dir.clone());
     let watch = Arc::new(DiskWatch::default());
     let log = open(&dir, &watch);
     append(&log, 6..=6, 5);
@@ -50,20 +50,20 @@ fn assert_died_unconfirmed(name: &str, what: &str) {
 }
 
 #[test]
-fn a_failed_sync_ends_the_process() {
-    if let Some(dir) = child_folder() {
+fn a_failed_sync_aborts_the_process() {
+    if let Some(dir) = child_dir() {
         return append_until_death(dir, DiskWatch::fail_syncs);
     }
-    let name = "raft_log::file_system::tests::a_failed_sync_ends_the_process";
+    let name = "raft_log::file_system::tests::a_failed_sync_aborts_the_process";
     assert_died_unconfirmed(name, "sync of ");
 }
 
 #[test]
-fn a_failed_write_ends_the_process() {
-    if let Some(dir) = child_folder() {
+fn a_failed_write_aborts_the_process() {
+    if let Some(dir) = child_dir() {
         return append_until_death(dir, DiskWatch::fail_writes);
     }
-    let name = "raft_log::file_system::tests::a_failed_write_ends_the_process";
+    let name = "raft_log::file_system::tests::a_failed_write_aborts_the_process";
     assert_died_unconfirmed(name, "write of ");
 }
 

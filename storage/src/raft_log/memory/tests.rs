@@ -9,7 +9,7 @@ fn open() -> (MemoryRaftLog, ()) {
 contract::contract_tests!(open);
 
 #[test]
-fn a_crash_keeps_appends_and_undoes_lazy_changes_behind_them() {
+fn a_crash_keeps_appends_and_undoes_later_lazy_changes() {
     let log = MemoryRaftLog::new();
     append(&log, 6..=9, 5);
     contract::cut(&log, 6).unwrap();
@@ -23,7 +23,7 @@ fn a_crash_keeps_appends_and_undoes_lazy_changes_behind_them() {
 }
 
 #[test]
-fn a_crash_into_an_append_undoes_it_whole() {
+fn a_crash_during_an_append_undoes_all_of_it() {
     let log = MemoryRaftLog::new();
     append(&log, 6..=9, 5);
     append(&log, 8..=12, 6);
@@ -35,7 +35,7 @@ fn a_crash_into_an_append_undoes_it_whole() {
 }
 
 #[test]
-fn a_full_disk_refuses_without_effect() {
+fn an_append_to_a_full_disk_has_no_effect() {
     let log = MemoryRaftLog::new();
     append(&log, 6..=7, 5);
     log.set_disk_full(true);

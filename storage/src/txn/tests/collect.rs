@@ -3,7 +3,7 @@ use super::*;
 use crate::apply::ApplyBatch;
 use crate::mvcc::WriteRecord;
 use crate::mvcc::keys::{Ordered, split};
-use crate::mvcc::reader::WALK_AT_MOST;
+use crate::mvcc::reader::MAX_STEPS_BEFORE_SEEK;
 use std::ops::ControlFlow;
 use troupe_types::txn::ReadView;
 use troupe_types::{ReadCommand, UnixMillis, WriteCommand};
@@ -26,7 +26,7 @@ fn records(world: &World, key: &Key) -> Vec<(Timestamp, WriteRecord)> {
 /// A rollback at another transaction's commit timestamp is stored as a mark on that commit record.
 /// Here a lagging replica garbage-collects the record before it applies the mark.
 #[test]
-fn a_late_mark_brings_no_collected_record_back() {
+fn a_late_mark_does_not_resurrect_a_collected_record() {
     let k = key("a");
     let mut leader = World::default();
     let mut behind = World::default();
@@ -85,7 +85,7 @@ fn a_hint_to_a_collected_change_leads_to_no_value() {
     let delete = Mutation { op: MutationOp::Delete, ..put(&k) };
     world.run(&TxnCommand::Prewrite(prewrite(vec![delete], 20))).unwrap();
     world.run(&commit(&k, 20, 21)).unwrap();
-    let locks = 2 * WALK_AT_MOST;
+    let locks = 2 * MAX_STEPS_BEFORE_SEEK;
     for i in 0..locks {
         let lock = Mutation { op: MutationOp::Lock, ..put(&k) };
         world.run(&TxnCommand::Prewrite(prewrite(vec![lock], 30 + 2 * i))).unwrap();
@@ -93,7 +93,7 @@ fn a_hint_to_a_collected_change_leads_to_no_value() {
     }
     let hint = |world: &World| records(world, &k)[0].1.last_change.unwrap();
     assert_eq!(hint(&world).commit_ts, Timestamp(21));
-    assert!(hint(&world).distance > WALK_AT_MOST, "readers follow the hint");
+    assert!(hint(&world).distance > MAX_STEPS_BEFORE_SEEK, "readers follow the hint");
     let get = |world: &World, at: u64| {
         let view = ReadView::at(Timestamp(at));
         let command = ReadCommand::TxnGet {

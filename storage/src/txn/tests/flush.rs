@@ -41,7 +41,7 @@ fn only_the_transaction_itself_reads_what_it_has_flushed() {
 }
 
 #[test]
-fn a_removed_key_is_found_as_the_lock_that_removes_it() {
+fn reading_a_flushed_delete_returns_its_lock() {
     let (mut world, a) = (World::default(), key("a"));
     world.store(put(&a), 1, 2);
     world.run(&flush(vec![mutation(&a, MutationOp::Delete)], 10, 1)).unwrap();
@@ -49,14 +49,14 @@ fn a_removed_key_is_found_as_the_lock_that_removes_it() {
 }
 
 #[test]
-fn a_pessimistic_lock_holds_nothing_that_could_be_read() {
+fn a_pessimistic_lock_has_no_buffered_value() {
     let (mut world, a) = (World::default(), key("a"));
     world.run(&TxnCommand::PessimisticLock(lock_request(&a, 10, 10))).unwrap();
     assert_eq!(buffered(&world, &a, 10), Ok(None));
 }
 
 #[test]
-fn a_later_part_replaces_an_earlier_one_that_comes_late_or_twice_changes_nothing() {
+fn the_latest_flush_wins_over_delayed_and_duplicate_ones() {
     let (mut world, a) = (World::default(), key("a"));
     let long = "x".repeat(SHORT_VALUE_BYTES + 1);
     let first = flush(vec![put_value(&a, &long)], 10, 1);
@@ -76,7 +76,7 @@ fn a_later_part_replaces_an_earlier_one_that_comes_late_or_twice_changes_nothing
 }
 
 #[test]
-fn a_part_is_taken_whole_or_not_at_all() {
+fn a_flush_is_atomic() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.run(&TxnCommand::Prewrite(prewrite(vec![put(&b)], 7))).unwrap();
     match world.run(&flush(vec![put(&a), put(&b)], 10, 1)) {
@@ -107,7 +107,7 @@ fn inserts_are_checked_by_the_flush_against_others_and_against_its_own_puts() {
 }
 
 #[test]
-fn a_part_that_comes_behind_the_end_of_its_transaction_takes_no_lock() {
+fn a_flush_after_the_transaction_finished_takes_no_lock() {
     let (mut world, a) = (World::default(), key("a"));
     let part = flush(vec![put(&a)], 10, 1);
     world.run(&part).unwrap();
@@ -117,12 +117,12 @@ fn a_part_that_comes_behind_the_end_of_its_transaction_takes_no_lock() {
     let (mut world, a) = (World::default(), key("a"));
     world.run(&rollback(&a, 10)).unwrap();
     let late = world.run(&part);
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
     assert_eq!(world.locked(&a), None);
 }
 
 #[test]
-fn a_commit_of_others_since_it_began_is_a_conflict() {
+fn a_flush_conflicts_with_a_newer_commit() {
     let (mut world, a) = (World::default(), key("a"));
     world.store(put(&a), 11, 12);
     let refused = world.run(&flush(vec![put(&a)], 10, 1));

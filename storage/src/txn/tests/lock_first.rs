@@ -21,7 +21,7 @@ fn outcome(result: TxnResult) -> (Vec<bool>, Vec<bool>) {
 }
 
 #[test]
-fn held_changed_and_absent_keys_are_passed_over() {
+fn locked_changed_and_absent_keys_are_skipped() {
     let mut world = World::default();
     for name in ["a", "b", "d", "e"] {
         world.store(put(&key(name)), 1, 2);
@@ -38,7 +38,7 @@ fn held_changed_and_absent_keys_are_passed_over() {
 /// The reply is lost, and an earlier key is unlocked before the retry. Choosing again would leave
 /// behind a lock that the client does not know about.
 #[test]
-fn a_repeated_delivery_answers_what_the_first_one_locked() {
+fn a_retry_returns_the_keys_locked_by_the_first_attempt() {
     for may_remember in [false, true] {
         let mut world = World { may_remember, ..World::default() };
         for name in ["a", "b", "c"] {

@@ -8,7 +8,7 @@ use troupe_types::{KeyRange, ReadCommand, ReadReply, UnixMillis};
 const KEYS: [&str; 4] = ["a", "b", "bb", "longer than a group"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Does {
+enum OpKind {
     Put,
     Delete,
     Lock,
@@ -18,7 +18,7 @@ enum Does {
 #[derive(Clone, Debug)]
 struct ModelLock {
     start: u64,
-    does: Does,
+    kind: OpKind,
     value: Bytes,
     /// The earliest allowed commit timestamp.
     least: u64,
@@ -32,7 +32,7 @@ struct ModelLock {
 #[derive(Clone, Debug, Default)]
 struct ModelKey {
     lock: Option<ModelLock>,
-    commits: BTreeMap<u64, (u64, Does, Bytes)>,
+    commits: BTreeMap<u64, (u64, OpKind, Bytes)>,
     rolled_back: std::collections::BTreeSet<u64>,
 }
 
@@ -78,16 +78,16 @@ impl ModelKey {
         self.commits.keys().next_back().is_some_and(|at| *at > ts)
     }
 
-    fn prewrite(&mut self, start: u64, does: (Does, Bytes), way: u64, max_ts: u64) -> Answer {
+    fn prewrite(&mut self, start: u64, kind: (OpKind, Bytes), mode: u64, max_ts: u64) -> Answer {
         let own = self.lock.as_ref().filter(|lock| lock.start == start);
-        if let Some(lock) = own.filter(|lock| lock.does != Does::Pessimistic) {
-            let known = way == 1 && lock.is_async;
+        if let Some(lock) = own.filter(|lock| lock.kind != OpKind::Pessimistic) {
+            let known = mode == 1 && lock.is_async;
             return Answer::Prewritten(if known { lock.min_commit } else { 0 }, 0);
         }
         if let Some(at) = self.committed(start) {
             return Answer::Prewritten(
-                if way == 1 { at } else { 0 },
-                if way == 2 { at } else { 0 },
+                if mode == 1 { at } else { 0 },
+                if mode == 2 { at } else { 0 },
             );
         }
         if self.rolled_back.contains(&start) {
@@ -101,32 +101,32 @@ impl ModelKey {
         }
         let held = self.lock.as_ref().map_or(0, |lock| lock.for_update);
         let at = (max_ts + 1).max(start + 1).max(held + 1);
-        if way == 2 {
+        if mode == 2 {
             self.lock = None;
-            self.commits.insert(at, (start, does.0, does.1));
+            self.commits.insert(at, (start, kind.0, kind.1));
             return Answer::Prewritten(0, at);
         }
-        let min_commit = if way == 1 { at } else { 0 };
+        let min_commit = if mode == 1 { at } else { 0 };
         self.lock = Some(ModelLock {
             start,
-            does: does.0,
-            value: does.1,
+            kind: kind.0,
+            value: kind.1,
             least: min_commit.max(start + 1).max(held + 1),
             min_commit,
-            is_async: way == 1,
+            is_async: mode == 1,
             for_update: held,
         });
         Answer::Prewritten(min_commit, 0)
     }
 
     fn commit(&mut self, start: u64, at: u64) -> Answer {
-        match self.lock.take_if(|lock| lock.start == start && lock.does != Does::Pessimistic) {
+        match self.lock.take_if(|lock| lock.start == start && lock.kind != OpKind::Pessimistic) {
             Some(lock) if at < lock.least => {
                 self.lock = Some(lock);
                 Answer::TooEarly
             }
             Some(lock) => {
-                self.commits.insert(at, (start, lock.does, lock.value));
+                self.commits.insert(at, (start, lock.kind, lock.value));
                 Answer::Done
             }
             None if self.committed(start).is_some() => Answer::Done,
@@ -146,7 +146,7 @@ impl ModelKey {
     fn lock(&mut self, start: u64, for_update: u64) -> Answer {
         match &self.lock {
             Some(lock) if lock.start != start => return Answer::Blocked,
-            Some(lock) if lock.does != Does::Pessimistic => return Answer::Lost,
+            Some(lock) if lock.kind != OpKind::Pessimistic => return Answer::Lost,
             Some(_) | None => {}
         }
         if self.committed(start).is_some() {
@@ -162,7 +162,7 @@ impl ModelKey {
         let for_update = self.lock.as_ref().map_or(0, |lock| lock.for_update).max(for_update);
         self.lock = Some(ModelLock {
             start,
-            does: Does::Pessimistic,
+            kind: OpKind::Pessimistic,
             value: Bytes::new(),
             least: 0,
             min_commit: 0,
@@ -175,16 +175,16 @@ impl ModelKey {
     /// Returns the commit timestamp and value, or the start timestamp of the blocking lock.
     fn read(&self, ts: u64) -> Result<Option<(u64, Bytes)>, u64> {
         if let Some(lock) = &self.lock {
-            let changes = matches!(lock.does, Does::Put | Does::Delete);
+            let changes = matches!(lock.kind, OpKind::Put | OpKind::Delete);
             let passed = ts != u64::MAX && lock.min_commit > ts;
             if changes && lock.start <= ts && !passed {
                 return Err(lock.start);
             }
         }
-        let changes = |does: &Does| matches!(does, Does::Put | Does::Delete);
-        let newest = self.commits.range(..=ts).rev().find(|(_, (_, does, _))| changes(does));
+        let changes = |kind: &OpKind| matches!(kind, OpKind::Put | OpKind::Delete);
+        let newest = self.commits.range(..=ts).rev().find(|(_, (_, kind, _))| changes(kind));
         Ok(newest
-            .filter(|(_, (_, does, _))| *does == Does::Put)
+            .filter(|(_, (_, kind, _))| *kind == OpKind::Put)
             .map(|(at, (_, _, value))| (*at, value.clone())))
     }
 }
@@ -268,19 +268,19 @@ fn step(world: &mut World, model: &mut BTreeMap<Key, ModelKey>, dice: &mut Dice,
     let key_model = model.get_mut(&k).unwrap();
     let (command, expected) = match dice.below(8) {
         0..3 => {
-            let way = dice.below(3);
+            let mode = dice.below(3);
             let long = if dice.below(4) == 0 { 300 } else { 1 };
             let value = Bytes::from(vec![(now % 251) as u8; long]);
-            let (does, op) = match dice.below(4) {
-                0 => (Does::Delete, MutationOp::Delete),
-                1 => (Does::Lock, MutationOp::Lock),
-                _ => (Does::Put, MutationOp::Put { value: value.clone(), expires_at: None }),
+            let (kind, op) = match dice.below(4) {
+                0 => (OpKind::Delete, MutationOp::Delete),
+                1 => (OpKind::Lock, MutationOp::Lock),
+                _ => (OpKind::Put, MutationOp::Put { value: value.clone(), expires_at: None }),
             };
             world.max_ts = now.saturating_sub(dice.below(20));
             let mut request = prewrite(vec![Mutation { op, ..put(&k) }], start);
-            request.async_commit = (way == 1).then(Vec::new);
-            request.try_one_pc = way == 2;
-            let expected = key_model.prewrite(start, (does, value), way, world.max_ts);
+            request.async_commit = (mode == 1).then(Vec::new);
+            request.try_one_pc = mode == 2;
+            let expected = key_model.prewrite(start, (kind, value), mode, world.max_ts);
             (TxnCommand::Prewrite(request), expected)
         }
         3 | 4 => {
@@ -296,7 +296,7 @@ fn step(world: &mut World, model: &mut BTreeMap<Key, ModelKey>, dice: &mut Dice,
         _ => {
             let held = key_model.lock.as_ref().map_or(start, |lock| lock.start);
             key_model.lock.take_if(|lock| {
-                lock.start == held && lock.does == Does::Pessimistic && lock.for_update <= at
+                lock.start == held && lock.kind == OpKind::Pessimistic && lock.for_update <= at
             });
             let (start_ts, for_update_ts) = (Timestamp(held), Timestamp(at));
             let keys = vec![k.clone()];

@@ -3,7 +3,7 @@
 use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum CommitMode {
     TwoPhase,
     Async,
     OnePhase,
@@ -18,13 +18,13 @@ enum Others {
     Commit,
 }
 
-const WAYS: [Way; 3] = [Way::TwoPhase, Way::Async, Way::OnePhase];
+const MODES: [CommitMode; 3] = [CommitMode::TwoPhase, CommitMode::Async, CommitMode::OnePhase];
 const OTHERS: [Others; 4] = [Others::Nothing, Others::Prewrite, Others::Lock, Others::Commit];
 
-fn request(mutations: Vec<Mutation>, way: Way, is_pessimistic: bool) -> TxnCommand {
+fn request(mutations: Vec<Mutation>, mode: CommitMode, is_pessimistic: bool) -> TxnCommand {
     let mut request = prewrite(mutations, 10);
-    request.async_commit = (way == Way::Async).then(Vec::new);
-    request.try_one_pc = way == Way::OnePhase;
+    request.async_commit = (mode == CommitMode::Async).then(Vec::new);
+    request.try_one_pc = mode == CommitMode::OnePhase;
     if is_pessimistic {
         request.for_update_ts = Timestamp(10);
         request.mutations.iter_mut().for_each(|m| m.pessimistic = PessimisticAction::Check);
@@ -46,11 +46,11 @@ fn interfere(world: &mut World, key: &Key, others: Others) {
 }
 
 /// Runs `check` for every combination of commit mode, transaction mode and interference.
-fn each_case(check: impl Fn(&mut World, Way, bool, Others)) {
-    for way in WAYS {
+fn each_case(check: impl Fn(&mut World, CommitMode, bool, Others)) {
+    for mode in MODES {
         for is_pessimistic in [false, true] {
             for others in OTHERS {
-                check(&mut World::default(), way, is_pessimistic, others);
+                check(&mut World::default(), mode, is_pessimistic, others);
             }
         }
     }
@@ -59,35 +59,35 @@ fn each_case(check: impl Fn(&mut World, Way, bool, Others)) {
 /// The transaction committed, the reply was lost, and another transaction now holds the key. If the
 /// retry reported that lock, the coordinator would assume failure and run the transaction again.
 #[test]
-fn a_repeated_prewrite_of_a_committed_transaction_names_its_commit() {
-    each_case(|world, way, is_pessimistic, others| {
+fn a_retried_prewrite_reports_the_commit() {
+    each_case(|world, mode, is_pessimistic, others| {
         let a = key("a");
         if is_pessimistic {
             world.run(&TxnCommand::PessimisticLock(lock_request(&a, 10, 10))).unwrap();
         }
-        let request = request(vec![put(&a)], way, is_pessimistic);
+        let request = request(vec![put(&a)], mode, is_pessimistic);
         let first = world.run(&request).unwrap();
-        if way != Way::OnePhase {
+        if mode != CommitMode::OnePhase {
             world.run(&commit(&a, 10, 11)).unwrap();
         }
         interfere(world, &a, others);
         let before = world.stored(&a);
-        let case = format!("{way:?}, pessimistic {is_pessimistic}, others {others:?}");
+        let case = format!("{mode:?}, pessimistic {is_pessimistic}, others {others:?}");
         assert_eq!(world.run(&request), Ok(first), "{case}");
         assert_eq!(world.stored(&a), before, "{case}");
     });
 }
 
 #[test]
-fn a_repeated_prewrite_of_a_rolled_back_transaction_says_so() {
-    each_case(|world, way, is_pessimistic, others| {
+fn a_retried_prewrite_reports_the_rollback() {
+    each_case(|world, mode, is_pessimistic, others| {
         let a = key("a");
         world.run(&rollback(&a, 10)).unwrap();
         interfere(world, &a, others);
         let before = world.stored(&a);
-        let late = world.run(&request(vec![put(&a)], way, is_pessimistic));
-        let case = format!("{way:?}, pessimistic {is_pessimistic}, others {others:?}");
-        assert!(is_refused_as_rolled_back(&late), "{case}: {late:?}");
+        let late = world.run(&request(vec![put(&a)], mode, is_pessimistic));
+        let case = format!("{mode:?}, pessimistic {is_pessimistic}, others {others:?}");
+        assert!(is_rejected_as_rolled_back(&late), "{case}: {late:?}");
         assert_eq!(world.stored(&a), before, "{case}");
     });
 }
@@ -98,7 +98,7 @@ fn a_check_that_fails_after_the_commit_does_not_hide_it() {
     for others in [Others::Prewrite, Others::Commit] {
         let (mut world, a, b) = (World::default(), key("a"), key("b"));
         let check = mutation(&a, MutationOp::CheckNotExists);
-        let request = request(vec![check, put(&b)], Way::OnePhase, false);
+        let request = request(vec![check, put(&b)], CommitMode::OnePhase, false);
         let first = world.run(&request).unwrap();
         interfere(&mut world, &a, others);
         assert_eq!(world.run(&request), Ok(first), "{others:?}");
@@ -106,12 +106,12 @@ fn a_check_that_fails_after_the_commit_does_not_hide_it() {
 }
 
 #[test]
-fn a_transaction_that_has_not_ended_still_waits_for_others() {
+fn an_unfinished_transaction_is_still_blocked_by_other_locks() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.store(put(&b), 1, 2);
     interfere(&mut world, &a, Others::Prewrite);
-    for way in WAYS {
-        let blocked = world.run(&request(vec![put(&a), put(&b)], way, false));
+    for mode in MODES {
+        let blocked = world.run(&request(vec![put(&a), put(&b)], mode, false));
         assert!(matches!(blocked, Ok(TxnReply::Blocked(_))), "{blocked:?}");
     }
 }

@@ -24,7 +24,7 @@ fn seen(result: TxnResult) -> (Vec<Key>, u64) {
 }
 
 #[test]
-fn all_locked_is_answered_with_the_locks_and_changes_nothing() {
+fn checking_locked_secondaries_returns_the_locks_and_changes_nothing() {
     let (mut world, a, b) = (World { max_ts: 20, ..World::default() }, key("a"), key("b"));
     world.run(&async_part(&a)).unwrap();
     world.run(&async_part(&b)).unwrap();
@@ -42,21 +42,21 @@ fn all_locked_is_answered_with_the_locks_and_changes_nothing() {
 }
 
 #[test]
-fn a_missing_key_is_rolled_back_and_its_late_prewrite_refused() {
+fn a_missing_key_is_rolled_back_and_its_late_prewrite_rejected() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.run(&async_part(&a)).unwrap();
     assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 0));
     let late = world.run(&async_part(&b));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
     assert_eq!(seen(world.run(&check(&[&a, &b]))), (vec![], 0), "a second check agrees");
     let records = world.stored(&b).unwrap().versions;
     assert!(records[0].protects_rollback, "a later rollback must not collapse the record");
     world.run(&rollback(&b, 30)).unwrap();
-    assert!(is_refused_as_rolled_back(&world.run(&async_part(&b))));
+    assert!(is_rejected_as_rolled_back(&world.run(&async_part(&b))));
 }
 
 #[test]
-fn one_committed_key_tells_the_commit_of_all() {
+fn one_committed_key_determines_the_outcome() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.run(&async_part(&a)).unwrap();
     world.run(&async_part(&b)).unwrap();
@@ -68,7 +68,7 @@ fn one_committed_key_tells_the_commit_of_all() {
 }
 
 #[test]
-fn a_pessimistic_lock_is_no_prewrite() {
+fn a_pessimistic_lock_does_not_count_as_prewritten() {
     let (mut world, a) = (World::default(), key("a"));
     world.run(&TxnCommand::PessimisticLock(lock_request(&a, 10, 10))).unwrap();
     assert_eq!(seen(world.run(&check(&[&a]))), (vec![], 0));
@@ -77,16 +77,16 @@ fn a_pessimistic_lock_is_no_prewrite() {
     late.for_update_ts = Timestamp(10);
     late.mutations[0].pessimistic = PessimisticAction::Check;
     let late = world.run(&TxnCommand::Prewrite(late));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
 }
 
 #[test]
-fn the_lock_of_another_transaction_is_no_prewrite_and_stays() {
+fn another_transactions_lock_is_kept_and_does_not_count_as_prewritten() {
     let (mut world, a) = (World::default(), key("a"));
     world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], 20))).unwrap();
     assert_eq!(seen(world.run(&check(&[&a]))), (vec![], 0));
     assert_eq!(world.locked(&a).unwrap().start_ts, Timestamp(20));
     world.run(&commit(&a, 20, 25)).unwrap();
     let late = world.run(&async_part(&a));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
 }

@@ -37,7 +37,7 @@ fn one_locked() -> (World, Key) {
 }
 
 #[test]
-fn a_heartbeat_makes_a_lock_live_longer_and_never_shorter() {
+fn a_heartbeat_extends_the_ttl_and_never_shortens_it() {
     let (mut world, a) = one_locked();
     assert_eq!(world.run(&beat(&a, at(100), 500)), Ok(TxnReply::Alive { ttl_ms: 500 }));
     // An older heartbeat arrives late, then the newest is duplicated.
@@ -63,7 +63,7 @@ fn read_at(world: &mut World, primary: &Key, ms: u64) -> (StatusAction, u64) {
 }
 
 #[test]
-fn readers_make_a_transaction_commit_later_unless_they_are_to_wait() {
+fn readers_push_a_transaction_unless_they_must_wait() {
     let (mut world, a) = one_locked();
     world.run(&beat(&a, at(100), 500)).unwrap();
     let behind = |ms| (StatusAction::MinCommitTsPushed, at(ms) + 1);
@@ -80,7 +80,7 @@ fn readers_make_a_transaction_commit_later_unless_they_are_to_wait() {
 }
 
 #[test]
-fn a_heartbeat_revives_a_lock_that_expired_while_nobody_asked() {
+fn a_heartbeat_revives_an_expired_but_unresolved_lock() {
     let (mut world, a) = one_locked();
     world.run(&beat(&a, at(100), 10_000)).unwrap();
     let asked = world.run(&ask(&a, at(100), at(9_000))).unwrap();
@@ -89,7 +89,7 @@ fn a_heartbeat_revives_a_lock_that_expired_while_nobody_asked() {
 }
 
 #[test]
-fn a_heartbeat_finds_only_a_lock_of_its_own_transaction_and_leaves_nothing() {
+fn a_heartbeat_without_a_matching_lock_fails_and_changes_nothing() {
     let (mut world, a) = one_locked();
     let refused = |result: TxnResult| matches!(result, Err(TxnError::TxnNotFound { .. }));
     let before = world.stored(&a);
@@ -134,7 +134,7 @@ fn a_pessimistic_lock_under_an_older_primary_does_not_decide() {
         let mut late = prewrite(vec![put(&primary)], at(100));
         late.for_update_ts = Timestamp(at(100));
         let late = world.run(&TxnCommand::Prewrite(late));
-        assert!(is_refused_as_rolled_back(&late), "{late:?}");
+        assert!(is_rejected_as_rolled_back(&late), "{late:?}");
     }
 }
 
@@ -152,7 +152,7 @@ fn a_heartbeat_replicates_a_lock_that_is_held_in_memory() {
 }
 
 #[test]
-fn cleanup_leaves_a_living_transaction_alone_and_names_its_lock() {
+fn cleanup_of_a_live_transaction_only_reports_its_lock() {
     let (mut world, a) = one_locked();
     let before = world.stored(&a);
     match world.run(&cleanup(&a, at(100), at(150))) {
@@ -173,13 +173,13 @@ fn cleanup_of_an_expired_lock_keeps_a_late_prewrite_out() {
     assert_eq!((records.len(), records[0].kind), (1, WriteKind::Rollback));
     assert!(records[0].protects_rollback);
     let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(100))));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
     let late = world.run(&commit(&a, at(100), at(160)));
     assert!(matches!(late, Err(TxnError::LockNotFound { .. })), "{late:?}");
 }
 
 #[test]
-fn cleanup_without_a_time_ends_a_living_transaction() {
+fn cleanup_without_a_timestamp_rolls_back_a_live_transaction() {
     let (mut world, a) = one_locked();
     assert_eq!(world.run(&cleanup(&a, at(100), 0)), Ok(TxnReply::Done));
     assert_eq!(world.locked(&a), None);
@@ -190,12 +190,12 @@ fn cleanup_that_overtakes_the_prewrite_wins() {
     let (mut world, a) = (World::default(), key("a"));
     assert_eq!(world.run(&cleanup(&a, at(100), at(100))), Ok(TxnReply::Done));
     let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(100))));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
     assert_eq!(world.locked(&a), None);
 }
 
 #[test]
-fn cleanup_behind_the_commit_is_refused_and_changes_nothing() {
+fn cleanup_after_the_commit_is_rejected_and_changes_nothing() {
     let (mut world, a) = one_locked();
     world.run(&commit(&a, at(100), at(120))).unwrap();
     let before = world.stored(&a);
@@ -207,12 +207,12 @@ fn cleanup_behind_the_commit_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn cleanup_leaves_the_lock_of_another_where_it_is() {
+fn cleanup_keeps_another_transactions_lock() {
     let (mut world, a) = one_locked();
     assert_eq!(world.run(&cleanup(&a, at(90), at(9_000))), Ok(TxnReply::Done));
     assert_eq!(world.locked(&a).unwrap().start_ts.get(), at(100));
     assert_eq!(world.run(&commit(&a, at(100), at(120))), Ok(TxnReply::Done));
     assert_eq!(world.value(&a, at(130)), Some("v".into()));
     let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(90))));
-    assert!(is_refused_as_rolled_back(&late), "{late:?}");
+    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
 }

@@ -7,7 +7,7 @@ fn asserted(key: &Key, assertion: Assertion) -> Mutation {
     Mutation { assertion, ..put(key) }
 }
 
-fn ending(key: &Key, at_ms: u64) -> Mutation {
+fn expiring(key: &Key, at_ms: u64) -> Mutation {
     mutation(key, MutationOp::Put { value: "v".into(), expires_at: Some(UnixMillis(at_ms)) })
 }
 
@@ -28,7 +28,7 @@ fn failed(result: TxnResult) -> (bool, u64) {
 /// The API never sets assertions, so only commands from another coordinator can raise
 /// `ASSERTION_FAILED`.
 #[test]
-fn an_assertion_that_does_not_hold_is_refused_and_nothing_is_locked() {
+fn a_failed_assertion_locks_nothing() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.store(put(&a), 1, 2);
     let other = put(&key("c"));
@@ -42,7 +42,7 @@ fn an_assertion_that_does_not_hold_is_refused_and_nothing_is_locked() {
 }
 
 #[test]
-fn an_assertion_that_holds_changes_nothing_else_also_when_it_is_repeated() {
+fn a_valid_assertion_also_passes_on_retry() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.store(put(&a), 1, 2);
     let both = vec![asserted(&a, Assertion::Exist), asserted(&b, Assertion::NotExist)];
@@ -55,7 +55,7 @@ fn an_assertion_that_holds_changes_nothing_else_also_when_it_is_repeated() {
 }
 
 #[test]
-fn an_assertion_speaks_of_the_snapshot_only_after_conflicts_and_locks_are_ruled_out() {
+fn conflicts_and_locks_take_precedence_over_assertions() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
     world.store(put(&a), 20, 21);
     let late = run_prewrite(&mut world, vec![asserted(&a, Assertion::NotExist)], 10);
@@ -67,9 +67,9 @@ fn an_assertion_speaks_of_the_snapshot_only_after_conflicts_and_locks_are_ruled_
 }
 
 #[test]
-fn a_value_that_has_ended_is_absent_for_assertions_and_inserts() {
+fn an_expired_value_is_absent_for_assertions_and_inserts() {
     let (mut world, a) = (World::default(), key("a"));
-    world.store(ending(&a, 100), at(10), at(11));
+    world.store(expiring(&a, 100), at(10), at(11));
     let exists = vec![asserted(&a, Assertion::Exist)];
     assert_eq!(failed(run_prewrite(&mut world, exists.clone(), at(100))), (false, 0));
     let insert = mutation(&a, MutationOp::Insert { value: "i".into(), expires_at: None });
@@ -81,9 +81,9 @@ fn a_value_that_has_ended_is_absent_for_assertions_and_inserts() {
 }
 
 #[test]
-fn every_reader_of_a_moment_agrees_whether_a_value_has_ended() {
+fn expiry_depends_only_on_the_read_timestamp() {
     let (mut world, a) = (World::default(), key("a"));
-    world.store(ending(&a, 100), at(10), at(11));
+    world.store(expiring(&a, 100), at(10), at(11));
     assert_eq!(world.value(&a, at(100) - 1), Some("v".into()));
     assert_eq!(world.value(&a, at(100)), None);
     // A read of the latest value has no clock, so the caller checks expiry.
@@ -92,30 +92,30 @@ fn every_reader_of_a_moment_agrees_whether_a_value_has_ended() {
     assert_eq!(row.expires_at, Some(UnixMillis(100)));
     // Expiry does not expose an older version.
     world.store(put(&a), at(200), at(201));
-    world.store(ending(&a, 300), at(210), at(211));
+    world.store(expiring(&a, 300), at(210), at(211));
     assert_eq!(world.value(&a, at(300)), None);
 }
 
 #[test]
-fn every_way_to_commit_keeps_the_end_of_a_value() {
-    for way in ["two phases", "asynchronous", "one phase"] {
+fn every_commit_mode_preserves_the_expiry_time() {
+    for mode in ["two phases", "asynchronous", "one phase"] {
         let (mut world, a) = (World { max_ts: at(11), ..World::default() }, key("a"));
-        let mut request = prewrite(vec![ending(&a, 100)], at(10));
-        request.async_commit = (way == "asynchronous").then(Vec::new);
-        request.try_one_pc = way == "one phase";
+        let mut request = prewrite(vec![expiring(&a, 100)], at(10));
+        request.async_commit = (mode == "asynchronous").then(Vec::new);
+        request.try_one_pc = mode == "one phase";
         world.run(&TxnCommand::Prewrite(request)).unwrap();
-        if way != "one phase" {
+        if mode != "one phase" {
             world.run(&commit(&a, at(10), at(12))).unwrap();
         }
         let stored = world.stored(&a).unwrap();
-        assert_eq!(stored.versions[0].expires_at, Some(UnixMillis(100)), "{way}");
-        assert_eq!(world.value(&a, at(99)), Some("v".into()), "{way}");
-        assert_eq!(world.value(&a, at(100)), None, "{way}");
+        assert_eq!(stored.versions[0].expires_at, Some(UnixMillis(100)), "{mode}");
+        assert_eq!(world.value(&a, at(99)), Some("v".into()), "{mode}");
+        assert_eq!(world.value(&a, at(100)), None, "{mode}");
     }
 }
 
 #[test]
-fn a_long_history_is_cut() {
+fn a_long_history_is_truncated() {
     let (mut world, a) = (World::default(), key("a"));
     for i in 1..=10 {
         let op = MutationOp::Put { value: vec![b'x'; 1 << 20].into(), expires_at: None };
@@ -130,9 +130,9 @@ fn a_long_history_is_cut() {
 }
 
 #[test]
-fn a_scan_and_a_pessimistic_lock_see_no_ended_value() {
+fn scans_and_pessimistic_locks_ignore_expired_values() {
     let (mut world, a, b) = (World::default(), key("a"), key("b"));
-    world.store(ending(&a, 100), at(10), at(11));
+    world.store(expiring(&a, 100), at(10), at(11));
     world.store(put(&b), at(10), at(11));
     let scan = ReadCommand::TxnScan {
         range: KeyRange::txn_space(),

@@ -75,7 +75,7 @@ fn a_snapshot_is_blocked_by_a_lock_that_may_commit_below_it_and_by_no_other() {
 }
 
 #[test]
-fn read_committed_looks_at_no_lock() {
+fn read_committed_ignores_locks() {
     for op in [put_new(), MutationOp::Delete, MutationOp::Lock] {
         let mut world = world(op);
         let committed = |ts| ReadView { isolation: ReadIsolation::ReadCommitted, ..view(ts) };
@@ -90,7 +90,7 @@ fn read_committed_looks_at_no_lock() {
 
 /// A reader that ignores locks needs to know that it may have missed a commit.
 #[test]
-fn a_read_committed_scan_returns_a_lock_that_it_has_passed() {
+fn a_read_committed_scan_reports_an_ignored_lock() {
     for (op, ts, expected) in [
         (put_new(), 50, Some(10)),
         (MutationOp::Delete, 50, Some(10)),
@@ -115,7 +115,7 @@ fn a_lock_that_only_locks_blocks_no_read() {
 }
 
 #[test]
-fn a_lock_of_a_transaction_that_is_passed_by_is_not_there() {
+fn a_bypassed_lock_is_ignored() {
     for op in [put_new(), MutationOp::Delete] {
         let world = world(op);
         assert_eq!(seen(&world, &bypassing(50, 10)), old());
@@ -124,7 +124,7 @@ fn a_lock_of_a_transaction_that_is_passed_by_is_not_there() {
 }
 
 #[test]
-fn a_lock_of_a_transaction_that_counts_as_committed_shows_what_it_holds_back() {
+fn a_lock_known_to_be_committed_exposes_its_write() {
     let put = world(put_new());
     assert_eq!(seen(&put, &accessing(50, 10)), Ok(Some(("new".into(), 11))));
     assert_eq!(seen(&put, &accessing(50, 11)), Err(10), "a different lock counts as committed");
@@ -137,7 +137,7 @@ fn a_lock_of_a_transaction_that_counts_as_committed_shows_what_it_holds_back() {
 }
 
 #[test]
-fn what_counts_as_committed_may_have_ended() {
+fn a_value_read_from_a_committed_lock_can_expire() {
     let (mut world, a) = (World::default(), key("a"));
     let op = MutationOp::Put { value: "new".into(), expires_at: Some(UnixMillis(100)) };
     world.run(&TxnCommand::Prewrite(prewrite(vec![mutation(&a, op)], at(10)))).unwrap();
@@ -146,13 +146,13 @@ fn what_counts_as_committed_may_have_ended() {
 }
 
 #[test]
-fn who_is_passed_by_does_not_count_as_committed() {
+fn bypass_takes_precedence_over_access() {
     let both = ReadView { access: vec![Timestamp(10)], ..bypassing(50, 10) };
     assert_eq!(seen(&world(put_new()), &both), old());
 }
 
 #[test]
-fn a_lock_that_was_pushed_behind_a_snapshot_lets_it_pass_but_not_a_read_of_the_newest() {
+fn a_lock_pushed_past_a_snapshot_still_blocks_a_read_of_the_latest_value() {
     let (mut world, a) = (World { max_ts: 30, ..World::default() }, key("a"));
     world.store(put_value(&a, "old"), 1, 2);
     let mut request = prewrite(vec![put(&a)], 10);

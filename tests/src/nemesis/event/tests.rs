@@ -13,7 +13,7 @@ fn draw(seed: u64, count: usize) -> Vec<Event> {
 }
 
 #[test]
-fn a_seed_gives_the_same_events_and_another_seed_others() {
+fn events_are_determined_by_the_seed() {
     assert_eq!(draw(7, 50), draw(7, 50));
     assert_ne!(draw(7, 50), draw(8, 50));
 }
@@ -36,7 +36,7 @@ fn a_pause_is_longer_than_two_leases_and_shorter_than_five() {
 }
 
 #[test]
-fn an_event_names_its_nodes_once_each() {
+fn an_event_lists_each_node_once() {
     for mut event in draw(9, 100) {
         event.order.sort_unstable();
         assert_eq!(event.order, [0, 1, 2]);

@@ -29,17 +29,17 @@ fn a_write_that_was_overwritten_is_not_lost() {
 }
 
 #[test]
-fn a_write_after_the_one_that_is_there_is_lost() {
+fn a_write_after_the_surviving_write_is_lost() {
     assert_eq!(lost(&[PUT_1, PUT_2, read(Some(1))]), [Op::Put(2)]);
 }
 
 #[test]
-fn all_writes_are_lost_where_nothing_is_and_nothing_was_deleted() {
+fn all_writes_are_lost_if_the_key_is_absent_without_a_delete() {
     assert_eq!(lost(&[PUT_1, PUT_2, read(None)]), [Op::Put(1), Op::Put(2)]);
 }
 
 #[test]
-fn a_deletion_explains_an_empty_place_only_for_what_was_written_before() {
+fn a_delete_accounts_only_for_earlier_writes() {
     let deleted = (Op::Delete, Outcome::Done);
     assert!(lost(&[PUT_1, deleted, read(None)]).is_empty());
     assert_eq!(lost(&[PUT_1, deleted, PUT_2, read(None)]), [Op::Put(2)]);
@@ -47,7 +47,7 @@ fn a_deletion_explains_an_empty_place_only_for_what_was_written_before() {
 }
 
 #[test]
-fn a_write_of_unknown_outcome_may_come_late() {
+fn an_unknown_write_may_take_effect_late() {
     let unknown = (Op::Put(1), Outcome::Unknown);
     assert!(lost(&[unknown, PUT_2, read(Some(1))]).is_empty());
 }
@@ -63,13 +63,13 @@ fn a_lost_swap_counts_and_a_failed_one_does_not() {
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_a_ghost() {
+fn a_never_written_value_is_a_ghost() {
     assert!(fate(&history(&[PUT_1, read(Some(7))])).is_ghost);
     assert!(!fate(&history(&[PUT_1, read(Some(1))])).is_ghost);
 }
 
 #[test]
-fn a_write_that_overlaps_the_read_may_be_behind_it() {
+fn a_write_concurrent_with_the_read_may_follow_it() {
     let mut history = History::default();
     let write = history.invoke(1, 1, Op::Put(1));
     let read = history.invoke(2, 1, Op::Get);

@@ -13,7 +13,7 @@ fn a_value_is_read_as_it_was_written() {
 
 #[test]
 #[should_panic(expected = "is not a valid value")]
-fn a_value_that_lacks_a_piece_is_noticed() {
+fn a_truncated_value_is_detected() {
     let whole = text(large(7, 2));
     let _ = number(&whole[..whole.len() - 1]);
 }

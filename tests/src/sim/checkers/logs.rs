@@ -13,7 +13,7 @@ use troupe_types::{LogIndex, PeerId, PeerRole, Region, RegionId, StoreId, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum number of violations to report.
-const TOLD: usize = 20;
+const MAX_REPORTED: usize = 20;
 
 /// One log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,14 +135,14 @@ impl LogWatch {
         let mut regions: BTreeMap<RegionId, Vec<&LogView>> = BTreeMap::new();
         for view in views {
             regions.entry(view.region.id).or_default().push(view);
-            self.look_at_entries(view);
+            self.check_entries(view);
         }
         for view in views {
-            self.look_at_committed(view);
-            self.look_at_past(view);
+            self.check_committed(view);
+            self.check_monotonic(view);
         }
         for (region, views) in regions {
-            self.look_at_majority(region, &views);
+            self.check_majority(region, &views);
         }
     }
 
@@ -159,7 +159,7 @@ impl LogWatch {
     }
 
     fn tell(&mut self, view: &LogView, what: &str) {
-        if self.wrong.len() < TOLD {
+        if self.wrong.len() < MAX_REPORTED {
             let (region, store) = (view.region.id, view.store);
             let (state, applied) = (&view.log, view.applied);
             self.wrong
@@ -167,7 +167,7 @@ impl LogWatch {
         }
     }
 
-    fn look_at_entries(&mut self, view: &LogView) {
+    fn check_entries(&mut self, view: &LogView) {
         let mut before = view.log.truncated.1;
         for (index, entry) in view.numbered() {
             let here = (entry, before);
@@ -180,7 +180,7 @@ impl LogWatch {
         }
     }
 
-    fn look_at_committed(&mut self, view: &LogView) {
+    fn check_committed(&mut self, view: &LogView) {
         let (first, last) = (view.log.truncated.0, view.committed().min(view.log.last_index));
         for index in (first.get()..=last.get()).map(LogIndex) {
             let Some(term) = view.term_at(index) else { continue };
@@ -192,7 +192,7 @@ impl LogWatch {
         }
     }
 
-    fn look_at_past(&mut self, view: &LogView) {
+    fn check_monotonic(&mut self, view: &LogView) {
         let state = &view.log.hard_state;
         let now = Past {
             life: view.life,
@@ -219,7 +219,7 @@ impl LogWatch {
 
     /// Checks that committed entries are on a majority. The quorum shifts during a membership
     /// change, so checking resumes with the entries appended after the change completes.
-    fn look_at_majority(&mut self, region: RegionId, views: &[&LogView]) {
+    fn check_majority(&mut self, region: RegionId, views: &[&LogView]) {
         let versions: BTreeSet<u64> = views.iter().map(|v| v.region.epoch.conf_ver).collect();
         let is_settled = versions.len() == 1 && views.iter().all(|view| !view.is_changing());
         let (Some(version), true) = (versions.first(), is_settled) else {

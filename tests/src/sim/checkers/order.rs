@@ -4,7 +4,7 @@ use troupe_types::{PeerId, RegionId, StoreId, Term, Timestamp};
 
 /// A successful request for a range of timestamps. Times use the history's logical clock.
 #[derive(Clone, Copy, Debug)]
-pub struct Given {
+pub struct TimestampGrant {
     pub invoked: u64,
     pub returned: u64,
     pub first: Timestamp,
@@ -13,13 +13,13 @@ pub struct Given {
 
 /// Checks that timestamps increase in real-time order. Returns the first violation.
 #[must_use]
-pub fn timestamps(given: &[Given]) -> Option<String> {
-    let mut by_return: Vec<&Given> = given.iter().collect();
+pub fn timestamps(given: &[TimestampGrant]) -> Option<String> {
+    let mut by_return: Vec<&TimestampGrant> = given.iter().collect();
     by_return.sort_by_key(|g| g.returned);
-    let mut by_invoke: Vec<&Given> = given.iter().collect();
+    let mut by_invoke: Vec<&TimestampGrant> = given.iter().collect();
     by_invoke.sort_by_key(|g| g.invoked);
     let mut answered = by_return.into_iter().peekable();
-    let mut largest: Option<&Given> = None;
+    let mut largest: Option<&TimestampGrant> = None;
     for later in by_invoke {
         while let Some(earlier) = answered.next_if(|g| g.returned < later.invoked) {
             if largest.is_none_or(|largest| largest.last < earlier.last) {

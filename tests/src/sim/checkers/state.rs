@@ -109,7 +109,7 @@ pub fn differences(all: &BTreeMap<RegionId, Vec<Replica>>) -> Vec<String> {
 
 /// Returns whether all replicas of each Region have the same applied index.
 #[must_use]
-pub fn are_level(all: &BTreeMap<RegionId, Vec<Replica>>) -> bool {
+pub fn have_converged(all: &BTreeMap<RegionId, Vec<Replica>>) -> bool {
     all.values().all(|replicas| replicas.windows(2).all(|pair| pair[0].applied == pair[1].applied))
 }
 

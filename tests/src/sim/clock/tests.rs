@@ -10,7 +10,7 @@ async fn shown(clock: &SimClock, during: Duration) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fast_clock_shows_more_and_its_timers_take_less() {
+async fn a_fast_clock_gains_time_and_fires_timers_early() {
     let clock = SimClock::new(Instant::now());
     assert_eq!(shown(&clock, SECOND).await, SECOND);
     clock.set_drift(250_000);
@@ -19,7 +19,7 @@ async fn a_fast_clock_shows_more_and_its_timers_take_less() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_stood_still_goes_on_from_there() {
+async fn a_frozen_clock_resumes_from_the_same_reading() {
     let clock = SimClock::new(Instant::now());
     clock.freeze(SECOND * 3);
     assert_eq!(shown(&clock, SECOND * 2).await, Duration::ZERO);
@@ -30,7 +30,7 @@ async fn a_clock_that_stood_still_goes_on_from_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wall_clock_steps_and_stands_still_and_the_other_does_not() {
+async fn wall_clock_faults_do_not_affect_the_monotonic_clock() {
     let clock = SimClock::new(Instant::now());
     let (unix, now) = (clock.unix(), clock.now());
     clock.step_unix(-5_000);

@@ -20,8 +20,8 @@ fn append(index: u64) -> LogBatch {
 
 /// Appends two entries, injecting `mishap` into the second. Returns whether that append succeeded
 /// (`None` if the process died), the last index after a restart, and any violations.
-fn meet(mishap: Mishap) -> (Option<bool>, u64, Vec<String>) {
-    failure::stand_in_for_end(|_| {});
+fn meet(mishap: DiskFault) -> (Option<bool>, u64, Vec<String>) {
+    failure::intercept_abort(|_| {});
     let disk = Disk::new(NodeId(1), Arc::new(EventLog::new(Instant::now(), false)));
     let life = disk.mount(&Power::default());
     life.append(append(1)).unwrap();
@@ -43,15 +43,15 @@ fn meet(mishap: Mishap) -> (Option<bool>, u64, Vec<String>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_takes_the_write_with_it_or_leaves_it_and_nobody_hears() {
-    assert_eq!(meet(Mishap::CrashBefore), (None, 1, Vec::new()));
-    assert_eq!(meet(Mishap::CrashWithin), (None, 1, Vec::new()));
-    assert_eq!(meet(Mishap::CrashBehind), (None, 2, Vec::new()));
+async fn a_crash_may_keep_a_write_but_never_acknowledges_it() {
+    assert_eq!(meet(DiskFault::CrashBefore), (None, 1, Vec::new()));
+    assert_eq!(meet(DiskFault::CrashWithin), (None, 1, Vec::new()));
+    assert_eq!(meet(DiskFault::CrashAfter), (None, 2, Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_goes_on_after_a_failed_sync_is_told_on() {
-    for (mishap, last) in [(Mishap::Fails, 1), (Mishap::FailsAfterAll, 2)] {
+async fn writing_after_a_failed_sync_is_reported() {
+    for (mishap, last) in [(DiskFault::Fails, 1), (DiskFault::FailsButPersists, 2)] {
         let (heard, found, wrong) = meet(mishap);
         assert_eq!((heard, found), (Some(false), last));
         assert_eq!(wrong, ["node 1 wrote (engine flush) after its disk failed"]);

@@ -7,7 +7,7 @@ use tokio::sync::mpsc::unbounded_channel;
 const NODE: NodeId = NodeId(3);
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_is_held_runs_once_it_is_let_go() {
+async fn a_paused_task_runs_after_resuming() {
     let (tell, _told) = unbounded_channel();
     let gate = Gate::new(NODE, Power::default(), tell);
     let done = Rc::new(std::cell::Cell::new(false));
@@ -30,7 +30,7 @@ async fn a_task_that_is_held_runs_once_it_is_let_go() {
 }
 
 #[test]
-fn the_end_of_a_process_is_the_end_of_the_life_that_runs() {
+fn an_abort_stops_only_the_current_incarnation() {
     let (tell, mut told) = unbounded_channel();
     let one = Gate::new(NODE, Power::default(), tell.clone());
     let other = Gate::new(NodeId(4), Power::default(), tell);

@@ -4,7 +4,7 @@
 use super::draw::Draw;
 use super::lists::list_key;
 use super::session::value;
-use super::{Heard, TxnClients};
+use super::{CallOutcome, TxnClients};
 use crate::sim::checkers::txn::book::ListEnd;
 use crate::workload::txn::{Fate, Level, ListStep};
 use troupe_types::NodeId;
@@ -29,7 +29,9 @@ impl TxnClients {
         };
         let idle_ms = 1_000 + draw.below(4_000);
         let begun = self.talk(node, draw, SessionRequest::Begin { settings, idle_ms }).await;
-        let Heard::Answer(SessionReply::State(state)) = begun else { return (Fate::Failed, None) };
+        let CallOutcome::Answer(SessionReply::State(state)) = begun else {
+            return (Fate::Failed, None);
+        };
         let Some(steps) = self.audit_lists(node, draw, state.id).await else {
             return (Fate::Failed, None);
         };

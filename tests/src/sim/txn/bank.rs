@@ -1,6 +1,6 @@
 //! Transfers between accounts, which must preserve the total balance.
 use super::draw::Draw;
-use super::{Heard, TxnClients, fate_of, key};
+use super::{CallOutcome, TxnClients, fate_of, key};
 use crate::sim::checkers::txn::bank::Balances;
 use crate::sim::checkers::txn::book::Verdict;
 use crate::sim::net::millis;
@@ -15,7 +15,7 @@ use troupe_types::txn::session::{
 use troupe_types::{Key, NodeId, Timestamp};
 
 /// Initial balance of each account.
-const EACH: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 
 fn account(number: u32) -> Key {
     key("account", number)
@@ -31,7 +31,7 @@ fn put(number: u32, balance: i64) -> TxnOp {
 
 impl TxnClients {
     fn total(&self) -> i64 {
-        i64::from(self.mix.accounts) * EACH
+        i64::from(self.mix.accounts) * INITIAL_BALANCE
     }
 
     /// Checks the recorded history against the transaction guarantees.
@@ -42,7 +42,7 @@ impl TxnClients {
     /// Funds all accounts in one transaction. Call before injecting faults.
     pub(super) async fn open_accounts(&self, draw: &mut Draw) {
         let request = OneShot {
-            then: (0..self.mix.accounts).map(|number| put(number, EACH)).collect(),
+            then: (0..self.mix.accounts).map(|number| put(number, INITIAL_BALANCE)).collect(),
             settings: self.settings(draw),
             idempotency: Some(Idempotency { key: "bank".to_owned(), fingerprint: 1 }),
             ..OneShot::default()
@@ -54,7 +54,10 @@ impl TxnClients {
                 service.txn_once(request, &options).await
             };
             let times = (millis(5_000), millis(5_000));
-            matches!(self.call(node, times, Consistency::Leader, call).await, Heard::Answer(_))
+            matches!(
+                self.call(node, times, Consistency::Leader, call).await,
+                CallOutcome::Answer(_)
+            )
         };
         self.world.until("accounts to be opened", Duration::from_secs(60), is_done).await;
     }
@@ -143,25 +146,25 @@ impl TxnClients {
     }
 
     /// Reads all accounts through `node` after faults are healed. Returns whether it succeeded.
-    pub(super) async fn count_money_at_last(&self, node: NodeId, patience: Duration) -> bool {
+    pub(super) async fn final_balance_read(&self, node: NodeId, patience: Duration) -> bool {
         let keys: Vec<Key> = (0..self.mix.accounts).map(account).collect();
         let asked = keys.clone();
         let call = |service: KvService, options: CallOptions| async move {
             service.txn_batch_get(asked, None, &options).await
         };
         match self.call(node, (patience, patience * 2), Consistency::Leader, call).await {
-            Heard::Answer((rows, read_ts)) => {
+            CallOutcome::Answer((rows, read_ts)) => {
                 let accounts =
                     rows.iter().map(|row| row.as_ref().map(|row| balance(&row.value))).collect();
                 let how = format!("final read at {read_ts} by node {node}");
                 self.book.borrow_mut().saw_accounts(Balances { how, accounts });
                 true
             }
-            Heard::Refused(error) => {
+            CallOutcome::Refused(error) => {
                 let _ = fate_of(&error);
                 false
             }
-            Heard::Lost => false,
+            CallOutcome::Lost => false,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Final checks after all faults are healed: all data is available, no locks remain, and the
 //! history satisfies the transaction guarantees.
 use super::lists::{list_key, list_of};
-use super::{Heard, TxnClients, fate_of};
+use super::{CallOutcome, TxnClients, fate_of};
 use crate::sim::checkers::txn::book::{ListEnd, Verdict};
 use crate::sim::world::World;
 use crate::workload::txn::{Fate, Level, ListStep};
@@ -20,7 +20,7 @@ const LIVENESS: Duration = Duration::from_secs(30);
 /// interactive transaction keeps its locks until its idle timeout.
 const NO_LOCKS: Duration = Duration::from_secs(90);
 /// A meaningful run must commit more than this many transactions.
-const LEAST: usize = 40;
+const MIN_COMMITTED: usize = 40;
 /// Client number for the final checks.
 const LAST: u32 = 1_000;
 
@@ -31,7 +31,7 @@ impl TxnClients {
     /// # Panics
     /// Panics if too few transactions commit in time.
     pub async fn stop(&self) {
-        let has_enough = || ready(self.counts().committed > LEAST);
+        let has_enough = || ready(self.counts().committed > MIN_COMMITTED);
         self.world.until("transactions to commit", LIVENESS, has_enough).await;
         self.is_over.set(true);
     }
@@ -51,7 +51,7 @@ impl TxnClients {
         for node in self.world.ids() {
             self.serve_everything(node).await;
         }
-        self.until_leases_have_ended().await;
+        self.until_leases_expire().await;
         self.until_no_lock_is_left().await;
         let verdict = self.verdict();
         assert_eq!(verdict.wrong, Vec::<String>::new(), "transaction guarantees hold");
@@ -59,19 +59,19 @@ impl TxnClients {
     }
 
     async fn serve_everything(&self, node: NodeId) {
-        let money = || self.count_money_at_last(node, LIVENESS / 3);
+        let money = || self.final_balance_read(node, LIVENESS / 3);
         self.world.until(&format!("accounts through node {node}"), LIVENESS, money).await;
         let lists = || self.read_all_lists(node);
         self.world.until(&format!("lists through node {node}"), LIVENESS, lists).await;
         for list in 0..self.mix.lists {
             let value = u64::from(LAST) * 1_000_000 + node.get() * 1_000 + u64::from(list);
-            let append = || self.append_at_last(node, list, value);
+            let append = || self.final_append(node, list, value);
             let what = format!("an append to list {list} through node {node}");
             self.world.until(&what, LIVENESS, append).await;
         }
     }
 
-    pub(super) async fn at_last<
+    pub(super) async fn final_call<
         T,
         F: Future<Output = Result<T, troupe_actors::kv_service::ServiceError>>,
     >(
@@ -81,12 +81,12 @@ impl TxnClients {
     ) -> Option<T> {
         let patience = (LIVENESS / 3, LIVENESS / 2);
         match self.call(node, patience, Consistency::Leader, call).await {
-            Heard::Answer(answer) => Some(answer),
-            Heard::Refused(error) => {
+            CallOutcome::Answer(answer) => Some(answer),
+            CallOutcome::Refused(error) => {
                 assert_eq!(fate_of(&error), Fate::Failed, "unknown outcome after healing: {error}");
                 None
             }
-            Heard::Lost => panic!("reply from node {node} lost after all faults were healed"),
+            CallOutcome::Lost => panic!("reply from node {node} lost after all faults were healed"),
         }
     }
 
@@ -97,7 +97,7 @@ impl TxnClients {
         let call = |service: KvService, options: CallOptions| async move {
             service.txn_batch_get(keys, None, &options).await
         };
-        let Some((rows, read_ts)) = self.at_last(node, call).await else {
+        let Some((rows, read_ts)) = self.final_call(node, call).await else {
             self.end_list(node, id, Fate::Failed, ListEnd::default());
             return false;
         };
@@ -108,7 +108,7 @@ impl TxnClients {
         true
     }
 
-    async fn append_at_last(&self, node: NodeId, list: u32, value: u64) -> bool {
+    async fn final_append(&self, node: NodeId, list: u32, value: u64) -> bool {
         let key = list_key(list);
         let get = key.clone();
         let id = self.list_txn(LAST, Level::Serializable, Vec::new());
@@ -129,7 +129,7 @@ impl TxnClients {
             };
             Ok((service.txn_once(request, &options).await?, old))
         };
-        let done = self.at_last(node, call).await.filter(|(outcome, _)| outcome.succeeded);
+        let done = self.final_call(node, call).await.filter(|(outcome, _)| outcome.succeeded);
         let Some((outcome, old)) = done else {
             self.end_list(node, id, Fate::Failed, ListEnd::default());
             return false;
@@ -150,7 +150,7 @@ impl TxnClients {
                 service.txn_resolve_locks(space.clone(), None, &options).await?;
                 service.txn_locks(space, None, 10, &options).await
             };
-            let listed = self.at_last(node, call).await;
+            let listed = self.final_call(node, call).await;
             let is_clean = listed.is_some_and(|(locks, rest)| locks.is_empty() && rest.is_none());
             if !is_clean {
                 tokio::time::sleep(Duration::from_millis(500)).await;

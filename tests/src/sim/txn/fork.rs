@@ -2,7 +2,7 @@
 //! groups of keys.
 use super::draw::Draw;
 use super::{TxnClients, key};
-use crate::sim::checkers::txn::fork::Sight;
+use crate::sim::checkers::txn::fork::GroupRead;
 use crate::workload::txn::Fate;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ impl TxnClients {
         if draw.percent(40) {
             self.write_once(client, draw).await;
         } else {
-            self.look_at_group(client, draw).await;
+            self.read_group(client, draw).await;
         }
     }
 
@@ -43,7 +43,7 @@ impl TxnClients {
         );
     }
 
-    async fn look_at_group(&self, client: u32, draw: &mut Draw) {
+    async fn read_group(&self, client: u32, draw: &mut Draw) {
         let newest = self.forked.get().saturating_sub(1) / GROUP;
         let group = newest.saturating_sub(u32::from(draw.percent(20)));
         let keys = group_keys(group);
@@ -57,7 +57,7 @@ impl TxnClients {
         self.note(node, format_args!("group {group}, {who}: {written:?}"));
         self.stamp(&who, invoked, (seen.newest_ts(), None));
         let mut book = self.book.borrow_mut();
-        book.saw_group(Sight { group, written, who });
+        book.saw_group(GroupRead { group, written, who });
         book.count(Fate::Committed);
     }
 }

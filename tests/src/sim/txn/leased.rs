@@ -1,7 +1,7 @@
 //! The lease workload. No lease may expire early, and the keys of an abandoned lease must
 //! eventually be deleted.
 use super::draw::Draw;
-use super::{Heard, TxnClients, key};
+use super::{CallOutcome, TxnClients, key};
 use crate::sim::net::millis;
 use bytes::Bytes;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use troupe_types::{Code, Key, Timestamp};
 
 /// Virtual time allowed for all leased keys to be deleted. Failed deletions are retried with
 /// exponential backoff.
-const ALL_ENDED: Duration = Duration::from_secs(120);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn time(service: &KvService, o: &CallOptions) -> Result<Timestamp, ServiceError> {
     match service.pd(PdRequest::Timestamps { count: 1 }, o.deadline).await? {
@@ -70,7 +70,8 @@ impl TxnClients {
                 Err(error) => Err(error),
             }
         };
-        let Heard::Answer((is_alive, at)) = self.through(self.node(draw), draw, keep).await else {
+        let CallOutcome::Answer((is_alive, at)) = self.through(self.node(draw), draw, keep).await
+        else {
             return true;
         };
         if is_alive {
@@ -83,7 +84,7 @@ impl TxnClients {
     }
 
     /// Waits until all leased keys are deleted. The clients must have stopped renewing.
-    pub(super) async fn until_leases_have_ended(&self) {
+    pub(super) async fn until_leases_expire(&self) {
         self.set_clocks().await;
         let keys: Vec<Key> = (0..self.leased.get()).map(|number| key("leased", number)).collect();
         let is_over = || async {
@@ -91,21 +92,21 @@ impl TxnClients {
             let read = |service: KvService, o: CallOptions| async move {
                 service.txn_batch_get(keys, None, &o).await
             };
-            let read = self.at_last(self.world.ids()[0], read).await;
+            let read = self.final_call(self.world.ids()[0], read).await;
             let is_over = read.is_some_and(|(rows, _)| rows.iter().all(Option::is_none));
             if !is_over {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
             is_over
         };
-        self.world.until("leased keys to be deleted", ALL_ENDED, is_over).await;
+        self.world.until("leased keys to be deleted", EXPIRY_TIMEOUT, is_over).await;
     }
 
     /// Advances all wall clocks to the oracle's time, which stalls while it is ahead of them.
     async fn set_clocks(&self) {
         let node = self.world.ids()[0];
         let now = |service: KvService, o: CallOptions| async move { time(&service, &o).await };
-        let now = self.at_last(node, now).await.expect("all faults are healed");
+        let now = self.final_call(node, now).await.expect("all faults are healed");
         for node in self.world.ids() {
             self.world.with_node(node, |node| {
                 let behind_ms = now.physical_ms().saturating_sub(node.clock.unix().get());

@@ -1,7 +1,7 @@
 //! The list-append workload, using one-shot transactions.
 use super::draw::Draw;
 use super::reads::Seen;
-use super::{Heard, TxnClients, Values, fate_of, key};
+use super::{CallOutcome, TxnClients, Values, fate_of, key};
 use crate::sim::checkers::txn::book::{ListEnd, ListId};
 use crate::workload::txn::{Fate, Level, ListStep, ListTxn};
 use bytes::Bytes;
@@ -81,15 +81,15 @@ impl TxnClients {
         let node = self.node(draw);
         let id = self.list_txn(client, Level::Snapshot, Vec::new());
         match self.newest(node, draw, list_key(list)).await {
-            Heard::Answer(row) => {
+            CallOutcome::Answer(row) => {
                 let steps = Some(vec![ListStep::Read(list, list_of(row.as_ref()))]);
                 self.end_list(node, id, Fate::Committed, ListEnd { steps, ..ListEnd::default() });
             }
-            Heard::Refused(error) => {
+            CallOutcome::Refused(error) => {
                 let _ = fate_of(&error);
                 self.end_list(node, id, Fate::Failed, ListEnd::default());
             }
-            Heard::Lost => self.end_list(node, id, Fate::Failed, ListEnd::default()),
+            CallOutcome::Lost => self.end_list(node, id, Fate::Failed, ListEnd::default()),
         }
     }
 
@@ -97,10 +97,10 @@ impl TxnClients {
     async fn read_lists(&self, draw: &mut Draw, client: u32) {
         let count = draw.one_of(&[1, 2, self.mix.lists]);
         let lists = draw.some(count, self.mix.lists);
-        let _ = self.look_at_lists(draw, client, &lists).await;
+        let _ = self.snapshot_lists(draw, client, &lists).await;
     }
 
-    pub(super) async fn look_at_lists(
+    pub(super) async fn snapshot_lists(
         &self,
         draw: &mut Draw,
         client: u32,
@@ -129,7 +129,7 @@ impl TxnClients {
     async fn append_once(&self, draw: &mut Draw, values: &mut Values) {
         let count = draw.one_of(&[1, 2, 2, 3]);
         let lists = draw.some(count, self.mix.lists);
-        let Some(before) = self.look_at_lists(draw, values.client, &lists).await else { return };
+        let Some(before) = self.snapshot_lists(draw, values.client, &lists).await else { return };
         let order = self.order(draw, values, &lists, &before);
         let appends = order.appends.iter().map(|(list, value)| ListStep::Append(*list, *value));
         let id = self.list_txn(values.client, order.level, appends.collect());

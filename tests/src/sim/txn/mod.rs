@@ -103,7 +103,7 @@ pub struct TxnClients {
 }
 
 /// Outcome of a request sent through a node.
-enum Heard<T> {
+enum CallOutcome<T> {
     Answer(T),
     Refused(ServiceError),
     /// The node crashed or the client gave up.
@@ -119,7 +119,7 @@ fn fate_of(error: &ServiceError) -> Fate {
     }
 }
 
-impl<T> Heard<T> {
+impl<T> CallOutcome<T> {
     fn answer(self) -> Option<T> {
         match self {
             Self::Answer(answer) => Some(answer),
@@ -217,7 +217,7 @@ impl TxnClients {
         node: NodeId,
         draw: &mut Draw,
         call: impl FnOnce(KvService, CallOptions) -> F,
-    ) -> Heard<T> {
+    ) -> CallOutcome<T> {
         let patience = draw.ms(300, 3_000);
         let leaves = match draw.percent(4) {
             true => draw.ms(1, 200),
@@ -238,18 +238,18 @@ impl TxnClients {
         (patience, leaves): (Duration, Duration),
         consistency: Consistency,
         call: impl FnOnce(KvService, CallOptions) -> F,
-    ) -> Heard<T> {
-        let Some((service, gate)) = self.world.door(node) else { return Heard::Lost };
+    ) -> CallOutcome<T> {
+        let Some((service, gate)) = self.world.door(node) else { return CallOutcome::Lost };
         let options = CallOptions { consistency, ..self.world.options(&service, patience) };
         let crashed = service.env().power.until_cut();
         tokio::select! {
             biased;
-            () = crashed => Heard::Lost,
+            () = crashed => CallOutcome::Lost,
             result = gate.gated(call(service, options)) => match result {
-                Ok(answer) => Heard::Answer(answer),
-                Err(error) => Heard::Refused(error),
+                Ok(answer) => CallOutcome::Answer(answer),
+                Err(error) => CallOutcome::Refused(error),
             },
-            () = tokio::time::sleep(leaves) => Heard::Lost,
+            () = tokio::time::sleep(leaves) => CallOutcome::Lost,
         }
     }
 

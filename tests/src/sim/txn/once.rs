@@ -2,7 +2,7 @@
 //! it commits or is permanently rejected. It is sometimes resent even then, or sent through two
 //! nodes concurrently.
 use super::draw::Draw;
-use super::{Heard, TxnClients, fate_of, key};
+use super::{CallOutcome, TxnClients, fate_of, key};
 use crate::sim::checkers::txn::once::Attempt;
 use crate::workload::txn::Fate;
 use bytes::Bytes;
@@ -133,10 +133,10 @@ impl TxnClients {
             service.txn_once(request, &options).await
         };
         match self.through(node, draw, call).await {
-            Heard::Answer(outcome) => {
+            CallOutcome::Answer(outcome) => {
                 Sent { fate: Fate::Committed, outcome: Some(outcome), is_refused: false }
             }
-            Heard::Refused(error) => {
+            CallOutcome::Refused(error) => {
                 self.note(node, format_args!("transaction rejected: {error}"));
                 let is_refused = matches!(
                     error.code,
@@ -147,8 +147,8 @@ impl TxnClients {
                 );
                 Sent { fate: fate_of(&error), outcome: None, is_refused }
             }
-            Heard::Lost if is_up => Sent::lost(Fate::Unknown),
-            Heard::Lost => Sent::lost(Fate::Failed),
+            CallOutcome::Lost if is_up => Sent::lost(Fate::Unknown),
+            CallOutcome::Lost => Sent::lost(Fate::Failed),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Snapshot reads: current or historical, from leaders or followers, and by key, by scan or inside
 //! a transaction.
 use super::draw::Draw;
-use super::{Heard, TxnClients};
+use super::{CallOutcome, TxnClients};
 use crate::workload::txn::Level;
 use std::collections::BTreeMap;
 use troupe_actors::kv_service::{CallOptions, KvService, ScanOptions, ServiceError};
@@ -25,7 +25,7 @@ impl Seen {
 
 /// How a snapshot is read.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Way {
+pub(super) enum ReadMethod {
     /// A batch get.
     Keys,
     /// A paginated scan from the first key to the last.
@@ -38,9 +38,11 @@ impl TxnClients {
     /// Reads a snapshot of `keys` using a random node and method.
     pub(super) async fn snapshot(&self, draw: &mut Draw, keys: &[Key]) -> (NodeId, Option<Seen>) {
         let way = match draw.below(10) {
-            0..5 => Way::Keys,
-            5..8 => Way::Scan { limit: draw.one_of(&[2, 5, 100]), reverse: draw.percent(50) },
-            _ => Way::Once,
+            0..5 => ReadMethod::Keys,
+            5..8 => {
+                ReadMethod::Scan { limit: draw.one_of(&[2, 5, 100]), reverse: draw.percent(50) }
+            }
+            _ => ReadMethod::Once,
         };
         let at = match draw.percent(15) {
             true => self.past(draw),
@@ -65,21 +67,21 @@ impl TxnClients {
         node: NodeId,
         draw: &mut Draw,
         keys: &[Key],
-        (way, at): (Way, Option<Timestamp>),
+        (way, at): (ReadMethod, Option<Timestamp>),
     ) -> Option<Seen> {
         let level = if at.is_some() { Level::Past } else { Level::Snapshot };
         let seen = |(rows, read_ts)| Seen { rows, read_ts, level };
         let keys = keys.to_vec();
         let heard = match way {
-            Way::Once if at.is_none() => {
+            ReadMethod::Once if at.is_none() => {
                 let call = |service, options| by_once(service, options, keys);
                 self.through(node, draw, call).await
             }
-            Way::Scan { limit, reverse } => {
+            ReadMethod::Scan { limit, reverse } => {
                 let call = |service, options| by_scan(service, options, keys, (limit, reverse), at);
                 self.through(node, draw, call).await
             }
-            Way::Keys | Way::Once => {
+            ReadMethod::Keys | ReadMethod::Once => {
                 let call = |service, options| by_keys(service, options, keys, at);
                 self.through(node, draw, call).await
             }
@@ -93,7 +95,7 @@ impl TxnClients {
         node: NodeId,
         draw: &mut Draw,
         key: Key,
-    ) -> Heard<Option<TxnRow>> {
+    ) -> CallOutcome<Option<TxnRow>> {
         let call = |service: KvService, options: CallOptions| async move {
             service.txn_get(key, None, &options).await.map(|(row, _)| row)
         };

@@ -1,7 +1,7 @@
 //! Interactive list transactions. Clients pause between steps, and some never come back.
 use super::draw::Draw;
 use super::lists::{list_key, list_of};
-use super::{Heard, TxnClients, Values, fate_of};
+use super::{CallOutcome, TxnClients, Values, fate_of};
 use crate::sim::checkers::txn::book::{ListEnd, ListId};
 use crate::workload::txn::{Fate, Level, ListStep};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use troupe_types::txn::session::{
 use troupe_types::{NodeId, Timestamp};
 
 /// The plan for an interactive transaction.
-struct Talk {
+struct SessionPlan {
     id: TxnId,
     lists: Vec<u32>,
     /// Lists that are read with a lock.
@@ -48,17 +48,17 @@ impl TxnClients {
         let node = self.node(draw);
         let idle_ms = 1_000 + draw.below(4_000);
         let begun = self.talk(node, draw, SessionRequest::Begin { settings, idle_ms }).await;
-        let Heard::Answer(SessionReply::State(state)) = begun else {
+        let CallOutcome::Answer(SessionReply::State(state)) = begun else {
             // Even if the transaction began, it has executed no steps.
             self.end_list(node, record, Fate::Failed, ListEnd::default());
             return;
         };
         let is_snapshot = !is_pessimistic || locked.is_empty();
-        let talk = Talk { id: state.id, lists, locked, appends, is_snapshot };
+        let talk = SessionPlan { id: state.id, lists, locked, appends, is_snapshot };
         self.carry_on(node, draw, record, talk).await;
     }
 
-    async fn carry_on(&self, node: NodeId, draw: &mut Draw, record: ListId, talk: Talk) {
+    async fn carry_on(&self, node: NodeId, draw: &mut Draw, record: ListId, talk: SessionPlan) {
         let Some(before) = self.read_in_session(node, draw, &talk).await else {
             return self.give_up(node, draw, record, &talk).await;
         };
@@ -86,7 +86,7 @@ impl TxnClients {
         &self,
         node: NodeId,
         draw: &mut Draw,
-        talk: &Talk,
+        talk: &SessionPlan,
     ) -> Option<BTreeMap<u32, Vec<u64>>> {
         let get = |list: &u32| TxnOp::Get {
             key: list_key(*list),
@@ -103,7 +103,7 @@ impl TxnClients {
         &self,
         node: NodeId,
         draw: &mut Draw,
-        talk: &Talk,
+        talk: &SessionPlan,
         before: &BTreeMap<u32, Vec<u64>>,
     ) -> Option<Vec<ListStep>> {
         let put = |(list, new): &(u32, u64)| TxnOp::Put {
@@ -130,19 +130,19 @@ impl TxnClients {
         ops: Vec<TxnOp>,
     ) -> Option<Vec<TxnOpResult>> {
         match self.talk(node, draw, SessionRequest::Ops { id, ops }).await {
-            Heard::Answer(SessionReply::Results(results)) => Some(results),
-            Heard::Answer(other) => panic!("unexpected reply to steps: {other:?}"),
-            Heard::Refused(error) => {
+            CallOutcome::Answer(SessionReply::Results(results)) => Some(results),
+            CallOutcome::Answer(other) => panic!("unexpected reply to steps: {other:?}"),
+            CallOutcome::Refused(error) => {
                 let _ = fate_of(&error);
                 self.note(node, format_args!("step of {} rejected: {error}", id.start_ts));
                 None
             }
-            Heard::Lost => None,
+            CallOutcome::Lost => None,
         }
     }
 
     /// Abandons the transaction, with or without an explicit rollback.
-    async fn give_up(&self, node: NodeId, draw: &mut Draw, record: ListId, talk: &Talk) {
+    async fn give_up(&self, node: NodeId, draw: &mut Draw, record: ListId, talk: &SessionPlan) {
         if draw.percent(50) {
             let (other, id) = (self.node(draw), talk.id);
             let _ = self.talk(other, draw, SessionRequest::Rollback { id }).await.answer();
@@ -160,21 +160,21 @@ impl TxnClients {
             let node = self.node(draw);
             let request = SessionRequest::Commit { id, idempotency: None };
             match self.talk(node, draw, request).await {
-                Heard::Answer(SessionReply::State(state)) => match state.phase {
+                CallOutcome::Answer(SessionReply::State(state)) => match state.phase {
                     SessionPhase::Committed { commit_ts, .. } => {
                         return (Fate::Committed, Some(commit_ts));
                     }
                     SessionPhase::RolledBack => return (Fate::Failed, None),
                     _ => {}
                 },
-                Heard::Answer(other) => panic!("unexpected commit reply: {other:?}"),
-                Heard::Refused(error) => {
+                CallOutcome::Answer(other) => panic!("unexpected commit reply: {other:?}"),
+                CallOutcome::Refused(error) => {
                     self.note(node, format_args!("commit of {} rejected: {error}", id.start_ts));
                     if fate_of(&error) == Fate::Failed {
                         return (Fate::Failed, None);
                     }
                 }
-                Heard::Lost => {}
+                CallOutcome::Lost => {}
             }
             tokio::time::sleep(draw.ms(1, 500)).await;
         }
@@ -186,7 +186,7 @@ impl TxnClients {
         node: NodeId,
         draw: &mut Draw,
         request: SessionRequest,
-    ) -> Heard<SessionReply> {
+    ) -> CallOutcome<SessionReply> {
         let call = |service: KvService, options: CallOptions| async move {
             service.session(request, &options).await
         };

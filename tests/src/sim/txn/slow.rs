@@ -3,9 +3,9 @@
 //! coordinators disappear midway, and duplicates arrive seconds late. All guarantees must still hold.
 use super::draw::Draw;
 use super::lists::{from_bytes, list_key, list_of};
-use super::reads::Way;
-use super::tell::Told;
-use super::{Heard, TxnClients, Values};
+use super::reads::ReadMethod;
+use super::tell::CommandOutcome;
+use super::{CallOutcome, TxnClients, Values};
 use crate::sim::checkers::txn::book::ListEnd;
 use crate::sim::net::millis;
 use crate::workload::txn::{Fate, Level, ListStep};
@@ -104,7 +104,7 @@ impl TxnClients {
         let seen = match is_pessimistic {
             true => self.lock_and_read(&keys, start_ts, lock_ttl_ms).await?,
             false => {
-                let way = (Way::Keys, Some(start_ts));
+                let way = (ReadMethod::Keys, Some(start_ts));
                 let seen = self.snapshot_by(node, draw, &keys, way).await?;
                 seen.rows.into_iter().map(|(key, row)| (key, list_of(Some(&row)))).collect()
             }
@@ -163,12 +163,14 @@ impl TxnClients {
                 unchanged_since: None,
                 min_commit_ts: start_ts.next(),
             });
-            match self.tell_patiently(key, &command, TRIES).await {
-                Told::Answer(Ok(TxnReply::Locked(locked))) => {
+            match self.send_with_backoff(key, &command, TRIES).await {
+                CommandOutcome::Answer(Ok(TxnReply::Locked(locked))) => {
                     let value = locked[0].value.as_ref();
                     seen.extend(value.map(|value| (key.clone(), from_bytes(value))));
                 }
-                Told::Answer(_) | Told::NotDone | Told::Unsure => return None,
+                CommandOutcome::Answer(_) | CommandOutcome::NotDone | CommandOutcome::Unsure => {
+                    return None;
+                }
             }
         }
         Some(seen)
@@ -212,7 +214,10 @@ impl TxnClients {
             }
             let command = plan.prewrite(place);
             match self.tell(draw, plan, &plan.keys[place], &command).await {
-                Told::Answer(Ok(TxnReply::Prewritten { min_commit_ts, one_pc_commit_ts })) => {
+                CommandOutcome::Answer(Ok(TxnReply::Prewritten {
+                    min_commit_ts,
+                    one_pc_commit_ts,
+                })) => {
                     if repeats {
                         self.repeat_later(draw, plan, place, command);
                     }
@@ -225,8 +230,8 @@ impl TxnClients {
                     largest = largest.max(min_commit_ts);
                 }
                 // Rejected or blocked: the missing prewrites will never be sent.
-                Told::Answer(_) | Told::NotDone => return Prewritten::Never,
-                Told::Unsure => return Prewritten::Unsure,
+                CommandOutcome::Answer(_) | CommandOutcome::NotDone => return Prewritten::Never,
+                CommandOutcome::Unsure => return Prewritten::Unsure,
             }
         }
         let min_commit_ts = if is_async { largest } else { Timestamp::ZERO };
@@ -239,29 +244,33 @@ impl TxnClients {
         let call = |service: KvService, options: CallOptions| async move {
             service.timestamp(&options).await
         };
-        let Heard::Answer(commit_ts) = self.through(node, draw, call).await else {
+        let CallOutcome::Answer(commit_ts) = self.through(node, draw, call).await else {
             return (Fate::Failed, None);
         };
         self.wait(draw, plan, &plan.keys[0]).await;
         match self.commit_at(plan, vec![plan.keys[0].clone()], commit_ts).await {
-            Told::Answer(Ok(TxnReply::Done)) => (Fate::Committed, Some(commit_ts)),
-            Told::Answer(Ok(other)) => panic!("unexpected commit reply: {other:?}"),
+            CommandOutcome::Answer(Ok(TxnReply::Done)) => (Fate::Committed, Some(commit_ts)),
+            CommandOutcome::Answer(Ok(other)) => panic!("unexpected commit reply: {other:?}"),
             // Only this coordinator could have committed the transaction.
-            Told::Answer(Err(TxnError::CommitTsExpired { .. } | TxnError::LockNotFound { .. }))
-            | Told::NotDone => (Fate::Failed, None),
+            CommandOutcome::Answer(Err(
+                TxnError::CommitTsExpired { .. } | TxnError::LockNotFound { .. },
+            ))
+            | CommandOutcome::NotDone => (Fate::Failed, None),
             // The records may have been garbage-collected, so the outcome cannot be determined.
-            Told::Answer(Err(error)) if error.code() == Code::SnapshotGone => (Fate::Unknown, None),
-            Told::Answer(Err(error)) => panic!("commit rejected: {error}"),
-            Told::Unsure => (Fate::Unknown, None),
+            CommandOutcome::Answer(Err(error)) if error.code() == Code::SnapshotGone => {
+                (Fate::Unknown, None)
+            }
+            CommandOutcome::Answer(Err(error)) => panic!("commit rejected: {error}"),
+            CommandOutcome::Unsure => (Fate::Unknown, None),
         }
     }
 
-    async fn commit_at(&self, plan: &Plan, keys: Vec<Key>, commit_ts: Timestamp) -> Told {
-        let (mut told, start_ts) = (Told::NotDone, plan.start_ts);
+    async fn commit_at(&self, plan: &Plan, keys: Vec<Key>, commit_ts: Timestamp) -> CommandOutcome {
+        let (mut told, start_ts) = (CommandOutcome::NotDone, plan.start_ts);
         for key in keys {
             let command = TxnCommand::Commit { keys: vec![key.clone()], start_ts, commit_ts };
-            told = self.tell_patiently(&key, &command, TRIES).await;
-            if matches!(told, Told::Answer(Ok(TxnReply::Done))) {
+            told = self.send_with_backoff(&key, &command, TRIES).await;
+            if matches!(told, CommandOutcome::Answer(Ok(TxnReply::Done))) {
                 plan.committed.borrow_mut().insert(key);
             }
         }
@@ -282,12 +291,13 @@ impl TxnClients {
     /// Reads the lists, usually requests a leader transfer, and waits briefly for a new leader.
     async fn hand_over(&self, draw: &mut Draw, plan: &Plan, key: &Key) {
         let Some(led) = self.leader(key) else { return };
-        let _ = self.look_at_lists(draw, plan.client, &plan.lists).await;
+        let _ = self.snapshot_lists(draw, plan.client, &plan.lists).await;
         if draw.percent(70) {
             self.order_transfer(draw, &led);
         }
         let end = Instant::now() + draw.ms(200, 1_500);
-        let is_same = || self.heir(key).is_none_or(|heir| heir.term <= led.term);
+        let is_same =
+            || self.newest_leader(key).is_none_or(|newest_leader| newest_leader.term <= led.term);
         while is_same() && Instant::now() < end {
             tokio::time::sleep(millis(2)).await;
         }
@@ -308,20 +318,26 @@ impl TxnClients {
         self.spawn(async move {
             tokio::time::sleep(pause).await;
             let is_committed = committed.borrow().contains(&key);
-            let told = clients.tell_patiently(&key, &command, 1).await;
-            if is_committed && let Told::Answer(answer) = told {
+            let told = clients.send_with_backoff(&key, &command, 1).await;
+            if is_committed && let CommandOutcome::Answer(answer) = told {
                 assert!(confirms(&answer), "a prewrite repeated after commit returned {answer:?}");
             }
         });
     }
 
     /// Sends `command`, retrying at the coordinator's pace.
-    async fn tell(&self, draw: &mut Draw, plan: &Plan, key: &Key, command: &TxnCommand) -> Told {
+    async fn tell(
+        &self,
+        draw: &mut Draw,
+        plan: &Plan,
+        key: &Key,
+        command: &TxnCommand,
+    ) -> CommandOutcome {
         let tries = draw.one_of(&[1, TRIES]);
         if let Pace::Transfer = plan.pace {
-            return self.tell_again(key, command, (tries * EAGER, millis(3))).await;
+            return self.send_with_retries(key, command, (tries * EAGER, millis(3))).await;
         }
-        self.tell_patiently(key, command, tries).await
+        self.send_with_backoff(key, command, tries).await
     }
 }
 

@@ -39,7 +39,7 @@ fn an_empty_value_is_stored_too() {
 /// Regression test: with all disks nearly full, leases could not be kept alive, so every leased key
 /// was deleted.
 #[test]
-fn leases_can_be_kept_alive_without_room() {
+fn leases_can_be_kept_alive_when_low_on_space() {
     let put = MutationOp::Put { value: "ttl".into(), expires_at: None };
     let insert = MutationOp::Insert { value: "ttl".into(), expires_at: None };
     let lease = |keyspace| txn_key(keyspace, b"lease/id/7");

@@ -1,5 +1,5 @@
 //! Tests of read rounds against Regions that reply as a Store does.
-use super::{COMMANDS_AT_ONCE, Group, Quota, Round, Rounds};
+use super::{Group, MAX_CONCURRENT_COMMANDS, Quota, Round, Rounds};
 use std::collections::VecDeque;
 use troupe_types::command::SMALL_READ;
 
@@ -32,7 +32,9 @@ fn run(values: &[u64], region: usize, room: u64) -> Option<Vec<u64>> {
         keys.into_iter().for_each(|key| regions[key / region].push(key));
         regions.retain(|keys| !keys.is_empty());
         let Round { groups, quota, bytes } = rounds.begin(VecDeque::from(regions), is_large);
-        assert!(groups.len() <= COMMANDS_AT_ONCE && quota.bytes * groups.len() as u64 <= bytes);
+        assert!(
+            groups.len() <= MAX_CONCURRENT_COMMANDS && quota.bytes * groups.len() as u64 <= bytes
+        );
         if is_large {
             large.push(bytes);
         }
@@ -56,14 +58,14 @@ fn small_values_need_no_large_round() {
 
 /// Regression: every large round reserved memory for the largest possible read.
 #[test]
-fn a_large_round_asks_for_as_much_as_the_values_probably_have() {
+fn a_large_round_requests_the_estimated_size_of_its_values() {
     assert_eq!(run(&[300 * KIB], 1, 32 * MIB), Some(vec![300 * KIB]));
     assert_eq!(run(&[MIB; 10], 4, 32 * MIB), Some(vec![10 * MIB, 2 * MIB]));
     assert_eq!(run(&[10, 300 * KIB, 10], 3, 32 * MIB), Some(vec![SMALL_READ, 600 * KIB]));
 }
 
 #[test]
-fn all_that_there_is_room_for_is_read_and_no_more() {
+fn reads_succeed_exactly_up_to_the_byte_budget() {
     for region in [1, 3, 50] {
         let mut values: Vec<u64> = (0..50).map(|i| (i * 37 % 11) * 20 * KIB).collect();
         let all = values.iter().sum();

@@ -1,5 +1,5 @@
 //! Contended keys.
-use super::world::{begin, everything_runs};
+use super::world::{begin, run_until_idle};
 use super::*;
 use crate::kv_service::txn::turns::Turns;
 use futures::FutureExt;
@@ -8,7 +8,7 @@ use troupe_types::txn::{Mutation, MutationOp, TxnCommand, TxnError};
 
 /// Each time the lock is checked, its holder has committed and another transaction has taken it.
 #[actix::test]
-async fn who_is_never_fast_enough_waits_no_longer_than_it_wants_to() {
+async fn a_starved_transaction_honours_its_lock_wait_timeout() {
     let world = World::new();
     world.engine.lock().unwrap().instead = Some(Box::new(|engine, command| {
         let TxnCommand::PessimisticLock(_) = command else { return None };
@@ -32,7 +32,7 @@ async fn who_is_never_fast_enough_waits_no_longer_than_it_wants_to() {
 
 /// Regression: after each commit, every waiter for the key was rejected and had to rejoin the queue.
 #[actix::test]
-async fn a_lock_is_had_at_once_although_others_have_just_committed() {
+async fn a_lock_is_granted_immediately_despite_newer_commits() {
     let world = World::new();
     world.engine.lock().unwrap().instead = Some(Box::new(|engine, command| {
         if let TxnCommand::PessimisticLock(_) = command {
@@ -48,7 +48,7 @@ async fn a_lock_is_had_at_once_although_others_have_just_committed() {
 
 /// The lock is granted at a newer timestamp than the one requested, and the oracle is then down.
 #[actix::test]
-async fn a_lock_behind_newer_commits_is_released_without_the_oracle() {
+async fn a_lock_granted_after_newer_commits_is_released_without_the_oracle() {
     let world = World::new();
     world.engine.lock().unwrap().instead = Some(Box::new(|engine, command| {
         if let TxnCommand::PessimisticLock(_) = command {
@@ -60,13 +60,13 @@ async fn a_lock_behind_newer_commits_is_released_without_the_oracle() {
     let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
     let request = OneShot { then: vec![store("a", "1")], settings, ..OneShot::default() };
     begin(&world.service(), request, 300).await.unwrap().unwrap_err();
-    everything_runs().await;
+    run_until_idle().await;
     assert!(world.sent().contains(&"pessimistic_rollback"));
     assert_eq!(world.engine.lock().unwrap().locks(), []);
 }
 
 #[actix::test]
-async fn turns_at_a_key_follow_each_other_and_leave_nothing() {
+async fn turns_on_a_key_are_fifo_and_leave_no_state() {
     let turns = Arc::new(Turns::default());
     let first = turns.wait(k("a")).await;
     assert!(turns.wait(k("b")).now_or_never().is_some(), "another key");
@@ -84,7 +84,7 @@ async fn turns_at_a_key_follow_each_other_and_leave_nothing() {
 
 /// Regression: a transaction kept its turn while releasing locks in an unresponsive Region.
 #[test]
-fn a_dead_region_does_not_keep_others_from_their_turn_at_a_healthy_key() {
+fn a_dead_region_does_not_block_turns_on_a_healthy_key() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let conflicts = Arc::new(Mutex::new(0));
@@ -119,7 +119,7 @@ fn a_dead_region_does_not_keep_others_from_their_turn_at_a_healthy_key() {
 /// Regression: a transaction whose short attempts always lost to other nodes kept its turn until
 /// its deadline.
 #[test]
-fn who_always_loses_passes_its_turn_on() {
+fn a_losing_transaction_releases_its_turn() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let writes = |body: &RegionBody, text: &str| {

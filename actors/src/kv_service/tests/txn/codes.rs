@@ -1,6 +1,6 @@
 //! The error codes that clients get for lost replies, commits pushed by readers, and locks removed
 //! by other transactions.
-use super::world::{Engine, all_settings, begin, everything_runs, values};
+use super::world::{Engine, all_settings, begin, run_until_idle, values};
 use super::*;
 use troupe_types::txn::{CheckTxnStatus, TxnCommand, TxnError};
 
@@ -28,14 +28,14 @@ fn loses_answers(world: &World, name: &'static str, takes_effect: bool) {
             return None;
         }
         if takes_effect {
-            let _nobody_hears_it = engine.execute(command);
+            let _lost_reply = engine.execute(command);
         }
         lost()
     }));
 }
 
 #[actix::test]
-async fn txn_outcome_unknown_is_for_a_commit_that_is_never_answered_and_it_is_settled_later() {
+async fn an_unanswered_commit_returns_txn_outcome_unknown_and_is_resolved_later() {
     let cases = [
         (CommitProtocol::TwoPhase, "commit", true),
         (CommitProtocol::TwoPhase, "commit", false),
@@ -49,7 +49,7 @@ async fn txn_outcome_unknown_is_for_a_commit_that_is_never_answered_and_it_is_se
             // Drop all other replies too, so that the outcome cannot be determined.
             world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
                 if command.name() == name {
-                    let _nobody_hears_it = engine.execute(command);
+                    let _lost_reply = engine.execute(command);
                 }
                 lost()
             }));
@@ -66,7 +66,7 @@ async fn txn_outcome_unknown_is_for_a_commit_that_is_never_answered_and_it_is_se
 }
 
 #[actix::test]
-async fn a_prewrite_of_two_phases_that_is_never_answered_has_no_effect() {
+async fn an_unanswered_two_phase_prewrite_has_no_effect() {
     let world = World::new();
     loses_answers(&world, "prewrite", true);
     let code = code_of(&world, both(CommitProtocol::TwoPhase), 200).await;
@@ -78,7 +78,7 @@ async fn a_prewrite_of_two_phases_that_is_never_answered_has_no_effect() {
 
 /// A reader with a far-future timestamp pushes the transaction before each commit attempt.
 #[actix::test]
-async fn commit_ts_expired_is_for_one_that_readers_push_again_and_again() {
+async fn repeated_pushes_by_readers_cause_commit_ts_expired() {
     let world = World::new();
     world.engine.lock().unwrap().instead = Some(Box::new(|engine: &mut Engine, command| {
         if let TxnCommand::Commit { keys, start_ts, commit_ts } = command {
@@ -98,13 +98,13 @@ async fn commit_ts_expired_is_for_one_that_readers_push_again_and_again() {
     }));
     let code = code_of(&world, both(CommitProtocol::TwoPhase), 300).await;
     assert_eq!(code, Code::CommitTsExpired);
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(world.engine.lock().unwrap().locks(), [], "its locks are gone");
     assert_eq!(values(&world.service(), &["a", "z"]).await, [None, None]);
 }
 
 #[actix::test]
-async fn txn_rolled_back_is_for_one_whose_locks_somebody_took_away() {
+async fn losing_locks_causes_txn_rolled_back() {
     let world = World::new();
     world.engine.lock().unwrap().instead = Some(Box::new(|engine: &mut Engine, command| {
         if let TxnCommand::Commit { keys, start_ts, .. } = command {
@@ -115,7 +115,7 @@ async fn txn_rolled_back_is_for_one_whose_locks_somebody_took_away() {
     }));
     let code = code_of(&world, both(CommitProtocol::TwoPhase), 300).await;
     assert_eq!(code, Code::TxnRolledBack);
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(values(&world.service(), &["a", "z"]).await, [None, None]);
     world.engine.lock().unwrap().instead = None;
     let running = begin(&world.service(), both(CommitProtocol::TwoPhase), 5000);
@@ -148,7 +148,7 @@ fn held_by_another(world: &World) {
 /// Seen on a real cluster: a write whose deadline came before its lock wait timeout got only a
 /// generic deadline error.
 #[actix::test]
-async fn a_lock_that_is_in_the_way_until_the_deadline_is_named_to_writers_and_readers() {
+async fn a_lock_that_blocks_until_the_deadline_is_reported_to_writers_and_readers() {
     let world = World::new();
     held_by_another(&world);
     let service = world.service();

@@ -19,7 +19,7 @@ async fn kinds(service: &KvService, key: &str, o: &CallOptions) -> Vec<WriteKind
 }
 
 #[actix::test]
-async fn what_began_below_a_safe_point_is_ended_whether_it_lives_or_not() {
+async fn transactions_below_a_safe_point_are_resolved_even_if_alive() {
     let world = World::new();
     let service = world.service();
     let o = options(&service, 5000);
@@ -49,7 +49,7 @@ async fn what_began_below_a_safe_point_is_ended_whether_it_lives_or_not() {
 /// A client may use the protocol in ways that our coordinator never does. A single unresolvable
 /// lock would block garbage collection for the whole cluster, permanently.
 #[actix::test]
-async fn no_lock_of_a_dead_client_stops_collection() {
+async fn locks_of_a_dead_client_never_block_gc() {
     let world = World::new();
     let service = world.service();
     let o = options(&service, 5000);
@@ -111,7 +111,7 @@ async fn no_lock_of_a_dead_client_stops_collection() {
 }
 
 #[actix::test]
-async fn only_values_that_have_ended_are_removed() {
+async fn only_expired_values_are_removed() {
     let world = World::new();
     let service = world.service();
     let o = options(&service, 5000);
@@ -123,7 +123,7 @@ async fn only_values_that_have_ended_are_removed() {
     service.txn_once(rewritten, &o).await.unwrap();
     let (mut left, mut done) = (Some(KeyRange::txn_space()), 0);
     while let Some(range) = left {
-        let walked = service.txn_remove_ended(range, &o).await.unwrap();
+        let walked = service.txn_remove_expired(range, &o).await.unwrap();
         done += walked.done;
         left = walked.rest;
     }
@@ -131,13 +131,13 @@ async fn only_values_that_have_ended_are_removed() {
     assert_eq!(kinds(&service, "a", &o).await, [WriteKind::Delete, WriteKind::Put]);
     assert_eq!(kinds(&service, "b", &o).await, [WriteKind::Put]);
     assert_eq!(kinds(&service, "z", &o).await, [WriteKind::Put, WriteKind::Put]);
-    let again = service.txn_remove_ended(KeyRange::txn_space(), &o).await.unwrap();
+    let again = service.txn_remove_expired(KeyRange::txn_space(), &o).await.unwrap();
     assert_eq!(again.done, 0, "a deleted key cannot expire");
 }
 
 /// The scan finds expired values, and one of them is rewritten before they are removed.
 #[actix::test]
-async fn a_value_stored_between_look_and_removal_stays() {
+async fn a_value_written_between_scan_and_removal_survives() {
     let world = World::new();
     let service = world.service();
     let o = options(&service, 5000);
@@ -145,7 +145,7 @@ async fn a_value_stored_between_look_and_removal_stays() {
     service.txn_once(OneShot { then: ops, ..OneShot::default() }, &o).await.unwrap();
     world.pass(3);
     world.engine.lock().unwrap().after_scan = Some(k("b"));
-    let walked = service.txn_remove_ended(KeyRange::txn_space(), &o).await.unwrap();
+    let walked = service.txn_remove_expired(KeyRange::txn_space(), &o).await.unwrap();
     assert_eq!(walked.done, 1);
     assert_eq!(kinds(&service, "a", &o).await, [WriteKind::Delete, WriteKind::Put]);
     let (row, _) = service.txn_get(k("b"), None, &o).await.unwrap();

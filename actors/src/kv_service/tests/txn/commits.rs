@@ -1,6 +1,6 @@
 //! Slow commits, and commits delayed by readers.
-use super::talk::{Talk, scan};
-use super::world::{Engine, all_settings, begin, everything_runs, get, values};
+use super::talk::{SessionClient, scan};
+use super::world::{Engine, all_settings, begin, get, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::{TxnIsolation, TxnSettings};
 use troupe_types::txn::{CheckTxnStatus, TxnCommand};
@@ -8,7 +8,7 @@ use troupe_types::txn::{CheckTxnStatus, TxnCommand};
 /// Regression: a small commit's locks live for three seconds, but its first heartbeat came after
 /// almost seven. A heartbeat after one second could be too early, and the next was still too late.
 #[actix::test]
-async fn a_small_commit_that_takes_long_is_kept_alive() {
+async fn a_small_but_slow_commit_is_kept_alive() {
     for beats_too_early in [0, 1] {
         let world = World::new();
         let slow = world.of_node(1);
@@ -26,7 +26,7 @@ async fn a_small_commit_that_takes_long_is_kept_alive() {
             let beaten = tokio::time::timeout(Duration::from_secs(3), beat.reached.notified());
             beaten.await.expect("a heartbeat before the locks expire");
             beat.open.notify_one();
-            everything_runs().await;
+            run_until_idle().await;
         }
         world.pass(5_000);
         assert_eq!(values(&world.service(), &["a"]).await, [None]);
@@ -64,7 +64,7 @@ async fn readers_do_not_starve_a_serializable_transaction() {
             let request = OneShot { then: then.clone(), settings, ..OneShot::default() };
             let outcome = begin(&world.service(), request, 5000).await.unwrap().unwrap();
             assert_eq!(outcome.attempts, 1, "{name}");
-            let mut talk = Talk::begin(&world, settings).await;
+            let mut talk = SessionClient::begin(&world, settings).await;
             talk.ops(then).await.unwrap();
             talk.commit().await.unwrap();
         }

@@ -1,6 +1,6 @@
 //! Kills the coordinator at each of its commands. Another client must see all of the transaction or
 //! none of it, acknowledged writes must survive, and no locks may remain.
-use super::world::{all_settings, begin, everything_runs, values};
+use super::world::{all_settings, begin, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
 
@@ -25,13 +25,13 @@ async fn dies_after(
         .txn_once(add_to_both(keys, TxnSettings::default()), &options(&other, 5000))
         .await
         .unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let dying = world.of_node(1);
     dying.dies_after(commands, takes_effect);
     let mut request = add_to_both(keys, settings);
     request.idempotency = is_keyed.then(|| once("pay", 1)).flatten();
     let running = begin(&dying.service(), request.clone(), 600_000);
-    everything_runs().await;
+    run_until_idle().await;
     let has_died = dying.has_died();
     let answer = if running.is_finished() { Some(running.await.unwrap().unwrap()) } else { None };
     assert!(has_died || answer.is_some(), "the transaction is stuck");
@@ -78,13 +78,13 @@ async fn a_dead_coordinator_leaves_all_or_nothing_and_no_lock() {
 }
 
 #[actix::test]
-async fn a_keyed_request_whose_coordinator_died_takes_effect_once_when_it_is_sent_again() {
+async fn an_idempotent_retry_after_a_coordinator_crash_takes_effect_once() {
     dies_everywhere(true).await;
 }
 
 /// Documents the commands of each protocol, which are the crash points of the tests above.
 #[actix::test]
-async fn the_steps_at_which_a_coordinator_dies_are_those_of_its_protocol() {
+async fn each_commit_protocol_sends_the_expected_commands() {
     let mut seen = Vec::new();
     for (name, settings) in all_settings().into_iter().filter(|(name, _)| name.contains("Snapshot"))
     {
@@ -93,7 +93,7 @@ async fn the_steps_at_which_a_coordinator_dies_are_those_of_its_protocol() {
             let service = world.of_node(1).service();
             let request = add_to_both(keys, settings);
             service.txn_once(request, &options(&service, 5000)).await.unwrap();
-            everything_runs().await;
+            run_until_idle().await;
             seen.push(format!("{name} {}: {}", keys.join(""), world.of_node(1).sent().join(" ")));
         }
     }

@@ -23,7 +23,7 @@ const OWNER: StoreId = StoreId(2);
 /// Regression: the gateway held rows beyond its memory limit, because the results of completed steps
 /// must be returned.
 #[actix::test]
-async fn rows_of_steps_need_room_at_the_gateway_too() {
+async fn step_results_reserve_memory_on_the_gateway_too() {
     let world = World::new();
     let names = large_rows(&world).await;
     let (sessions, id) = open_transaction(&world.service(), OWNER, TxnSettings::default()).await;

@@ -1,6 +1,6 @@
 //! Anomalies: which isolation levels allow write skew and which prevent it.
 use super::talk::meanwhile;
-use super::world::{Running, all_settings, begin, everything_runs, get, values};
+use super::world::{Running, all_settings, begin, get, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::{OneShotOutcome, TxnIsolation, TxnOpResult, TxnSettings};
 
@@ -41,7 +41,7 @@ async fn both(names: [&str; 2], held_at: &'static str, requests: [OneShot; 2]) -
     let watcher = world.service();
     let setup = OneShot { then: names.map(|name| store(name, "on")).into(), ..OneShot::default() };
     watcher.txn_once(setup, &options(&watcher, 5000)).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let [one, two] = requests;
     let gate = world.of_node(1).hold(held_at);
     let mut first: Running = begin(&world.of_node(1).service(), one, 20_000);
@@ -63,7 +63,7 @@ async fn both(names: [&str; 2], held_at: &'static str, requests: [OneShot; 2]) -
         Ok(second) => second.unwrap().unwrap(),
         Err(_) => second.await.unwrap().unwrap(),
     };
-    everything_runs().await;
+    run_until_idle().await;
     let after = values(&watcher, &names).await;
     assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
     Both { first, second, at_once, after }
@@ -74,7 +74,7 @@ fn isolated(isolation: TxnIsolation) -> Vec<(String, TxnSettings)> {
 }
 
 #[actix::test]
-async fn a_snapshot_allows_write_skew() {
+async fn snapshot_isolation_allows_write_skew() {
     for (name, settings) in isolated(TxnIsolation::Snapshot) {
         for names in [APART, TOGETHER] {
             let [a, b] = names;
@@ -88,7 +88,7 @@ async fn a_snapshot_allows_write_skew() {
 }
 
 #[actix::test]
-async fn serializable_transactions_refuse_write_skew_wherever_the_first_is_held() {
+async fn serializable_isolation_prevents_write_skew_at_every_pause_point() {
     let mut at_once = 0;
     for (name, settings) in isolated(TxnIsolation::Serializable) {
         for names in [APART, TOGETHER] {
@@ -106,7 +106,7 @@ async fn serializable_transactions_refuse_write_skew_wherever_the_first_is_held(
 }
 
 #[actix::test]
-async fn what_is_read_for_an_update_is_safe_from_write_skew_under_a_snapshot_too() {
+async fn reading_for_update_prevents_write_skew_under_snapshot_isolation() {
     for (name, settings) in isolated(TxnIsolation::Snapshot) {
         for names in [APART, TOGETHER] {
             let [a, b] = names;
@@ -122,7 +122,7 @@ async fn what_is_read_for_an_update_is_safe_from_write_skew_under_a_snapshot_too
 }
 
 #[actix::test]
-async fn conditions_are_safe_from_write_skew_in_every_isolation() {
+async fn conditions_prevent_write_skew_at_every_isolation_level() {
     for (name, settings) in all_settings() {
         for names in [APART, TOGETHER] {
             let [a, b] = names;
@@ -146,14 +146,14 @@ fn claims(mine: &str, other: &str, settings: TxnSettings) -> OneShot {
 /// Regression (issue 10, 2.7): a key that was inserted and then deleted was checked at prewrite but
 /// not locked. Two transactions spanning two Regions could each find the other's key absent.
 #[actix::test]
-async fn a_key_that_was_inserted_and_deleted_again_stays_absent_until_the_commit() {
+async fn an_inserted_then_deleted_key_stays_absent_until_the_commit() {
     for (name, settings) in isolated(TxnIsolation::Serializable) {
         for [a, b] in [APART, TOGETHER] {
             for held_at in ["pessimistic_lock", "prewrite", "commit"] {
                 let world = World::new();
                 let gate = world.of_node(1).hold(held_at);
                 let first = begin(&world.of_node(1).service(), claims(a, b, settings), 20_000);
-                everything_runs().await;
+                run_until_idle().await;
                 let mut second = begin(&world.of_node(2).service(), claims(b, a, settings), 20_000);
                 // The second transaction may block on the first.
                 let early = tokio::time::timeout(Duration::from_millis(50), &mut second).await;
@@ -172,7 +172,7 @@ async fn a_key_that_was_inserted_and_deleted_again_stays_absent_until_the_commit
 
 /// Regression: the check was skipped if the transaction had no other writes.
 #[actix::test]
-async fn an_insert_of_what_is_there_is_refused_although_it_is_deleted_again() {
+async fn inserting_an_existing_key_fails_even_if_it_is_then_deleted() {
     for (name, settings) in all_settings() {
         let world = World::new();
         let service = world.service();
@@ -190,7 +190,7 @@ async fn an_insert_of_what_is_there_is_refused_although_it_is_deleted_again() {
 /// Regression: a lease expired while its renewal was waiting for a lock. The renewal succeeded even
 /// though other clients had already seen the lease as free.
 #[actix::test]
-async fn a_condition_does_not_hold_for_a_value_that_ends_before_the_commit() {
+async fn a_condition_fails_if_its_value_expires_before_the_commit() {
     for (name, settings) in all_settings() {
         for is_seen in [false, true] {
             let world = World::new();

@@ -1,6 +1,6 @@
 //! Small requests that read a lot of data.
-use super::talk::{Talk, meanwhile, scan};
-use super::world::{all_settings, everything_runs, get};
+use super::talk::{SessionClient, meanwhile, scan};
+use super::world::{all_settings, get, run_until_idle};
 use super::*;
 use crate::kv_service::{ScanOptions, StoppedBy};
 use crate::node::SessionService;
@@ -30,7 +30,7 @@ pub(super) fn keys_of(names: &[String], keys_only: bool) -> TxnOp {
 }
 
 #[actix::test]
-async fn one_request_reads_only_so_many_bytes() {
+async fn bytes_read_per_request_are_limited() {
     let world = World::new();
     let names = large_rows(&world).await;
     let service = world.service();
@@ -77,11 +77,11 @@ async fn a_version_is_read_without_the_value_and_only_once() {
 
 /// Keys that the transaction has locked are read one by one, at a later timestamp than its snapshot.
 #[actix::test]
-async fn a_scan_without_values_reads_none_of_locked_keys() {
+async fn a_keys_only_scan_skips_the_values_of_locked_keys() {
     let world = World::new();
     let names = large_rows(&world).await;
     for (name, settings) in all_settings() {
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         let keys = names.iter().map(|name| k(name)).collect();
         talk.ops(vec![TxnOp::Lock { keys, wait_ms: None }]).await.unwrap();
         let results = talk.ops(vec![keys_of(&names, true); 3]).await.unwrap();
@@ -89,19 +89,19 @@ async fn a_scan_without_values_reads_none_of_locked_keys() {
         assert_eq!(rows.len(), 10, "{name}");
         assert!(rows.iter().all(|row| row.value.is_empty()), "{name}");
         talk.commit().await.unwrap();
-        world::everything_runs().await;
+        world::run_until_idle().await;
     }
 }
 
 /// A client can page through a table indefinitely, so the read set must be bounded.
 #[actix::test]
-async fn what_a_serializable_transaction_remembers_has_a_limit() {
+async fn the_serializable_read_set_is_bounded() {
     for (name, settings) in all_settings() {
         let settings = TxnSettings { isolation: TxnIsolation::Serializable, ..settings };
         let world = World::new();
         let rows = (0..40).map(|i| store(&format!("row-{i:02}"), "1")).collect();
         meanwhile(&world, rows).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         talk.limit(8_000);
         for _ in 0..100 {
             talk.ops(vec![scan("row-00", "row-10", 100, false), get("row-20", false)])
@@ -122,13 +122,13 @@ async fn what_a_serializable_transaction_remembers_has_a_limit() {
 
 /// Rejected steps count too, because their reads stay in the read set.
 #[actix::test]
-async fn refused_steps_do_not_read_past_the_limit() {
+async fn rejected_steps_do_not_read_past_the_limit() {
     for (name, settings) in all_settings() {
         let settings = TxnSettings { isolation: TxnIsolation::Serializable, ..settings };
         let world = World::new();
         let names: Vec<String> = (0..40).map(|i| format!("row-{i:02}")).collect();
         meanwhile(&world, names.iter().map(|name| store(name, "text")).collect()).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         talk.limit(1_000);
         let mut refused = Vec::new();
         for name in &names {
@@ -214,7 +214,7 @@ async fn large_reads_take_only_what_they_need() {
 
 /// The lock comes after the first large value, so the small read does not see it.
 #[actix::test]
-async fn a_batch_keeps_no_room_for_large_values_while_it_waits_for_a_lock() {
+async fn a_batch_releases_unused_memory_while_it_waits_for_a_lock() {
     let world = World::new();
     large_rows(&world).await;
     // The primary's Region is down, so the lock cannot be resolved.
@@ -238,7 +238,7 @@ async fn a_batch_keeps_no_room_for_large_values_while_it_waits_for_a_lock() {
 /// Regression: a large round did not know that the small round had been allowed to bypass the lock,
 /// so the two alternated forever.
 #[actix::test]
-async fn a_batch_reads_a_large_value_past_the_lock_of_a_living_transaction() {
+async fn a_batch_reads_a_large_value_past_the_lock_of_a_live_transaction() {
     let world = World::new();
     large_rows(&world).await;
     world.prewrite_only(&["row-5"]);
@@ -277,7 +277,7 @@ fn page() -> ScanOptions {
 
 /// Regression: pages waiting for a lock whose Region was unresponsive blocked all large reads.
 #[actix::test]
-async fn a_large_page_ends_in_front_of_a_lock() {
+async fn a_large_page_ends_before_a_lock() {
     let world = World::new();
     large_rows(&world).await;
     world.prewrite_only(&["row-5"]);
@@ -293,7 +293,7 @@ async fn a_large_page_ends_in_front_of_a_lock() {
 
 /// Regression: only values were counted, so a 4 KB request produced an untracked 45 MB response.
 #[actix::test]
-async fn rows_without_values_count() {
+async fn rows_without_values_count_towards_memory() {
     const ROWS: usize = 3000;
     let world = World::new();
     let put = |i| TxnOp::Put { key: k(&format!("row-{i:04}")), value: Bytes::new(), ttl_ms: None };
@@ -321,7 +321,7 @@ async fn rows_without_values_count() {
 /// Regression: a request that counts rows discards each page it reads, but was charged for all of
 /// them until it finished.
 #[actix::test]
-async fn pages_that_are_gone_do_not_count() {
+async fn dropped_pages_release_their_memory() {
     const ROWS: usize = 3000;
     let world = World::new();
     let put = |i| TxnOp::Put { key: k(&format!("row-{i:04}")), value: Bytes::new(), ttl_ms: None };
@@ -341,7 +341,7 @@ async fn pages_that_are_gone_do_not_count() {
 
 /// Regression: transactions with slow or disconnected clients each held tens of MiB.
 #[actix::test]
-async fn rows_of_transactions_count_until_they_are_answered() {
+async fn transaction_results_hold_memory_until_the_response() {
     let world = World::new();
     let names = large_rows(&world).await;
     let service = world.service();
@@ -365,7 +365,7 @@ async fn rows_of_transactions_count_until_they_are_answered() {
 }
 
 #[actix::test]
-async fn rows_that_are_taken_count() {
+async fn taken_rows_count_towards_memory() {
     let world = World::new();
     large_rows(&world).await;
     let service = world.service();
@@ -393,7 +393,7 @@ pub(super) async fn open_transaction(
 
 /// Regression: ten transactions held over 1 GiB of steps from clients that had disconnected.
 #[actix::test]
-async fn steps_count_for_as_long_as_their_transaction_keeps_them() {
+async fn steps_hold_memory_while_their_transaction_keeps_them() {
     let world = World::new();
     world.prewrite_only(&["a"]);
     let service = world.service();
@@ -409,19 +409,19 @@ async fn steps_count_for_as_long_as_their_transaction_keeps_them() {
         let put = TxnOp::Put { key: k(key), value: value.clone(), ttl_ms: None };
         let steps = SessionRequest::Ops { id, ops: vec![put] };
         let client = actix::spawn(sessions.serve(steps, deadline));
-        everything_runs().await;
+        run_until_idle().await;
         client.abort();
     }
-    everything_runs().await;
+    run_until_idle().await;
     assert!(service.memory().bytes() >= 30 * MIB as u64, "{} bytes", service.memory().bytes());
     sessions.serve(SessionRequest::Rollback { id }, deadline).await.unwrap().unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(service.memory().bytes(), 0);
 }
 
 /// Regression: steps were charged as the node's internal work, which is never rejected.
 #[actix::test]
-async fn steps_of_an_interactive_transaction_need_room_for_their_rows() {
+async fn interactive_steps_reserve_memory_for_their_rows() {
     let world = World::new();
     let names = large_rows(&world).await;
     let service = world.service();

@@ -1,7 +1,7 @@
 //! Lease expiry: isolation between leases, the cost of live leases, and behaviour during outages.
 use super::leases::{Expirer, TTL_MS, bind, grant, records, some};
 use super::talk::meanwhile;
-use super::world::{Engine, everything_runs, values};
+use super::world::{Engine, run_until_idle, values};
 use super::*;
 use crate::cell::tests::run;
 use crate::kv_service::txn::{LeaseList, LeaseRounds};
@@ -18,7 +18,7 @@ async fn one_each(service: &KvService, count: usize) -> Vec<String> {
     for key in &keys {
         bind(service, grant(service).await, &[key]).await.unwrap();
     }
-    everything_runs().await;
+    run_until_idle().await;
     keys
 }
 
@@ -36,7 +36,7 @@ async fn time_to_delete(world: &World, service: &KvService, key: &str) -> Durati
 
 /// Regression: locking the keys of a thousand leases delayed all other leases for minutes.
 #[test]
-fn leases_whose_keys_are_locked_hold_up_no_other() {
+fn leases_with_locked_keys_do_not_delay_others() {
     run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
@@ -51,13 +51,13 @@ fn leases_whose_keys_are_locked_hold_up_no_other() {
 
 /// Regression: each lease with a key in an unavailable Region occupied a scarce slot for seconds.
 #[test]
-fn leases_of_a_region_out_of_service_hold_up_no_other() {
+fn leases_in_an_unavailable_region_do_not_delay_others() {
     run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         one_each(&service, 200).await;
         bind(&service, grant(&service).await, &["z"]).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         world.first_region_is_dead();
         let took = time_to_delete(&world, &service, "z").await;
         assert!(took < Duration::from_secs(10), "{took:?}");
@@ -65,12 +65,12 @@ fn leases_of_a_region_out_of_service_hold_up_no_other() {
 }
 
 #[test]
-fn a_key_that_stays_locked_is_tried_less_and_less_often() {
+fn a_key_that_stays_locked_is_retried_with_backoff() {
     run(|env| async move {
         let world = World::new();
         let service = world.of_node(1).service_in(env);
         bind(&service, grant(&service).await, &["a"]).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         world.prewrite_only(&["a"]);
         let tries = || world.of_node(1).sent().len();
         let mut expirer = Expirer::new(&service);
@@ -90,7 +90,7 @@ fn a_key_that_stays_locked_is_tried_less_and_less_often() {
 
 /// Regression: every due lease cost a transaction, even if it was alive.
 #[actix::test]
-async fn living_leases_are_looked_at_together() {
+async fn live_leases_are_checked_in_batches() {
     let world = World::new();
     let service = world.service();
     let keys = one_each(&service, 300).await;
@@ -120,7 +120,7 @@ async fn rows_deleted_lately(world: &World, count: u64) {
 /// Regression: every round rescanned two minutes of deleted rows, which could be hundreds of
 /// thousands.
 #[test]
-fn a_round_does_not_pass_what_earlier_rounds_have_done() {
+fn a_round_does_not_rescan_processed_rows() {
     run(|env| async move {
         let world = World::new();
         let service = world.service_in(env.clone());
@@ -185,17 +185,17 @@ async fn a_lease_that_is_granted_while_the_clock_jumps_is_not_missed() {
 
 /// As above, but the new expirer has moved past the time at which an expired lease's keys are due.
 #[actix::test]
-async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
+async fn a_lease_that_expires_while_the_clock_jumps_leaves_no_key_behind() {
     let world = World::new();
     let service = world.service();
     bind(&service, grant(&service).await, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let former = world.of_node(1);
     let mut expirer = Expirer::new(&former.service());
     expirer.pass(&world, TTL_MS / 1_000).await;
     world.pass(1_000);
     // Pause after the lease is expired but before its keys are scheduled for deletion.
-    let gate = former.hold_behind(1);
+    let gate = former.hold_after(1);
     let ends = actix::spawn(async move { expirer.look().await });
     gate.reached.notified().await;
     let due_and_binding = 2;
@@ -205,7 +205,7 @@ async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
     service.tend_leases(&mut lists[0]).await.unwrap();
     former.dies_after(0, false);
     gate.open.notify_one();
-    everything_runs().await;
+    run_until_idle().await;
     ends.abort();
     for _ in 0..120 {
         world.pass(1_000);
@@ -218,7 +218,7 @@ async fn a_lease_that_ends_while_the_clock_jumps_leaves_no_key_behind() {
 
 /// Regression: a PD leader change expired every lease whose TTL was shorter than the change.
 #[test]
-fn leases_outlive_a_break_in_which_nobody_could_keep_them_alive() {
+fn leases_survive_an_outage_that_blocks_keepalives() {
     for is_other_node in [false, true] {
         run(move |env| async move {
             let world = World::new();
@@ -245,12 +245,12 @@ fn leases_outlive_a_break_in_which_nobody_could_keep_them_alive() {
 
 /// Regression: full disks rejected the write made by a keepalive, so all leases expired.
 #[actix::test]
-async fn leases_are_kept_alive_and_end_while_the_disks_are_full() {
+async fn leases_renew_and_expire_while_the_disks_are_full() {
     let world = World::new();
     let service = world.service();
     let lease = grant(&service).await;
     bind(&service, lease, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     world.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
         command.stores_values().then_some(Err(RegionError::DiskFull { store: StoreId(1) }))
     }));
@@ -268,7 +268,7 @@ async fn leases_are_kept_alive_and_end_while_the_disks_are_full() {
 
 /// Regression: every outage restored each lease's full TTL, so frequent outages prevented expiry.
 #[actix::test]
-async fn long_leases_end_although_breaks_are_frequent() {
+async fn long_leases_expire_despite_frequent_outages() {
     const HOUR_MS: u64 = 3_600_000;
     let world = World::new();
     let service = world.service();
@@ -290,7 +290,7 @@ fn a_key_that_is_always_locked_is_deleted() {
         let world = World::new();
         let service = world.service_in(env);
         bind(&service, grant(&service).await, &["a"]).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         world.prewrite_only(&["b"]);
         let candidate = world.engine.lock().unwrap().locks()[0].clone();
         let candidate = LockInfo { key: k("a"), ..candidate };
@@ -311,14 +311,14 @@ fn a_key_that_is_always_locked_is_deleted() {
 /// Regression: a new expirer had 20 s to skip hours of deleted rows, and kept restarting from the
 /// first. If that took over 3 s, it also restored the full TTL of all leases.
 #[test]
-fn a_new_expirer_passes_any_number_of_deleted_rows() {
+fn a_new_expirer_skips_any_number_of_deleted_rows() {
     run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         world.pass(1_000_000);
         rows_deleted_lately(&world, 20_000).await;
         bind(&service, grant(&service).await, &["a"]).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         world.pass(TTL_MS);
         world.engine.lock().unwrap().takes = |_, answer| match answer {
             Ok(RegionReply::Read(ReadReply::TxnRows { rows, rest: Some(_), .. }))
@@ -335,7 +335,7 @@ fn a_new_expirer_passes_any_number_of_deleted_rows() {
 
 /// Regression: the keys of a large lease used up a whole round while all other leases waited.
 #[test]
-fn a_large_lease_holds_up_no_other() {
+fn a_large_lease_does_not_delay_others() {
     run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
@@ -366,12 +366,12 @@ fn a_large_lease_holds_up_no_other() {
 
 /// Regression: leases expired while their Region was readable but could not accept keepalives.
 #[actix::test]
-async fn leases_outlive_a_time_in_which_writes_are_refused() {
+async fn leases_survive_a_period_of_rejected_writes() {
     let world = World::new();
     let service = world.service();
     let lease = grant(&service).await;
     bind(&service, lease, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let mut expirer = Expirer::new(&service);
     expirer.pass(&world, 5).await;
     let full =
@@ -386,13 +386,13 @@ async fn leases_outlive_a_time_in_which_writes_are_refused() {
 /// Regression: a node was paused after deciding to expire a lease. When it resumed, it scheduled the
 /// keys for deletion at a time that another expirer had already moved past.
 #[actix::test]
-async fn a_lease_that_ends_late_leaves_no_key_behind() {
+async fn a_lease_that_expires_late_leaves_no_key_behind() {
     const LONG_MS: u64 = 200_000;
     let world = World::new();
     let service = world.service();
     let lease = service.grant_lease(LONG_MS, &options(&service, 5000)).await.unwrap().id;
     bind(&service, lease, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let (paused, beside) = (world.of_node(1), world.clone());
     let mut expirer = Expirer::new(&paused.service());
     expirer.pass(&world, 200).await;
@@ -405,7 +405,7 @@ async fn a_lease_that_ends_late_leaves_no_key_behind() {
     // The paused node expires the lease and then dies.
     paused.dies_after(0, false);
     gate.open.notify_one();
-    everything_runs().await;
+    run_until_idle().await;
     ends.abort();
     other.pass(&world, 30).await;
     assert_eq!(values(&service, &["a"]).await, [None]);
@@ -438,7 +438,7 @@ impl Transactions {
 
 /// Regression: after any error, the keys were retried in ever smaller batches, all concurrently.
 #[test]
-fn a_lease_takes_few_transactions() {
+fn revoking_a_lease_uses_a_bounded_number_of_transactions() {
     run(|env| async move {
         let names: Vec<String> = (0..250).map(|i| format!("k/{i:04}")).collect();
         let keys: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -448,7 +448,7 @@ fn a_lease_takes_few_transactions() {
             let service = node.service_in(env.clone());
             let lease = grant(&service).await;
             bind(&service, lease, &keys).await.unwrap();
-            everything_runs().await;
+            run_until_idle().await;
             if is_locked {
                 world.prewrite_only(&keys);
             }
@@ -505,7 +505,7 @@ async fn expire(world: World, service: KvService) {
 /// Regression: a leader without a quorum accepts no keepalives but serves reads for a few seconds.
 /// While no lease was due, the expirer only read, and so missed the outage.
 #[test]
-fn short_leases_outlive_a_break_of_writes_alone() {
+fn short_leases_survive_a_write_outage() {
     let soon_and_later = [1_100, 1_600, 11_500, 12_500, 13_500, 14_000];
     let cases = soon_and_later.map(|break_ms| [0, 600, 900].map(|grant_ms| (grant_ms, break_ms)));
     for (grant_ms, break_ms) in cases.into_iter().flatten() {

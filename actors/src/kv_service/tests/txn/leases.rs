@@ -1,6 +1,6 @@
 //! Leases: races and crashes during expiry and revocation.
-use super::talk::{Talk, meanwhile};
-use super::world::{everything_runs, values};
+use super::talk::{SessionClient, meanwhile};
+use super::world::{run_until_idle, values};
 use super::*;
 use crate::kv_service::txn::{LeaseList, LeaseRounds, Revoked};
 use troupe_types::txn::session::{OneShotOutcome, TxnMode, TxnSettings};
@@ -92,22 +92,22 @@ async fn keys_live_as_long_as_their_lease_is_kept_alive() {
 
 /// Pauses the write at each of its commands in turn while the lease is revoked.
 #[actix::test]
-async fn a_write_that_races_with_a_revocation_is_refused_or_deleted() {
+async fn a_write_that_races_with_a_revocation_is_rejected_or_deleted() {
     let (mut refused, mut deleted) = (0, 0);
     for commands in 0..6 {
         let world = World::new();
         let service = world.service();
         let lease = grant(&service).await;
         let writer = world.of_node(1);
-        let gate = writer.hold_behind(commands);
+        let gate = writer.hold_after(commands);
         let beside = writer.service();
         let write = actix::spawn(async move { bind(&beside, lease, &["a", "z"]).await });
-        everything_runs().await;
+        run_until_idle().await;
         let other = service.clone();
         let revoke = actix::spawn(async move {
             other.revoke_lease(lease, &options(&other, 5000)).await.unwrap()
         });
-        everything_runs().await;
+        run_until_idle().await;
         gate.open.notify_one();
         let written = write.await.unwrap();
         let revoked = revoke.await.unwrap();
@@ -118,7 +118,7 @@ async fn a_write_that_races_with_a_revocation_is_refused_or_deleted() {
                 refused += 1;
             }
         }
-        everything_runs().await;
+        run_until_idle().await;
         Expirer::new(&service).pass(&world, 16).await;
         assert_eq!(values(&service, &["a", "z"]).await, [None, None], "{commands}");
         assert_eq!(records(&service).await, 0, "{commands}");
@@ -128,7 +128,7 @@ async fn a_write_that_races_with_a_revocation_is_refused_or_deleted() {
 
 /// Pauses the keepalive at each of its commands while the lease expires and its keys are deleted.
 #[actix::test]
-async fn a_keepalive_that_races_with_the_end_brings_nothing_back() {
+async fn a_keepalive_that_races_with_expiry_resurrects_nothing() {
     for commands in 0..3 {
         let world = World::new();
         let service = world.service();
@@ -137,13 +137,13 @@ async fn a_keepalive_that_races_with_the_end_brings_nothing_back() {
         let mut expirer = Expirer::new(&service);
         expirer.pass(&world, 9).await;
         let keeper = world.of_node(1);
-        let gate = keeper.hold_behind(commands);
+        let gate = keeper.hold_after(commands);
         let beside = keeper.service();
         let keep = actix::spawn(async move {
             let o = options(&beside, 5000);
             beside.keep_lease(lease, &o).await.map_err(|error| error.code)
         });
-        everything_runs().await;
+        run_until_idle().await;
         expirer.pass(&world, 4).await;
         gate.open.notify_one();
         let kept = keep.await.unwrap().is_ok();
@@ -170,7 +170,7 @@ async fn an_expirer_that_dies_half_way_leaves_nothing_behind() {
         while !first.is_finished() && !dying.has_died() {
             tokio::task::yield_now().await;
         }
-        everything_runs().await;
+        run_until_idle().await;
         first.abort();
         deaths += usize::from(dying.has_died());
         // Its locks expire.
@@ -183,7 +183,7 @@ async fn an_expirer_that_dies_half_way_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_large_lease_ends_in_transactions_of_bounded_size() {
+fn a_large_lease_is_revoked_in_transactions_of_bounded_size() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
@@ -202,7 +202,7 @@ fn a_large_lease_ends_in_transactions_of_bounded_size() {
 
 /// Regression: one lease with a key in an unavailable Region blocked deletion for all later leases.
 #[test]
-fn a_region_out_of_service_keeps_no_other_keys() {
+fn an_unavailable_region_does_not_block_deletion_elsewhere() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
@@ -210,7 +210,7 @@ fn a_region_out_of_service_keeps_no_other_keys() {
             let lease = grant(&service).await;
             bind(&service, lease, keys).await.unwrap();
         }
-        everything_runs().await;
+        run_until_idle().await;
         world.first_region_is_dead();
         let mut expirer = Expirer::new(&service);
         expirer.pass(&world, 12).await;
@@ -226,13 +226,13 @@ fn a_region_out_of_service_keeps_no_other_keys() {
 /// Regression: the deletion queued for its turn behind clients that kept writing the key. When it
 /// timed out, the whole Region was treated as unavailable.
 #[test]
-fn a_busy_key_keeps_no_other_keys() {
+fn a_contended_key_does_not_block_deletion_of_others() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         let lease = grant(&service).await;
         bind(&service, lease, &["a", "b"]).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         let _turn_of_another = service.0.txn.turns.wait(k("a")).await;
         let mut is_changed = false;
         world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
@@ -254,7 +254,7 @@ fn a_busy_key_keeps_no_other_keys() {
 #[actix::test]
 async fn a_transaction_may_bind_many_keys() {
     let world = World::new();
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     let began = world.service().env().now();
     let steps = (0..8_000).map(|i| put(Timestamp(7), &format!("{i:05}"))).collect();
     talk.ops(steps).await.unwrap();
@@ -264,7 +264,7 @@ async fn a_transaction_may_bind_many_keys() {
 
 /// Regression: stale bindings were kept for the lifetime of the lease.
 #[actix::test]
-async fn bindings_that_no_longer_hold_are_removed_while_the_lease_lives() {
+async fn stale_bindings_of_a_live_lease_are_removed() {
     let world = World::new();
     let service = world.service();
     let lease = grant(&service).await;
@@ -288,24 +288,24 @@ async fn a_lock_on_a_key_is_enough_to_bind_it() {
     let service = world.service();
     let lease = grant(&service).await;
     let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
-    let mut talk = Talk::begin(&world, settings).await;
+    let mut talk = SessionClient::begin(&world, settings).await;
     bind(&service, lease, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     talk.ops(vec![put(lease, "a")]).await.unwrap();
     talk.commit().await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
 
     let touch = TxnOp::Touch { key: k("nothing"), ttl_ms: None };
     let then = vec![TxnOp::Leased { lease, op: Box::new(touch) }, store("b", "v")];
     let request = OneShot { then, settings, ..OneShot::default() };
     service.txn_once(request, &options(&service, 5000)).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(world.engine.lock().unwrap().locks(), [], "locks were left behind");
 }
 
 /// Regression: the response reported the full TTL, however long the request had taken.
 #[actix::test]
-async fn what_a_lease_has_left_is_not_overstated() {
+async fn the_remaining_ttl_of_a_lease_is_not_overstated() {
     const SLOW: Duration = Duration::from_millis(30);
     let world = World::new();
     let lease = grant(&world.service()).await;
@@ -334,20 +334,20 @@ async fn what_a_lease_has_left_is_not_overstated() {
 }
 
 /// Grants a lease, binds key `a` to it, and locks the key in another transaction.
-async fn with_locked_key(world: &World) -> (KvService, Timestamp, Talk) {
+async fn with_locked_key(world: &World) -> (KvService, Timestamp, SessionClient) {
     let service = world.service();
     let lease = grant(&service).await;
     bind(&service, lease, &["a"]).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
-    let mut talk = Talk::begin(world, settings).await;
+    let mut talk = SessionClient::begin(world, settings).await;
     talk.ops(vec![TxnOp::Lock { keys: vec![k("a")], wait_ms: None }]).await.unwrap();
     (service, lease, talk)
 }
 
 /// Regression: a revocation waited two seconds past its deadline for a locked key.
 #[actix::test]
-async fn a_revocation_answers_before_its_deadline() {
+async fn a_revocation_returns_before_its_deadline() {
     let (service, lease, _talk) = with_locked_key(&World::new()).await;
     let began = service.env().now();
     let revoked = service.revoke_lease(lease, &options(&service, 300)).await.unwrap();
@@ -356,7 +356,7 @@ async fn a_revocation_answers_before_its_deadline() {
 }
 
 #[actix::test]
-async fn a_key_that_a_revocation_left_goes_when_its_lock_is_released() {
+async fn a_key_skipped_by_a_revocation_is_deleted_once_unlocked() {
     let (service, lease, talk) = with_locked_key(&World::new()).await;
     let revoked = service.revoke_lease(lease, &options(&service, 300)).await.unwrap();
     assert!(!revoked.is_done);

@@ -10,7 +10,7 @@ fn get_slow(world: &World) {
 
 /// Regression: scans continued through Regions until the deadline, then failed and lost their rows.
 #[actix::test]
-async fn a_scan_ends_in_time_with_what_it_has_found() {
+async fn a_slow_scan_returns_partial_results() {
     let world = World::new();
     meanwhile(&world, vec![store("a", "1")]).await;
     get_slow(&world);
@@ -27,7 +27,7 @@ async fn a_scan_ends_in_time_with_what_it_has_found() {
 }
 
 #[actix::test]
-async fn a_list_of_locks_ends_in_time_with_what_it_has_found() {
+async fn a_slow_lock_listing_returns_partial_results() {
     let world = World::new();
     world.prewrite_only(&["a"]);
     get_slow(&world);

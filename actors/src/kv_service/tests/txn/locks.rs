@@ -1,6 +1,6 @@
 //! Pessimistic locks that are denied, arrive late or are lost.
-use super::talk::{Talk, meanwhile, text};
-use super::world::{Engine, begin, everything_runs, get, values};
+use super::talk::{SessionClient, meanwhile, text};
+use super::world::{Engine, begin, get, run_until_idle, values};
 use super::*;
 use crate::env::{Clock, Env};
 use crate::kv_service::txn::session_key;
@@ -40,15 +40,15 @@ fn late_lock(id: &TxnId) -> TxnCommand {
 /// The client disconnects while its transaction is waiting for a lock. The lock request is still in
 /// flight or queued, and takes effect once the holder finishes.
 #[actix::test]
-async fn a_lock_that_comes_after_the_end_of_its_transaction_is_in_nobodys_way() {
+async fn a_lock_that_arrives_after_rollback_blocks_nothing() {
     for comes_first in [false, true] {
         let world = World::new();
-        let mut holder = Talk::begin(&world, waiting(500)).await;
+        let mut holder = SessionClient::begin(&world, waiting(500)).await;
         holder.ops(vec![store("a", "1")]).await.unwrap();
         let of_session = world.of_node(2).hold("pessimistic_lock");
         let of_key = world.of_node(2).hold("pessimistic_lock");
         of_session.open.notify_one();
-        let mut gone = Talk::begin(&world.of_node(2), waiting(500)).await;
+        let mut gone = SessionClient::begin(&world.of_node(2), waiting(500)).await;
         tokio::select! {
             biased;
             () = of_key.reached.notified() => {}
@@ -58,16 +58,16 @@ async fn a_lock_that_comes_after_the_end_of_its_transaction_is_in_nobodys_way() 
         let arrives = || drop(world.engine.lock().unwrap().execute(&late));
         if comes_first {
             holder.commit().await.unwrap();
-            everything_runs().await;
+            run_until_idle().await;
             arrives();
             gone.roll_back().await;
         } else {
             gone.roll_back().await;
             holder.commit().await.unwrap();
-            everything_runs().await;
+            run_until_idle().await;
             arrives();
         }
-        let mut next = Talk::begin(&world, waiting(500)).await;
+        let mut next = SessionClient::begin(&world, waiting(500)).await;
         next.ops(vec![store("a", "3")]).await.unwrap();
         next.commit().await.unwrap();
         assert_eq!(values(&world.service(), &["a"]).await, [Some("3".to_owned())]);
@@ -77,12 +77,12 @@ async fn a_lock_that_comes_after_the_end_of_its_transaction_is_in_nobodys_way() 
 /// Regression: an unanswered lock request was resent and succeeded. The transaction's cleanup then
 /// did not allow for the first request arriving late.
 #[actix::test]
-async fn a_lock_that_was_asked_for_twice_is_in_nobodys_way_after_the_end() {
+async fn a_duplicate_lock_request_after_rollback_blocks_nothing() {
     for is_released_before in [false, true] {
         let world = World::new();
-        let mut gone = Talk::begin(&world, waiting(0)).await;
+        let mut gone = SessionClient::begin(&world, waiting(0)).await;
         gone.ops(vec![lock(&["b"])]).await.unwrap();
-        let mut holder = Talk::begin(&world, waiting(0)).await;
+        let mut holder = SessionClient::begin(&world, waiting(0)).await;
         holder.ops(vec![lock(&["z"])]).await.unwrap();
         world.engine.lock().unwrap().lose.push("pessimistic_lock");
         if is_released_before {
@@ -93,7 +93,7 @@ async fn a_lock_that_was_asked_for_twice_is_in_nobodys_way_after_the_end() {
         let late = late_lock(&gone.id);
         gone.roll_back().await;
         let _answer = world.engine.lock().unwrap().execute(&late);
-        let mut next = Talk::begin(&world, waiting(500)).await;
+        let mut next = SessionClient::begin(&world, waiting(500)).await;
         next.ops(vec![store("a", "3")]).await.unwrap();
         next.commit().await.unwrap();
     }
@@ -103,16 +103,16 @@ async fn a_lock_that_was_asked_for_twice_is_in_nobodys_way_after_the_end() {
 #[actix::test]
 async fn a_request_that_fails_leaves_no_lock() {
     let world = World::new();
-    let mut holder = Talk::begin(&world, waiting(100)).await;
+    let mut holder = SessionClient::begin(&world, waiting(100)).await;
     holder.ops(vec![lock(&["z"])]).await.unwrap();
-    let mut txn = Talk::begin(&world, waiting(100)).await;
+    let mut txn = SessionClient::begin(&world, waiting(100)).await;
     txn.ops(vec![store("b", "kept")]).await.unwrap();
     for refused in [vec![lock(&["a", "b", "z"])], vec![store("a", "1"), lock(&["z"])]] {
         let refused = txn.ops(refused).await.unwrap_err();
         assert_eq!(refused.code, Code::LockWaitTimeout);
         meanwhile(&world, vec![store("a", "free")]).await;
     }
-    let mut other = Talk::begin(&world, waiting(0)).await;
+    let mut other = SessionClient::begin(&world, waiting(0)).await;
     let refused = other.ops(vec![lock(&["b"])]).await.unwrap_err();
     assert_eq!(refused.code, Code::LockWaitTimeout, "earlier locks are kept");
     assert_eq!(text(&txn.ops(vec![get("a", true)]).await.unwrap()[0]), ["free"]);
@@ -122,17 +122,17 @@ async fn a_request_that_fails_leaves_no_lock() {
 
 /// A release that was sent in the background could arrive after the next request had locked the key again.
 #[actix::test]
-async fn locks_that_cannot_be_released_in_time_go_with_the_transaction() {
+async fn locks_not_released_in_time_are_released_when_the_transaction_ends() {
     let world = World::new();
-    let mut holder = Talk::begin(&world, waiting(0)).await;
+    let mut holder = SessionClient::begin(&world, waiting(0)).await;
     holder.ops(vec![lock(&["z"])]).await.unwrap();
-    let mut txn = Talk::begin(&world.of_node(1), waiting(0)).await;
+    let mut txn = SessionClient::begin(&world.of_node(1), waiting(0)).await;
     world.refuse_releases();
     let refused = txn.ops_within(vec![lock(&["a", "z"])], 300).await.unwrap_err();
     assert_eq!(refused.code, Code::LockWaitTimeout);
     world.engine.lock().unwrap().instead = None;
     let sent = world.of_node(1).sent();
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(world.of_node(1).sent(), sent, "a background release could arrive late");
     holder.roll_back().await;
     txn.ops(vec![store("a", "1"), store("z", "1")]).await.unwrap();
@@ -143,13 +143,13 @@ async fn locks_that_cannot_be_released_in_time_go_with_the_transaction() {
 /// Regression: a duplicate release arrived after the transaction had locked the key again. For a
 /// previously read key, the release could not tell the two locks apart.
 #[actix::test]
-async fn a_release_that_comes_late_does_not_take_away_a_newer_lock() {
+async fn a_late_release_does_not_remove_a_newer_lock() {
     for is_read_before in [false, true] {
         let world = World::new();
         meanwhile(&world, vec![store("a", "1")]).await;
-        let mut holder = Talk::begin(&world, waiting(0)).await;
+        let mut holder = SessionClient::begin(&world, waiting(0)).await;
         holder.ops(vec![lock(&["z"])]).await.unwrap();
-        let mut txn = Talk::begin(&world, waiting(0)).await;
+        let mut txn = SessionClient::begin(&world, waiting(0)).await;
         if is_read_before {
             txn.ops(vec![get("a", false)]).await.unwrap();
         }
@@ -192,9 +192,9 @@ impl Clock for Ahead {
 
 /// Regression: the leader crashed with the only copy of the lock, and the client got `TXN_NOT_FOUND`.
 #[actix::test]
-async fn one_request_that_has_lost_its_locks_is_tried_again() {
+async fn a_one_shot_transaction_that_loses_its_locks_is_retried() {
     let world = World::new();
-    let mut holder = Talk::begin(&world, waiting(100)).await;
+    let mut holder = SessionClient::begin(&world, waiting(100)).await;
     holder.ops(vec![lock(&["z"])]).await.unwrap();
     let env = real_env(CellOptions::default(), 100);
     let clock = Arc::new(Ahead { real: env.clock.clone(), by_ms: AtomicU64::new(0) });
@@ -225,11 +225,11 @@ async fn one_request_that_has_lost_its_locks_is_tried_again() {
 
 /// A Region with a full wait queue replies immediately, so the waiter must back off.
 #[actix::test]
-async fn who_must_wait_for_a_lock_does_not_ask_all_the_time() {
+async fn a_lock_waiter_backs_off() {
     let world = World::new();
-    let mut holder = Talk::begin(&world, waiting(100)).await;
+    let mut holder = SessionClient::begin(&world, waiting(100)).await;
     holder.ops(vec![lock(&["a"])]).await.unwrap();
-    let mut waiter = Talk::begin(&world.of_node(1), waiting(200)).await;
+    let mut waiter = SessionClient::begin(&world.of_node(1), waiting(200)).await;
     assert_eq!(waiter.ops(vec![lock(&["a"])]).await.unwrap_err().code, Code::LockWaitTimeout);
     let asked = world.of_node(1).sent().iter().filter(|name| **name == "pessimistic_lock").count();
     assert!((3..25).contains(&asked), "{asked} requests in 200 ms");

@@ -1,6 +1,6 @@
 //! Races on idempotency keys: every interleaving has a single outcome.
 use super::talk::{meanwhile, scan};
-use super::world::{Running, all_settings, begin, everything_runs, get, values};
+use super::world::{Running, all_settings, begin, get, run_until_idle, values};
 use super::*;
 use crate::kv_service::ServiceError;
 use troupe_types::txn::TxnCommand;
@@ -27,7 +27,7 @@ async fn second_while_first_is_held(
 /// Regression: the first attempt kept running without its client, and committed after the second had
 /// reported a permanent rejection.
 #[actix::test]
-async fn a_refusal_for_good_holds_for_an_earlier_sending_that_still_runs() {
+async fn a_permanent_rejection_applies_to_an_earlier_attempt_in_flight() {
     let insert = TxnOp::Insert { key: k("a"), value: "mine".into(), ttl_ms: None };
     let adds = TxnOp::Add { key: k("a"), by: 1 };
     for (name, settings) in all_settings() {
@@ -47,7 +47,7 @@ async fn a_refusal_for_good_holds_for_an_earlier_sending_that_still_runs() {
             assert_eq!(code(&first.await.unwrap()), Some(expected), "{name}: the first attempt");
             let third = begin(&world.of_node(3).service(), request, 5000).await.unwrap();
             assert_eq!(code(&third), Some(expected), "{name}: the third attempt");
-            everything_runs().await;
+            run_until_idle().await;
             assert_eq!(values(&world.service(), &["a", "z"]).await, [None, None], "{name}");
             assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}: locks remain");
         }
@@ -56,7 +56,7 @@ async fn a_refusal_for_good_holds_for_an_earlier_sending_that_still_runs() {
 
 /// Regression: locks that could not be released before the deadline were never released.
 #[actix::test]
-async fn a_refusal_at_the_deadline_leaves_no_lock() {
+async fn a_rejection_at_the_deadline_leaves_no_lock() {
     for (name, settings) in all_settings() {
         if settings.commit != CommitProtocol::Auto {
             continue;
@@ -83,7 +83,7 @@ async fn a_refusal_at_the_deadline_leaves_no_lock() {
 /// Regression: clients that reset their connections left an unbounded number of transactions, each
 /// waiting a minute for a lock.
 #[actix::test]
-async fn a_transaction_without_a_client_waits_for_no_lock() {
+async fn an_abandoned_transaction_stops_waiting_for_locks() {
     for (name, settings) in all_settings() {
         let world = World::new();
         world.prewrite_only(&["a"]);
@@ -108,7 +108,7 @@ async fn a_transaction_without_a_client_waits_for_no_lock() {
 }
 
 #[actix::test]
-async fn transactions_that_wait_for_locks_count() {
+async fn transactions_waiting_for_locks_count_towards_memory() {
     let world = World::new();
     world.prewrite_only(&["a"]);
     let service = world.service();
@@ -121,7 +121,7 @@ async fn transactions_that_wait_for_locks_count() {
     };
     let large = OneShot { then: vec![store("a", "1"), put], settings, ..OneShot::default() };
     let _waiting: Vec<Running> = (0..17).map(|_| begin(&service, large.clone(), 60_000)).collect();
-    everything_runs().await;
+    run_until_idle().await;
     let o = options(&service, 60_000);
     assert_eq!(service.txn_once(large, &o).await.unwrap_err().code, Code::ServerBusy);
     meanwhile(&world, vec![store("b", "1")]).await;
@@ -142,7 +142,7 @@ async fn transactions_that_wait_for_locks_leave_most_of_the_memory_to_others() {
         let large = OneShot { then: vec![store("a", "1"), put], settings, ..OneShot::default() };
         let waiting: Vec<Running> =
             (0..16).map(|_| begin(&service, large.clone(), 60_000)).collect();
-        everything_runs().await;
+        run_until_idle().await;
         let memory = service.memory();
         let most_are_refused = async {
             while memory.bytes() > 64 << 20 {
@@ -154,7 +154,7 @@ async fn transactions_that_wait_for_locks_leave_most_of_the_memory_to_others() {
         assert!(memory.bytes() > 50 << 20, "{name}: some may wait");
         let small = OneShot { then: vec![store("a", "1")], settings, ..OneShot::default() };
         let small = begin(&service, small, 60_000);
-        everything_runs().await;
+        run_until_idle().await;
         assert!(!small.is_finished(), "{name}: small ones may always wait");
         waiting.iter().chain([&small]).for_each(Running::abort);
     }
@@ -162,7 +162,7 @@ async fn transactions_that_wait_for_locks_leave_most_of_the_memory_to_others() {
 
 /// A transient rejection is not recorded, so a later retry gets the first attempt's outcome.
 #[actix::test]
-async fn a_refusal_that_may_pass_binds_nobody() {
+async fn a_transient_rejection_is_not_recorded() {
     for (name, settings) in all_settings() {
         let world = World::new();
         world.prewrite_only(&["a"]);
@@ -196,7 +196,7 @@ fn check_answers(name: &str, answers: &[Answer]) {
 }
 
 #[actix::test]
-async fn a_second_request_during_the_first_never_makes_a_second_outcome() {
+async fn an_overlapping_duplicate_never_causes_a_second_outcome() {
     let mut held = 0;
     for (name, settings) in all_settings() {
         for held_at in ["pessimistic_lock", "prewrite", "commit", "resolve_keys"] {
@@ -215,7 +215,7 @@ async fn a_second_request_during_the_first_never_makes_a_second_outcome() {
                 Ok(answer) => answer.unwrap(),
                 Err(_) => second.await.unwrap(),
             };
-            everything_runs().await;
+            run_until_idle().await;
             let mut answers = vec![second];
             if !first.is_finished() {
                 answers.push(first.await.unwrap());
@@ -232,7 +232,7 @@ async fn a_second_request_during_the_first_never_makes_a_second_outcome() {
 }
 
 #[actix::test]
-async fn many_at_once_are_one() {
+async fn many_concurrent_duplicates_commit_once() {
     for (name, settings) in all_settings() {
         let world = World::new();
         let all: Vec<_> = (1..8)
@@ -243,7 +243,7 @@ async fn many_at_once_are_one() {
             answers.push(running.await.unwrap());
         }
         check_answers(&name, &answers);
-        everything_runs().await;
+        run_until_idle().await;
         let seen = values(&world.service(), &["a", "z"]).await;
         assert_eq!(seen, [Some("1".to_owned()), Some("1".to_owned())], "{name}");
     }
@@ -256,7 +256,7 @@ async fn another_payload_under_the_same_key_is_a_mismatch_and_changes_nothing() 
         let service = world.service();
         let o = options(&service, 5000);
         service.txn_once(pay(settings, 1), &o).await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         let other = service.txn_once(pay(settings, 2), &o).await;
         assert_eq!(code(&other), Some(Code::IdempotencyMismatch), "{name}");
         assert_eq!(values(&service, &["a"]).await, [Some("1".to_owned())], "{name}");
@@ -267,7 +267,7 @@ async fn another_payload_under_the_same_key_is_a_mismatch_and_changes_nothing() 
 }
 
 #[actix::test]
-async fn another_payload_during_the_first_is_refused_either_way() {
+async fn one_of_two_concurrent_payloads_under_the_same_key_is_rejected() {
     for (name, settings) in all_settings() {
         let world = World::new();
         let gate = world.of_node(1).hold("prewrite");
@@ -286,7 +286,7 @@ async fn another_payload_during_the_first_is_refused_either_way() {
             matches!(code, Some(Code::IdempotencyMismatch | Code::IdempotentInProgress))
         };
         assert_eq!(refusals.iter().filter(|code| refused(code)).count(), 1, "{name}: {refusals:?}");
-        everything_runs().await;
+        run_until_idle().await;
         assert_eq!(values(&world.service(), &["a"]).await, [Some("1".to_owned())], "{name}");
     }
 }
@@ -316,7 +316,7 @@ async fn only_requests_that_can_write_leave_a_record() {
 }
 
 #[actix::test]
-async fn a_recorded_request_that_reads_much_is_refused_before_it_changes_anything() {
+async fn an_idempotent_request_that_reads_too_much_is_rejected_without_effect() {
     let world = World::new();
     meanwhile(&world, vec![store("a", &"v".repeat(300_000))]).await;
     for (name, read) in [("get", get("a", false)), ("scan", scan("a", "b", 9, false))] {

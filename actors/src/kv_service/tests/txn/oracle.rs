@@ -4,7 +4,7 @@ use super::*;
 /// Regression: the estimate included the timestamp request's latency, so imported rows were dropped
 /// as expired.
 #[test]
-fn the_estimated_time_is_never_ahead_of_the_clusters() {
+fn the_estimated_time_is_never_ahead_of_the_oracle() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env.clone());

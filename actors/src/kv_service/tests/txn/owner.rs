@@ -1,5 +1,5 @@
 //! Interactive transactions whose owner is gone, or no longer knows them.
-use super::talk::{Talk, meanwhile};
+use super::talk::{SessionClient, meanwhile};
 use super::world::{all_settings, values};
 use super::*;
 use crate::env::{Env, Rng, Rngs};
@@ -25,11 +25,11 @@ fn requests(id: TxnId) -> Vec<SessionRequest> {
 /// Regression (issue 10, 2.5): the owner restarted with prewrites in flight and reported that the
 /// transaction had not committed. The prewrites then arrived and committed it.
 #[actix::test]
-async fn what_an_owner_says_did_not_commit_never_does() {
+async fn a_transaction_reported_as_rolled_back_never_commits() {
     for (name, settings) in all_settings() {
         for kind in 0..5 {
             let world = World::new();
-            let mut talk = Talk::begin(&world.of_node(1), settings).await;
+            let mut talk = SessionClient::begin(&world.of_node(1), settings).await;
             let (id, owner) = (talk.id, world.service());
             talk.ops(vec![store("a", "1"), store("z", "1")]).await.unwrap();
             let gate = world.of_node(1).hold("prewrite");
@@ -72,15 +72,15 @@ async fn by_record(
 /// Regression (issue 10, 2.8): a commit's record is kept for a day. A client that resent the commit
 /// after that was told that the transaction had not committed.
 #[actix::test]
-async fn what_nobody_can_know_any_more_is_called_unknown() {
+async fn the_outcome_is_unknown_once_its_record_has_expired() {
     const HOUR_MS: u64 = 60 * 60 * 1000;
     for since in [None, Some(UnixMillis(u64::MAX))] {
         for (name, settings) in all_settings() {
             let world = World::new();
-            let mut talk = Talk::begin(&world, settings).await;
+            let mut talk = SessionClient::begin(&world, settings).await;
             talk.ops(vec![store("a", "1"), store("z", "1")]).await.unwrap();
             let commit_ts = talk.commit().await.unwrap().commit_ts;
-            world::everything_runs().await;
+            world::run_until_idle().await;
             let (service, id) = (world.of_node(1).service(), talk.id);
             let commit = SessionRequest::Commit { id, idempotency: None };
 
@@ -101,9 +101,9 @@ async fn what_nobody_can_know_any_more_is_called_unknown() {
 /// Regression (issue 10, 2.8): a node that did not know the owner's Store reported that the
 /// transaction did not exist.
 #[actix::test]
-async fn a_commit_is_found_although_the_store_of_its_owner_has_left_the_cluster() {
+async fn a_commit_is_found_after_the_owning_store_leaves_the_cluster() {
     let world = World::new();
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     talk.ops(vec![store("a", "1")]).await.unwrap();
     let commit_ts = talk.commit().await.unwrap().commit_ts;
     let (service, id) = (world.of_node(1).service(), talk.id);
@@ -118,9 +118,9 @@ async fn a_commit_is_found_although_the_store_of_its_owner_has_left_the_cluster(
 /// Regression: a commit succeeded, its response was lost, and its owner died. The next node tried
 /// could not reach PD, and returned an error that guarantees no effect.
 #[actix::test]
-async fn a_commit_that_is_repeated_where_nobody_can_be_asked_has_an_unknown_outcome() {
+async fn a_commit_repeated_while_pd_is_down_has_an_unknown_outcome() {
     let world = World::new();
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     talk.ops(vec![store("a", "1")]).await.unwrap();
     talk.commit().await.unwrap();
     world.engine.lock().unwrap().pd_is_down = true;
@@ -132,10 +132,10 @@ async fn a_commit_that_is_repeated_where_nobody_can_be_asked_has_an_unknown_outc
 
 /// The Store has just joined. Its transactions are alive, and other nodes must not abort them.
 #[actix::test]
-async fn a_transaction_of_a_new_store_is_not_ended_by_a_node_that_has_not_heard_of_it() {
+async fn a_node_unaware_of_a_new_store_does_not_abort_its_transactions() {
     let world = World::new();
     world.engine.lock().unwrap().members = vec![StoreId(1)];
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     talk.ops(vec![store("a", "1")]).await.unwrap();
     let (service, id) = (world.of_node(1).service(), talk.id);
     let commit = SessionRequest::Commit { id, idempotency: None };
@@ -169,7 +169,7 @@ impl Rng for Draws {
 /// Regression (issue 10, 2.9): transaction actors outlived `TxnSessions`. They were unreachable, but
 /// kept their locks alive until their idle timeout.
 #[actix::test]
-async fn open_transactions_end_with_the_actor_that_passes_their_requests_on() {
+async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let world = World::new();
     let env = Env { rngs: Arc::new(BreaksAtSecond), ..real_env(CellOptions::default(), 100) };
     let service = world.service_in(env.clone());
@@ -189,7 +189,7 @@ async fn open_transactions_end_with_the_actor_that_passes_their_requests_on() {
 
     let crashed = sessions.serve(begin, deadline).await;
     assert!(crashed.is_err(), "{crashed:?}");
-    world::everything_runs().await;
+    world::run_until_idle().await;
     assert_eq!(open(), 0, "the transaction's actor is still running");
     let commit = SessionRequest::Commit { id: state.id, idempotency: None };
     let refused = sessions.serve(commit, deadline).await.unwrap().unwrap_err();

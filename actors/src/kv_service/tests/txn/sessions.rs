@@ -1,5 +1,5 @@
 //! Interactive transactions: commits made between their steps are neither lost nor partially seen.
-use super::talk::{Talk, meanwhile, scan, text};
+use super::talk::{SessionClient, meanwhile, scan, text};
 use super::world::{all_settings, get, values};
 use super::*;
 use crate::kv_service::txn::session_key;
@@ -31,7 +31,7 @@ fn reads() -> Vec<(&'static str, Vec<TxnOp>)> {
 /// Regression (issue 10, 2.1): a pessimistic transaction read a key without locking it, then
 /// overwrote a concurrent commit with a value derived from the stale read.
 #[actix::test]
-async fn what_others_commit_between_a_read_and_a_write_is_never_lost() {
+async fn a_commit_between_a_read_and_a_write_is_never_lost() {
     let writes = [
         ("put", store("a", "mine")),
         ("put where nothing was", store("b", "mine")),
@@ -46,7 +46,7 @@ async fn what_others_commit_between_a_read_and_a_write_is_never_lost() {
             for (what, write) in writes.clone() {
                 let world = World::new();
                 meanwhile(&world, vec![store("a", "1")]).await;
-                let mut talk = Talk::begin(&world, settings).await;
+                let mut talk = SessionClient::begin(&world, settings).await;
                 talk.ops(read.clone()).await.unwrap();
                 meanwhile(&world, vec![store("a", "2"), store("b", "2")]).await;
                 let ended = match talk.ops(vec![write, store("z", "mine")]).await {
@@ -63,7 +63,7 @@ async fn what_others_commit_between_a_read_and_a_write_is_never_lost() {
 }
 
 #[actix::test]
-async fn a_pessimistic_write_of_a_key_that_was_never_read_is_not_refused() {
+async fn a_pessimistic_blind_write_does_not_conflict() {
     for (name, settings) in all_settings() {
         if settings.mode == TxnMode::Optimistic || settings.isolation == TxnIsolation::Serializable
         {
@@ -71,7 +71,7 @@ async fn a_pessimistic_write_of_a_key_that_was_never_read_is_not_refused() {
         }
         let world = World::new();
         meanwhile(&world, vec![store("a", "1"), store("c", "1")]).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         talk.ops(vec![get("a", false), scan("e", "g", 10, false)]).await.unwrap();
         meanwhile(&world, vec![store("c", "2"), store("d", "5")]).await;
         let add = TxnOp::Add { key: k("d"), by: 1 };
@@ -85,14 +85,14 @@ async fn a_pessimistic_write_of_a_key_that_was_never_read_is_not_refused() {
 /// A key that was never read may have changed by the time it is locked, and every later step must see
 /// the new value. Regression: a scan returned the old value, causing a lost update.
 #[actix::test]
-async fn locked_keys_are_read_as_they_are_now_by_scans_too() {
+async fn scans_see_the_current_values_of_locked_keys() {
     for (name, settings) in all_settings() {
         if settings.mode == TxnMode::Optimistic {
             continue;
         }
         let world = World::new();
         meanwhile(&world, vec![store("a", "old"), store("b", "old"), store("d", "same")]).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         let delete = TxnOp::Delete { key: k("b") };
         meanwhile(&world, vec![store("a", "new"), delete, store("c", "new")]).await;
         let lock = TxnOp::Lock { keys: vec![k("a"), k("b"), k("c")], wait_ms: None };
@@ -121,12 +121,12 @@ fn serializable() -> Vec<(String, TxnSettings)> {
 /// Regression (issue 10, 2.2): read-only transactions were not validated. One saw `a` before and `y`
 /// after a transaction that changed both.
 #[actix::test]
-async fn a_serializable_transaction_that_only_reads_sees_no_half_of_another() {
+async fn a_read_only_serializable_transaction_sees_no_partial_commit() {
     for (name, settings) in serializable() {
         for (how, read) in reads() {
             let world = World::new();
             meanwhile(&world, vec![store("a", "1"), store("y", "1")]).await;
-            let mut talk = Talk::begin(&world, settings).await;
+            let mut talk = SessionClient::begin(&world, settings).await;
             talk.ops(read).await.unwrap();
             meanwhile(&world, vec![store("a", "2"), store("y", "2")]).await;
             let seen = talk.ops(vec![get("y", true)]).await.map(|results| text(&results[0]));
@@ -142,23 +142,23 @@ async fn a_serializable_transaction_that_only_reads_sees_no_half_of_another() {
 }
 
 #[actix::test]
-async fn reads_that_agree_with_each_other_commit_and_leave_no_lock() {
+async fn consistent_reads_commit_and_leave_no_lock() {
     for (name, settings) in serializable() {
         let world = World::new();
         meanwhile(&world, vec![store("a", "1"), store("y", "1")]).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         talk.ops(vec![get("a", false), scan("b", "e", 10, false)]).await.unwrap();
         meanwhile(&world, vec![store("f", "2")]).await;
         talk.ops(vec![get("y", true), get("y", false)]).await.unwrap();
         talk.commit().await.unwrap();
-        world::everything_runs().await;
+        world::run_until_idle().await;
         assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}");
     }
 }
 
 /// The one-shot variant, which retries with a new snapshot.
 #[actix::test]
-async fn one_serializable_request_that_only_reads_sees_no_half_of_another() {
+async fn a_read_only_serializable_one_shot_sees_no_partial_commit() {
     for (name, settings) in serializable() {
         let world = World::new();
         meanwhile(&world, vec![store("a", "1"), store("y", "1")]).await;
@@ -178,7 +178,7 @@ async fn one_serializable_request_that_only_reads_sees_no_half_of_another() {
 
 /// Regression: expiry involves no write, and reads were not validated if all keys were in one Region.
 #[actix::test]
-async fn a_value_that_has_ended_counts_as_changed_wherever_the_keys_lie() {
+async fn an_expired_value_counts_as_changed_in_any_region_layout() {
     // An interactive transaction's record is in the Region of the highest keyspaces.
     let here = |name: &str| txn_key(1, name.as_bytes());
     for (name, settings) in serializable() {
@@ -186,7 +186,7 @@ async fn a_value_that_has_ended_counts_as_changed_wherever_the_keys_lie() {
             let world = World::new();
             let value = |key, ttl_ms| TxnOp::Put { key, value: "1".into(), ttl_ms };
             meanwhile(&world, vec![value(here("a"), Some(1_000))]).await;
-            let mut talk = Talk::begin(&world, settings).await;
+            let mut talk = SessionClient::begin(&world, settings).await;
             let read = TxnOp::Get { key: here("a"), for_update: false, keys_only: false };
             assert_eq!(text(&talk.ops(vec![read]).await.unwrap()[0]), ["1"], "{name}");
             world.pass(2_000);
@@ -200,7 +200,7 @@ async fn a_value_that_has_ended_counts_as_changed_wherever_the_keys_lie() {
 /// Regression: two transactions each learned from an error about a key that the other was about to
 /// change. Neither recorded that as a read, so both committed.
 #[actix::test]
-async fn a_serializable_transaction_has_read_what_an_error_told_it() {
+async fn data_revealed_by_an_error_counts_as_a_serializable_read() {
     let add = |key| TxnOp::Add { key: k(key), by: 1 };
     let delete = |key| TxnOp::Delete { key: k(key) };
     for (name, settings) in serializable() {
@@ -208,8 +208,8 @@ async fn a_serializable_transaction_has_read_what_an_error_told_it() {
         for is_insert in [false, true] {
             let world = World::new();
             meanwhile(&world, vec![store("a", "text"), store("z", "text")]).await;
-            let mut one = Talk::begin(&world.of_node(1), settings).await;
-            let mut two = Talk::begin(&world.of_node(2), settings).await;
+            let mut one = SessionClient::begin(&world.of_node(1), settings).await;
+            let mut two = SessionClient::begin(&world.of_node(2), settings).await;
             for (talk, other) in [(&mut one, "z"), (&mut two, "a")] {
                 let step = if is_insert { insert(other) } else { add(other) };
                 let told = talk.ops(vec![step]).await.map_err(|error| error.code).err();
@@ -229,7 +229,7 @@ async fn a_serializable_transaction_has_read_what_an_error_told_it() {
             for (talk, written) in [one, two].iter_mut().zip(written) {
                 let _one_must_fail = if written { talk.commit().await.err() } else { None };
             }
-            world::everything_runs().await;
+            world::run_until_idle().await;
             let seen = values(&world.service(), &["a", "z"]).await;
             let changed = seen.iter().filter(|value| value.as_deref() != Some("text")).count();
             assert!(changed < 2, "{name}, inserts: {is_insert}: {seen:?}");
@@ -239,14 +239,14 @@ async fn a_serializable_transaction_has_read_what_an_error_told_it() {
 
 /// Validation skips written keys and relies on their locks.
 #[actix::test]
-async fn what_an_error_told_stays_locked_and_other_keys_do_not() {
+async fn only_keys_revealed_by_an_error_stay_locked() {
     for (name, settings) in serializable() {
         if settings.mode == TxnMode::Optimistic {
             continue;
         }
         let world = World::new();
         meanwhile(&world, vec![store("z", "text")]).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         let lock = TxnOp::Lock { keys: vec![k("a")], wait_ms: None };
         let refused = talk.ops(vec![lock, TxnOp::Add { key: k("z"), by: 1 }]).await.unwrap_err();
         assert_eq!(refused.code, Code::NotAnInteger, "{name}");
@@ -256,7 +256,7 @@ async fn what_an_error_told_stays_locked_and_other_keys_do_not() {
         assert_eq!(other.err().map(|error| error.code), Some(Code::LockWaitTimeout), "{name}");
         talk.ops(vec![store("z", "mine")]).await.unwrap();
         talk.commit().await.unwrap();
-        world::everything_runs().await;
+        world::run_until_idle().await;
         assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}");
     }
 }
@@ -267,7 +267,7 @@ async fn the_locks_of_a_session_are_kept_alive_while_a_step_runs() {
     let world = World::new();
     let slow = world.of_node(1);
     let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
-    let mut talk = Talk::begin(&slow, settings).await;
+    let mut talk = SessionClient::begin(&slow, settings).await;
     talk.ops(vec![store("a", "mine")]).await.unwrap();
     let (step, beat) = (slow.hold("pessimistic_lock"), slow.hold("heart_beat"));
     let beats = async {
@@ -293,7 +293,7 @@ fn a_session_whose_record_was_locked_again_commits() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
-        let mut talk = Talk::through(world.service_in(env.clone()), settings).await;
+        let mut talk = SessionClient::through(world.service_in(env.clone()), settings).await;
         talk.ops(vec![store("a", "1")]).await.unwrap();
         talk.ops(vec![store("b", "1")]).await.unwrap();
         let lost = TxnCommand::PessimisticRollback {

@@ -1,6 +1,6 @@
 //! Stalls a coordinator at one of its commands until it is presumed dead, then resumes it. The
 //! outcome that it reports must agree with what other clients saw.
-use super::world::{all_settings, begin, everything_runs, values};
+use super::world::{all_settings, begin, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
 
@@ -29,9 +29,9 @@ async fn sleeps(
     let other = world.service();
     let o = options(&other, 20_000);
     other.txn_once(add_to_both(keys, TxnSettings::default()), &o).await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     let slow = world.of_node(1);
-    let gate = slow.hold_behind(commands);
+    let gate = slow.hold_after(commands);
     let mut running = begin(&slow.service(), add_to_both(keys, settings), 20_000);
     tokio::select! {
         biased;
@@ -42,7 +42,7 @@ async fn sleeps(
         }
     }
     // Let all commands except the paused one run.
-    everything_runs().await;
+    run_until_idle().await;
     world.pass(LONG_MS);
     let stored = keys.map(k).to_vec();
     let mut expected = 1;
@@ -57,7 +57,7 @@ async fn sleeps(
     // The client may already have its response, in which case only the cleanup was delayed.
     gate.open.notify_one();
     let answer = running.await.unwrap();
-    everything_runs().await;
+    run_until_idle().await;
     match answer {
         Ok(outcome) => {
             expected += 1;
@@ -102,7 +102,7 @@ async fn writers_and_the_client_of_a_slow_coordinator_agree() {
 /// Regression: while the Region of `z` had no leader, every failed transaction left a cleanup task
 /// that retried five times a second for two minutes.
 #[test]
-fn transactions_that_failed_are_not_ended_all_at_the_same_time() {
+fn cleanup_of_failed_transactions_is_rate_limited() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         let asked = Arc::new(Mutex::new(0));
@@ -124,11 +124,11 @@ fn transactions_that_failed_are_not_ended_all_at_the_same_time() {
         env.spawner.sleep(Duration::from_secs(10)).await;
         assert_eq!(world.engine.lock().unwrap().locks(), [], "the healthy Region has no locks");
         *asked.lock().unwrap() = 0;
-        world.engine.lock().unwrap().route_questions = 0;
+        world.engine.lock().unwrap().route_requests = 0;
         env.spawner.sleep(Duration::from_secs(60)).await;
         let asked_in_a_minute = *asked.lock().unwrap();
         assert!((1..=5000).contains(&asked_in_a_minute), "{asked_in_a_minute} commands");
-        let questions = world.engine.lock().unwrap().route_questions;
+        let questions = world.engine.lock().unwrap().route_requests;
         assert!(questions <= 1000, "{questions} requests to PD");
     });
 }

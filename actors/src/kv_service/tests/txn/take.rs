@@ -1,6 +1,6 @@
 //! Taking rows from a range, as workers take jobs from a queue.
-use super::talk::{Talk, meanwhile, text};
-use super::world::{all_settings, begin, everything_runs, get, values};
+use super::talk::{SessionClient, meanwhile, text};
+use super::world::{all_settings, begin, get, run_until_idle, values};
 use super::*;
 use std::collections::BTreeSet;
 use troupe_types::txn::session::{OneShotOutcome, TakeStop, TxnMode, TxnOpResult, TxnSettings};
@@ -56,7 +56,7 @@ async fn workers_take_different_rows_and_lose_no_race() {
                 assert!(left.remove(&rows[0]), "{name}: {rows:?} was taken twice");
             }
         }
-        everything_runs().await;
+        run_until_idle().await;
         let end = once_from(&world, 1).await;
         assert_eq!(taken(&end.results[0]), none(TakeStop::End), "{name}");
         assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}");
@@ -64,23 +64,23 @@ async fn workers_take_different_rows_and_lose_no_race() {
 }
 
 #[actix::test]
-async fn rows_come_in_key_order_over_regions() {
+async fn rows_are_taken_in_key_order_across_regions() {
     let world = World::new();
     let jobs = store_jobs(&world, 10).await;
     let first = once_from(&world, 7).await;
     assert_eq!(taken(&first.results[0]), (jobs[..7].to_vec(), TakeStop::Limit));
-    everything_runs().await;
+    run_until_idle().await;
     let rest = once_from(&world, 7).await;
     assert_eq!(taken(&rest.results[0]), (jobs[7..].to_vec(), TakeStop::End));
 }
 
 #[actix::test]
-async fn a_taken_row_comes_back_with_a_rollback_and_is_gone_with_the_commit() {
+async fn a_taken_row_is_restored_on_rollback_and_deleted_on_commit() {
     for (name, settings) in all_settings() {
         let world = World::new();
         let jobs = store_jobs(&world, 2).await;
-        let mut first = Talk::begin(&world, settings).await;
-        let mut second = Talk::begin(&world, settings).await;
+        let mut first = SessionClient::begin(&world, settings).await;
+        let mut second = SessionClient::begin(&world, settings).await;
         assert_eq!(text(&first.ops(vec![take(1)]).await.unwrap()[0]), jobs[..1], "{name}");
         assert_eq!(text(&second.ops(vec![take(1)]).await.unwrap()[0]), jobs[1..], "{name}");
         // Nothing is free, but the range is not empty.
@@ -89,7 +89,7 @@ async fn a_taken_row_comes_back_with_a_rollback_and_is_gone_with_the_commit() {
         first.roll_back().await;
         second.ops(vec![store("done", "yes")]).await.unwrap();
         second.commit().await.unwrap();
-        everything_runs().await;
+        run_until_idle().await;
         let again = once_from(&world, 5).await;
         assert_eq!(taken(&again.results[0]), (jobs[..1].to_vec(), TakeStop::End), "{name}");
         assert_eq!(values(&world.service(), &["done"]).await, [Some("yes".to_owned())], "{name}");
@@ -97,10 +97,10 @@ async fn a_taken_row_comes_back_with_a_rollback_and_is_gone_with_the_commit() {
 }
 
 #[actix::test]
-async fn a_row_that_a_dead_worker_held_comes_back() {
+async fn a_row_held_by_a_dead_worker_is_reclaimed() {
     let world = World::new();
     let jobs = store_jobs(&world, 1).await;
-    let mut dead = Talk::begin(&world, TxnSettings::default()).await;
+    let mut dead = SessionClient::begin(&world, TxnSettings::default()).await;
     dead.ops(vec![take(1)]).await.unwrap();
     assert_eq!(taken(&once_from(&world, 1).await.results[0]), none(TakeStop::Locked));
     world.pass(60_000);
@@ -123,7 +123,7 @@ async fn a_row_that_was_acknowledged_is_never_missed() {
     let (mut rows, stopped_by) = taken(&once_from(&world, 2).await.results[0]);
     assert_eq!(stopped_by, TakeStop::Locked);
     gates.iter().for_each(|gate| gate.open.notify_one());
-    everything_runs().await;
+    run_until_idle().await;
     rows.extend(text(&once_from(&world, 2).await.results[0]));
     rows.sort();
     assert_eq!(rows, ["1", "2"]);
@@ -131,7 +131,7 @@ async fn a_row_that_was_acknowledged_is_never_missed() {
 
 /// Regression: a lock became a commit record between the row scan and the lock scan, so both missed it.
 #[actix::test]
-async fn a_row_whose_lock_ends_during_a_take_is_not_missed() {
+async fn a_row_whose_lock_is_resolved_during_a_take_is_not_missed() {
     let world = World::new();
     meanwhile(&world, vec![store("job/0", "0")]).await;
     let producer = world.of_node(1);
@@ -145,7 +145,7 @@ async fn a_row_whose_lock_ends_during_a_take_is_not_missed() {
     let working = begin(&worker.service(), taking(9), 5000);
     gate.reached.notified().await;
     gates.iter().for_each(|gate| gate.open.notify_one());
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(world.engine.lock().unwrap().locks().len(), 0);
     gate.open.notify_one();
     let (mut rows, stopped_by) = taken(&working.await.unwrap().unwrap().results[0]);
@@ -165,21 +165,21 @@ async fn an_empty_range_costs_one_read_of_each_region() {
 
 /// Regression: while other rows were available, the holder of a locked row was never checked.
 #[actix::test]
-async fn a_row_of_a_dead_worker_comes_back_while_others_are_free() {
+async fn an_abandoned_row_is_reclaimed_while_others_are_available() {
     let world = World::new();
     let jobs = store_jobs(&world, 6).await;
-    let mut dead = Talk::begin(&world, TxnSettings::default()).await;
+    let mut dead = SessionClient::begin(&world, TxnSettings::default()).await;
     dead.ops(vec![take(1)]).await.unwrap();
     for (pass_ms, expected) in [(0, &jobs[1]), (60_000, &jobs[2]), (0, &jobs[0])] {
         world.pass(pass_ms);
         assert_eq!(text(&once_from(&world, 1).await.results[0]), std::slice::from_ref(expected));
-        everything_runs().await;
+        run_until_idle().await;
     }
 }
 
 /// Regression: every take from the same start stopped at the same place, short of a full queue.
 #[actix::test]
-async fn a_take_that_ends_among_deleted_rows_says_where_to_go_on() {
+async fn a_take_that_stops_among_deleted_rows_returns_a_resume_key() {
     let world = World::new();
     let jobs = store_jobs(&world, 2).await;
     world.engine.lock().unwrap().scans_without_rows = 256;
@@ -196,7 +196,7 @@ async fn a_take_that_ends_among_deleted_rows_says_where_to_go_on() {
 }
 
 #[actix::test]
-async fn thousands_of_deleted_and_locked_rows_at_the_beginning_are_passed() {
+async fn thousands_of_leading_deleted_and_locked_rows_are_skipped() {
     let world = World::new();
     let names: Vec<String> = (0..7_000).map(|i| format!("job/{i:05}")).collect();
     for part in names.chunks(1000) {
@@ -206,7 +206,7 @@ async fn thousands_of_deleted_and_locked_rows_at_the_beginning_are_passed() {
         let delete = |name: &String| TxnOp::Delete { key: k(name) };
         meanwhile(&world, part.iter().map(delete).collect()).await;
     }
-    let mut holder = Talk::begin(&world, TxnSettings::default()).await;
+    let mut holder = SessionClient::begin(&world, TxnSettings::default()).await;
     for _ in 0..2 {
         holder.ops(vec![take(1000)]).await.unwrap();
     }
@@ -218,7 +218,7 @@ async fn thousands_of_deleted_and_locked_rows_at_the_beginning_are_passed() {
 }
 
 #[actix::test]
-async fn a_lost_answer_leaves_no_lock_and_takes_no_row_twice() {
+async fn a_lost_reply_leaves_no_lock_and_takes_no_row_twice() {
     for name in ["lock_first", "prewrite"] {
         let world = World::new();
         let jobs = store_jobs(&world, 6).await;
@@ -229,7 +229,7 @@ async fn a_lost_answer_leaves_no_lock_and_takes_no_row_twice() {
         let again = service.txn_once(work, &options(&service, 5000)).await.unwrap();
         assert_eq!(taken(&first.results[0]), (jobs[..2].to_vec(), TakeStop::Limit), "{name}");
         assert!(again.repeated && again.results == first.results, "{name}");
-        everything_runs().await;
+        run_until_idle().await;
         assert_eq!(world.engine.lock().unwrap().locks(), [], "{name}");
         assert_eq!(text(&once_from(&world, 9).await.results[0]), jobs[2..], "{name}");
     }
@@ -239,7 +239,7 @@ async fn a_lost_answer_leaves_no_lock_and_takes_no_row_twice() {
 async fn a_row_that_is_put_back_is_not_taken_again_by_the_same_transaction() {
     let world = World::new();
     let jobs = store_jobs(&world, 2).await;
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     let steps = vec![take(1), store(&jobs[0], "second try"), take(5)];
     let results = talk.ops(steps).await.unwrap();
     assert_eq!(taken(&results[2]), (jobs[1..].to_vec(), TakeStop::End));
@@ -249,11 +249,12 @@ async fn a_row_that_is_put_back_is_not_taken_again_by_the_same_transaction() {
 
 /// A transaction sees rows as of its start. A row changed since then is skipped but not lost.
 #[actix::test]
-async fn a_row_that_was_changed_since_the_begin_is_passed_over() {
+async fn a_row_changed_since_the_snapshot_is_skipped() {
     for mode in [TxnMode::Optimistic, TxnMode::Pessimistic] {
         let world = World::new();
         let jobs = store_jobs(&world, 2).await;
-        let mut talk = Talk::begin(&world, TxnSettings { mode, ..TxnSettings::default() }).await;
+        let mut talk =
+            SessionClient::begin(&world, TxnSettings { mode, ..TxnSettings::default() }).await;
         meanwhile(&world, vec![store(&jobs[0], "new")]).await;
         let results = talk.ops(vec![take(5)]).await.unwrap();
         assert_eq!(taken(&results[0]), (jobs[1..].to_vec(), TakeStop::Locked));
@@ -264,28 +265,28 @@ async fn a_row_that_was_changed_since_the_begin_is_passed_over() {
 
 /// An optimistic transaction holds locks on what it takes. Its other writes are still checked.
 #[actix::test]
-async fn other_writes_of_an_optimistic_transaction_still_meet_conflicts() {
+async fn other_writes_of_an_optimistic_transaction_still_conflict() {
     let world = World::new();
     let jobs = store_jobs(&world, 1).await;
     meanwhile(&world, vec![store("a", "1")]).await;
-    let mut talk = Talk::begin(&world, TxnSettings::default()).await;
+    let mut talk = SessionClient::begin(&world, TxnSettings::default()).await;
     talk.ops(vec![get("a", false), take(1)]).await.unwrap();
     meanwhile(&world, vec![store("a", "2")]).await;
     talk.ops(vec![store("a", "mine")]).await.unwrap();
     assert_eq!(talk.commit().await.unwrap_err().code, Code::WriteConflict);
-    everything_runs().await;
+    run_until_idle().await;
     assert_eq!(text(&once_from(&world, 1).await.results[0]), jobs);
     assert_eq!(values(&world.service(), &["a"]).await, [Some("2".to_owned())]);
 }
 
 /// Regression: only pessimistic transactions sent heartbeats while their steps ran.
 #[test]
-fn taken_rows_are_kept_while_later_steps_take_long() {
+fn taken_rows_stay_locked_during_slow_steps() {
     crate::cell::tests::run(|env| async move {
         let world = World::new();
         store_jobs(&world, 2).await;
         let service = world.service_in(env.clone());
-        let mut talk = Talk::through(service, TxnSettings::default()).await;
+        let mut talk = SessionClient::through(service, TxnSettings::default()).await;
         talk.ops(vec![take(1)]).await.unwrap();
         let gate = world.hold("lock_first");
         let later = actix::spawn(async move { talk.ops_within(vec![take(1)], 60_000).await });
@@ -299,7 +300,7 @@ fn taken_rows_are_kept_while_later_steps_take_long() {
 
 /// Regression: the rows did not fit in the idempotency record, so the request was permanently rejected.
 #[actix::test]
-async fn under_an_idempotency_key_no_more_is_taken_than_its_record_holds() {
+async fn an_idempotent_take_is_limited_to_what_its_record_holds() {
     let world = World::new();
     let large = "v".repeat(1_400_000);
     meanwhile(&world, ["job/1", "job/2", "job/3"].map(|job| store(job, &large)).into()).await;
@@ -309,7 +310,7 @@ async fn under_an_idempotency_key_no_more_is_taken_than_its_record_holds() {
         let done = service.txn_once(work, &options(&service, 5000)).await.unwrap();
         let (taken, stopped_by) = taken(&done.results[0]);
         assert_eq!((taken.len(), stopped_by), (rows, why));
-        everything_runs().await;
+        run_until_idle().await;
     }
     assert_eq!(world.engine.lock().unwrap().locks(), []);
 }
@@ -317,7 +318,7 @@ async fn under_an_idempotency_key_no_more_is_taken_than_its_record_holds() {
 /// Regression: the first row is always taken, but one over 4 MiB did not fit in the record. The
 /// request was permanently rejected, and that row blocked the rest of the queue.
 #[actix::test]
-async fn under_an_idempotency_key_the_largest_rows_are_taken() {
+async fn an_idempotent_take_handles_maximum_size_rows() {
     let world = World::new();
     let sizes = [("job/1", 5 << 19), ("job/2", 6 << 20)];
     for (job, bytes) in sizes {
@@ -329,7 +330,7 @@ async fn under_an_idempotency_key_the_largest_rows_are_taken() {
     let first = service.txn_once(work.clone(), &options(&service, 20_000)).await.unwrap();
     let lengths: Vec<_> = first.results.iter().map(|result| text(result)[0].len()).collect();
     assert_eq!(lengths, sizes.map(|(_, bytes)| bytes));
-    everything_runs().await;
+    run_until_idle().await;
     let again = service.txn_once(work, &options(&service, 20_000)).await.unwrap();
     assert!(again.repeated && again.results == first.results);
     assert_eq!(taken(&once_from(&world, 1).await.results[0]), none(TakeStop::End));
@@ -343,7 +344,7 @@ async fn a_request_that_fails_keeps_the_locks_of_earlier_ones() {
     let jobs = store_jobs(&world, 2).await;
     meanwhile(&world, vec![store("a", "1")]).await;
     let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
-    let mut worker = Talk::begin(&world, settings).await;
+    let mut worker = SessionClient::begin(&world, settings).await;
     worker.ops(vec![get(&jobs[0], true)]).await.unwrap();
     let insert = TxnOp::Insert { key: k("a"), value: "2".into(), ttl_ms: None };
     let refused = worker.ops(vec![take(2), insert]).await.unwrap_err();
@@ -363,7 +364,7 @@ fn idle_workers_cost_little_while_others_do_long_jobs() {
         let mut busy = Vec::new();
         for _ in &jobs {
             let mut worker =
-                Talk::through(world.service_in(env.clone()), TxnSettings::default()).await;
+                SessionClient::through(world.service_in(env.clone()), TxnSettings::default()).await;
             worker.ops(vec![take(1)]).await.unwrap();
             busy.push(worker);
         }
@@ -390,14 +391,15 @@ fn idle_workers_cost_little_while_others_do_long_jobs() {
 /// Regression: every search examined only the first 256 locks in the range, so one busy worker's locks
 /// hid the jobs of dead workers.
 #[test]
-fn a_worker_with_many_rows_hides_no_job_of_a_dead_one() {
+fn a_worker_with_many_rows_does_not_hide_abandoned_jobs() {
     for others_are_free in [false, true] {
         crate::cell::tests::run(|env| async move {
             let world = World::new();
             let names: Vec<String> = (0..1_600).map(|i| format!("job/{i:04}")).collect();
             meanwhile(&world, names.iter().map(|name| store(name, name)).collect()).await;
-            let begin =
-                async || Talk::through(world.service_in(env.clone()), TxnSettings::default()).await;
+            let begin = async || {
+                SessionClient::through(world.service_in(env.clone()), TxnSettings::default()).await
+            };
             let (mut busy, mut dead) = (begin().await, begin().await);
             busy.ops(vec![take(1_000)]).await.unwrap();
             let lost = text(&dead.ops(vec![take(1)]).await.unwrap()[0]);

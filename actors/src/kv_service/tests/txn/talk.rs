@@ -5,13 +5,13 @@ use crate::kv_service::txn::{Committed, Transaction, session_key};
 use troupe_types::txn::session::{TxnId, TxnOpResult, TxnSettings};
 
 /// A client that calls the coordinator the way a transaction's actor does.
-pub(super) struct Talk {
+pub(super) struct SessionClient {
     service: KvService,
     txn: Transaction,
     pub(super) id: TxnId,
 }
 
-impl Talk {
+impl SessionClient {
     pub(super) async fn begin(world: &World, settings: TxnSettings) -> Self {
         Self::through(world.service(), settings).await
     }
@@ -39,12 +39,12 @@ impl Talk {
     /// Rolls back the transaction as its actor would.
     pub(super) async fn roll_back(self) {
         self.service.end_session(self.service.all_locks(&self.txn));
-        world::everything_runs().await;
+        world::run_until_idle().await;
     }
 
     /// Limits the size of the write buffer and of the read set.
     pub(super) fn limit(&mut self, bytes: usize) {
-        self.txn.most_bytes = bytes;
+        self.txn.size_limit = bytes;
     }
 
     pub(super) async fn commit(&mut self) -> Result<Committed, ServiceError> {
@@ -60,7 +60,7 @@ pub(super) async fn meanwhile(world: &World, then: Vec<TxnOp>) {
     let service = world.service();
     let request = OneShot { then, ..OneShot::default() };
     service.txn_once(request, &options(&service, 5000)).await.unwrap();
-    world::everything_runs().await;
+    world::run_until_idle().await;
 }
 
 pub(super) fn scan(from: &str, to: &str, limit: u32, reverse: bool) -> TxnOp {

@@ -1,5 +1,5 @@
 //! Updating a TTL without resending the value.
-use super::talk::{Talk, meanwhile};
+use super::talk::{SessionClient, meanwhile};
 use super::world::{all_settings, values};
 use super::*;
 use troupe_types::txn::session::TxnOpResult;
@@ -20,7 +20,7 @@ async fn touch_once(world: &World, ttl_ms: Option<u64>) -> (bool, CommittedBy) {
 }
 
 #[actix::test]
-async fn a_touch_keeps_the_value_and_sets_its_end() {
+async fn a_touch_keeps_the_value_and_sets_its_expiry() {
     let (value, nothing) = (Some("v".to_owned()), (false, CommittedBy::Nothing));
     let world = World::new();
     let service = world.service();
@@ -42,11 +42,11 @@ async fn a_touch_keeps_the_value_and_sets_its_end() {
 
 /// A value that readers may already have seen as expired must not be resurrected.
 #[actix::test]
-async fn a_value_that_ends_before_the_commit_stays_ended() {
+async fn a_value_that_expires_before_the_commit_stays_expired() {
     for (name, settings) in all_settings() {
         let world = World::new();
         meanwhile(&world, vec![expiring(10_000)]).await;
-        let mut talk = Talk::begin(&world, settings).await;
+        let mut talk = SessionClient::begin(&world, settings).await;
         talk.ops(vec![touch(Some(60_000))]).await.unwrap();
         world.pass(20_000);
         assert_eq!(values(&world.service(), &["s"]).await, [None], "{name}");
@@ -57,7 +57,7 @@ async fn a_value_that_ends_before_the_commit_stays_ended() {
 
 /// Regression: a node with a wrong local clock treated fresh values as expired.
 #[actix::test]
-async fn a_value_ends_by_the_clock_of_the_oracle_at_every_node() {
+async fn every_node_expires_values_by_the_oracle_clock() {
     // The oracle's clock is set to 1970.
     let world = World::new();
     let put = TxnOp::Put { key: k("a"), value: "v".into(), ttl_ms: Some(30_000) };

@@ -32,7 +32,7 @@ struct Plan {
     /// The next command with this name waits at the gate before it is executed.
     gates: Vec<(&'static str, Arc<Gate>)>,
     /// Pauses the next command after this many have passed.
-    gate_behind: Option<(usize, Arc<Gate>)>,
+    gate_after: Option<(usize, Arc<Gate>)>,
     /// Pauses all commands.
     stopped: Option<Arc<Gate>>,
     /// Number of commands left before the node dies.
@@ -69,7 +69,7 @@ pub(super) struct Engine {
     /// Latency of a request in milliseconds. Advances all clocks.
     pub(super) takes: fn(&RegionBody, &RegionResult) -> u64,
     /// Number of route requests to PD.
-    pub(super) route_questions: usize,
+    pub(super) route_requests: usize,
     /// Commands from dead nodes that have not been delivered.
     late: Vec<TxnCommand>,
     /// A key that is written immediately after the next scan for expired values.
@@ -222,7 +222,7 @@ impl World {
             pd_takes: Duration::ZERO,
             scans_without_rows: 0,
             takes: |_, _| 0,
-            route_questions: 0,
+            route_requests: 0,
             late: Vec::new(),
             after_scan: None,
         };
@@ -299,10 +299,10 @@ impl World {
     }
 
     /// Lets `commands` commands from this node through, then pauses the next.
-    pub(super) fn hold_behind(&self, commands: usize) -> Arc<Gate> {
+    pub(super) fn hold_after(&self, commands: usize) -> Arc<Gate> {
         let gate = Arc::new(Gate::default());
         let mut engine = self.engine.lock().unwrap();
-        engine.plans.entry(self.node).or_default().gate_behind = Some((commands, gate.clone()));
+        engine.plans.entry(self.node).or_default().gate_after = Some((commands, gate.clone()));
         gate
     }
 
@@ -338,7 +338,7 @@ impl World {
     pub(super) fn deliver_late(&self) {
         let mut engine = self.engine.lock().unwrap();
         for command in std::mem::take(&mut engine.late) {
-            let _nobody_hears_it = engine.command(&command);
+            let _lost_reply = engine.command(&command);
         }
     }
 
@@ -380,9 +380,9 @@ impl Engine {
         if let Some(gate) = &plan.stopped {
             return Arrival::Waits(gate.clone());
         }
-        match &mut plan.gate_behind {
+        match &mut plan.gate_after {
             Some((0, _)) => {
-                return Arrival::Waits(plan.gate_behind.take().expect("matched above").1);
+                return Arrival::Waits(plan.gate_after.take().expect("matched above").1);
             }
             Some((left, _)) => *left -= 1,
             None => {}
@@ -496,7 +496,7 @@ impl World {
             }
             PdRequest::Cluster => PdReply::Cluster(Box::new(cluster(&world.members))),
             _ => {
-                world.route_questions += 1;
+                world.route_requests += 1;
                 let route = |region| RegionRoute {
                     region,
                     leader: Some(peer(1)),
@@ -512,7 +512,7 @@ impl World {
 }
 
 /// Yields long enough for all runnable tasks to finish or block.
-pub(super) async fn everything_runs() {
+pub(super) async fn run_until_idle() {
     for _ in 0..200 {
         tokio::task::yield_now().await;
     }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use troupe_types::Timestamp;
 
 /// Maximum number of cached outcomes.
-const KEPT: usize = 4096;
+const MAX_OUTCOMES: usize = 4096;
 
 /// Transaction outcomes by start timestamp. An outcome never changes.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ impl Decided {
     pub fn note(&mut self, start_ts: Timestamp, commit_ts: Timestamp) {
         let known = self.0.insert(start_ts, commit_ts);
         assert!(known.is_none_or(|known| known == commit_ts), "a transaction has only one outcome");
-        if self.0.len() > KEPT {
+        if self.0.len() > MAX_OUTCOMES {
             self.0.pop_first();
         }
     }

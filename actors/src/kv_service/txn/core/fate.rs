@@ -5,7 +5,7 @@ use troupe_types::{Key, Timestamp};
 
 /// The state of the transaction that holds a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TxnOutcome {
     Committed(Timestamp),
     /// Permanently rolled back.
     RolledBack,
@@ -18,9 +18,9 @@ pub enum Fate {
 
 /// What to do after a status check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judged {
+pub enum StatusVerdict {
     /// The status is conclusive.
-    Fate(Fate),
+    TxnOutcome(TxnOutcome),
     /// The coordinator of an async commit is dead. The transaction is committed if all of `keys` are
     /// locked.
     AskSecondaries {
@@ -39,28 +39,30 @@ pub const fn is_expired(lock: &LockInfo, now: Timestamp) -> bool {
 
 /// Interprets the result of a status check made at `now`.
 #[must_use]
-pub fn judge(status: &TxnStatus, now: Timestamp) -> Judged {
+pub fn judge(status: &TxnStatus, now: Timestamp) -> StatusVerdict {
     match status {
-        TxnStatus::Committed { commit_ts } => Judged::Fate(Fate::Committed(*commit_ts)),
-        TxnStatus::RolledBack { action } => Judged::Fate(match action {
+        TxnStatus::Committed { commit_ts } => {
+            StatusVerdict::TxnOutcome(TxnOutcome::Committed(*commit_ts))
+        }
+        TxnStatus::RolledBack { action } => StatusVerdict::TxnOutcome(match action {
             StatusAction::ExpiredPessimisticRolledBack | StatusAction::MissingDoNothing => {
-                Fate::LocksVoid
+                TxnOutcome::LocksVoid
             }
             StatusAction::None
             | StatusAction::ExpiredRolledBack
             | StatusAction::MissingRolledBack
-            | StatusAction::MinCommitTsPushed => Fate::RolledBack,
+            | StatusAction::MinCommitTsPushed => TxnOutcome::RolledBack,
         }),
         TxnStatus::Alive { lock, .. } if lock.use_async_commit && is_expired(lock, now) => {
-            Judged::AskSecondaries {
+            StatusVerdict::AskSecondaries {
                 keys: lock.secondaries.clone(),
                 min_commit_ts: lock.min_commit_ts,
             }
         }
         TxnStatus::Alive { action: StatusAction::MinCommitTsPushed, .. } => {
-            Judged::Fate(Fate::Pushed)
+            StatusVerdict::TxnOutcome(TxnOutcome::Pushed)
         }
-        TxnStatus::Alive { .. } => Judged::Fate(Fate::Alive),
+        TxnStatus::Alive { .. } => StatusVerdict::TxnOutcome(TxnOutcome::Alive),
     }
 }
 
@@ -108,16 +110,16 @@ impl Secondaries {
 
 /// Returns the command that resolves `lock`, or `None` if its transaction is still alive.
 #[must_use]
-pub fn removal(lock: &LockInfo, fate: Fate) -> Option<TxnCommand> {
+pub fn removal(lock: &LockInfo, fate: TxnOutcome) -> Option<TxnCommand> {
     let keys = vec![lock.key.clone()];
     let start_ts = lock.start_ts;
     let is_pessimistic = lock.kind == LockKind::Pessimistic;
     let commit_ts = match fate {
-        Fate::Alive | Fate::Pushed => return None,
+        TxnOutcome::Alive | TxnOutcome::Pushed => return None,
         // Only pessimistic locks may be removed without a commit or rollback record.
-        Fate::LocksVoid if !is_pessimistic => return None,
-        Fate::Committed(commit_ts) => commit_ts,
-        Fate::RolledBack | Fate::LocksVoid => Timestamp::ZERO,
+        TxnOutcome::LocksVoid if !is_pessimistic => return None,
+        TxnOutcome::Committed(commit_ts) => commit_ts,
+        TxnOutcome::RolledBack | TxnOutcome::LocksVoid => Timestamp::ZERO,
     };
     Some(if is_pessimistic {
         // If the transaction committed, this lock came from a late lock request and holds no data.
@@ -130,7 +132,7 @@ pub fn removal(lock: &LockInfo, fate: Fate) -> Option<TxnCommand> {
 
 /// How a read handles a lock that blocks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ForReader {
+pub enum ReaderAction {
     /// Ignore the lock. If its transaction has finished, resolve it in the background.
     Bypass,
     /// Resolve the lock and read again: its value belongs to the snapshot.
@@ -140,15 +142,15 @@ pub enum ForReader {
 
 /// Returns how a read at `ts` handles a lock whose transaction is in state `fate`.
 #[must_use]
-pub fn for_reader(fate: Fate, ts: Timestamp) -> ForReader {
+pub fn for_reader(fate: TxnOutcome, ts: Timestamp) -> ReaderAction {
     match fate {
         // A later commit is not part of the snapshot. A read at `MAX` includes every commit.
-        Fate::Committed(commit_ts) if commit_ts > ts => ForReader::Bypass,
-        Fate::Committed(_) => ForReader::Remove,
-        Fate::RolledBack | Fate::Pushed => ForReader::Bypass,
+        TxnOutcome::Committed(commit_ts) if commit_ts > ts => ReaderAction::Bypass,
+        TxnOutcome::Committed(_) => ReaderAction::Remove,
+        TxnOutcome::RolledBack | TxnOutcome::Pushed => ReaderAction::Bypass,
         // Readers ignore pessimistic locks, so a lock that blocked this read may just have been
         // converted to a prewrite lock.
-        Fate::LocksVoid | Fate::Alive => ForReader::Wait,
+        TxnOutcome::LocksVoid | TxnOutcome::Alive => ReaderAction::Wait,
     }
 }
 

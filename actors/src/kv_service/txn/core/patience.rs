@@ -6,13 +6,13 @@ use troupe_types::{Key, Moment, Timestamp};
 
 /// Maximum wait of one lock request. Between requests, the transaction checks for dead holders and
 /// keeps its own locks alive.
-const LONGEST_REQUEST: Duration = Duration::from_secs(1);
+const MAX_REQUEST_WAIT: Duration = Duration::from_secs(1);
 /// Maximum wait while the lock keeps changing hands, which implies live holders and many waiters.
-const LONGEST_IN_MOVING_QUEUE: Duration = Duration::from_secs(3);
+const MAX_WAIT_IN_MOVING_QUEUE: Duration = Duration::from_secs(3);
 
 /// Tracks a lock wait across successive lock requests.
 #[derive(Clone, Debug)]
-pub struct Patience {
+pub struct LockWaitBudget {
     pub until: Moment,
     /// Keys found locked after `until`. Each gets one more attempt.
     late: BTreeSet<Key>,
@@ -21,7 +21,7 @@ pub struct Patience {
     queue_moves: bool,
 }
 
-impl Patience {
+impl LockWaitBudget {
     /// Starts a wait that ends at `until`. Locks acquired after `now` show that the queue is moving.
     #[must_use]
     pub const fn new(until: Moment, now: Timestamp) -> Self {
@@ -30,8 +30,8 @@ impl Patience {
 
     /// Returns how long the next lock request may wait.
     #[must_use]
-    pub const fn longest_request(&self) -> Duration {
-        if self.queue_moves { LONGEST_IN_MOVING_QUEUE } else { LONGEST_REQUEST }
+    pub const fn max_request_wait(&self) -> Duration {
+        if self.queue_moves { MAX_WAIT_IN_MOVING_QUEUE } else { MAX_REQUEST_WAIT }
     }
 
     /// Records that `lock` blocked a request, and returns whether to give up. If the holder has

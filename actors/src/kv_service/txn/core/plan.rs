@@ -8,9 +8,9 @@ pub const ASYNC_KEYS: usize = 256;
 /// Maximum total key size in an async commit.
 pub const ASYNC_KEY_BYTES: usize = 4 << 10;
 /// Minimum time that a lock lives without a heartbeat.
-pub const SHORTEST_TTL_MS: u64 = 3_000;
+pub const MIN_LOCK_TTL_MS: u64 = 3_000;
 /// Maximum time that a lock lives without a heartbeat.
-pub const LONGEST_TTL_MS: u64 = 20_000;
+pub const MAX_LOCK_TTL_MS: u64 = 20_000;
 /// Maximum size of one prewrite, well below the limit for a Raft entry.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of keys per command.
@@ -98,7 +98,7 @@ impl Plan {
 pub fn ttl_ms(bytes: usize) -> u64 {
     const MS_FOR_ONE_MIB: u128 = 6_000;
     let square = MS_FOR_ONE_MIB * MS_FOR_ONE_MIB * bytes as u128 / (1 << 20);
-    u64::try_from(square.isqrt()).unwrap_or(u64::MAX).clamp(SHORTEST_TTL_MS, LONGEST_TTL_MS)
+    u64::try_from(square.isqrt()).unwrap_or(u64::MAX).clamp(MIN_LOCK_TTL_MS, MAX_LOCK_TTL_MS)
 }
 
 /// Splits one Region's mutations into batches of bounded size.
@@ -128,7 +128,7 @@ pub fn cut(mutations: Vec<Mutation>) -> Vec<Vec<Mutation>> {
 /// Two transactions that hold each other's keys would both time out. If the younger one holds locks,
 /// it therefore yields early so that the older one can proceed.
 #[must_use]
-pub fn patience_ms(mine: Timestamp, other: Timestamp, wanted_ms: u64, holds_locks: bool) -> u64 {
+pub fn wait_limit_ms(mine: Timestamp, other: Timestamp, wanted_ms: u64, holds_locks: bool) -> u64 {
     const YOUNGER_WAITS_MS: u64 = 60;
     if holds_locks && mine > other { wanted_ms.min(YOUNGER_WAITS_MS) } else { wanted_ms }
 }

@@ -85,7 +85,7 @@ pub struct ReadSet {
     savepoint: u64,
     bytes: usize,
     /// The earliest expiry among the values read.
-    first_end: Option<UnixMillis>,
+    first_expiry: Option<UnixMillis>,
 }
 
 /// Returns a key's version: its commit timestamp, or 0 if it is absent.
@@ -114,7 +114,7 @@ impl ReadSet {
     /// Records that a read of `key` returned `row`.
     pub fn note_point(&mut self, key: Key, row: Option<&TxnRow>) {
         let end = row.and_then(|row| row.expires_at);
-        self.first_end = [self.first_end, end].into_iter().flatten().min();
+        self.first_expiry = [self.first_expiry, end].into_iter().flatten().min();
         let read = (key, version(row));
         let bytes = point_size(&read);
         if let Entry::Vacant(new) = self.points.entry(read) {
@@ -162,13 +162,13 @@ impl ReadSet {
     /// Returns whether a value with a TTL was read. Only rereading it shows whether it still exists.
     #[must_use]
     pub fn has_expiring(&self) -> bool {
-        self.first_end.is_some()
+        self.first_expiry.is_some()
     }
 
     /// Returns the last timestamp before any value read expires, or 0 if none has a TTL.
     #[must_use]
-    pub fn last_before_end(&self) -> Timestamp {
-        let end = self.first_end.map(|end| Timestamp::compose(end.get(), 0).get());
+    pub fn last_ts_before_expiry(&self) -> Timestamp {
+        let end = self.first_expiry.map(|end| Timestamp::compose(end.get(), 0).get());
         Timestamp(end.unwrap_or_default().saturating_sub(1))
     }
 

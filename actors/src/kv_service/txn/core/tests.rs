@@ -1,9 +1,9 @@
 //! Table-driven tests of the coordinator's pure logic.
 use super::buffer::{Occupied, WriteBuffer, Written};
 use super::eval::{holds, sum};
-use super::fate::{Fate, Judged, Secondaries, is_expired, judge, removal};
-use super::patience::Patience;
-use super::plan::{Plan, patience_ms, ttl_ms};
+use super::fate::{Secondaries, StatusVerdict, TxnOutcome, is_expired, judge, removal};
+use super::patience::LockWaitBudget;
+use super::plan::{Plan, ttl_ms, wait_limit_ms};
 use super::reads::{RangeRead, ReadSet, SnapshotReads};
 use bytes::Bytes;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn row(key: &'static str, text: &'static str) -> TxnRow {
 }
 
 #[test]
-fn a_buffer_lies_over_what_others_committed() {
+fn buffered_writes_overlay_committed_rows() {
     let mut buffer = WriteBuffer::default();
     buffer.write(Key::from("b"), Written::Deleted);
     buffer.write(Key::from("c"), value("mine"));
@@ -36,7 +36,7 @@ fn a_buffer_lies_over_what_others_committed() {
 }
 
 #[test]
-fn what_an_insert_becomes_depends_on_what_follows() {
+fn the_mutation_for_an_insert_depends_on_other_writes_to_its_key() {
     let mut buffer = WriteBuffer::default();
     for key in ["a", "b"] {
         buffer.insert(Key::from(key), Bytes::from("1"), None).unwrap();
@@ -80,11 +80,11 @@ fn secondaries_decide_together() {
 }
 
 #[test]
-fn locks_live_by_size_and_the_younger_gives_way() {
+fn lock_ttl_scales_with_size_and_the_younger_transaction_yields() {
     assert_eq!([0, 1 << 20, 64 << 20].map(ttl_ms), [3_000, 6_000, 20_000]);
-    assert_eq!(patience_ms(Timestamp(9), Timestamp(3), 1_000, true), 60);
-    assert_eq!(patience_ms(Timestamp(3), Timestamp(9), 1_000, true), 1_000);
-    assert_eq!(patience_ms(Timestamp(9), Timestamp(3), 1_000, false), 1_000);
+    assert_eq!(wait_limit_ms(Timestamp(9), Timestamp(3), 1_000, true), 60);
+    assert_eq!(wait_limit_ms(Timestamp(3), Timestamp(9), 1_000, true), 1_000);
+    assert_eq!(wait_limit_ms(Timestamp(9), Timestamp(3), 1_000, false), 1_000);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn lock_of(start_ms: u64, ttl_ms: u64) -> LockInfo {
 
 /// Storage uses the same rule: a lock is still alive in the millisecond in which its TTL runs out.
 #[test]
-fn a_lock_has_expired_only_behind_its_last_millisecond() {
+fn a_lock_expires_only_after_its_last_millisecond() {
     let lock = lock_of(1_000, 500);
     for (now_ms, expected) in [(1_499, false), (1_500, false), (1_501, true)] {
         assert_eq!(is_expired(&lock, Timestamp::compose(now_ms, 7)), expected, "at {now_ms}");
@@ -130,24 +130,31 @@ fn a_lock_has_expired_only_behind_its_last_millisecond() {
 fn the_secondaries_decide_an_expired_asynchronous_commit() {
     let alive =
         |lock: LockInfo| TxnStatus::Alive { lock: Box::new(lock), action: StatusAction::None };
-    let ask = Judged::AskSecondaries {
+    let ask = StatusVerdict::AskSecondaries {
         keys: vec![Key::from("s")],
         min_commit_ts: Timestamp::compose(1_000, 9),
     };
     let status = alive(lock_of(1_000, 500));
     assert_eq!(judge(&status, Timestamp::compose(1_501, 0)), ask);
-    assert_eq!(judge(&status, Timestamp::compose(1_500, 0)), Judged::Fate(Fate::Alive));
+    assert_eq!(
+        judge(&status, Timestamp::compose(1_500, 0)),
+        StatusVerdict::TxnOutcome(TxnOutcome::Alive)
+    );
     let ordinary = LockInfo { use_async_commit: false, ..lock_of(1_000, 500) };
     let alive_yet = judge(&alive(ordinary), Timestamp::compose(1_501, 0));
-    assert_eq!(alive_yet, Judged::Fate(Fate::Alive), "its Region would have rolled it back");
+    assert_eq!(
+        alive_yet,
+        StatusVerdict::TxnOutcome(TxnOutcome::Alive),
+        "its Region would have rolled it back"
+    );
     // The lock that triggered the check is then released.
     let met = LockInfo { kind: LockKind::Pessimistic, ..lock_of(1_000, 500) };
-    let ended = removal(&met, Fate::RolledBack);
+    let ended = removal(&met, TxnOutcome::RolledBack);
     assert!(matches!(ended, Some(TxnCommand::PessimisticRollback { .. })), "{ended:?}");
 }
 
 #[test]
-fn keys_that_were_read_are_found_again_whatever_was_read_around_them() {
+fn snapshot_reads_merge_adjacent_and_overlapping_ranges() {
     let mut seen = SnapshotReads::default();
     seen.add_key(&Key::from("m"));
     seen.add(KeyRange::new(&b"b"[..], &b"d"[..]));
@@ -159,7 +166,7 @@ fn keys_that_were_read_are_found_again_whatever_was_read_around_them() {
 }
 
 #[test]
-fn many_keys_that_were_read_take_bounded_memory_and_none_is_forgotten() {
+fn snapshot_reads_stay_bounded_without_false_negatives() {
     let mut seen = SnapshotReads::default();
     let key = |i: u32| Key::from(format!("{i:01000}"));
     (0..5_000).map(|i| key(i * 2)).for_each(|key| seen.add_key(&key));
@@ -170,7 +177,7 @@ fn many_keys_that_were_read_take_bounded_memory_and_none_is_forgotten() {
 }
 
 #[test]
-fn what_is_read_again_takes_no_room_and_what_was_undone_neither() {
+fn repeated_and_undone_reads_use_no_memory() {
     let mut reads = ReadSet::default();
     let range = |end: &'static str| RangeRead {
         range: KeyRange::new(&b"a"[..], end.as_bytes()),
@@ -191,25 +198,25 @@ fn what_is_read_again_takes_no_room_and_what_was_undone_neither() {
 }
 
 #[test]
-fn patience_ends_although_each_holder_has_just_committed() {
+fn a_lock_wait_ends_even_if_each_holder_has_just_committed() {
     let (early, end) = (Moment(1), Moment(9));
-    let mut patience = Patience::new(end, Timestamp::ZERO);
+    let mut patience = LockWaitBudget::new(end, Timestamp::ZERO);
     let (one, other) = (lock_of(1, 500), LockInfo { key: Key::from("q"), ..lock_of(1, 500) });
     assert!(!patience.note_lock(&one, true, early) && !patience.note_lock(&one, false, early));
     // Both keys may have been left locked by dead transactions.
     assert!(!patience.note_lock(&one, false, end) && !patience.note_lock(&other, false, end));
     assert!(patience.note_lock(&lock_of(2, 500), false, end));
-    assert!(Patience::new(end, Timestamp::ZERO).note_lock(&one, true, end));
+    assert!(LockWaitBudget::new(end, Timestamp::ZERO).note_lock(&one, true, end));
 }
 
 /// Regression: hundreds of waiters for a contended key each resent their request every second.
 #[test]
-fn who_waits_in_a_queue_that_moves_asks_less_often() {
-    let mut patience = Patience::new(Moment::NEVER, Timestamp(5));
+fn a_waiter_in_a_moving_queue_polls_less_often() {
+    let mut patience = LockWaitBudget::new(Moment::NEVER, Timestamp(5));
     let held_since = |ts| LockInfo { for_update_ts: Timestamp(ts), ..lock_of(1, 500) };
     let mut wait_after = |ts| {
         patience.note_lock(&held_since(ts), true, Moment(1));
-        patience.longest_request()
+        patience.max_request_wait()
     };
     let (short, long) = (Duration::from_secs(1), Duration::from_secs(3));
     assert_eq!([4, 6, 6, 8].map(&mut wait_after), [short, long, short, long]);

@@ -6,7 +6,7 @@ use troupe_types::RegionError;
 /// Found by the simulator (seeds 22, 35 and 42): a successful commit whose reply was lost was
 /// reported as `NO_QUORUM` or `PD_UNAVAILABLE`, both of which guarantee that it had no effect.
 #[test]
-fn only_what_is_certain_is_said_of_a_commit_whose_answer_was_lost() {
+fn a_commit_with_a_lost_reply_is_unknown_unless_its_error_is_final() {
     let heard = |code| perhaps_committed(Inner::error(code, "the last that was heard")).code;
     for code in [Code::NoQuorum, Code::PdUnavailable, Code::DeadlineExceeded, Code::ServerBusy] {
         assert_eq!(heard(code), Code::TxnOutcomeUnknown, "{code:?}");
@@ -18,7 +18,7 @@ fn only_what_is_certain_is_said_of_a_commit_whose_answer_was_lost() {
 
 /// Otherwise, any request to a busy owner could abort its transaction.
 #[test]
-fn only_an_owner_that_says_nothing_is_taken_for_gone() {
+fn only_an_unreachable_owner_is_presumed_dead() {
     let busy = Failure::Region(RegionError::ServerIsBusy {
         what: troupe_types::error::BusyReason::Mailbox,
         backoff_ms: 10,

@@ -33,7 +33,7 @@ fn random_log(rng: &mut dyn Rng) -> (Vec<Entry>, u64, Outline) {
 }
 
 #[test]
-fn it_knows_terms_exactly_and_sizes_roughly() {
+fn terms_are_exact_and_sizes_are_approximate() {
     for seed in 0..500 {
         let rng = &mut *SeededRngs::new(seed).rng("outline");
         let (log, replaced, mut outline) = random_log(rng);

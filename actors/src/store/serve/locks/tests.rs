@@ -31,26 +31,26 @@ fn key(text: &str) -> Option<Key> {
 }
 
 #[test]
-fn both_kinds_come_in_key_order() {
+fn stored_and_in_memory_locks_merge_in_key_order() {
     assert_eq!(page("bd", None, "ace", 10), ("abcde".to_owned(), None));
     assert_eq!(page("", None, "ac", 10), ("ac".to_owned(), None));
     assert_eq!(page("b", None, "", 10), ("b".to_owned(), None));
 }
 
 #[test]
-fn a_page_that_is_full_goes_on_behind_its_last_lock() {
+fn a_full_page_resumes_after_its_last_lock() {
     assert_eq!(page("bd", None, "ace", 3), ("abc".to_owned(), key("c\0")));
     assert_eq!(page("bd", None, "ac", 4), ("abcd".to_owned(), None));
 }
 
 #[test]
-fn what_lies_behind_the_stored_ones_of_a_page_comes_with_the_next() {
+fn in_memory_locks_past_the_stored_page_go_to_the_next_page() {
     assert_eq!(page("bd", Some("d\0"), "ace", 2), ("ab".to_owned(), key("b\0")));
     assert_eq!(page("bd", Some("d\0"), "e", 2), ("bd".to_owned(), key("d\0")));
 }
 
 #[test]
-fn a_lock_that_is_stored_counts_before_the_same_one_remembered() {
+fn a_stored_lock_takes_precedence_over_an_in_memory_lock() {
     let found = Found { locks: locks("a", 1), rest: None };
     let found = found.with(locks("a", 2), &range("a", "z"), 10);
     assert_eq!(found.locks, locks("a", 1));

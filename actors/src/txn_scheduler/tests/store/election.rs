@@ -74,7 +74,7 @@ async fn time_to_delete(env: Env, count: u64, candidate: Candidate) -> Duration 
 /// Regression test: the deletion found the key locked and kept backing off. When it did wait, it queued
 /// after all earlier waiters, and lost its turn if a holder committed.
 #[test]
-fn the_key_of_a_dead_leader_goes_however_many_candidates_lock_it() {
+fn a_dead_leaders_key_is_deleted_however_many_candidates_lock_it() {
     for (count, lock_wait_ms, takes_notes) in
         [(8, 1_000, false), (30, 30_000, false), (30, 30_000, true)]
     {
@@ -89,7 +89,7 @@ fn the_key_of_a_dead_leader_goes_however_many_candidates_lock_it() {
 
 /// Regression test: the deletion waited two seconds, then left the queue for ever longer backoffs.
 #[test]
-fn the_key_of_a_dead_leader_goes_although_candidates_hold_its_lock_for_long() {
+fn a_dead_leaders_key_is_deleted_despite_long_held_locks() {
     run(|env| async move {
         let holds = Duration::from_secs(12);
         let candidate = Candidate { lock_wait_ms: 30_000, takes_notes: false, holds };

@@ -1,7 +1,7 @@
 //! Tests that a Store with a full disk can remove a replica that is waiting for free space.
 use super::snapshots::promise;
 use super::*;
-use crate::apply::tests::failing::{Failing, Mishap};
+use crate::apply::tests::failing::{Failing, InjectedFailure};
 use crate::node::RaftInbox;
 use crate::region_peer::core::members::conf_state;
 use crate::registry::ActorState;
@@ -77,7 +77,7 @@ async fn expect_removal(world: &World, disk: &MemoryEngine, is_replaced_here: bo
 /// Regression test: the node started with a full disk. PD had moved or replaced the replica, but neither
 /// instruction reached it, so the disk stayed full.
 #[test]
-fn a_replica_that_waits_for_room_to_start_is_removed_once_it_has_left() {
+fn a_replica_waiting_for_disk_space_at_startup_can_be_removed() {
     for is_replaced_here in [false, true] {
         run(|env| async move {
             let disk = Arc::new(MemoryEngine::new());
@@ -85,7 +85,8 @@ fn a_replica_that_waits_for_room_to_start_is_removed_once_it_has_left() {
             let folder = tempfile::tempdir().unwrap();
             let until_gone = folder.path().join("snap/recv-7-50-0");
             std::fs::create_dir_all(&until_gone).unwrap();
-            let engine = Arc::new(Failing::new(disk.clone(), 0, Mishap::Stall { until_gone }));
+            let engine =
+                Arc::new(Failing::new(disk.clone(), 0, InjectedFailure::Stall { until_gone }));
             let log = Arc::new(MemoryRaftLog::new());
             let world = World::on_disks(env, folder, engine.clone(), log);
             until("the replica waits for disk space", || engine.refusals() > 1).await;
@@ -96,13 +97,13 @@ fn a_replica_that_waits_for_room_to_start_is_removed_once_it_has_left() {
 
 /// As above, after a crash: the new incarnation waited for its predecessor's snapshot installation.
 #[test]
-fn a_replica_that_crashes_while_it_waits_for_room_is_removed_once_it_has_left() {
+fn a_replica_that_crashes_while_waiting_for_disk_space_can_be_removed() {
     for is_replaced_here in [false, true] {
         run(|env| async move {
             let disk = Arc::new(MemoryEngine::new());
             let received = tempfile::tempdir().unwrap();
             let folder = received.path().join("recv-7-50-0");
-            let stall = Mishap::Stall { until_gone: folder.clone() };
+            let stall = InjectedFailure::Stall { until_gone: folder.clone() };
             let engine = Arc::new(Failing::new(disk.clone(), 0, stall));
             let world = following(env, engine.clone(), Arc::default()).await;
             std::fs::create_dir(&folder).unwrap();

@@ -7,7 +7,7 @@ use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
 
 /// The outcomes of the clients' requests.
 #[derive(Debug, Default)]
-struct Ends {
+struct Outcomes {
     committed: usize,
     refused: BTreeMap<String, usize>,
     /// Time until the last response.
@@ -15,7 +15,7 @@ struct Ends {
 }
 
 /// Runs `count` clients that each update the same key once.
-async fn rush(env: Env, count: usize, (op, settings): (TxnOp, TxnSettings)) -> Ends {
+async fn rush(env: Env, count: usize, (op, settings): (TxnOp, TxnSettings)) -> Outcomes {
     let world = World::with_real_commands(env).await;
     let service = service(&world, Duration::from_micros(200));
     let began = service.env().now();
@@ -28,7 +28,7 @@ async fn rush(env: Env, count: usize, (op, settings): (TxnOp, TxnSettings)) -> E
             })
         })
         .collect();
-    let mut ends = Ends::default();
+    let mut ends = Outcomes::default();
     for one in all {
         match one.await.unwrap() {
             Ok(_) => ends.committed += 1,
@@ -39,7 +39,7 @@ async fn rush(env: Env, count: usize, (op, settings): (TxnOp, TxnSettings)) -> E
     ends
 }
 
-async fn takes_as_long_for_each(env: Env, count: usize, work: (TxnOp, TxnSettings)) {
+async fn assert_scales_linearly(env: Env, count: usize, work: (TxnOp, TxnSettings)) {
     let ends = rush(env, count, work).await;
     assert_eq!(ends.committed, count, "{ends:?}");
     assert!(ends.last < Duration::from_millis(10) * u32::try_from(count).unwrap(), "{ends:?}");
@@ -51,7 +51,7 @@ fn many_clients_lock_a_key_as_fast_as_a_few() {
     let settings = TxnSettings { mode, lock_wait_ms, ..TxnSettings::default() };
     let put = TxnOp::Put { key: key("hot"), value: "1".into(), ttl_ms: None };
     for count in [50, 500] {
-        run(|env| takes_as_long_for_each(env, count, (put.clone(), settings)));
+        run(|env| assert_scales_linearly(env, count, (put.clone(), settings)));
     }
 }
 
@@ -60,6 +60,6 @@ fn many_clients_lock_a_key_as_fast_as_a_few() {
 fn many_clients_add_to_a_key_as_fast_as_a_few() {
     let add = TxnOp::Add { key: key("hot"), by: 1 };
     for count in [50, 500] {
-        run(|env| takes_as_long_for_each(env, count, (add.clone(), TxnSettings::default())));
+        run(|env| assert_scales_linearly(env, count, (add.clone(), TxnSettings::default())));
     }
 }

@@ -25,7 +25,7 @@ fn with_quarantined(env: Env) -> (World, Arc<MemoryEngine>, Peer, RegionEpoch) {
 
 /// Regression test: the replica was silent, so each new leader reported it to PD only after a timeout.
 #[test]
-fn the_store_answers_for_a_quarantined_replica() {
+fn the_store_replies_on_behalf_of_a_quarantined_replica() {
     run(|env| async {
         let (world, _, peer, epoch) = with_quarantined(env);
         let from = Peer::voter(PeerId(900), StoreId(9));

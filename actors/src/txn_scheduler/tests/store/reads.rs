@@ -35,7 +35,7 @@ fn read(command: ReadCommand) -> RegionRequest {
 
 /// Regression test: one client's scans and checksums blocked all other clients' uncached point reads.
 #[test]
-fn a_point_read_from_the_disk_waits_for_no_scan() {
+fn an_uncached_point_read_does_not_wait_for_scans() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
         assert!(world.txn(prewrite(&["a"], 10, false)).await.starts_with("Prewritten"));
@@ -81,7 +81,7 @@ fn a_point_read_from_the_disk_waits_for_no_scan() {
 /// Regression test: clients kept retrying reads that were rejected for lack of memory. Each retry read
 /// a large value just to find its length, which delayed small reads.
 #[test]
-fn a_large_value_is_not_read_again_and_again_for_its_length() {
+fn a_large_value_is_not_reread_for_its_length() {
     run(|env| async {
         const LENGTH: u64 = 1 << 20;
         let world = World::with_real_commands(env).await;
@@ -117,7 +117,7 @@ fn a_large_value_is_not_read_again_and_again_for_its_length() {
 
 /// Regression test: scans queued behind thousands of checksums.
 #[test]
-fn few_checksums_are_queued() {
+fn the_checksum_queue_is_bounded() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
         let pool = Arc::new(Busy::default());
@@ -142,7 +142,7 @@ fn few_checksums_are_queued() {
 
 /// Regression test: neither the number of queued reads nor the size of their results was limited.
 #[test]
-fn few_bytes_are_queued_to_be_read() {
+fn the_read_queue_is_bounded_by_bytes() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
         let (gets, scans) = (Arc::new(Busy::default()), Arc::new(Busy::default()));

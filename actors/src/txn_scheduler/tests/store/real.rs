@@ -25,20 +25,20 @@ fn the_real_commands_commit_in_two_phases_and_reads_see_snapshots() {
 
 /// B19 end to end: reads that race with an async commit being written to the log.
 #[test]
-fn reads_beside_an_asynchronous_commit_see_it_or_stay_below_it() {
+fn reads_racing_an_asynchronous_commit_see_it_or_stay_below_it() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         world.until_prewritten("z", 1000).await;
         assert_eq!(world.get("a", 500).await, "nothing");
         world.inline.holds_log.store(true, Ordering::SeqCst);
-        let under_way = world.begin(prewrite(&["a"], 100, true));
+        let in_flight = world.begin(prewrite(&["a"], 100, true));
         let published = world.store.concurrency.clone();
         until("the lock is published", || published.published() == 1).await;
         assert_eq!(world.get("a", 500).await, "nothing");
         assert_eq!(world.get("a", 600).await, "locked by 100");
         assert_eq!(world.scan(600).await, (0, Some(100)));
         world.inline.release_log();
-        let answer = under_way.await.unwrap();
+        let answer = in_flight.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
         // The stored lock behaves like the published one.
         assert_eq!(world.get("a", 500).await, "nothing");
@@ -47,7 +47,7 @@ fn reads_beside_an_asynchronous_commit_see_it_or_stay_below_it() {
 }
 
 #[test]
-fn one_phase_commits_at_once_above_all_reads() {
+fn a_one_phase_commit_lands_above_all_reads() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         world.until_prewritten("z", 1000).await;
@@ -154,7 +154,7 @@ fn nothing_commits_below_a_reader_that_pushed_a_lost_lock() {
 }
 
 #[test]
-fn real_pessimistic_locks_wait_wake_and_are_found_in_deadlock() {
+fn real_pessimistic_locks_wait_wake_and_detect_deadlocks() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
@@ -201,7 +201,7 @@ fn a_client_that_gives_up_leaves_no_lock_behind() {
 }
 
 #[test]
-fn locks_of_ended_transactions_are_resolved_over_a_range() {
+fn locks_of_finished_transactions_are_resolved_over_a_range() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         for (names, start_ts) in [(["a", "b"], 10), (["c", "d"], 20), (["e", "f"], 30)] {
@@ -230,13 +230,13 @@ async fn last_locks(world: &World, safe_point: u64) -> RegionResult {
 /// A lock below the safe point is being written to the log when GC scans for remaining locks. If the
 /// scan missed it, the lock would outlive its transaction's records.
 #[test]
-fn the_last_locks_include_those_that_are_under_way() {
+fn last_locks_includes_in_flight_locks() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         let unknown = last_locks(&world, 50).await;
         assert!(matches!(unknown, Err(RegionError::NotReady { .. })), "{unknown:?}");
         world.inline.holds_log.store(true, Ordering::SeqCst);
-        let under_way = world.begin(prewrite(&["a"], 10, false));
+        let in_flight = world.begin(prewrite(&["a"], 10, false));
         until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
         world.store.safe_point.heard(Timestamp(50), world.env.now());
         let later = world.begin(prewrite(&["b"], 60, false));
@@ -252,7 +252,7 @@ fn the_last_locks_include_those_that_are_under_way() {
         };
         let found: Vec<_> = locks.iter().map(|lock| lock.start_ts.get()).collect();
         assert_eq!(found, [10]);
-        assert!(under_way.await.unwrap().starts_with("Prewritten"));
+        assert!(in_flight.await.unwrap().starts_with("Prewritten"));
         assert!(later.await.unwrap().starts_with("Prewritten"));
         let refused = world.txn(prewrite(&["c"], 49, false)).await;
         assert_eq!(refused, "timestamp 49 is below the safe point 50");
@@ -261,7 +261,7 @@ fn the_last_locks_include_those_that_are_under_way() {
 
 /// A commit is retried after its record may have been garbage-collected.
 #[test]
-fn a_commit_from_below_the_safe_point_that_finds_nothing_says_so() {
+fn a_commit_that_finds_no_lock_below_the_safe_point_reports_snapshot_gone() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(commit(&["a"], 10)).await.contains("no lock"));
@@ -274,7 +274,7 @@ fn a_commit_from_below_the_safe_point_that_finds_nothing_says_so() {
 /// A Store learns the GC safe point through heartbeats and removes old versions on its own, without
 /// affecting any permitted read.
 #[test]
-fn a_store_collects_what_pd_says_and_reads_stay_as_they_were() {
+fn a_store_runs_gc_up_to_the_safe_point_without_changing_reads() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         for start_ts in [10, 20, 30, 40] {
@@ -306,7 +306,7 @@ fn a_store_collects_what_pd_says_and_reads_stay_as_they_were() {
 /// A client uses timestamps that PD never issued. If the Store accepted them, no transaction could
 /// choose a commit timestamp, or commit above such a reader, again.
 #[test]
-fn timestamps_that_pd_has_not_given_are_refused() {
+fn timestamps_that_pd_has_not_issued_are_rejected() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         world.until_prewritten("z", 10).await;
@@ -356,7 +356,7 @@ fn lock_of(command: TxnCommand) -> PessimisticLock {
 /// A pessimistic transaction's client dies and its keys are never accessed again, so only GC can find
 /// its locks.
 #[test]
-fn the_last_locks_include_those_that_are_held_in_memory() {
+fn last_locks_includes_in_memory_locks() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a"], 10, None)).await.starts_with("Locked"));
@@ -374,7 +374,7 @@ fn the_last_locks_include_those_that_are_held_in_memory() {
 /// A leader crashes and is not re-elected. Nothing would ever resolve its in-memory locks, so they must
 /// be dropped to free their capacity.
 #[test]
-fn locks_in_memory_go_with_the_replica_that_led() {
+fn in_memory_locks_are_dropped_when_the_leader_crashes() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a"], 10, None)).await.starts_with("Locked"));
@@ -395,7 +395,7 @@ fn locks_in_memory_go_with_the_replica_that_led() {
 /// After a rejected leader transfer, the existing locks have been replicated and new locks are held in
 /// memory again.
 #[test]
-fn a_hand_over_replicates_locks_first_and_one_that_is_refused_changes_no_more() {
+fn a_leader_transfer_replicates_locks_and_unseals_the_region_if_rejected() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a", "b"], 10, None)).await.starts_with("Locked"));

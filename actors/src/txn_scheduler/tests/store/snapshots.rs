@@ -90,7 +90,7 @@ fn nothing_is_read_in_the_middle_of_an_installation() {
 
 /// The process died after writing a replica's tombstone but before removing its log.
 #[test]
-fn the_log_of_a_destroyed_replica_goes_at_the_next_start() {
+fn the_log_of_a_destroyed_replica_is_removed_at_the_next_start() {
     run(|env| async {
         let regions =
             [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];

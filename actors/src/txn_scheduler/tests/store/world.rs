@@ -178,7 +178,7 @@ pub(super) fn core_options() -> CoreOptions {
         log_after_snapshot: 1 << 30,
         log_memory: 1 << 20,
         down_after: Duration::from_secs(60),
-        report_every: Duration::from_secs(60),
+        report_interval: Duration::from_secs(60),
     }
 }
 

@@ -6,13 +6,13 @@ use troupe_types::{Code, StoreId, Timestamp};
 
 proptest! {
     #[test]
-    fn an_id_comes_back(store: u64, start_ts: u64, nonce: u64) {
+    fn an_id_round_trips(store: u64, start_ts: u64, nonce: u64) {
         let id = TxnId { store: StoreId(store), start_ts: Timestamp(start_ts), nonce };
         prop_assert_eq!(parse(&format(&id)).unwrap(), id);
     }
 
     #[test]
-    fn no_text_panics(text: String) {
+    fn arbitrary_text_does_not_panic(text: String) {
         let _ = parse(&text);
     }
 }
@@ -24,7 +24,7 @@ fn an_id_is_short_and_readable() {
 }
 
 #[test]
-fn other_forms_are_refused() {
+fn non_canonical_ids_are_rejected() {
     let wrong = [
         "",
         "tx_",

@@ -40,7 +40,7 @@ fn nothing_is_rounded_or_guessed() {
 }
 
 #[test]
-fn a_bare_value_is_told_from_comparisons() {
+fn bare_values_and_comparisons_are_distinguished() {
     type Either = BareOr<std::collections::BTreeMap<String, u64>>;
     assert_eq!(serde_json::from_str::<Either>("\"a\"").unwrap(), BareOr::Text("a".into()));
     assert_eq!(serde_json::from_str::<Either>("7").unwrap(), BareOr::Number(7));

@@ -11,7 +11,7 @@ fn wall(text: &str) -> u64 {
 }
 
 #[test]
-fn each_form_is_read() {
+fn timestamps_and_ages_are_parsed() {
     let ts = When::parse("at", "455930112233472001").unwrap();
     assert_eq!(ts, When::At(Timestamp(455_930_112_233_472_001)));
     assert_eq!(When::parse("at", "-5s").unwrap(), When::Ago(Duration::from_secs(5)));
@@ -20,7 +20,7 @@ fn each_form_is_read() {
 
 /// Checked against `date -ud … +%s`.
 #[test]
-fn wall_clocks_are_counted_right() {
+fn rfc3339_times_are_parsed() {
     let cases = [
         ("1970-01-01T00:00:00Z", 0),
         ("2000-02-29T23:59:59Z", 951_868_799_000),
@@ -39,7 +39,7 @@ fn wall_clocks_are_counted_right() {
 }
 
 #[test]
-fn a_time_is_shown_as_it_is_read() {
+fn formatted_times_round_trip() {
     let shown = |ms: u64| WallTime(UnixMillis(ms)).to_string();
     assert_eq!(shown(1_795_581_812_007), "2026-11-25T04:43:32.007Z");
     let (mut ms, step) = (0, 86_400_000 * 13 + 3_723_045);
@@ -54,7 +54,7 @@ fn a_time_is_shown_as_it_is_read() {
 }
 
 #[test]
-fn what_names_no_moment_is_refused() {
+fn invalid_times_are_rejected() {
     let wrong = [
         "",
         "-",

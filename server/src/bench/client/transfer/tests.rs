@@ -21,7 +21,7 @@ fn a_transfer_is_one_request_with_two_steps() {
 }
 
 #[test]
-fn only_a_transfer_that_took_place_is_good() {
+fn only_an_applied_transfer_counts_as_success() {
     assert!(succeeded(br#"{"succeeded":true,"version":"7"}"#).is_ok());
     assert!(succeeded(br#"{"succeeded":false}"#).is_err());
     assert!(succeeded(b"done").is_err());

@@ -22,11 +22,11 @@ fn run(troupe: f64, etcd: f64) -> RunResult {
 
 fn met(run: &RunResult) -> Vec<bool> {
     let groups = groups(run);
-    BARS.iter().filter_map(|bar| bar.reached(&groups)).map(|reached| reached.met).collect()
+    GOALS.iter().filter_map(|goal| goal.reached(&groups)).map(|reached| reached.met).collect()
 }
 
 #[test]
-fn each_bar_is_met_from_its_ratio_on() {
+fn each_goal_is_met_at_its_threshold() {
     // In these results latency and CPU are the inverse of throughput.
     assert_eq!(met(&run(400.0, 100.0)), [true; 6]);
     assert_eq!(met(&run(310.0, 100.0)), [true, true, false, true, true, true]);
@@ -35,12 +35,12 @@ fn each_bar_is_met_from_its_ratio_on() {
 }
 
 #[test]
-fn what_was_not_measured_is_not_judged() {
+fn unmeasured_goals_are_not_evaluated() {
     let only_troupe =
         result(vec![repetition(TargetName::Troupe, vec![cell(Workload::Put, 256, 9.0)])]);
     assert_eq!(met(&only_troupe), [false; 0]);
-    let concerned = BARS.map(|bar| bar.concerns(&groups(&only_troupe)));
+    let concerned = GOALS.map(|goal| goal.concerns(&groups(&only_troupe)));
     assert_eq!(concerned, [true, true, false, true, true, false]);
-    assert_eq!(BARS[0].wanted(), "at least 3.00 ×");
-    assert_eq!(BARS[4].wanted(), "at most 0.33 ×");
+    assert_eq!(GOALS[0].wanted(), "at least 3.00 ×");
+    assert_eq!(GOALS[4].wanted(), "at most 0.33 ×");
 }

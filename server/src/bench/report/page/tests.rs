@@ -5,13 +5,13 @@ use crate::bench::groups::tests::{cell, repetition, result};
 use crate::bench::options::Workload;
 
 #[test]
-fn days_are_those_of_the_calendar() {
+fn dates_follow_the_gregorian_calendar() {
     let days = [0, 951_782_399, 951_782_400, 1_709_164_800, 4_107_542_400].map(day);
     assert_eq!(days, ["1970-01-01", "2000-02-28", "2000-02-29", "2024-02-29", "2100-03-01"]);
 }
 
 #[test]
-fn a_page_has_bars_pictures_figures_and_what_was_left_out() {
+fn a_page_has_goals_charts_measurements_and_void_repetitions() {
     let cells = |ops| vec![cell(Workload::Put, 256, ops)];
     let mut void = repetition(TargetName::Etcd, cells(1.0));
     void.void = Some("7 of 9 requests failed".to_owned());

@@ -23,7 +23,7 @@ fn attributes(svg: &str, element: &str, name: &str) -> Vec<f64> {
 }
 
 #[test]
-fn bars_are_as_long_as_their_figures_and_stay_inside() {
+fn bars_are_to_scale_and_stay_within_bounds() {
     let svg = chart().svg();
     let widths = attributes(&svg, "<rect class=\"troupe\" x=\"180\" y=\"64\"", "width");
     let others = attributes(&svg, "<rect class=\"etcd\" x=\"180\" y=\"80\"", "width");
@@ -33,7 +33,7 @@ fn bars_are_as_long_as_their_figures_and_stay_inside() {
 }
 
 #[test]
-fn words_are_escaped_and_every_element_ends() {
+fn text_is_escaped_and_every_element_is_closed() {
     let svg = chart().svg();
     assert!(svg.contains("A &amp; B</text>") && svg.contains("put &lt;1 client>"), "{svg}");
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));

@@ -54,7 +54,7 @@ fn open() -> (RocksEngine, tempfile::TempDir) {
 
 /// Regression test: only 100,000 keys were queued for cleanup, and the rest stayed on disk.
 #[test]
-fn everything_goes_however_many_keys_were_deleted() {
+fn any_number_of_deleted_keys_is_collected() {
     let (engine, _dir) = open();
     set_and_delete(&engine, 0..150_000);
     engine.set_gc_safe_point(at(30));
@@ -63,7 +63,7 @@ fn everything_goes_however_many_keys_were_deleted() {
 }
 
 #[test]
-fn records_are_compacted_piece_by_piece() {
+fn records_are_compacted_in_chunks() {
     let (engine, _dir) = open();
     for first in [0, 1000, 2000, 3000] {
         set_and_delete(&engine, first..first + 1000);
@@ -86,7 +86,7 @@ fn records_are_compacted_piece_by_piece() {
 fn nothing_is_removed_from_a_range_that_is_being_replaced() {
     let (engine, _dir) = open();
     set_and_delete(&engine, 0..10);
-    engine.garbage.unseen(KeyRange::prefix(&[TXN_PREFIX]));
+    engine.garbage.queue_scan(KeyRange::prefix(&[TXN_PREFIX]));
     let range = KeyRange::txn_space().data_range();
     let replacing = Replacing::begin(&engine, &range);
     assert!(engine.clean(at(30)).unwrap());
@@ -108,7 +108,7 @@ fn partial_compactions_never_drop_a_live_value() {
         options.set_wait(true);
         engine.db.flush_cfs_opt(&Cf::ALL.map(|cf| engine.cf(cf)), &options).unwrap();
     };
-    contract::collects_like_a_twin_that_never_does(&engine, 12, &|random, row| {
+    contract::assert_gc_preserves_reads(&engine, 12, &|random, row| {
         let level = i32::try_from(random / 8 % 5).unwrap();
         let (a, b) = (row(random / 40), row(random / 4000));
         let (from, to) = if a < b { (a, b) } else { (b, a) };

@@ -1,7 +1,7 @@
 //! Tests RocksDB on a full file system, using a small private tmpfs for each test.
 use super::*;
 use crate::engine::rocks::stalls::{Levels, largest_compaction, next_compaction};
-use crate::failure::tests::{CHILD, child_folder};
+use crate::failure::tests::{CHILD, child_dir};
 use crate::mvcc::WriteRecord;
 use crate::space::space_of;
 use std::ops::ControlFlow;
@@ -70,7 +70,7 @@ fn level_0_is_merged_into_an_empty_level_above_a_large_one() {
 
 /// When level 0 is nearly empty, the next compaction is small but later ones are not.
 #[test]
-fn room_is_wanted_for_a_full_level_before_level_0_has_grown() {
+fn space_for_a_full_level_is_requested_before_level_0_grows() {
     let largest = |of: &[(&str, i32, u64)]| largest_compaction(&levels(of)) / MIB;
     assert_eq!(largest(&[("write", 0, 3), ("write", 5, 100), ("write", 6, 10_000)]), 259);
     assert_eq!(largest(&[("default", 0, 40), ("write", 6, 30)]), 40);
@@ -80,9 +80,9 @@ fn room_is_wanted_for_a_full_level_before_level_0_has_grown() {
 
 /// Regression test: a flush on a full disk aborted the process, and so did every restart.
 #[test]
-fn a_full_disk_stalls_the_engine_until_there_is_room() {
-    let Some(folder) = child_folder() else {
-        return run_in_small_disk("a_full_disk_stalls_the_engine_until_there_is_room");
+fn a_full_disk_stalls_the_engine_until_space_is_freed() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("a_full_disk_stalls_the_engine_until_space_is_freed");
     };
     let engine = RocksEngine::open(&folder.join("kv"), &RocksOptions::default()).unwrap();
     engine.write(rows(0, 1000), Durability::Synced).unwrap();
@@ -113,9 +113,9 @@ fn a_full_disk_stalls_the_engine_until_there_is_room() {
 
 /// Regression test: files that could not be compacted piled up until RocksDB stopped writes at 36.
 #[test]
-fn deletes_go_on_while_there_is_no_room_to_compact() {
-    let Some(folder) = child_folder() else {
-        return run_in_small_disk("deletes_go_on_while_there_is_no_room_to_compact");
+fn deletes_succeed_without_space_to_compact() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("deletes_succeed_without_space_to_compact");
     };
     // After a flush runs out of space, RocksDB resumes only once a whole memtable fits.
     let options = RocksOptions {
@@ -165,9 +165,9 @@ fn deletes_go_on_while_there_is_no_room_to_compact() {
 /// Regression test: a race between threads that disagreed on whether the disk was full disabled
 /// compactions permanently for some column families.
 #[test]
-fn threads_that_look_at_the_disk_agree_on_the_limits() {
-    let Some(folder) = child_folder() else {
-        return run_in_small_disk("threads_that_look_at_the_disk_agree_on_the_limits");
+fn concurrent_disk_checks_keep_the_limits_consistent() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("concurrent_disk_checks_keep_the_limits_consistent");
     };
     let path = folder.join("kv");
     let engine = RocksEngine::open(&path, &RocksOptions::default()).unwrap();
@@ -225,7 +225,7 @@ fn at(ms: u64) -> Timestamp {
 /// log and made leaders step down.
 #[test]
 fn collecting_old_versions_does_not_fill_the_disk() {
-    let Some(folder) = child_folder() else {
+    let Some(folder) = child_dir() else {
         return run_in_small_disk("collecting_old_versions_does_not_fill_the_disk");
     };
     let engine = RocksEngine::open(&folder.join("kv"), &RocksOptions::default()).unwrap();
@@ -264,9 +264,9 @@ fn collecting_old_versions_does_not_fill_the_disk() {
 /// Regression test: garbage collection stopped when free space fell below twice the size of the
 /// files, although new values were still accepted.
 #[test]
-fn old_versions_are_collected_while_values_are_taken() {
-    let Some(folder) = child_folder() else {
-        return run_in_small_disk("old_versions_are_collected_while_values_are_taken");
+fn old_versions_are_collected_while_values_are_accepted() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("old_versions_are_collected_while_values_are_accepted");
     };
     let options = RocksOptions {
         write_buffer_bytes: 1 << 20,

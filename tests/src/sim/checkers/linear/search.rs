@@ -107,7 +107,7 @@ impl Search {
             if self.choices.len() >= stuck.depth {
                 stuck = Stuck { depth: self.choices.len(), event, state: self.state };
             }
-            match self.take_back() {
+            match self.backtrack() {
                 Some(op) => event = self.next[2 * op],
                 None => return Verdict::Violation(self.report(stuck)),
             }
@@ -174,7 +174,7 @@ impl Search {
     }
 
     /// Undoes choices up to and including the last unforced one, and returns its operation.
-    fn take_back(&mut self) -> Option<usize> {
+    fn backtrack(&mut self) -> Option<usize> {
         loop {
             let Choice { op, state, is_forced } = self.choices.pop()?;
             let step = self.steps[op];

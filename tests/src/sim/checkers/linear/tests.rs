@@ -27,7 +27,7 @@ fn swapped(succeeded: bool, previous: Option<u64>) -> Outcome {
 }
 
 #[test]
-fn what_happens_one_after_the_other_is_read() {
+fn a_valid_sequential_history_passes() {
     let cas = Op::Cas { expect: Some(1), new: 2 };
     assert!(passes(&sequence(&[
         (Op::Get, Read(None)),
@@ -55,7 +55,7 @@ fn a_lost_acknowledged_write_is_found() {
 }
 
 #[test]
-fn a_value_from_nowhere_is_found() {
+fn a_never_written_value_is_detected() {
     assert!(!passes(&sequence(&[(Op::Put(1), Done), (Op::Get, Read(Some(9)))])));
 }
 
@@ -70,7 +70,7 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
 }
 
 #[test]
-fn a_swap_that_failed_tells_the_truth_about_what_was_there() {
+fn a_failed_swap_must_report_the_current_value() {
     let cas = Op::Cas { expect: None, new: 2 };
     assert!(passes(&sequence(&[(Op::Put(1), Done), (cas, swapped(false, Some(1)))])));
     assert!(!passes(&sequence(&[(Op::Put(1), Done), (cas, swapped(false, Some(7)))])));
@@ -100,7 +100,7 @@ fn an_unknown_write_may_happen_late_but_only_once() {
 }
 
 #[test]
-fn an_unknown_write_does_not_happen_before_it_is_asked_for() {
+fn an_unknown_write_cannot_precede_its_invocation() {
     let steps = [(Op::Get, Read(Some(1))), (Op::Put(1), Unknown)];
     assert!(!passes(&sequence(&steps)));
 }
@@ -112,7 +112,7 @@ fn a_write_that_failed_is_never_seen() {
 }
 
 #[test]
-fn what_overlaps_may_be_seen_in_any_order_but_one_order() {
+fn concurrent_writes_may_take_any_single_order() {
     let overlap = |first: u64, second: u64| {
         let mut history = History::default();
         let writes: Vec<OpId> = [1, 2].map(|v| history.invoke(1, 0, Op::Put(v))).to_vec();
@@ -132,7 +132,7 @@ fn what_overlaps_may_be_seen_in_any_order_but_one_order() {
 }
 
 #[test]
-fn keys_are_checked_apart() {
+fn keys_are_checked_independently() {
     let mut history = History::default();
     for (key, seen) in [(0, 1), (1, 7)] {
         let put = history.invoke(1, key, Op::Put(1));
@@ -146,7 +146,7 @@ fn keys_are_checked_apart() {
 }
 
 #[test]
-fn an_update_that_got_lost_is_found() {
+fn a_lost_update_is_detected() {
     let cas = |expect, new| Op::Cas { expect: Some(expect), new };
     assert!(!passes(&sequence(&[
         (Op::Put(1), Done),
@@ -172,7 +172,7 @@ fn a_deleted_value_that_comes_back_is_found() {
 }
 
 #[test]
-fn a_read_that_goes_back_while_the_write_is_under_way_is_found() {
+fn a_read_that_regresses_during_a_write_is_detected() {
     let mut history = sequence(&[(Op::Put(1), Done)]);
     let write = history.invoke(1, 0, Op::Put(2));
     for value in [2, 1] {
@@ -184,7 +184,7 @@ fn a_read_that_goes_back_while_the_write_is_under_way_is_found() {
 }
 
 #[test]
-fn an_unknown_swap_that_was_seen_found_what_it_expected() {
+fn an_observed_unknown_swap_must_have_matched() {
     let cas = Op::Cas { expect: Some(1), new: 2 };
     let seen = (Op::Get, Read(Some(2)));
     assert!(passes(&sequence(&[(Op::Put(1), Unknown), (cas, Unknown), seen])));
@@ -203,7 +203,7 @@ fn each_unknown_delete_explains_one_loss() {
 }
 
 #[test]
-fn giving_up_is_no_pass() {
+fn hitting_the_step_limit_is_not_a_pass() {
     let mut history = History::default();
     let puts: Vec<OpId> = (0..20).map(|value| history.invoke(1, 0, Op::Put(value))).collect();
     puts.into_iter().for_each(|put| history.complete(put, Done));
@@ -216,7 +216,7 @@ fn giving_up_is_no_pass() {
 }
 
 #[test]
-fn a_violation_names_who_wrote_and_who_saw() {
+fn a_violation_lists_writers_and_readers() {
     let stale = [(Op::Put(11), Done), (Op::Put(22), Done), (Op::Get, Read(Some(11)))];
     let Verdict::Violation(why) = check_key(sequence(&stale).records()) else {
         panic!("a stale read was accepted")

@@ -44,7 +44,7 @@ fn assert_found(looks: &[Vec<LogView>], what: &str) {
 }
 
 #[test]
-fn logs_that_agree_as_far_as_they_must_are_right() {
+fn logs_may_differ_in_uncommitted_entries() {
     let uncommitted = vec![view(1, &[6, 6, 6], 7), view(2, &[6, 6], 6), view(3, &[6, 7], 6)];
     let later = vec![view(1, &[6, 6, 6], 8), view(2, &[6, 6, 6], 8), view(3, &[6, 6, 6], 7)];
     assert_eq!(wrong(&[uncommitted[..2].to_vec(), later]), Vec::<String>::new());
@@ -52,7 +52,7 @@ fn logs_that_agree_as_far_as_they_must_are_right() {
 }
 
 #[test]
-fn two_entries_of_one_index_and_term_are_found_also_at_different_times() {
+fn conflicting_entries_are_detected_across_checks() {
     let mut other = view(2, &[6], 5);
     other.entries[0].hash = 99;
     assert_found(&[vec![view(1, &[6], 5), other.clone()]], "entry 6 is");
@@ -60,7 +60,7 @@ fn two_entries_of_one_index_and_term_are_found_also_at_different_times() {
 }
 
 #[test]
-fn one_entry_behind_different_pasts_is_found() {
+fn an_entry_with_different_predecessors_is_detected() {
     assert_found(&[vec![view(1, &[6, 7], 5), view(2, &[5, 7], 5)]], "entry 7 is");
     let mut cut = view(2, &[7], 5);
     cut.log.truncated = (LogIndex(6), Term(5));
@@ -69,20 +69,20 @@ fn one_entry_behind_different_pasts_is_found() {
 }
 
 #[test]
-fn a_committed_entry_that_becomes_another_is_found() {
+fn an_overwritten_committed_entry_is_detected() {
     let before = vec![view(1, &[6], 6), view(2, &[6], 6), view(3, &[], 5)];
     let after = vec![view(1, &[6], 6), view(2, &[6], 6), view(3, &[7], 6)];
     assert_found(&[before, after], "was committed");
 }
 
 #[test]
-fn what_is_committed_on_too_few_disks_is_found() {
+fn a_commit_without_a_durable_majority_is_detected() {
     let one_disk = vec![view(1, &[6], 6), view(2, &[], 5), view(3, &[], 5)];
     assert_found(&[one_disk], "on only 1 disks");
 }
 
 #[test]
-fn a_snapshot_says_nothing_of_the_log_that_it_replaces() {
+fn a_snapshot_does_not_commit_the_log_it_replaces() {
     let mut installed = view(3, &[7, 7], 5);
     (installed.applied, installed.applied_term) = (LogIndex(7), Term(6));
     let before = vec![view(1, &[6, 6], 7), view(2, &[6, 6], 7), installed];
@@ -90,7 +90,7 @@ fn a_snapshot_says_nothing_of_the_log_that_it_replaces() {
 }
 
 #[test]
-fn what_is_cut_off_counts_as_held() {
+fn truncated_entries_count_towards_the_majority() {
     let mut cut = view(2, &[6, 6], 7);
     cut.entries.clear();
     cut.log.truncated = (LogIndex(7), Term(6));
@@ -100,7 +100,7 @@ fn what_is_cut_off_counts_as_held() {
 }
 
 #[test]
-fn a_majority_is_not_counted_while_the_members_change() {
+fn the_majority_check_is_skipped_during_membership_changes() {
     let mut changing = view(1, &[6], 6);
     changing.region.epoch.conf_ver += 1;
     let others = [view(2, &[], 5), view(3, &[], 5)];
@@ -109,7 +109,7 @@ fn a_majority_is_not_counted_while_the_members_change() {
 }
 
 #[test]
-fn a_term_that_goes_back_and_a_second_vote_are_found() {
+fn term_regressions_and_double_votes_are_detected() {
     assert_found(&[vec![view(1, &[6], 5)], vec![view(1, &[], 5)]], "the term regressed");
     let voted = |vote, life| {
         let mut view = view(1, &[6], 5);
@@ -122,7 +122,7 @@ fn a_term_that_goes_back_and_a_second_vote_are_found() {
 }
 
 #[test]
-fn indexes_go_back_with_a_crash_only() {
+fn indexes_may_regress_only_after_a_crash() {
     let applied = |applied, life| {
         let mut view = view(1, &[6, 6], 7);
         (view.applied, view.life) = (LogIndex(applied), life);

@@ -1,20 +1,20 @@
 //! Tests for the ordering checkers.
-use super::{Claim, Given, LeaderWatch, VoteWatch, timestamps};
+use super::{Claim, LeaderWatch, TimestampGrant, VoteWatch, timestamps};
 use troupe_types::{PeerId, RegionId, StoreId, Term, Timestamp};
 
-fn given(invoked: u64, returned: u64, first: u64, last: u64) -> Given {
-    Given { invoked, returned, first: Timestamp(first), last: Timestamp(last) }
+fn given(invoked: u64, returned: u64, first: u64, last: u64) -> TimestampGrant {
+    TimestampGrant { invoked, returned, first: Timestamp(first), last: Timestamp(last) }
 }
 
 #[test]
-fn timestamps_grow_from_answer_to_question() {
+fn timestamps_must_increase_in_real_time_order() {
     assert_eq!(timestamps(&[given(1, 2, 10, 19), given(3, 4, 20, 20)]), None);
     assert!(timestamps(&[given(1, 2, 10, 19), given(3, 4, 19, 25)]).is_some());
     assert!(timestamps(&[given(5, 6, 8, 9), given(1, 2, 10, 19)]).is_some());
 }
 
 #[test]
-fn timestamps_asked_for_together_may_come_in_any_order() {
+fn concurrent_timestamp_requests_are_unordered() {
     assert_eq!(timestamps(&[given(1, 4, 20, 29), given(2, 3, 10, 19)]), None);
 }
 
@@ -34,7 +34,7 @@ fn two_leaders_of_one_term_are_found_even_at_different_times() {
 }
 
 #[test]
-fn two_leases_at_one_moment_are_found() {
+fn simultaneous_leases_are_detected() {
     let mut watch = LeaderWatch::default();
     watch.look(&[claim(1, 6, true, true), claim(2, 7, true, false)]);
     assert!(watch.wrong().is_empty());

@@ -1,5 +1,5 @@
 //! Tests that divergent replicas are reported, but only at the same applied index.
-use super::{are_level, differences, replicas};
+use super::{differences, have_converged, replicas};
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
@@ -34,7 +34,7 @@ fn compare(one: &MemoryEngine, other: &MemoryEngine) -> (usize, bool) {
     let all = replicas(&engines);
     assert_eq!(all[&RegionId(2)].len(), 2);
     assert!(all[&RegionId(2)].iter().all(|replica| replica.rows == 1));
-    (differences(&all).len(), are_level(&all))
+    (differences(&all).len(), have_converged(&all))
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Records the clients' transaction history and runs all checkers on it.
 use super::append::{self, Found};
 use super::bank::{self, Balances};
-use super::fork::{self, Sight};
+use super::fork::{self, GroupRead};
 use super::once::{self, Attempt};
 use super::stamps::{self, Stamped};
 use crate::workload::txn::{Fate, Level, ListStep, ListTxn};
@@ -14,7 +14,7 @@ pub struct Book {
     clock: u64,
     lists: Vec<ListTxn>,
     balances: Vec<Balances>,
-    sights: Vec<Sight>,
+    sights: Vec<GroupRead>,
     attempts: Vec<Attempt>,
     stamps: Vec<Stamped>,
     other: Counts,
@@ -122,7 +122,7 @@ impl Book {
     }
 
     /// Records a read of a group of write-once keys.
-    pub fn saw_group(&mut self, sight: Sight) {
+    pub fn saw_group(&mut self, sight: GroupRead) {
         self.sights.push(sight);
     }
 

@@ -44,7 +44,7 @@ impl Register {
             let one = register.rng.between(0, u64::from(CLIENTS));
             let (generator, open) = &mut clients[usize::try_from(one).unwrap()];
             *open = register.go_on(u32::try_from(one).unwrap(), generator, open.take());
-            register.perhaps_a_lost_one();
+            register.maybe_apply_lost_op();
         }
         register.history.records().to_vec()
     }
@@ -76,7 +76,7 @@ impl Register {
         }
     }
 
-    fn perhaps_a_lost_one(&mut self) {
+    fn maybe_apply_lost_op(&mut self) {
         if self.rng.between(0, 100) < self.unknown
             && let Some(open) = self.lost.pop()
         {
@@ -142,6 +142,6 @@ fn ten_thousand_operations_of_eight_clients_are_decided_in_a_second() {
 }
 
 #[test]
-fn so_are_those_with_unknown_outcomes() {
+fn long_histories_with_unknown_outcomes_are_decided_in_a_second() {
     decides(2);
 }

@@ -41,7 +41,7 @@ fn verdict(history: &[ListTxn]) -> String {
 }
 
 #[test]
-fn each_anomaly_has_its_name() {
+fn each_anomaly_is_classified() {
     let failed = |steps| ListTxn { fate: Fate::Failed, ..txn(steps) };
     let cases = [
         ("", vec![]),
@@ -144,7 +144,7 @@ fn write_skew_is_counted_under_snapshot_isolation_and_forbidden_when_serializabl
 }
 
 #[test]
-fn a_read_of_the_past_may_miss_what_is_acknowledged_but_not_half_of_it() {
+fn a_historical_read_may_be_stale_but_not_torn() {
     let past = |steps| ListTxn { level: Level::Past, ..at(10, 11, steps) };
     let write = at(1, 2, vec![a(1, 1), a(2, 1)]);
     let last = at(20, 21, vec![r(1, &[1]), r(2, &[1])]);
@@ -220,7 +220,7 @@ fn random_history(seed: u64, count: usize) -> Vec<ListTxn> {
 }
 
 #[test]
-fn what_a_correct_database_answers_passes() {
+fn histories_from_a_correct_database_pass() {
     for seed in 1..=20 {
         let history = random_history(seed, 400);
         let found = check(&history);
@@ -253,7 +253,7 @@ fn one_stale_read_among_many_is_found() {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "checker speed is measured in real time")]
-fn ten_thousand_transactions_take_less_than_seconds() {
+fn ten_thousand_transactions_are_checked_in_seconds() {
     let history = random_history(77, 10_000);
     let began = Instant::now();
     let found = check(&history);

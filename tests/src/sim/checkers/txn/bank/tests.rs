@@ -11,7 +11,7 @@ fn a_fixed_sum_without_debts_passes() {
 }
 
 #[test]
-fn money_made_lost_or_owed_is_told() {
+fn wrong_totals_and_negative_balances_are_reported() {
     let missing = Balances { accounts: vec![Some(30), None], ..snapshot(&[]) };
     let cases = [
         (snapshot(&[10, 21]), "sums to 31, expected 30"),

@@ -23,14 +23,14 @@ fn wrong(book: &Book) -> String {
 }
 
 #[test]
-fn an_empty_book_is_fine_and_says_that_it_is_empty() {
+fn an_empty_history_passes_with_zero_counts() {
     let verdict = Book::default().verdict(TOTAL);
     assert_eq!(verdict.wrong, Vec::<String>::new());
     assert_eq!((verdict.lists.counted, verdict.balances), (0, 0));
 }
 
 #[test]
-fn lists_are_judged_by_what_was_noted_at_their_end() {
+fn list_transactions_are_checked_using_their_final_steps() {
     let mut book = Book::default();
     let id = book.begin(asked(vec![ListStep::Append(0, 7)]));
     book.end(id, Fate::Committed, ListEnd { commit_ts: Some(Timestamp(5)), ..ListEnd::default() });
@@ -61,10 +61,10 @@ fn commits_out_of_real_time_are_found_across_kinds() {
 }
 
 #[test]
-fn accounts_groups_and_attempts_are_judged() {
+fn accounts_groups_and_attempts_are_checked() {
     let mut book = Book::default();
     book.saw_accounts(Balances { how: "a scan".to_owned(), accounts: vec![Some(4), Some(5)] });
-    let sight = |key| Sight { group: 0, written: BTreeSet::from([key]), who: "r".to_owned() };
+    let sight = |key| GroupRead { group: 0, written: BTreeSet::from([key]), who: "r".to_owned() };
     book.saw_group(sight(1));
     book.saw_group(sight(2));
     let attempt = |ts| Attempt {

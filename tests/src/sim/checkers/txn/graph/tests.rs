@@ -19,7 +19,7 @@ fn nodes(cycle: &Cycle) -> Vec<Node> {
 }
 
 #[test]
-fn the_shortest_cycle_of_each_group_is_told() {
+fn the_shortest_cycle_in_each_component_is_reported() {
     use Kind::{Rw, Wr, Ww};
     let edges =
         [(0, 1, Ww), (1, 2, Ww), (2, 0, Wr), (1, 0, Rw), (3, 4, Wr), (4, 3, Ww), (2, 3, Ww)];
@@ -31,7 +31,7 @@ fn the_shortest_cycle_of_each_group_is_told() {
 }
 
 #[test]
-fn two_reads_of_older_versions_in_a_row_are_followed_only_where_forbidden() {
+fn consecutive_rw_edges_are_followed_only_where_forbidden() {
     use Kind::{Rw, Ww};
     let edges = [(0, 1, Rw), (1, 0, Rw)];
     let strict = Follow { rw_in_a_row: false, ..ALL };
@@ -44,7 +44,7 @@ fn two_reads_of_older_versions_in_a_row_are_followed_only_where_forbidden() {
 }
 
 #[test]
-fn real_time_is_told_apart() {
+fn real_time_cycles_are_classified_separately() {
     let edges = [(0, 1, Kind::Ww), (1, 0, Kind::Realtime)];
     let cycles = graph(&[false; 2], &edges).cycles(ALL);
     assert_eq!(cycles[0].to_string(), "G0-realtime");
@@ -53,7 +53,7 @@ fn real_time_is_told_apart() {
 }
 
 #[test]
-fn a_chain_of_any_length_needs_no_deep_stack() {
+fn a_long_chain_does_not_overflow_the_stack() {
     const LONG: usize = 200_000;
     let edges: Vec<_> = (0..LONG).map(|node| (node, (node + 1) % LONG, Kind::Ww)).collect();
     let chain = graph(&vec![false; LONG], &edges[..LONG - 1]);

@@ -8,7 +8,7 @@ fn attempt(fate: Fate, commit_ts: u64, repeated: bool) -> Attempt {
 }
 
 #[test]
-fn one_outcome_told_again_and_again_passes() {
+fn a_repeated_outcome_passes() {
     let unknown = attempt(Fate::Unknown, 0, false);
     let failed = attempt(Fate::Failed, 0, false);
     let first = attempt(Fate::Committed, 5, false);
@@ -18,7 +18,7 @@ fn one_outcome_told_again_and_again_passes() {
 }
 
 #[test]
-fn a_second_outcome_is_told() {
+fn a_second_outcome_is_reported() {
     let first = attempt(Fate::Committed, 5, false);
     for second in [attempt(Fate::Committed, 6, true), attempt(Fate::Committed, 5, false)] {
         assert_eq!(check(&[first.clone(), second]).len(), 1);
@@ -29,7 +29,7 @@ fn a_second_outcome_is_told() {
 }
 
 #[test]
-fn what_was_refused_for_good_never_commits() {
+fn a_permanently_rejected_request_must_not_commit() {
     let refused = Attempt { is_refused: true, ..attempt(Fate::Failed, 0, false) };
     let unknown = attempt(Fate::Unknown, 0, false);
     let committed = attempt(Fate::Committed, 5, true);

@@ -21,7 +21,7 @@ fn timestamps_that_follow_real_time_pass() {
 }
 
 #[test]
-fn timestamps_against_real_time_are_told() {
+fn timestamps_out_of_real_time_order_are_reported() {
     let cases = [
         (vec![one(1, 2, 10, 10)], "not after read_ts"),
         (vec![one(1, 2, 10, 15), one(3, 4, 14, 0)], "external consistency"),
@@ -68,7 +68,7 @@ fn snapshots_are_compared_with_the_commits_that_are_known() {
 }
 
 #[test]
-fn what_a_transaction_appended_itself_is_no_part_of_its_snapshot() {
+fn own_appends_are_not_part_of_the_snapshot() {
     let steps = vec![ListStep::Read(1, vec![]), ListStep::Append(1, 1), ListStep::Read(1, vec![1])];
     assert_eq!(check_snapshots(&[txn(5, 6, steps)]), Vec::<String>::new());
 }
