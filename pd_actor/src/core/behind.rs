@@ -15,6 +15,7 @@ struct Replica {
     lacks: u64,
 }
 
+/// The estimates for all lagging replicas.
 #[derive(Clone, Debug, Default)]
 pub struct Behind {
     replicas: BTreeMap<(RegionId, PeerId), Replica>,

@@ -41,6 +41,7 @@ pub struct Group<R> {
 }
 
 impl<R> Group<R> {
+    /// Creates an empty result with all of `left` still to read.
     pub fn unread(left: Vec<usize>) -> Self {
         Self { rows: Vec::new(), bytes: 0, longest: 0, is_full: false, left }
     }
