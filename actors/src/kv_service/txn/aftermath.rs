@@ -8,7 +8,7 @@ use crate::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use troupe_types::txn::{CheckTxnStatus, LockInfo, TxnCommand, TxnError, TxnStatus};
+use troupe_types::txn::{CheckTxnStatus, TxnCommand, TxnError, TxnStatus};
 use troupe_types::{Key, Timestamp};
 
 /// The cleanup that a transaction still needs.
@@ -167,60 +167,42 @@ impl Inner {
         }
     }
 
-    /// Discovers or decides the outcome of the caller's own one-phase or async commit. Returns the
-    /// commit timestamp, or 0 if the transaction is rolled back.
+    /// Forces a transaction to an outcome. Returns its commit timestamp, or 0 if it is rolled back.
     ///
-    /// If all keys are locked, other requests may already consider the transaction committed, so
-    /// simply rolling back the primary would be unsafe.
+    /// An async commit is committed once all its keys are locked, so its primary must not simply be
+    /// rolled back. A prewrite may turn a pessimistic lock into such a lock at any time, so checking
+    /// the lock and rolling it back must be a single command.
     pub(super) async fn settle(
         self: &Arc<Self>,
         primary: &Key,
         start_ts: Timestamp,
         o: &CallOptions,
     ) -> Result<Timestamp, ServiceError> {
-        let check = CheckTxnStatus {
+        let mut check = CheckTxnStatus {
             primary: primary.clone(),
             start_ts,
             caller_start_ts: Timestamp::ZERO,
-            // No lock has expired at time 0, so only a missing lock causes a rollback.
-            current_ts: Timestamp::ZERO,
+            // Every lock has expired by then, so only the lock of an async commit survives.
+            current_ts: Timestamp::MAX,
             rollback_if_not_exist: true,
             force_sync_commit: false,
             resolving_pessimistic_lock: false,
             verify_is_primary: false,
         };
-        let status = self.ask_status(&check, o).await?;
-        match status.map_err(|error| ServiceError::of_txn(error, &Causes::default()))? {
-            TxnStatus::Committed { commit_ts } => Ok(commit_ts),
-            TxnStatus::RolledBack { .. } => Ok(Timestamp::ZERO),
-            TxnStatus::Alive { lock, .. } => self.settle_lock(*lock, o).await,
-        }
-    }
-
-    pub(super) async fn settle_lock(
-        self: &Arc<Self>,
-        lock: LockInfo,
-        o: &CallOptions,
-    ) -> Result<Timestamp, ServiceError> {
-        if lock.use_async_commit {
-            let all = (lock.start_ts, &lock.secondaries[..], lock.min_commit_ts);
-            if let Some(fate) = self.ask_secondaries(all, o).await? {
-                return Ok(match fate {
-                    TxnOutcome::Committed(commit_ts) => commit_ts,
-                    TxnOutcome::RolledBack
-                    | TxnOutcome::LocksVoid
-                    | TxnOutcome::Pushed
-                    | TxnOutcome::Alive => Timestamp::ZERO,
-                });
+        loop {
+            let status = self.ask_status(&check, o).await?;
+            let lock = match status.map_err(|e| ServiceError::of_txn(e, &Causes::default()))? {
+                TxnStatus::Committed { commit_ts } => return Ok(commit_ts),
+                TxnStatus::RolledBack { .. } => return Ok(Timestamp::ZERO),
+                TxnStatus::Alive { lock, .. } => lock,
+            };
+            match self.ask_secondaries((start_ts, &lock.secondaries, lock.min_commit_ts), o).await?
+            {
+                Some(TxnOutcome::Committed(commit_ts)) => return Ok(commit_ts),
+                Some(_) => return Ok(Timestamp::ZERO),
+                // It fell back to two-phase commit, so the primary alone decides.
+                None => check.force_sync_commit = true,
             }
-        }
-        // The transaction fell back to two-phase commit, and its commit was never sent.
-        let keys = vec![lock.key.clone()];
-        let command = TxnCommand::Rollback { keys, start_ts: lock.start_ts };
-        match self.send_to_key(&lock.key, command, o, &mut Causes::default()).await? {
-            Ok(_) => Ok(Timestamp::ZERO),
-            Err(TxnError::Committed { commit_ts, .. }) => Ok(commit_ts),
-            Err(error) => Err(ServiceError::of_txn(error, &Causes::default())),
         }
     }
 }

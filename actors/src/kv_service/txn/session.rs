@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
 use troupe_types::txn::session::{Idempotency, TxnId, TxnOp, TxnOpResult, TxnSettings};
-use troupe_types::txn::{CheckTxnStatus, LockInfo, LockKind, TxnCommand, TxnError, TxnStatus};
+use troupe_types::txn::{CheckTxnStatus, LockInfo, LockKind, TxnError, TxnStatus};
 use troupe_types::{Code, Key, Moment, Timestamp, TraceTags};
 
 const SESSION: &str = "session/";
@@ -302,16 +302,7 @@ impl Inner {
         lock: LockInfo,
         o: &CallOptions,
     ) -> Result<Recorded, ServiceError> {
-        if lock.kind == LockKind::Pessimistic {
-            let keys = vec![lock.key.clone()];
-            let command = TxnCommand::Rollback { keys, start_ts: lock.start_ts };
-            return match self.send_to_key(&lock.key, command, o, &mut Default::default()).await? {
-                Ok(_) => Ok(Recorded::RolledBack),
-                Err(TxnError::Committed { commit_ts, .. }) => Ok(Recorded::Committed(commit_ts)),
-                Err(error) => Err(ServiceError::of_txn(error, &Default::default())),
-            };
-        }
-        Ok(match self.settle_lock(lock, o).await? {
+        Ok(match self.settle(&lock.key, lock.start_ts, o).await? {
             Timestamp::ZERO => Recorded::RolledBack,
             commit_ts => Recorded::Committed(commit_ts),
         })

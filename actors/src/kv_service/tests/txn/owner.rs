@@ -1,6 +1,6 @@
 //! Interactive transactions whose owner is gone, or no longer knows them.
 use super::talk::{SessionClient, meanwhile};
-use super::world::{all_settings, values};
+use super::world::{all_settings, run_until_idle, values};
 use super::*;
 use crate::env::{Env, Rng, Rngs};
 use crate::node::SessionService;
@@ -195,4 +195,30 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let refused = sessions.serve(commit, deadline).await.unwrap().unwrap_err();
     assert_eq!(refused.code, Code::TxnExpired, "{refused}");
     meanwhile(&world, vec![store("a", "2")]).await;
+}
+
+/// Regression: another node saw a pessimistic lock on the primary and then rolled it back, although
+/// the owner's async commit had succeeded in between.
+#[actix::test]
+async fn the_owner_and_another_node_agree_on_the_outcome_in_any_interleaving() {
+    for (name, settings) in all_settings() {
+        for commands_before_commit in 0..4 {
+            let world = World::new();
+            let (owner, other) = (world.of_node(1), world.of_node(2));
+            let mut client = SessionClient::begin(&owner, settings).await;
+            client.ops(vec![store("a", "1"), store("z", "1")]).await.unwrap();
+            let gate = other.hold_after(commands_before_commit);
+            let (service, request) = (other.service(), SessionRequest::Rollback { id: client.id });
+            let rollback = actix::spawn(async move { by_record(&service, request, None).await });
+            run_until_idle().await;
+            let has_committed = client.commit().await.is_ok();
+            owner.stop();
+            gate.open.notify_one();
+            let reported = rollback.await.unwrap();
+            assert_eq!(reported == Ok(SessionPhase::RolledBack), !has_committed, "{name}");
+            world.pass(120_000);
+            let expected = vec![has_committed.then(|| "1".to_owned()); 2];
+            assert_eq!(values(&world.service(), &["a", "z"]).await, expected, "{name}");
+        }
+    }
 }
