@@ -441,3 +441,18 @@ async fn two_full_takes_are_not_too_large() {
     let stops: Vec<TakeStop> = done.results.iter().map(|result| taken(result).1).collect();
     assert_eq!(stops, [TakeStop::Bytes, TakeStop::Bytes]);
 }
+
+/// Regression: a take left a row locked because it did not fit, and an insert then overwrote it.
+#[actix::test]
+async fn an_insert_does_not_overwrite_a_row_that_a_take_left_locked() {
+    let large = "v".repeat(2 << 20);
+    for (name, settings) in all_settings() {
+        let world = World::new();
+        meanwhile(&world, vec![store("job/1", &large), store("job/2", &large)]).await;
+        let insert = TxnOp::Insert { key: k("job/2"), value: "new".into(), ttl_ms: None };
+        let (then, idempotency) = (vec![take(2), insert], once("1", 1));
+        let request = OneShot { then, idempotency, settings, ..OneShot::default() };
+        let error = begin(&world.service(), request, 20_000).await.unwrap().err();
+        assert_eq!(error.map(|error| error.code), Some(Code::AlreadyExists), "{name}");
+    }
+}

@@ -210,20 +210,20 @@ impl WriteBuffer {
         })
     }
 
-    /// Returns the mutations to commit, in key order. A pessimistic transaction holds locks on all
-    /// its keys (`is_locked`) and checked its inserts when it acquired them.
+    /// Returns the mutations to commit, in key order. Inserts are checked even if their key
+    /// `is_locked`, because a take can leave a lock on a row that still exists.
     #[must_use]
     pub fn mutations(&self, is_locked: &dyn Fn(&Key) -> bool, pessimistic: bool) -> Vec<Mutation> {
         let one = |(key, slot): (&Key, &Slot)| {
             let locked = is_locked(key);
-            let must_be_absent = slot.must_be_absent && !locked;
+            let must_be_absent = slot.must_be_absent;
             let op = match slot.written.clone() {
                 Some(Written::Value { value, expires_at }) if must_be_absent => {
                     MutationOp::Insert { value, expires_at }
                 }
                 Some(Written::Value { value, expires_at }) => MutationOp::Put { value, expires_at },
                 // Inserted, then deleted: nothing to delete, but the key must stay absent until commit.
-                Some(Written::Deleted) if slot.must_be_absent => MutationOp::Lock,
+                Some(Written::Deleted) if must_be_absent => MutationOp::Lock,
                 Some(Written::Deleted) => MutationOp::Delete,
                 None => MutationOp::Lock,
             };
