@@ -1,44 +1,41 @@
 //! Latches: commands that share a key run one at a time, in arrival order.
 //!
-//! Each key hashes to a slot, and each slot is a queue. A command joins all its queues on arrival and
-//! may run once it is at the front of every one. All queues therefore agree on the order, so commands
-//! cannot deadlock. A hash collision only causes an unnecessary wait.
+//! Each key in use has a queue. A command joins all its queues on arrival and may run once it is at
+//! the front of every one. All queues therefore agree on the order, so commands cannot deadlock.
+//!
+//! Queues are found by a 64-bit hash of the key. A fixed table of slots would not do: large commands
+//! would always collide, and a command stuck in one Region would block the others.
 use super::CommandId;
-use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use troupe_types::Key;
 
-/// A fixed-size table of latch queues.
-#[derive(Debug)]
+/// The latch queues of a Store. None is empty.
+#[derive(Debug, Default)]
 pub struct Latches {
-    slots: Vec<VecDeque<CommandId>>,
+    queues: HashMap<u64, VecDeque<CommandId>>,
 }
 
-/// A command's slots, sorted and deduplicated.
-pub type Slots = Vec<u32>;
+/// The hashes of a command's keys, sorted and deduplicated.
+pub type Slots = Vec<u64>;
+
+/// Returns the slots that `keys` hash to.
+#[must_use]
+pub fn slots_of<'k>(keys: impl IntoIterator<Item = &'k Key>) -> Slots {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let mut slots: Slots = keys.into_iter().map(|key| hasher.hash_one(key)).collect();
+    slots.sort_unstable();
+    slots.dedup();
+    slots
+}
 
 impl Latches {
-    /// Creates a table with `slots` slots, which must be a power of two.
-    #[must_use]
-    pub fn new(slots: usize) -> Self {
-        assert!(slots.is_power_of_two(), "the number of slots must be a power of two");
-        Self { slots: vec![VecDeque::new(); slots] }
-    }
-
-    /// Returns the slots that `keys` hash to.
-    #[must_use]
-    pub fn slots_of<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> Slots {
-        let mask = u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX);
-        let mut slots: Slots = keys.into_iter().map(|key| crc32c::crc32c(key) & mask).collect();
-        slots.sort_unstable();
-        slots.dedup();
-        slots
-    }
-
     /// Queues `id` in `slots` and returns the number of slots in which it must wait.
     pub fn enter(&mut self, id: CommandId, slots: &Slots) -> usize {
         let mut behind = 0;
         for slot in slots {
-            let queue = &mut self.slots[*slot as usize];
+            let queue = self.queues.entry(*slot).or_default();
             behind += usize::from(!queue.is_empty());
             queue.push_back(id);
         }
@@ -47,18 +44,22 @@ impl Latches {
 
     /// Returns the commands queued in `slots`, once for each slot they are in.
     pub fn queued(&self, slots: &Slots) -> impl Iterator<Item = CommandId> {
-        slots.iter().flat_map(|slot| &self.slots[*slot as usize]).copied()
+        slots.iter().filter_map(|slot| self.queues.get(slot)).flatten().copied()
     }
 
-    /// Removes `id`, which must be at the front of all of `slots`. Calls `next` with the new front
-    /// of each queue.
+    /// Removes `id` from `slots`. Calls `next` with each command that moves to the front of a queue.
     pub fn leave(&mut self, id: CommandId, slots: &Slots, mut next: impl FnMut(CommandId)) {
         for slot in slots {
-            let queue = &mut self.slots[*slot as usize];
-            let first = queue.pop_front();
-            assert!(first == Some(id), "only the front command may leave a queue");
-            if let Some(first) = queue.front() {
-                next(*first);
+            let Entry::Occupied(mut entry) = self.queues.entry(*slot) else {
+                unreachable!("a command leaves only the queues it entered")
+            };
+            let queue = entry.get_mut();
+            let position = queue.iter().position(|queued| *queued == id);
+            queue.remove(position.expect("invariant: a command is in all its queues"));
+            match queue.front() {
+                None => drop(entry.remove()),
+                Some(first) if position == Some(0) => next(*first),
+                Some(_) => {}
             }
         }
     }

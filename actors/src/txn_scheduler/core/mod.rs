@@ -27,7 +27,7 @@ pub mod waits;
 
 pub use io::{CommandId, Effects, GivenUp, Input, MemoryView, Output, Task};
 
-use latches::{Latches, Slots};
+use latches::{Latches, Slots, slots_of};
 use max_ts::MaxTsSync;
 use memory_locks::MemoryLocks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -52,8 +52,6 @@ pub struct SchedulerOptions {
     /// Maximum total size of lock waiters. Each may use only a small fraction of the remainder, so a
     /// few large commands cannot exclude all others.
     pub wait_bytes: usize,
-    /// Number of latch slots; must be a power of two.
-    pub latch_slots: usize,
     /// Maximum size of in-memory pessimistic locks per Region.
     pub region_lock_bytes: usize,
     /// Maximum size of in-memory pessimistic locks across all Regions.
@@ -70,7 +68,6 @@ impl Default for SchedulerOptions {
             bytes: 100 << 20,
             waits: 2_048,
             wait_bytes: 32 << 20,
-            latch_slots: 1 << 15,
             region_lock_bytes: 512 << 10,
             store_lock_bytes: 100 << 20,
             resend_interval: Duration::from_secs(1),
@@ -83,8 +80,6 @@ impl Default for SchedulerOptions {
 enum Stage<W> {
     /// Waiting for its latches.
     Queued(Task<W>),
-    /// Replied to while still queued. It is removed when it reaches the front.
-    Answered,
     /// Executing, or waiting for its proposal.
     Running,
 }
@@ -99,6 +94,12 @@ struct Entry<W> {
     stage: Stage<W>,
     /// The key whose lock-wait queue the command was woken from.
     woken_on: Option<Key>,
+}
+
+impl<W> Entry<W> {
+    fn is_running_in(&self, region: RegionId) -> bool {
+        self.region == region && matches!(self.stage, Stage::Running)
+    }
 }
 
 /// Decides when each command runs, waits or is rejected.
@@ -130,7 +131,7 @@ impl<W> SchedulerCore<W> {
             now: Moment(0),
             last_id: first_id,
             entries: BTreeMap::new(),
-            latches: Latches::new(options.latch_slots),
+            latches: Latches::default(),
             ready: VecDeque::new(),
             deadlines: BTreeSet::new(),
             waits: WaitQueues::default(),
@@ -216,7 +217,7 @@ impl<W> SchedulerCore<W> {
         let region = task.target.region;
         let slots = match *task.command {
             TxnCommand::PersistLocks { .. } => self.slots_of_memory_locks(region),
-            _ => self.latches.slots_of(task.command.keys()),
+            _ => slots_of(task.command.keys()),
         };
         let behind = self.latches.enter(id, &slots);
         let bytes = task.command.approximate_bytes();
@@ -233,10 +234,8 @@ impl<W> SchedulerCore<W> {
     /// Returns the slots of all in-memory locks in `region`, including any that its running commands
     /// may still add.
     fn slots_of_memory_locks(&self, region: RegionId) -> Slots {
-        let is_running = |stage: &Stage<W>| matches!(stage, Stage::Running);
-        let mut slots = self.latches.slots_of(self.memory.keys(region));
-        let entries = self.entries.values();
-        let running = entries.filter(|entry| entry.region == region && is_running(&entry.stage));
+        let mut slots = slots_of(self.memory.keys(region));
+        let running = self.entries.values().filter(|entry| entry.is_running_in(region));
         slots.extend(running.flat_map(|entry| &entry.slots));
         slots.sort_unstable();
         slots.dedup();
@@ -249,6 +248,7 @@ impl<W> SchedulerCore<W> {
             let has_its_turn = entry.woken_on.is_some();
             match std::mem::replace(&mut entry.stage, Stage::Running) {
                 Stage::Queued(task) => {
+                    assert!(entry.behind == 0, "a command cannot run without holding its latches");
                     self.deadlines.remove(&(task.deadline, id));
                     let in_the_way =
                         if has_its_turn { None } else { self.known_blocking_lock(&task) };
@@ -262,7 +262,6 @@ impl<W> SchedulerCore<W> {
                         out.push(Output::Run { id, task, memory });
                     }
                 }
-                Stage::Answered => self.on_no_effect(id, out),
                 Stage::Running => unreachable!("a command runs once"),
             }
         }
@@ -279,10 +278,9 @@ impl<W> SchedulerCore<W> {
         MemoryView { term, locks, may_remember, sealed, synced }
     }
 
-    /// Removes a finished command and releases its latches.
+    /// Removes a command and releases its latches.
     fn leave(&mut self, id: CommandId) -> Entry<W> {
         let entry = self.entries.remove(&id).expect("invariant: a command ends once");
-        assert!(entry.behind == 0, "a command cannot finish without holding its latches");
         let (entries, ready) = (&mut self.entries, &mut self.ready);
         self.latches.leave(id, &entry.slots, |next| {
             let next_entry = entries.get_mut(&next).expect("invariant: queued ids have entries");
@@ -334,12 +332,14 @@ impl<W> SchedulerCore<W> {
         self.resend_waits(out);
     }
 
-    /// Replies to a command that is waiting for latches. It will not be executed.
+    /// Removes a command that is waiting for latches, and replies to it.
     fn answer_queued(&mut self, id: CommandId, answer: RegionResult, out: &mut Vec<Output<W>>) {
-        let entry = self.entries.get_mut(&id).expect("invariant: queued ids have entries");
-        if let Stage::Queued(task) = std::mem::replace(&mut entry.stage, Stage::Answered) {
-            self.deadlines.remove(&(task.deadline, id));
-            out.push(Output::Answer(task.waiter, answer));
+        let entry = self.leave(id);
+        let Stage::Queued(task) = entry.stage else { unreachable!("the command has not started") };
+        self.deadlines.remove(&(task.deadline, id));
+        out.push(Output::Answer(task.waiter, answer));
+        if let Some(key) = entry.woken_on {
+            self.wake_oldest(&key, out);
         }
     }
 
@@ -350,6 +350,11 @@ impl<W> SchedulerCore<W> {
         out: &mut Vec<Output<W>>,
     ) {
         self.memory.drop_region(region);
+        // A proposal stays undecided while its Region has no quorum. Its data is in the Raft log by
+        // now, and must not use up the capacity that other Regions need.
+        for entry in self.entries.values_mut().filter(|entry| entry.is_running_in(region)) {
+            self.bytes -= std::mem::take(&mut entry.bytes);
+        }
         for id in self.waits.in_region(region) {
             let error = RegionError::NotLeader { region, leader };
             self.end_wait(id, Err(error), out);

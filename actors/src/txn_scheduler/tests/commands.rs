@@ -94,3 +94,41 @@ fn bytes_are_bounded_but_one_command_always_fits() {
     script.submit("c", commit(&["l"], 3));
     script.saw(&["run c"]);
 }
+
+/// Regression: large commands collided in a fixed table of latches, so one of them blocked the rest.
+#[test]
+fn large_commands_on_different_keys_run_concurrently() {
+    let mut script = Script::new();
+    for name in ["a", "b", "c", "d"] {
+        let names: Vec<_> = (0..1024_u64).map(|i| format!("{name}/{}", i.pow(5))).collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        script.submit(name, commit(&names, 1));
+    }
+    script.saw(&["run a", "run b", "run c", "run d"]);
+}
+
+/// Regression: commands that timed out after a stuck one kept their latches and filled the scheduler.
+#[test]
+fn an_expired_command_releases_its_latches_and_its_capacity() {
+    let mut script = Script::with(SchedulerOptions { commands: 3, ..SchedulerOptions::default() });
+    script.submit("stuck", commit(&["k"], 1));
+    script.submit_by("b", commit(&["k", "l"], 2), ms(50));
+    script.submit("c", commit(&["l"], 3));
+    script.saw(&["run stuck"]);
+    script.wake_at(ms(50));
+    script.submit("d", commit(&["m"], 4));
+    script.saw(&["answer b: too late", "run c", "run d"]);
+}
+
+#[test]
+fn a_proposal_without_a_quorum_keeps_its_latches_but_not_its_bytes() {
+    let bytes = 2 * commit(&["k"], 1).approximate_bytes();
+    let mut script = Script::with(SchedulerOptions { bytes, ..SchedulerOptions::default() });
+    script.submit("stuck", commit(&["k"], 1));
+    script.step(Input::LeadLost { region: REGION, leader: None });
+    script.submit("same key", commit(&["k"], 2));
+    script.submit("other key", commit(&["l"], 3));
+    script.saw(&["run stuck", "run other key"]);
+    script.no_effect("stuck");
+    script.saw(&["run same key"]);
+}

@@ -205,9 +205,9 @@ fn a_woken_command_that_expires_wakes_the_next() {
     script.lines.clear();
     // `a` is now queued after `second` in the latches.
     script.wake_at(ms(60));
-    script.saw(&["answer a: too late"]);
+    script.saw(&["answer a: too late", "6 waits no more"]);
     script.done("second", effects(2));
-    script.saw(&["6 waits no more", "run b"]);
+    script.saw(&["run b"]);
 }
 
 #[test]
