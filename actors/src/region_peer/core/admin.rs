@@ -135,7 +135,15 @@ impl<W> RegionCore<W> {
     pub fn may_step_aside(&self, require_free_space: bool) -> bool {
         self.is_leader()
             && self.node.raft.commit_to_current_term()
-            && self.next_leader(require_free_space).is_some()
+            && self.next_leader(require_free_space).is_some_and(|peer| self.can_take_over(peer.id))
+    }
+
+    /// Returns whether a transfer to `id` can be expected to succeed. A failed one ends the term,
+    /// and if the next term cannot commit an entry, reads stop as well.
+    fn can_take_over(&self, id: PeerId) -> bool {
+        self.answers(id)
+            && !self.is_far_behind(id)
+            && (self.has_room(id) || self.is_nearly_caught_up(id))
     }
 
     pub(super) fn on_step_aside(&mut self, require_free_space: bool, out: &mut Vec<Output<W>>) {
@@ -172,12 +180,8 @@ impl<W> RegionCore<W> {
         let fitness = |peer: &&Peer| {
             let progress = self.node.raft.prs().get(peer.id.get());
             let matched = progress.filter(|p| p.recent_active).map_or(0, |p| p.matched);
-            let has_room = self.has_room(peer.id);
-            let is_fit = matched > 0
-                && !self.may_be_stopping(peer.id)
-                && !self.is_far_behind(peer.id)
-                && (has_room || self.is_nearly_caught_up(peer.id));
-            (is_fit, has_room, matched)
+            let is_staying = matched > 0 && !self.may_be_stopping(peer.id);
+            (self.can_take_over(peer.id), is_staying, self.has_room(peer.id), matched)
         };
         self.region().peers.iter().filter(may_lead).max_by_key(fitness).copied()
     }

@@ -23,12 +23,17 @@ impl<W> RegionCore<W> {
             // A Store sends `MsgHup` on behalf of a quarantined replica. A deposed leader forwards
             // the other two without a term; they are dropped later.
             None
+        } else if matches!(kind, MessageType::MsgTransferLeader | MessageType::MsgReadIndexResp) {
+            Some("replicas never send this kind of message")
         } else if message.from != from.get() {
             Some("its sender does not match the envelope")
         } else if message.term == 0 || message.term > latest {
             Some("its term is out of range")
         } else if kind == MessageType::MsgAppend && !is_contiguous(message) {
             Some("its entries are not contiguous")
+        } else if kind == MessageType::MsgAppend && message.log_term == 0 && message.index > last {
+            // raft-rs reports term 0 for a missing entry, so this would count as a match.
+            Some("it follows an entry that has no term")
         } else if kind == MessageType::MsgHeartbeat
             && message.term >= raft.term
             && message.commit > last

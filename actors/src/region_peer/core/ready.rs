@@ -195,8 +195,9 @@ impl<W> RegionCore<W> {
     pub(super) fn on_applied(&mut self, outcome: ApplyOutcome, out: &mut Vec<Output<W>>) {
         assert!(outcome.applied >= self.applied, "the applied index went back");
         // A snapshot accepted in the meantime already includes these changes and later ones. It
-        // also replaces any entry that could not be applied.
-        let is_overtaken = self.snapshots.installing.is_some();
+        // also replaces any entry that could not be applied. raft-rs adopts the snapshot's members
+        // on receipt, before the flush that starts the installation.
+        let is_overtaken = self.snapshots.installing.is_some() || self.node.raft.snap().is_some();
         for applied in outcome.conf_changes.into_iter().filter(|_| !is_overtaken) {
             let state = self.node.apply_conf_change(&applied.change);
             assert!(state.is_ok(), "raft-rs rejected a committed membership change: {state:?}");

@@ -590,3 +590,18 @@ fn a_replica_without_space_to_install_its_snapshot_is_reported() {
     let report = cluster.node(1).reports.last().unwrap().clone();
     assert_eq!((report.down, report.without_room), (vec![voter(3).id], vec![voter(3).id]));
 }
+
+/// Regression: the leader gave up its lease for a dead replica. Its next term could commit nothing,
+/// so reads stopped too.
+#[test]
+fn a_leader_with_a_full_disk_keeps_its_lease_if_no_replica_can_take_over() {
+    let mut cluster = far_behind();
+    cluster.node(3).room = Room::Short;
+    cluster.node(1).hold_snapshots = true;
+    cluster.heal();
+    cluster.isolate(2);
+    cluster.tick(&[1], 20);
+    assert!(cluster.status(1).lease_valid);
+    cluster.give(1, Input::StepAside { require_free_space: false });
+    assert!(cluster.status(1).lease_valid);
+}

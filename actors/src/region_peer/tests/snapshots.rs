@@ -573,3 +573,28 @@ fn a_snapshot_is_urgent_if_nothing_can_be_committed_without_it() {
     cluster.tick(&[1], 12);
     assert!(cluster.node(1).snapshot_for.is_urgent);
 }
+
+/// Regression: raft-rs adopts a snapshot's members before the flush that starts its installation.
+/// An older change that was applied in between overwrote them.
+#[test]
+fn a_membership_change_in_the_same_batch_as_a_newer_snapshot_is_ignored() {
+    let mut cluster = Cluster::led();
+    cluster.node(3).hold_apply = true;
+    cluster.change(1, vec![PeerChange::AddLearner(learner(3))]);
+    cluster.tick(&[1], 2);
+    assert_eq!(cluster.node(3).applies.len(), 1, "the demotion waits to be applied");
+    cluster.isolate(3);
+    cluster.change(1, vec![PeerChange::AddVoter(voter(3))]);
+    for i in 0..20 {
+        cluster.write(1, put("b", &i.to_string()));
+    }
+    cut(&mut cluster, 1);
+    let snapshot = catch_snapshot(&mut cluster);
+    cluster.step(3, snapshot.clone().input());
+    cluster.node(3).hold_apply = false;
+    cluster.step_apply(3);
+    cluster.give(1, snapshot.sent(true));
+    cluster.tick(&[1], 4);
+    cluster.admin(1, AdminCommand::TransferLeader { to: voter(3) });
+    assert!(cluster.node(3).leads(), "it is a voter again");
+}
