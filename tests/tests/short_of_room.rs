@@ -8,11 +8,12 @@ use cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
+use troupe_actors::kv_service::CallOptions;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::command::RawChange;
 use troupe_types::raft_message::Room;
-use troupe_types::request::{RegionBody, RegionResult};
+use troupe_types::request::{Consistency, RegionBody, RegionResult};
 use troupe_types::{NodeId, RegionError, RegionId, StoreId, WriteCommand};
 
 const DISK: u64 = 1 << 40;
@@ -93,4 +94,25 @@ fn leaders_respect_their_followers_free_space() {
         });
         FREE.take();
     }
+}
+
+/// Regression: the read waited until its deadline for the local replica, which gets no values.
+#[test]
+fn a_follower_read_skips_a_replica_that_is_low_on_space() {
+    let plan = Plan { space_of, reserve_bytes: RESERVE_BYTES, ..plan(1_555) };
+    in_cluster(plan, |cluster| async move {
+        let region = cluster.region_of(KEY).await;
+        let leader = cluster.wait_for_leader(region).await;
+        let low = cluster.others(leader)[0];
+        set_free(&cluster, low, RESERVE_BYTES / 2, Room::Short).await;
+        sleep(5 * SECOND).await;
+        for value in 1..=3 {
+            write(&cluster, (leader, region), put(value)).await.unwrap();
+        }
+        let o = CallOptions { consistency: Consistency::Follower, ..cluster.options(low, SECOND) };
+        let (row, by) = cluster.service(low).raw_get(World::key(KEY), &o).await.unwrap();
+        assert!(row.unwrap().value.ends_with(b"3"));
+        assert_ne!(by.store, StoreId(low.get()));
+    });
+    FREE.take();
 }

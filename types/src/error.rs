@@ -427,6 +427,8 @@ pub enum NotReadyReason {
     SafePointUnknown,
     /// The Store cannot reach PD to verify that the request's timestamp has been issued.
     TimestampUnchecked,
+    /// The replica has not applied the entries that a follower read needs.
+    Lagging,
 }
 
 impl std::fmt::Display for NotReadyReason {
@@ -436,6 +438,7 @@ impl std::fmt::Display for NotReadyReason {
             Self::NewTerm => "it has a new leader",
             Self::Restarting => "it is restarting after a crash",
             Self::TransferringLeader => "it is transferring leadership",
+            Self::Lagging => "it is lagging behind its leader",
             Self::Stopping => "its node is stopping",
             Self::SafePointUnknown => {
                 "its Store has not received the safe point from the Placement Driver"

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_storage::engine::KvSnapshot;
 use troupe_storage::region_state::{ReplicaState, apply_state_in, replica_state_in};
@@ -243,6 +244,26 @@ impl StoreHandle {
         self.ask(handle, deadline, Outcome::NoEffect, |reply| ReadIndexQuery { reply }).await
     }
 
+    /// Waits briefly for the replica to apply `index`. One that is low on space or needs a snapshot
+    /// may lag for hours, so the caller is left enough time to try another.
+    async fn wait_until_applied(
+        &self,
+        handle: &PeerHandle,
+        index: LogIndex,
+        deadline: Moment,
+    ) -> Result<LogIndex, RegionError> {
+        const MAX_WAIT: Duration = Duration::from_millis(200);
+        let now = self.env.now();
+        let until = now.after(MAX_WAIT.min(deadline.since(now) / 2));
+        let query = |reply| AppliedQuery { index, reply };
+        match self.ask(handle, until, Outcome::NoEffect, query).await {
+            Err(RegionError::DeadlineExceeded) if self.env.now() < deadline => {
+                Err(RegionError::NotReady { region: handle.region, why: NotReadyReason::Lagging })
+            }
+            result => result,
+        }
+    }
+
     async fn read_at(
         &self,
         target: RegionTarget,
@@ -252,8 +273,7 @@ impl StoreHandle {
     ) -> RegionResult {
         let handle = self.peer(target)?;
         let ts = command.view().map(|view| view.ts);
-        self.ask(&handle, deadline, Outcome::NoEffect, |reply| AppliedQuery { index, reply })
-            .await?;
+        self.wait_until_applied(&handle, index, deadline).await?;
         let region = target.region;
         let snapshot = self.consistent_view(region)?;
         let applied = match apply_state_in(&*snapshot, region) {

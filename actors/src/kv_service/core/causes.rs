@@ -84,7 +84,8 @@ impl Causes {
         }
         let trouble = match error {
             RegionError::NotReady { why: NotReadyReason::TimestampUnchecked, .. } => CauseKind::Pd,
-            RegionError::NotLeader { leader: Some(_), .. } => CauseKind::Unanswered,
+            RegionError::NotLeader { leader: Some(_), .. }
+            | RegionError::NotReady { why: NotReadyReason::Lagging, .. } => CauseKind::Unanswered,
             RegionError::NotLeader { .. } | RegionError::NotReady { .. } => CauseKind::Leaderless,
             RegionError::RegionHalted { .. } => CauseKind::Halted,
             RegionError::ServerIsBusy { backoff_ms, .. } => {
