@@ -64,11 +64,15 @@ fn configure(
     config.cluster.join = first.into_iter().collect();
     config.cluster.bootstrap_stores = options.nodes;
     config.cluster.bootstrap_regions = options.regions;
-    config.cluster.replicas = options.nodes.min(3);
-    config.cluster.pd_replicas = options.nodes.min(3);
+    // The number of replicas must be odd.
+    config.cluster.replicas = if options.nodes < 3 { 1 } else { 3 };
+    config.cluster.pd_replicas = config.cluster.replicas;
     config.storage.block_cache = troupe_config::ByteSize::mib(64);
     config.http.workers = 1;
     config.actors.network_threads = 0;
     config.log.level.clone_from(&options.log_level);
     config
 }
+
+#[cfg(test)]
+mod tests;
