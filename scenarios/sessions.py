@@ -1,7 +1,8 @@
 """Users of a session cache, for the sessions scenario.
 
     sessions.py DIR URL…     logs users in, keeps their sessions alive until DIR/stop exists, then falls silent
-                             and waits until all sessions are gone
+                             and waits until all sessions are gone; once DIR/crash exists, a random half of the
+                             users stop early, each at a random moment
 """
 
 import os
@@ -22,13 +23,14 @@ NAMES = ("profile", "cart", "token")
 class User(threading.Thread):
     """One user: a session with a time to live, and keys attached to the login's lease."""
 
-    def __init__(self, number, urls, folder, journal):
+    def __init__(self, number, urls, folder, journal, crashes):
         super().__init__(daemon=True)
         self.nodes = [Node(url) for url in urls]
         self.rng = random.Random(number)
         self.folder, self.journal = folder, journal
         self.session = f"session/{number:02}"
         self.keys = [f"{chr(0x61 + number * 2)}/{name}/{number:02}" for name in NAMES]
+        self.crashes = crashes
         self.lease = None
         self.errors = []
 
@@ -81,9 +83,14 @@ class User(threading.Thread):
                 return
             time.sleep(0.1)
 
+    def has_signal(self, name):
+        return os.path.exists(os.path.join(self.folder, name))
+
     def run(self):
         self.log_in()
-        while not os.path.exists(os.path.join(self.folder, "stop")):
+        while not self.has_signal("stop"):
+            if self.crashes and self.has_signal("crash") and self.rng.random() < 0.4:
+                break
             self.use()
             time.sleep(0.2 + self.rng.random() * 0.3)
         self.fall_silent()
@@ -92,7 +99,8 @@ class User(threading.Thread):
 def main():
     folder, urls = sys.argv[1], sys.argv[2:]
     journal = Journal(folder, "sessions")
-    users = [User(number, urls, folder, journal) for number in range(USERS)]
+    victims = random.sample(range(USERS), USERS // 2)
+    users = [User(number, urls, folder, journal, number in victims) for number in range(USERS)]
     for user in users:
         user.start()
     for user in users:

@@ -7,6 +7,7 @@ source "$(dirname "$0")/lib.sh"
 
 uses() { grep -c "^used" "$TROUPE_SCRATCH/sessions" || true; }
 has_used() { (($(uses) >= $1)); }
+has_expired() { (($(grep -c "^gone" "$TROUPE_SCRATCH/sessions" || true) == $1)); }
 # Leases sort after all user keys.
 node_that_leads_leases() { node_that_leads 😀; }
 finds_leader() { "node_that_leads_$1" >"$TROUPE_SCRATCH/leader"; }
@@ -28,8 +29,13 @@ for what in pd leases; do
     wait_ready 60 "$victim"
 done
 
-step "the users stop sending keep-alives; their sessions and leases expire"
+step "six users crash at random; their keys expire while the others' stay"
+touch "$TROUPE_SCRATCH/crash"
+wait_until 40 "six sessions have expired" has_expired 6
+
+step "the other users stop sending keep-alives; their sessions and leases expire"
 touch "$TROUPE_SCRATCH/stop"
 wait "$users" || fail "a session expired too early or too late"
+has_expired 12 || fail "not every user saw its session expire"
 slowest=$(awk '$1 == "gone" { if ($2 > most) most = $2 } END { print most }' "$TROUPE_SCRATCH/sessions")
 step "all sessions expired, the slowest $slowest s after its last keep-alive"
