@@ -7,10 +7,11 @@
 //! acknowledged. A batch waits if any of its keys is in flight in an earlier batch, so the last line
 //! for a key wins. In the transactional space, each batch is one transaction.
 use crate::error::Problem;
+use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
 use crate::json::request::{ImportRow, Trailer};
-use crate::json::strict::from_json;
+use crate::json::strict::{from_json, shortened};
 use crate::routes::raw_batch::worst;
 use crate::rows::imported;
 use crate::space::Space;
@@ -18,8 +19,8 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
 use std::cell::Cell;
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -248,7 +249,7 @@ impl Import {
         if line.iter().all(u8::is_ascii_whitespace) {
             return Ok(true);
         }
-        self.take(&line).map_err(|problem| self.stopped(problem))?;
+        self.take(line).await.map_err(|problem| self.stopped(problem))?;
         Ok(true)
     }
 
@@ -268,24 +269,23 @@ impl Import {
         Stopped { problem, line: self.line, is_input: true, has_written: self.has_written }
     }
 
-    fn take(&mut self, line: &[u8]) -> Result<(), Problem> {
+    async fn take(&mut self, line: Bytes) -> Result<(), Problem> {
         if self.trailer.is_some() {
             let detail = "there is another line after the closing line of an export";
             return Err(Problem::new(Code::BadJson, detail));
         }
-        if line.starts_with(b"{\"done\":") {
-            self.trailer = Some(from_json(line)?);
-            return Ok(());
-        }
-        if line.starts_with(b"{\"error\":") {
-            return Err(unfinished(line));
-        }
-        if is_truncated(line) {
-            let detail = "the line ends in the middle of a row; the file may be truncated";
-            return Err(Problem::new(Code::BadJson, detail));
-        }
+        let is_large = line.len() > PART_BYTES;
+        let decode = move || Line::decode(&line);
+        let line = if is_large { offload(&self.call, decode).await? } else { decode()? };
+        let row = match line {
+            Line::Row(row) => row,
+            Line::Trailer(trailer) => {
+                self.trailer = Some(trailer);
+                return Ok(());
+            }
+        };
         let now = self.now();
-        let row = imported(&self.call, self.space, from_json::<ImportRow>(line)?, now)?;
+        let row = imported(&self.call, self.space, row, now)?;
         self.read.add(&row.key[PREFIX_LEN..], &row.value);
         if row.expires_at.is_some_and(|end| end <= now) {
             self.expired += 1;
@@ -433,15 +433,43 @@ impl Import {
     }
 }
 
-/// Returns whether the line is truncated JSON.
-fn is_truncated(line: &[u8]) -> bool {
-    serde_json::from_slice::<IgnoredAny>(line).is_err_and(|error| error.is_eof())
+enum Line {
+    Row(ImportRow),
+    Trailer(Trailer),
 }
 
-/// Converts the last line of a failed export into an error.
+impl Line {
+    fn decode(line: &[u8]) -> Result<Self, Problem> {
+        if line.starts_with(b"{\"done\":") {
+            return from_json(line).map(Self::Trailer);
+        }
+        if line.starts_with(b"{\"error\":") {
+            return Err(unfinished(line));
+        }
+        let detail = match serde_json::from_slice(line) {
+            Ok(IgnoredAny) => return from_json(line).map(Self::Row),
+            Err(error) if error.is_eof() => {
+                "the line ends in the middle of a row; the file may be truncated".to_owned()
+            }
+            Err(error) => format!("the line is not valid JSON at column {}", error.column()),
+        };
+        Err(Problem::new(Code::BadJson, detail))
+    }
+}
+
+/// Converts the last line of a failed export into an error. Decodes only the reason, since arbitrary
+/// JSON can take up a hundred times its size.
 fn unfinished(line: &[u8]) -> Problem {
-    let last = serde_json::from_slice::<Value>(line).unwrap_or_default();
-    let why = last.pointer("/error/detail").and_then(Value::as_str).unwrap_or("no reason given");
+    #[derive(Deserialize)]
+    struct Failure {
+        error: Reason,
+    }
+    #[derive(Deserialize)]
+    struct Reason {
+        detail: String,
+    }
+    let failure = serde_json::from_slice::<Failure>(line);
+    let why = shortened(failure.as_ref().map_or("no reason given", |it| &it.error.detail));
     let detail = format!("the file is incomplete, because its export failed: {why}");
     Problem::new(Code::BadParameter, detail)
 }

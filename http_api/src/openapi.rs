@@ -39,7 +39,9 @@ const DATA_ERRORS: &[Code] = &[
     Code::DeadlineExceeded,
 ];
 /// Codes that any write may return.
-const WRITE_ERRORS: &[Code] = &[Code::OutcomeUnknown, Code::DiskFull, Code::RequestTimeout];
+const WRITE_ERRORS: &[Code] = &[Code::OutcomeUnknown, Code::DiskFull];
+/// Codes that any operation with a request body may return.
+const BODY_ERRORS: &[Code] = &[Code::RequestTimeout, Code::TooLarge];
 
 /// A flag that enables tracing, or the trace id to use.
 const TRACE: ParamType = ParamType::Like("^(1|true|0|false|[0-9a-fA-F]{16})?$");
@@ -210,6 +212,7 @@ pub(crate) fn problems(operation: &Operation) -> BTreeMap<u16, Vec<Code>> {
     let mut codes: Vec<Code> = operation.errors.iter().chain(COMMON_ERRORS).copied().collect();
     codes.extend(DATA_ERRORS.iter().filter(|_| operation.data));
     codes.extend(WRITE_ERRORS.iter().filter(|_| operation.writes));
+    codes.extend(BODY_ERRORS.iter().filter(|_| operation.body != BodyKind::None));
     // A key path with an unusual spelling is reported as not found.
     codes.extend(operation.path.ends_with("{key:.*}").then_some(Code::NotFound));
     codes.extend(operation.rejects_idempotency_key().then_some(Code::IdempotencyUnsupported));

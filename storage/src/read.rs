@@ -75,7 +75,13 @@ pub fn read(
                 TxnValue::Row(Some(row)) => row.value.len(),
                 TxnValue::Row(None) | TxnValue::Locked(_) => 0,
             };
-            first_within(*max_bytes, keys, (get, bytes), ReadReply::TxnValues)
+            let lock_bytes = |value: &TxnValue| match value {
+                TxnValue::Locked(lock) => lock.footprint(),
+                TxnValue::Row(_) => 0,
+            };
+            first_within(*max_bytes, keys, (get, bytes), |values| {
+                ReadReply::TxnValues(mvcc::locks::limit_blocking(values, lock_bytes))
+            })
         }
         ReadCommand::TxnScan { range, view, limit, max_bytes, reverse, keys_only } => {
             let (limit, max_bytes) = (*limit, *max_bytes);

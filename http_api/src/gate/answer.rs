@@ -20,7 +20,7 @@ use troupe_types::{Footprint, Moment};
 
 /// Larger responses are sent in chunks of this size. It is also the most that an HTTP worker
 /// encodes or decodes on its own thread.
-pub(super) const PART_BYTES: usize = 64 << 10;
+pub const PART_BYTES: usize = 64 << 10;
 
 /// A response body that is sent in chunks.
 struct Parts {

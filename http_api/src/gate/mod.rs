@@ -75,8 +75,8 @@ pub async fn gate<B: MessageBody + 'static>(
 ) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
     let state = request.app_data::<web::Data<HttpState>>().cloned();
     let state = state.expect("invariant: the app has its state");
+    let turn = RequestGuard::begin(&request).await;
     let (id, started) = (state.next_request(), state.parts.env.now());
-    let turn = RequestGuard::begin(&request);
     let is_extra = turn.as_ref().is_some_and(RequestGuard::is_extra);
     let memory = match pass(&request, &state, is_extra) {
         Ok(memory) => memory,

@@ -1,6 +1,7 @@
 //! Common response types, and response bodies for the raw space.
 use crate::error::Problem;
 use crate::json::bytes::{BytesOut, Enc};
+use crate::json::txn::when::WallTime;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use troupe_actors::kv_service::ServiceError;
@@ -185,6 +186,10 @@ pub struct TouchedOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub version: Option<Decimal>,
+    /// Date and time of `version`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub committed_at: Option<WallTime>,
     /// Keys that were not changed, or may not have been; raw space only.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<FailedKey>,

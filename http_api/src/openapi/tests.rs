@@ -153,3 +153,12 @@ fn every_body_has_its_schema() {
         }
     }
 }
+
+#[test]
+fn an_operation_with_a_body_lists_the_errors_of_reading_it() {
+    let document = json();
+    for path in ["/v1/raw/get", "/v1/leases", "/v1/txns"] {
+        let responses = &document["paths"][path]["post"]["responses"];
+        assert!(responses["408"].is_object() && responses["413"].is_object(), "{path}");
+    }
+}

@@ -143,7 +143,10 @@ async fn put(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let at = call.service().txn_once(one, &call.options()).await?.commit_ts;
     let mut reply = HttpResponse::Ok();
     reply.insert_header((VERSION.clone(), decimal(at)));
-    json_with(reply, &KvBatchWritten { written, version: Decimal(at.get()) })
+    json_with(
+        reply,
+        &KvBatchWritten { written, version: Decimal(at.get()), committed_at: at.into() },
+    )
 }
 
 async fn delete(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -155,7 +158,10 @@ async fn delete(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let at = call.service().txn_once(one, &call.options()).await?.commit_ts;
     let mut reply = HttpResponse::Ok();
     reply.insert_header((VERSION.clone(), decimal(at)));
-    json_with(reply, &KvBatchDeleted { keys: count, version: Decimal(at.get()) })
+    json_with(
+        reply,
+        &KvBatchDeleted { keys: count, version: Decimal(at.get()), committed_at: at.into() },
+    )
 }
 
 async fn import(call: Call, body: BodyStream) -> HandlerResult {

@@ -155,7 +155,8 @@ async fn kv_touch(request: HttpRequest, call: Call, body: Body) -> HandlerResult
     let missing: Vec<BytesOut> = missing.map(|(key, _)| shown(key)).collect();
     let touched = keys.len() - missing.len();
     let version = (touched > 0).then_some(Decimal(outcome.commit_ts.get()));
-    ok(&TouchedOut { touched, missing, version, failed: Vec::new() })
+    let committed_at = (touched > 0).then(|| outcome.commit_ts.into());
+    ok(&TouchedOut { touched, missing, version, committed_at, failed: Vec::new() })
 }
 
 async fn raw_key_touch(request: HttpRequest, call: Call) -> HandlerResult {
@@ -189,7 +190,10 @@ async fn raw_touch(call: Call, body: Body) -> HandlerResult {
         return Err(worst(failed).into());
     }
     let failed: Vec<FailedKey> = failed.into_iter().map(FailedKey::new).collect();
-    json(status(&failed), &TouchedOut { touched, missing, version: None, failed })
+    json(
+        status(&failed),
+        &TouchedOut { touched, missing, version: None, committed_at: None, failed },
+    )
 }
 
 /// Removes duplicates, so that each key is written only once.

@@ -325,3 +325,22 @@ async fn a_long_import_is_not_evicted_first() {
     import.read_until("\"done\":true");
     server.stop(false).await;
 }
+
+/// Regression: responses without a body were buffered without limit, and starved other connections.
+#[actix_web::test]
+async fn a_client_that_pipelines_without_reading_is_stopped() {
+    let server = server(|_| {});
+    let mut greedy = Client::connect(&server);
+    greedy.put_in("raw", 1);
+    let request = "GET /v1/raw/keys/a HTTP/1.1\r\nhost: localhost\r\nif-none-match: *\r\n\r\n";
+    greedy.0.write_all(request.repeat(500).as_bytes()).unwrap();
+    for _ in 0..500 {
+        assert!(greedy.read_until("\r\n\r\n").contains("304 Not Modified"));
+    }
+    greedy.0.set_write_timeout(Some(Duration::from_secs(2))).unwrap();
+    let mebibyte = request.repeat(MIB / request.len());
+    // More than the socket buffers hold.
+    assert!((0..64).any(|_| greedy.0.write_all(mebibyte.as_bytes()).is_err()));
+    assert!(Client::connect(&server).get("/livez").contains("200 OK"));
+    server.stop(false).await;
+}

@@ -186,3 +186,17 @@ async fn safe_points_and_barriers_are_shown_and_set() {
     let resolved = send!(app, request("POST", "/v1/locks/resolve").set_payload("{}"));
     assert_eq!(resolved.json(), json!({"resolved": 0, "alive": 0}));
 }
+
+#[actix_web::test]
+async fn batch_writes_report_their_commit_time() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    for (path, body) in [
+        ("/v1/kv/put", r#"{"items":[{"key":"a","value":"1"}]}"#),
+        ("/v1/kv/touch", r#"{"keys":["a"],"ttl":"1h"}"#),
+        ("/v1/kv/delete", r#"{"keys":["a"]}"#),
+    ] {
+        let reply = send!(app, request("POST", path).set_payload(body)).json();
+        assert!(reply["committed_at"].as_str().is_some_and(|at| at.ends_with('Z')), "{reply}");
+    }
+}

@@ -164,3 +164,20 @@ async fn an_export_waits_for_memory_between_its_pages() {
     let last: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     assert_eq!((&last["done"], &last["rows"]), (&json!(true), &json!(1001)), "{last}");
 }
+
+#[actix_web::test]
+async fn decoding_long_import_lines_is_offloaded() {
+    let (state, _fake) = gateway(Config::default());
+    let line = json!({"key": "a", "value": "x".repeat(100_000)}).to_string();
+    waits_for_others(&state, || request("POST", "/v1/raw/import").set_payload(line.clone())).await;
+}
+
+#[actix_web::test]
+async fn only_the_start_of_a_failed_exports_reason_is_kept() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let line = json!({"error": {"detail": "why".repeat(100_000)}}).to_string();
+    let problem = send!(app, request("POST", "/v1/raw/import").set_payload(line)).json();
+    let detail = problem["detail"].as_str().unwrap();
+    assert!(detail.contains("failed: why") && detail.len() < 200, "{} bytes", detail.len());
+}

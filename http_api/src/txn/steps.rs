@@ -79,7 +79,7 @@ pub fn check_size(
 ) -> Result<(), Problem> {
     let mut size = Size {
         count: conditions.len(),
-        bytes: conditions.iter().map(|compare| compare.key.len() + operand(compare)).sum(),
+        bytes: conditions.iter().map(TxnCompare::approximate_bytes).sum(),
     };
     for part in branches.iter().map(|steps| steps.size()) {
         size.count += part.count;
@@ -100,13 +100,6 @@ pub fn check_size(
         return Err(Problem::too_large("txn_bytes", largest, size.bytes as u64));
     }
     Ok(())
-}
-
-fn operand(compare: &TxnCompare) -> usize {
-    match &compare.condition {
-        Condition::Value(_, value) => value.len(),
-        Condition::Exists(_) | Condition::Int(..) | Condition::Version(..) => 0,
-    }
 }
 
 fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, StepInfo), Problem> {

@@ -4,9 +4,10 @@ use super::draft::{Decision, Draft, next_ts};
 use super::judge::{Judge, Verdict};
 use super::prewrite::{Fresh, content};
 use crate::mvcc::Lock;
+use crate::mvcc::locks::limit_blocking;
 use crate::mvcc::record::SHORT_VALUE_BYTES;
 use troupe_types::txn::{Mutation, TxnReply};
-use troupe_types::{Key, Timestamp};
+use troupe_types::{Footprint, Key, Timestamp};
 
 /// The part of a transaction written by one flush.
 pub(super) struct Part<'a> {
@@ -39,7 +40,7 @@ pub(super) fn flush(part: &Part<'_>, context: &TxnContext<'_>, draft: &mut Draft
         }
     }
     if !blocked.is_empty() {
-        return Ok(TxnReply::Blocked(blocked));
+        return Ok(TxnReply::Blocked(limit_blocking(blocked, Footprint::footprint)));
     }
     if let Some(error) = failed_assertion {
         return Err(error.into());

@@ -12,11 +12,12 @@ use super::draft::{Decision, Draft, Held, Place, Stop, has_long_value, next_ts};
 use super::judge::{Judge, Verdict};
 use crate::error::StorageError;
 use crate::mvcc::Lock;
+use crate::mvcc::locks::limit_blocking;
 use crate::mvcc::record::SHORT_VALUE_BYTES;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use troupe_types::txn::{LockInfo, LockKind, Mutation, MutationOp, Prewrite, TxnReply};
-use troupe_types::{Timestamp, UnixMillis};
+use troupe_types::{Footprint, Timestamp, UnixMillis};
 
 /// A key that will be locked or committed.
 pub(super) struct Fresh<'a> {
@@ -80,7 +81,7 @@ fn lock_or_commit(judge: &Judge<'_>, request: &Prewrite, draft: &mut Draft) -> D
         }
     }
     if !blocked.is_empty() {
-        return Ok(TxnReply::Blocked(blocked));
+        return Ok(TxnReply::Blocked(limit_blocking(blocked, Footprint::footprint)));
     }
     if let Some(error) = failed_assertion {
         return Err(error.into());

@@ -17,3 +17,17 @@ fn invalid_bytes_are_rejected() {
     let huge = [FORMAT, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F];
     assert!(matches!(decode::<Vec<u8>>(&huge), Err(CodecError::Malformed { .. })));
 }
+
+/// Regression: 60 KB of nested steps overflowed the stack of the node that decoded them.
+#[test]
+fn leased_steps_cannot_be_nested() {
+    use crate::txn::session::TxnOp;
+    let delete = TxnOp::Delete { key: "a".into() };
+    let leased = TxnOp::Leased { lease: crate::Timestamp(1), op: Box::new(delete) };
+    let bytes = encode(&leased);
+    let (wrapper, inner) = bytes[1..].split_at(2);
+    for depth in [2, 1_000_000] {
+        assert!(decode::<TxnOp>(&[&[FORMAT], &wrapper.repeat(depth)[..], inner].concat()).is_err());
+    }
+    assert_eq!(decode::<TxnOp>(&bytes).unwrap(), leased);
+}

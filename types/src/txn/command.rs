@@ -211,7 +211,7 @@ pub enum TxnReply {
         /// The timestamp of the one-phase commit, or 0 if there was none.
         one_pc_commit_ts: Timestamp,
     },
-    /// The command is blocked by other transactions' locks. Nothing was changed.
+    /// The command is blocked by these locks, and possibly by more. Nothing was changed.
     Blocked(Vec<LockInfo>),
     /// Reply to a pessimistic lock request, with one entry per key.
     Locked(Vec<LockedKey>),

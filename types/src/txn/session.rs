@@ -6,7 +6,8 @@ use crate::error::Code;
 use crate::ids::{StoreId, Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::cell::Cell;
 
 /// How a transaction handles conflicts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,8 +117,21 @@ pub enum TxnOp {
     Leased {
         /// The lease id, which is the timestamp at which it was granted.
         lease: Timestamp,
+        #[serde(deserialize_with = "decode_leased_op")]
         op: Box<TxnOp>,
     },
+}
+
+/// Rejects a [`TxnOp::Leased`] inside another, before deep nesting can overflow the stack. Postcard
+/// has no depth limit, and serde's derived code passes no state down, hence the thread-local flag.
+fn decode_leased_op<'de, D: Deserializer<'de>>(decoder: D) -> Result<Box<TxnOp>, D::Error> {
+    thread_local!(static IS_NESTED: Cell<bool> = const { Cell::new(false) });
+    if IS_NESTED.replace(true) {
+        return Err(serde::de::Error::custom("a step can have only one lease"));
+    }
+    let op = Box::deserialize(decoder);
+    IS_NESTED.set(false);
+    op
 }
 
 impl TxnOp {
@@ -236,6 +250,17 @@ pub struct TxnCompare {
     pub condition: Condition,
 }
 
+impl TxnCompare {
+    /// Returns the size of the key and of the value that it is compared with.
+    #[must_use]
+    pub fn approximate_bytes(&self) -> usize {
+        match &self.condition {
+            Condition::Value(_, value) => self.key.len() + value.len(),
+            Condition::Exists(_) | Condition::Int(..) | Condition::Version(..) => self.key.len(),
+        }
+    }
+}
+
 /// A single-request transaction. Runs `then` if all conditions hold, and `otherwise` if not. The
 /// server retries it on conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,6 +274,13 @@ pub struct OneShot {
 }
 
 impl OneShot {
+    /// Estimates the size of the conditions and of both branches.
+    #[must_use]
+    pub fn approximate_bytes(&self) -> usize {
+        let steps = self.then.iter().chain(&self.otherwise).map(TxnOp::approximate_bytes);
+        self.conditions.iter().map(TxnCompare::approximate_bytes).chain(steps).sum()
+    }
+
     /// Returns whether both branches are read-only.
     #[must_use]
     pub fn is_read_only(&self) -> bool {

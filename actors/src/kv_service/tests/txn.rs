@@ -11,6 +11,7 @@ mod lease_lists;
 mod leases;
 mod lists;
 mod locks;
+mod many_locks;
 mod once;
 mod oracle;
 mod owner;

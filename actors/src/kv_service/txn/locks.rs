@@ -15,11 +15,13 @@ use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, Lo
 use troupe_types::txn::session::SessionReply;
 use troupe_types::txn::{LockInfo, LockKind, MvccHistory};
 use troupe_types::{
-    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
+    Code, Footprint, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
 };
 
 /// Maximum number of locks scanned per batch.
 const LOCKS_PER_BATCH: u32 = 256;
+/// Size at which a page of locks ends. A thousand locks on short keys fit.
+pub(super) const LOCK_PAGE_BYTES: u64 = 512 << 10;
 
 /// Groups `locks` by transaction, with pessimistic locks in separate groups.
 pub(super) fn by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
@@ -58,15 +60,16 @@ impl Inner {
         &self,
         range: KeyRange,
         max_ts: Option<Timestamp>,
-        limit: u32,
+        (limit, max_bytes): (u32, u64),
         o: &CallOptions,
     ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
         let o = &at_leaders(o);
         let max_ts = max_ts.unwrap_or(Timestamp::MAX);
         let mut left = range.intersect(&KeyRange::txn_space());
-        let (mut locks, half_time) = (Vec::new(), self.half_time(o));
+        let (mut locks, half_time) = (Vec::<LockInfo>::new(), self.half_time(o));
         while let Some(range) = left.clone()
             && (locks.len() as u64) < u64::from(limit)
+            && locks.footprint() < max_bytes
         {
             let limit = limit - u32::try_from(locks.len()).unwrap_or(limit);
             let make = move |range| ReadCommand::ScanLocks { range, max_ts, limit };
@@ -93,7 +96,8 @@ impl Inner {
         let mut done = ResolvedLocks::default();
         let mut left = Some(range);
         while let Some(range) = left {
-            let (locks, rest) = self.list_locks(range, max_ts, LOCKS_PER_BATCH, o).await?;
+            let (locks, rest) =
+                self.list_locks(range, max_ts, (LOCKS_PER_BATCH, LOCK_PAGE_BYTES), o).await?;
             for locks in by_txn(locks) {
                 let count = locks.len() as u64;
                 let fate = self.lock_outcome(&locks[0], Timestamp::ZERO, o).await?;

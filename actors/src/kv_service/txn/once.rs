@@ -200,8 +200,7 @@ impl Inner {
         };
         let mut txn = Transaction::new(request.settings, start_ts, began);
         (txn.client, txn.turn) = (Some(this.client.clone()), this.turn.clone());
-        let ops = request.then.iter().chain(&request.otherwise);
-        txn.bytes_asked = ops.map(TxnOp::approximate_bytes).sum();
+        txn.bytes_asked = request.approximate_bytes();
         let outcome = |(succeeded, results), commit_ts, by: Option<CommittedBy>| OneShotOutcome {
             succeeded,
             commit_ts,

@@ -6,6 +6,7 @@ use super::steps::Transaction;
 use super::tell::{CommandOutcome, at_leaders};
 use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
+use crate::kv_service::core::rounds::MAX_CONCURRENT_COMMANDS;
 use crate::kv_service::{CallOptions, ServiceError};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -77,10 +78,17 @@ impl Inner {
         };
         protocol.one_phase &= batches.len() == 1;
         let is_alone = batches.len() == 1;
+        if batches.len() > MAX_CONCURRENT_COMMANDS {
+            // Heartbeats can keep the transaction alive only once its primary is locked.
+            let has_primary = |batch: &Batch| batch.mutations.iter().any(|m| m.key == plan.primary);
+            batches.swap(0, batches.iter().position(has_primary).unwrap_or(0));
+        }
         let mut latest = Timestamp::ZERO;
         let mut running = FuturesUnordered::new();
         loop {
-            while let Some(batch) = batches.pop_front() {
+            while running.len() < MAX_CONCURRENT_COMMANDS
+                && let Some(batch) = batches.pop_front()
+            {
                 running.push(self.prewrite_batch(&phase, batch, (protocol, is_alone), o));
             }
             let Some((batch, end)) = running.next().await else { break };

@@ -223,7 +223,8 @@ impl Inner {
 /// Adds `values` for the first unread keys. Returns any locks found; their keys remain unread.
 fn add_values(read: &mut Group<TxnRow>, values: Vec<TxnValue>) -> Vec<LockInfo> {
     let mut left = read.left.split_off(values.len());
-    read.is_full = !left.is_empty();
+    // A reply that ends with a lock may have been truncated because of its locks, not its values.
+    read.is_full = !left.is_empty() && !matches!(values.last(), Some(TxnValue::Locked(_)));
     let mut locks = Vec::new();
     for (i, value) in std::mem::take(&mut read.left).into_iter().zip(values) {
         match value {

@@ -17,6 +17,7 @@ use crate::kv_service::api::Inner;
 use crate::kv_service::core::Causes;
 use crate::kv_service::{CallOptions, ServiceError};
 use crate::memory::Waiting;
+use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::txn::{
@@ -117,10 +118,14 @@ impl Inner {
         o: &CallOptions,
     ) -> Result<(), ServiceError> {
         let _waiting = Self::wait_for_lock(o)?;
-        let mut waits_for = None;
+        let (mut waits_for, mut handled) = (None, BTreeSet::new());
         for lock in locks {
+            if handled.contains(&lock.start_ts) {
+                continue;
+            }
             let fate =
                 self.lock_outcome(lock, look.ts(), o).await.map_err(|e| or_locked(e, lock))?;
+            handled.extend(covers_other_locks(lock, fate).then_some(lock.start_ts));
             match for_reader(fate, look.ts()) {
                 ReaderAction::Bypass => {
                     look.bypass(lock.start_ts);
@@ -157,14 +162,18 @@ impl Inner {
         locks: &'a [LockInfo],
         o: &CallOptions,
     ) -> Result<Option<&'a LockInfo>, ServiceError> {
-        let mut alive = None;
+        let (mut alive, mut handled) = (None, BTreeSet::new());
         for lock in locks {
-            if self.is_certainly_held(lock, o).await {
-                alive = Some(lock);
+            if handled.contains(&lock.start_ts) {
                 continue;
             }
-            // A writer does not read past the lock, so it does not push the holder.
-            let fate = self.lock_outcome(lock, Timestamp::ZERO, o).await?;
+            let fate = if self.is_certainly_held(lock, o).await {
+                TxnOutcome::Alive
+            } else {
+                // A writer does not read past the lock, so it does not push the holder.
+                self.lock_outcome(lock, Timestamp::ZERO, o).await?
+            };
+            handled.extend(covers_other_locks(lock, fate).then_some(lock.start_ts));
             if removal(lock, fate).is_some() {
                 self.remove(lock, fate, o).await?;
             } else {
@@ -337,7 +346,7 @@ impl Inner {
         let Some(command) = removal(lock, fate) else { return Ok(()) };
         let mut causes = Causes::default();
         let command = match command {
-            TxnCommand::ResolveKeys { start_ts, commit_ts, .. } if lock.txn_size >= FEW_KEYS => {
+            TxnCommand::ResolveKeys { start_ts, commit_ts, .. } if is_resolved_by_region(lock) => {
                 // The transaction probably has more locks in this Region.
                 let route = self.route_or_wait(&lock.key, o, &mut causes).await?;
                 let range = route.region.range.clone();
@@ -381,6 +390,15 @@ impl Inner {
     pub(super) fn error(code: Code, detail: impl Into<String>) -> ServiceError {
         ServiceError::new(code, detail, &Causes::default())
     }
+}
+
+fn is_resolved_by_region(lock: &LockInfo) -> bool {
+    lock.kind != LockKind::Pessimistic && lock.txn_size >= FEW_KEYS
+}
+
+/// Returns whether handling `lock` also takes care of its transaction's other locks in the Region.
+fn covers_other_locks(lock: &LockInfo, outcome: TxnOutcome) -> bool {
+    removal(lock, outcome).is_none() || is_resolved_by_region(lock)
 }
 
 fn decided_outcome(commit_ts: Timestamp) -> TxnOutcome {

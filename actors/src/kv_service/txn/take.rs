@@ -303,7 +303,8 @@ impl Inner {
         let stops = &self.txn.stopped_searches;
         let part = KeyRange::new(stops.next(range), range.end.clone());
         let is_whole = part.start == range.start;
-        let (mut locks, rest) = self.list_locks(part, None, limit, o).await?;
+        // The page must get past the caller's own locks, whatever their size.
+        let (mut locks, rest) = self.list_locks(part, None, (limit, u64::MAX), o).await?;
         locks.retain(|lock| lock.start_ts != start_ts);
         let (mut is_freed, mut is_held) = (false, !is_whole || rest.is_some());
         stops.note(range, rest);

@@ -146,7 +146,7 @@ impl LinkCore {
     pub fn step(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Raft { to, messages, tags } => self.on_raft(now, to, messages, &tags, out),
-            Input::Call(call) => self.on_call(call, out),
+            Input::Call(call) => self.on_call(now, call, out),
             Input::Abandon(id) => {
                 let is_full = self.abandoned.len() >= self.options.waiting_calls;
                 if matches!(self.state, State::Up(_)) && !is_full {
@@ -232,7 +232,12 @@ impl LinkCore {
         }
     }
 
-    fn on_call(&mut self, call: QueuedCall, out: &mut Vec<Output>) {
+    fn on_call(&mut self, now: Moment, call: QueuedCall, out: &mut Vec<Output>) {
+        // An expired request no longer counts against the node's memory limit. Small ones are
+        // bounded by their number; large ones must not pile up.
+        if call.bytes.saturating_mul(self.options.waiting_calls) > self.options.outbox_bytes {
+            self.calls.retain(|queued| queued.deadline > now);
+        }
         if !self.may_wait(out) {
             out.push(Output::FailCall { id: call.id, why: "no connection; waiting to try again" });
         } else if self.calls.len() >= self.options.waiting_calls {

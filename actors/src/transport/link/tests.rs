@@ -225,3 +225,14 @@ fn the_remote_node_is_notified_of_abandoned_requests() {
     let [Output::SendCalls { calls, abandoned }] = &flushed[..] else { panic!("{flushed:?}") };
     assert_eq!((calls[0].id, &abandoned[..]), (10, &[][..]), "9 was on the old connection");
 }
+
+/// Regression: while the remote node was frozen, the bodies of expired requests piled up.
+#[test]
+fn expired_large_requests_leave_the_queue() {
+    let mut link = Link::up();
+    for (id, deadline) in [(1, Moment::NEVER), (2, Moment(0)), (3, Moment(0)), (4, Moment(0))] {
+        let Input::Call(small) = call(id) else { unreachable!() };
+        assert_eq!(link.step(Input::Call(QueuedCall { deadline, bytes: 3000, ..small })), []);
+    }
+    assert!(matches!(&link.flush()[0], Output::SendCalls { calls, .. } if calls[0].id == 1));
+}

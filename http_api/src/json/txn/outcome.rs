@@ -99,7 +99,8 @@ pub struct TxnOut {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub committed_at: Option<WallTime>,
-    /// Timestamp of its reads; only if it changed nothing.
+    /// Timestamp of its snapshot; only if it changed nothing. A key that a pessimistic transaction
+    /// read under a lock may have a later version.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub read_ts: Option<Decimal>,

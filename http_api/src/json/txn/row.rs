@@ -137,6 +137,9 @@ pub struct KvBatchWritten {
     /// Commit timestamp: the new version of each key.
     #[schema(value_type = String)]
     pub version: Decimal,
+    /// Date and time of `version`.
+    #[schema(value_type = String, format = DateTime)]
+    pub committed_at: WallTime,
 }
 
 /// Result of a batch delete.
@@ -147,6 +150,9 @@ pub struct KvBatchDeleted {
     /// Commit timestamp of the deletion.
     #[schema(value_type = String)]
     pub version: Decimal,
+    /// Date and time of `version`.
+    #[schema(value_type = String, format = DateTime)]
+    pub committed_at: WallTime,
 }
 
 /// Result of a range deletion or its dry run.

@@ -438,3 +438,13 @@ async fn interactive_steps_reserve_memory_for_their_rows() {
     let deadline = options(&service, 5000).deadline;
     sessions.serve(read, deadline).await.unwrap().unwrap();
 }
+
+#[actix::test]
+async fn conditions_count_towards_memory() {
+    let service = World::new().service();
+    let o = options(&service, 5000);
+    let condition = Condition::Value(Comparison::Eq, vec![0; MIB].into());
+    let conditions = vec![TxnCompare { key: k("a"), condition }];
+    service.txn_once(OneShot { conditions, ..OneShot::default() }, &o).await.unwrap();
+    assert!(o.memory.bytes() > MIB as u64, "{:?}", o.memory);
+}

@@ -5,6 +5,9 @@ use troupe_types::Timestamp;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{Comparison, Condition};
 
+/// Allows for leading zeros, but keeps a request from parsing a huge value thousands of times.
+const MAX_INTEGER_BYTES: usize = 64;
+
 /// A value or sum is not a decimal integer between −2^63 and 2^63 − 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value is not a 64-bit decimal integer, or the sum would overflow")]
@@ -61,6 +64,9 @@ pub fn sum(row: Option<&TxnRow>, by: i64) -> Result<Bytes, NotAnInteger> {
 }
 
 fn integer(value: &[u8]) -> Result<i64, NotAnInteger> {
+    if value.len() > MAX_INTEGER_BYTES {
+        return Err(NotAnInteger::VALUE);
+    }
     let text = std::str::from_utf8(value).map_err(|_| NotAnInteger::VALUE)?;
     // Sums are never written with a leading plus sign, so reject it.
     if text.starts_with('+') {

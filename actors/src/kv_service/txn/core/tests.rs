@@ -221,3 +221,11 @@ fn a_waiter_in_a_moving_queue_polls_less_often() {
     let (short, long) = (Duration::from_secs(1), Duration::from_secs(3));
     assert_eq!([4, 6, 6, 8].map(&mut wait_after), [short, long, short, long]);
 }
+
+/// Regression: 4,096 conditions on six megabytes of zeros kept an HTTP worker parsing for a minute.
+#[test]
+fn a_long_value_is_not_an_integer() {
+    let padded = |width| TxnRow { value: format!("{:0width$}", 7).into(), ..row("a", "") };
+    assert_eq!(sum(Some(&padded(64)), 1).unwrap(), "8");
+    assert!(sum(Some(&padded(65)), 1).is_err());
+}
