@@ -38,12 +38,18 @@ impl Inner {
                         Some(TxnValue::Locked(lock)) => lock,
                         Some(TxnValue::Row(row)) => {
                             let end = row.as_ref().and_then(|row| row.expires_at);
-                            let has_ended = match end {
-                                // With an explicit timestamp, the Region has already checked expiry.
-                                Some(end) if at.is_none() => self.has_ended(end, o).await,
-                                Some(_) | None => false,
-                            };
-                            return Ok((row.filter(|_| !has_ended), by));
+                            // With an explicit timestamp, the Region has already checked expiry.
+                            if let Some(end) = end
+                                && look.ts() == Timestamp::MAX
+                                && self.has_ended(end, o).await
+                            {
+                                // Only a read at a timestamp sees a renewal made since, and keeps a
+                                // delayed one from committing before the expiry.
+                                keep_memory(before, 0, o);
+                                look = self.look(self.timestamp(o).await?);
+                                continue;
+                            }
+                            return Ok((row, by));
                         }
                         None => return Ok((None, by)),
                     }

@@ -1,6 +1,6 @@
 //! Updating a TTL without resending the value.
 use super::talk::{SessionClient, meanwhile};
-use super::world::{all_settings, values};
+use super::world::{all_settings, begin, values};
 use super::*;
 use troupe_types::txn::session::TxnOpResult;
 
@@ -81,4 +81,40 @@ async fn a_value_with_a_time_to_live_is_read_without_the_oracle() {
     service.txn_once(stored, &o).await.unwrap();
     world.engine.lock().unwrap().pd_is_down = true;
     assert!(service.txn_get(k("a"), None, &o).await.unwrap().0.is_some());
+}
+
+/// Regression: a single-key read reported the value as expired, and a delayed touch then committed
+/// at a timestamp before the expiry.
+#[actix::test]
+async fn a_value_that_a_single_key_read_found_expired_stays_expired() {
+    let world = World::new();
+    meanwhile(&world, vec![expiring(10_000)]).await;
+    let gate = world.of_node(1).hold("prewrite");
+    let request = OneShot { then: vec![touch(None)], ..OneShot::default() };
+    let touched = begin(&world.of_node(1).service(), request, 5000);
+    gate.reached.notified().await;
+    world.pass(11_000);
+    let reader = world.service();
+    assert_eq!(reader.txn_get(k("s"), None, &options(&reader, 5000)).await.unwrap().0, None);
+    gate.open.notify_one();
+    assert_eq!(touched.await.unwrap().unwrap().results, [TxnOpResult::Value(None)]);
+    assert_eq!(values(&reader, &["s"]).await, [None]);
+}
+
+/// Regression: the old version's expiry was compared with the time at which the reply arrived.
+#[test]
+fn a_slow_read_finds_a_value_that_was_renewed_in_time() {
+    crate::cell::tests::run(|env| async move {
+        let world = World::new();
+        meanwhile(&world, vec![expiring(10_000)]).await;
+        world.engine.lock().unwrap().takes = |_, _| 100;
+        let reader = world.service_in(env.clone());
+        let o = options(&reader, 5000);
+        let (read, ()) = tokio::join!(reader.txn_get(k("s"), None, &o), async {
+            env.spawner.sleep(Duration::from_millis(50)).await;
+            world.engine.lock().unwrap().put_alone(&[k("s")], true);
+            world.pass(11_000);
+        });
+        assert!(read.unwrap().0.is_some());
+    });
 }
