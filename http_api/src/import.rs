@@ -234,6 +234,8 @@ impl Import {
     /// Reads until the end of the body or an invalid line, sending each batch as it fills.
     async fn read_all(&mut self) -> Result<(), Stopped> {
         while self.read_line().await? {
+            // Skipped lines never fill a batch, so nothing else would yield to other connections.
+            tokio::task::coop::consume_budget().await;
             if self.batch.rows.len() >= BATCH_ROWS || self.batch.bytes >= BATCH_BYTES {
                 self.send().await?;
             }

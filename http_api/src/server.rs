@@ -1,10 +1,18 @@
 //! A node's HTTP server, which runs on its own threads and is started and stopped as a unit.
 use crate::gate::gate;
+use crate::gate::socket::Socket;
 use crate::routes;
 use crate::state::{HttpParts, HttpState};
+use actix_http::HttpService;
+use actix_http::error::DispatchError;
+use actix_service::{IntoServiceFactory, ServiceFactoryExt, fn_service, map_config};
 use actix_web::body::MessageBody;
-use actix_web::dev::{ServerHandle, ServiceFactory, ServiceRequest, ServiceResponse};
+use actix_web::dev::{
+    AppConfig, Server, ServerHandle, ServiceFactory, ServiceRequest, ServiceResponse,
+};
+use actix_web::rt::net::TcpStream;
 use actix_web::{App, middleware, web};
+use std::future::ready;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -79,26 +87,36 @@ pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> 
     Ok(HttpServer { address, handle, thread: Some(thread), state })
 }
 
-fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<actix_web::dev::Server> {
+/// Assembles the server from actix's parts, because its `HttpServer` cannot wrap a socket.
+fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
     let http = state.parts.config.http.clone();
-    let connections = state.connections.clone();
-    let server = actix_web::HttpServer::new(move || app(state.clone()))
-        .on_connect(move |socket, data| {
-            // With no spare file descriptor, the connection still works but is not tracked.
-            if let Some(Ok(connection)) = socket.downcast_ref().map(|s| connections.add(s)) {
-                data.insert(connection);
-            }
-        })
+    let server = Server::build()
         .workers(http.workers)
         .backlog(BACKLOG)
-        .max_connections(http.max_connections + EXTRA_CONNECTIONS)
-        .keep_alive(http.keep_alive)
-        .client_request_timeout(http.header_timeout)
-        .client_disconnect_timeout(DISCONNECT_TIMEOUT)
+        .max_concurrent_connections(http.max_connections + EXTRA_CONNECTIONS)
         .shutdown_timeout(STOP_SECONDS)
-        .disable_signals()
-        .listen(listener)?;
-    Ok(server.run())
+        .disable_signals();
+    let stopping = server.graceful_shutdown_signal();
+    let worker = move || {
+        let (connections, stopping) = (state.connections.clone(), stopping.clone());
+        let accept = fn_service(move |stream: TcpStream| {
+            let connection = connections.add(&stream).map_err(DispatchError::Io);
+            ready(connection.map(|connection| (Socket::new(stream, connection), None)))
+        });
+        let app = app(state.clone()).into_factory().map_err(|error| error.error_response());
+        let serve = HttpService::build()
+            .keep_alive(http.keep_alive)
+            .client_request_timeout(http.header_timeout)
+            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
+            .graceful_shutdown_signal(move || {
+                let stopping = stopping.clone();
+                async move { stopping.notified().await }
+            })
+            .on_connect_ext(|socket: &Socket, data| drop(data.insert(socket.connection.clone())))
+            .h1(map_config(app, |()| AppConfig::default()));
+        accept.and_then(serve)
+    };
+    Ok(server.listen("http", listener, worker)?.run())
 }
 
 /// Builds the application: all routes, wrapped in the gate. Tests drive it without a socket.

@@ -4,7 +4,7 @@ mod cluster;
 mod connections;
 mod cut;
 mod delete_range;
-mod fake;
+pub mod fake;
 mod greedy;
 mod kv;
 mod large;

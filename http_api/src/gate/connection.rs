@@ -8,6 +8,7 @@
 use super::places::{Slot, Slots};
 use actix_web::dev::ServiceRequest;
 use actix_web::rt::net::TcpStream;
+use futures::task::AtomicWaker;
 use std::io;
 use std::net::{IpAddr, Shutdown};
 use std::os::fd::AsFd;
@@ -29,9 +30,6 @@ const MAX_PROBING: usize = 32;
 /// Spare slots for clients that did not cause the overload: in total, and per address.
 const MAX_SPARE: usize = 16;
 const MAX_SPARE_EACH: usize = 4;
-
-/// A connection yields to the others after this many requests.
-const REQUESTS_PER_YIELD: u64 = 64;
 
 /// What a connection is waiting for.
 #[derive(Clone, Copy, Debug)]
@@ -56,8 +54,8 @@ pub struct Connection {
     phase: Mutex<Phase>,
     /// When the body that a handler is waiting for becomes overdue, in nanoseconds.
     body_late: AtomicU64,
-    /// Number of requests so far.
-    requests: AtomicU64,
+    /// Woken when a handler starts waiting for its body, since it may run in a task of its own.
+    pub(super) reader: AtomicWaker,
     env: Env,
     client: Option<IpAddr>,
     /// Serves only probes, because all other connections were busy when it was accepted.
@@ -83,6 +81,12 @@ impl Connection {
             Phase::Sending { late, .. } => late,
         };
         (since <= now).then_some(since)
+    }
+
+    /// Returns whether the node is waiting for a request, or for more of its body.
+    pub(super) fn needs_input(&self) -> bool {
+        matches!(*self.phase(), Phase::Idle(_))
+            || self.body_late.load(Ordering::Relaxed) != Moment::NEVER.0
     }
 
     pub(super) fn client(&self) -> Option<IpAddr> {
@@ -114,21 +118,6 @@ impl Connection {
         }
     }
 
-    /// Periodically yields to other connections, and waits until the socket is writable.
-    ///
-    /// actix serves pipelined requests without yielding, and buffers responses that have no body
-    /// without limit. The connection counts as idle during the wait, so it can time out or be evicted.
-    async fn apply_backpressure(&self) {
-        let requests = self.requests.fetch_add(1, Ordering::Relaxed) + 1;
-        if !requests.is_multiple_of(REQUESTS_PER_YIELD) {
-            return;
-        }
-        // A newly registered socket is not ready until the runtime has polled for events.
-        if let Ok(socket) = self.socket.try_clone().and_then(TcpStream::from_std) {
-            let _ = socket.writable().await;
-        }
-    }
-
     pub(super) fn shut_down(&self) {
         // Fails only if the client has already closed the connection.
         let _ = self.socket.shutdown(Shutdown::Both);
@@ -142,6 +131,7 @@ impl<'a> BodyWait<'a> {
     /// Starts the wait. The connection may be evicted from `late` onwards.
     pub(super) fn begin(connection: &'a Connection, late: Moment) -> Self {
         connection.body_late.store(late.0, Ordering::Relaxed);
+        connection.reader.wake();
         Self(connection)
     }
 }
@@ -157,9 +147,9 @@ pub struct RequestGuard(Arc<Connection>);
 
 impl RequestGuard {
     /// Marks the request's connection as busy. Returns `None` if there is no socket, as in tests.
-    pub async fn begin(request: &ServiceRequest) -> Option<Self> {
+    #[must_use]
+    pub fn begin(request: &ServiceRequest) -> Option<Self> {
         let turn = Self(request.conn_data::<Arc<Connection>>()?.clone());
-        turn.0.apply_backpressure().await;
         turn.enter(Phase::Working);
         Some(turn)
     }
@@ -231,7 +221,7 @@ impl Connections {
             socket,
             phase: Mutex::new(Phase::Idle(now)),
             body_late: AtomicU64::new(Moment::NEVER.0),
-            requests: AtomicU64::new(0),
+            reader: AtomicWaker::new(),
             env: self.env.clone(),
             client,
             is_extra: Arc::ptr_eq(&places, &self.probing),

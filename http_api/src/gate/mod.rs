@@ -9,6 +9,7 @@
 //! | [`admission`] | requests and bytes in flight |
 //! | [`connection`] | connection timeouts |
 //! | `places` | connection slots and eviction |
+//! | `socket` | backpressure on pipelined requests |
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |
@@ -19,6 +20,7 @@ pub mod call;
 pub mod connection;
 pub mod host;
 mod places;
+pub(crate) mod socket;
 mod waiting;
 
 use crate::error::{Effect, Problem, problem_of_status, status_of};
@@ -75,8 +77,8 @@ pub async fn gate<B: MessageBody + 'static>(
 ) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
     let state = request.app_data::<web::Data<HttpState>>().cloned();
     let state = state.expect("invariant: the app has its state");
-    let turn = RequestGuard::begin(&request).await;
     let (id, started) = (state.next_request(), state.parts.env.now());
+    let turn = RequestGuard::begin(&request);
     let is_extra = turn.as_ref().is_some_and(RequestGuard::is_extra);
     let memory = match pass(&request, &state, is_extra) {
         Ok(memory) => memory,

@@ -1,0 +1,38 @@
+//! Tests of how many pipelined requests are passed on.
+use super::*;
+use crate::gate::connection::Connections;
+use crate::tests::fake::parts;
+use futures::FutureExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use troupe_config::Config;
+
+const REQUEST: &str = "GET / HTTP/1.1\r\n\r\n";
+
+#[test]
+fn a_request_counts_once_wherever_it_is_split() {
+    for at in 0..REQUEST.len() {
+        let (first, second) = REQUEST.as_bytes().split_at(at);
+        let mut credit = 1;
+        assert_eq!(admit(first, &mut credit) + admit(second, &mut credit), REQUEST.len());
+        assert_eq!(credit, 0, "split at {at}");
+    }
+}
+
+/// Regression: sixty connections with 4,800 pipelined requests each took 2 GB.
+#[actix_web::test]
+async fn pipelined_requests_are_passed_on_a_few_at_a_time() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client.write_all(REQUEST.repeat(100).as_bytes()).await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    let connections = Connections::new(&Config::default().http, parts(Config::default()).0.env);
+    let connection = connections.add(&stream).unwrap();
+    let mut socket = Socket::new(stream, connection);
+    let mut buffer = [0; 4096];
+    for _ in 0..3 {
+        assert_eq!(socket.read(&mut buffer).await.unwrap() / REQUEST.len(), MAX_PIPELINED);
+        assert!(socket.read(&mut buffer).now_or_never().is_none());
+        socket.flush().await.unwrap();
+    }
+}
