@@ -75,13 +75,7 @@ pub fn read(
                 TxnValue::Row(Some(row)) => row.value.len(),
                 TxnValue::Row(None) | TxnValue::Locked(_) => 0,
             };
-            let lock_bytes = |value: &TxnValue| match value {
-                TxnValue::Locked(lock) => lock.footprint(),
-                TxnValue::Row(_) => 0,
-            };
-            first_within(*max_bytes, keys, (get, bytes), |values| {
-                ReadReply::TxnValues(mvcc::locks::limit_blocking(values, lock_bytes))
-            })
+            first_within(*max_bytes, keys, (get, bytes), txn_values)
         }
         ReadCommand::TxnScan { range, view, limit, max_bytes, reverse, keys_only } => {
             let (limit, max_bytes) = (*limit, *max_bytes);
@@ -111,6 +105,15 @@ pub fn read(
             mvcc::expired::scan_expired(snapshot, range, *now, (*limit, *max_rows))
         }
     }
+}
+
+/// Builds the reply to a transactional point read. It ends early if it has many locks.
+#[must_use]
+pub fn txn_values(values: Vec<TxnValue>) -> ReadReply {
+    ReadReply::TxnValues(mvcc::locks::limit_blocking(values, |value| match value {
+        TxnValue::Locked(lock) => lock.footprint(),
+        TxnValue::Row(_) => 0,
+    }))
 }
 
 /// Calls `get` for each key and builds a `reply` from the leading results that fit in `max_bytes`.

@@ -17,6 +17,8 @@ use troupe_types::{Code, Key, KeyRange, LogIndex, Peer, ReadCommand, ReadReply};
 
 /// Maximum number of keys per command.
 const MAX_KEYS_PER_COMMAND: usize = 1024;
+/// Size of keys at which a command is full. Its Raft entry may hold each key several times.
+const MAX_KEY_BYTES_PER_COMMAND: usize = 1 << 20;
 pub(super) use super::core::rounds::MAX_CONCURRENT_COMMANDS;
 
 /// The outcome of a read from one Region.
@@ -183,17 +185,19 @@ impl Inner {
         o: &CallOptions,
         causes: &mut Causes,
     ) -> Result<VecDeque<Vec<usize>>, ServiceError> {
-        let mut groups: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
+        let mut groups: BTreeMap<Key, (Vec<usize>, usize)> = BTreeMap::new();
         let mut done = VecDeque::new();
         for i in wanted {
             let route = self.route_or_wait(&keys[i], o, causes).await?;
-            let group = groups.entry(route.region.range.start.clone()).or_default();
+            let (group, bytes) = groups.entry(route.region.range.start.clone()).or_default();
             group.push(i);
-            if group.len() == MAX_KEYS_PER_COMMAND {
+            *bytes += keys[i].len();
+            if group.len() == MAX_KEYS_PER_COMMAND || *bytes >= MAX_KEY_BYTES_PER_COMMAND {
+                *bytes = 0;
                 done.push_back(std::mem::take(group));
             }
         }
-        done.extend(groups.into_values().filter(|group| !group.is_empty()));
+        done.extend(groups.into_values().map(|(group, _)| group).filter(|group| !group.is_empty()));
         Ok(done)
     }
 
@@ -279,6 +283,10 @@ impl Inner {
                     Index::At(_) | Index::Blocked(_) => {}
                     Index::Moved => return Ok(Read::Moved),
                 }
+            }
+            if route.leader.is_some_and(|leader| route.region.peer(leader.id).is_none()) {
+                // The route has followed leader hints, but its list of replicas is out of date.
+                self.forget_route(route.region.id, route.region.epoch);
             }
             self.pause(pauses.next(&Reaction::NextReplica), o.deadline).await;
         }

@@ -419,3 +419,16 @@ async fn concurrent_trace_fetches_are_limited() {
     drop(others);
     assert!(trace(5000).await.is_ok());
 }
+
+/// Regression: the cached route followed the leader, but kept replicas that had all moved away.
+#[actix::test]
+async fn a_follower_read_refreshes_a_route_whose_replicas_are_gone() {
+    let world = Fake::one_region();
+    let service = world.service();
+    service.raw_get(key("a"), &options(&service, 5000)).await.unwrap();
+    let moved = Region { peers: vec![peer(4), peer(5)], ..region(2, "", "", 1) };
+    world.0.lock().unwrap().regions = vec![(moved, Some(peer(4)))];
+    service.raw_get(key("a"), &options(&service, 5000)).await.unwrap();
+    let o = CallOptions { consistency: Consistency::Follower, ..options(&service, 5000) };
+    assert_eq!(service.raw_get(key("a"), &o).await.unwrap().1.store, StoreId(5));
+}

@@ -78,6 +78,8 @@ pub(super) struct Shared {
     newest: Mutex<Option<oracle::Newest>>,
     /// Ranges recently searched for rows locked by dead workers.
     searches: take::Throttle<Key>,
+    /// The large finished transactions whose locks are being resolved in a Region.
+    sweeps: take::Throttle<(troupe_types::Timestamp, troupe_types::RegionId)>,
     stopped_searches: take::ResumeKeys,
     /// Workers whose status was recently checked, by transaction start timestamp.
     asked_workers: take::Throttle<Timestamp>,

@@ -123,6 +123,9 @@ impl World {
             return Err(RegionError::EpochNotMatch { current: Box::new(region) });
         }
         let anywhere = matches!(request.body, RegionBody::ReadAt { .. });
+        if anywhere && region.peers.iter().all(|peer| peer.store != request.store) {
+            return Err(RegionError::RegionNotFound { region: id, store: request.store });
+        }
         if !anywhere && leader.is_none_or(|leader| leader.store != request.store) {
             return Err(RegionError::NotLeader { region: id, leader });
         }

@@ -98,6 +98,9 @@ impl Inner {
         let Some(plan) = plan else {
             return Ended { outcome: self.commit_reads(txn, o).await, then: self.release(txn) };
         };
+        if let Err(error) = Self::reserve_for_locks(&plan.primary, plan.mutations.len(), o) {
+            return Ended { outcome: Err(error), then: self.release(txn) };
+        }
         let pulse = HeartbeatTarget::new(txn, plan.primary.clone(), plan.ttl_ms());
         let must_validate = txn.needs_validation() && !by_locks;
         self.with_heartbeats(pulse, self.commit_plan(txn, &plan, (min_commit_ts, must_validate), o))

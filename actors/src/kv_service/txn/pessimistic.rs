@@ -1,5 +1,6 @@
 //! Acquires pessimistic locks and keeps them alive with heartbeats.
 use super::core::patience::LockWaitBudget;
+use super::core::plan::primary_cost;
 use super::resolve::{backoff_delay, or_locked};
 use super::session::is_session_key;
 use super::steps::{LOCK_TTL_MS, Transaction};
@@ -29,6 +30,17 @@ fn region_wait_ms(patience: &LockWaitBudget, deadline: Moment, now: Moment) -> u
 }
 
 impl Inner {
+    /// Charges the request for `count` copies of a long primary key. They can make its locks a
+    /// hundred times larger than the request itself.
+    pub(super) fn reserve_for_locks(
+        primary: &Key,
+        count: usize,
+        o: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let bytes = (primary_cost(primary) * count) as u64;
+        o.memory.grow(bytes).map_err(|full| Self::error(Code::ServerBusy, full))
+    }
+
     /// Locks `keys`, starting with the primary. Regions are visited one at a time in key order, so
     /// that transactions that acquire all their locks in one call do not deadlock.
     ///
@@ -44,12 +56,15 @@ impl Inner {
         keys.sort();
         keys.dedup();
         keys.retain(|key| !txn.locked.contains_key(key));
-        let Some(first) = keys.first().cloned() else { return Ok(()) };
+        let Some(first) = keys.iter().min_by_key(|key| primary_cost(key)).cloned() else {
+            return Ok(());
+        };
         let o = &at_leaders(o);
         if !txn.locked.is_empty() || txn.began != self.parts.env.now() {
             txn.for_update_ts = self.timestamp(o).await?;
         }
         let primary = txn.primary.get_or_insert(first).clone();
+        Self::reserve_for_locks(&primary, keys.len(), o)?;
         if !txn.locked.contains_key(&primary) && !keys.contains(&primary) {
             keys.push(primary.clone());
         }

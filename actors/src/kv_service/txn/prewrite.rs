@@ -70,7 +70,7 @@ impl Inner {
     ) -> Prewritten {
         let o = &at_leaders(o);
         let phase = Phase { txn, plan, min_commit_ts };
-        let mut batches = match self.batches(plan.mutations.clone(), false, o).await {
+        let mut batches = match self.batches(plan, plan.mutations.clone(), false, o).await {
             Ok(batches) => batches,
             Err(error) => {
                 return Prewritten::Failed { error, is_certain: true, may_be_locked: Vec::new() };
@@ -117,7 +117,7 @@ impl Inner {
                 }
                 BatchEnd::Moved => {
                     let is_unsure = batch.is_unsure;
-                    match self.batches(batch.mutations, is_unsure, o).await {
+                    match self.batches(plan, batch.mutations, is_unsure, o).await {
                         Ok(cut) => {
                             protocol.one_phase &= cut.len() == 1;
                             batches.extend(cut);
@@ -142,6 +142,7 @@ impl Inner {
     /// Splits `mutations` into per-Region batches of bounded size.
     async fn batches(
         &self,
+        plan: &Plan,
         mutations: Vec<Mutation>,
         is_unsure: bool,
         o: &CallOptions,
@@ -149,9 +150,9 @@ impl Inner {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let all = (0..keys.len()).collect();
         let groups = self.group_keys(&keys, all, o, &mut Causes::default()).await?;
-        let parts = groups
-            .into_iter()
-            .flat_map(|group| plan::cut(group.into_iter().map(|i| mutations[i].clone()).collect()));
+        let parts = groups.into_iter().flat_map(|group| {
+            plan::cut(group.into_iter().map(|i| mutations[i].clone()).collect(), &plan.primary)
+        });
         Ok(parts.map(|mutations| Batch { mutations, is_unsure }).collect())
     }
 

@@ -24,10 +24,13 @@ use troupe_types::txn::{
     CheckTxnStatus, LockInfo, LockKind, ReadIsolation, ReadView, TxnCommand, TxnError, TxnReply,
     TxnStatus,
 };
-use troupe_types::{Code, Timestamp, UnixMillis};
+use troupe_types::{Code, Key, Timestamp, UnixMillis};
 
-/// Transactions with at least this many keys have their locks resolved a whole Region at a time.
-const FEW_KEYS: u64 = 16;
+/// A finished transaction with at least this many keys gets a sweep: its locks are resolved a whole
+/// Region at a time, in the background.
+const MIN_SWEEP_KEYS: u64 = 16;
+/// Maximum number of sweeps that a node runs at a time.
+const MAX_SWEEPS: usize = 16;
 /// Timeout for background work.
 pub(super) const BACKGROUND: Duration = Duration::from_secs(20);
 
@@ -129,11 +132,11 @@ impl Inner {
             match for_reader(fate, look.ts()) {
                 ReaderAction::Bypass => {
                     look.bypass(lock.start_ts);
-                    self.remove_later(lock, fate);
+                    self.remove_later(group_of(lock, locks), fate);
                 }
-                ReaderAction::Remove => self.remove(lock, fate, o).await?,
+                ReaderAction::Remove => self.remove_group(&group_of(lock, locks), fate, o).await?,
                 ReaderAction::Wait => {
-                    self.remove_later(lock, fate);
+                    self.remove_later(group_of(lock, locks), fate);
                     waits_for = Some(lock);
                 }
             }
@@ -175,7 +178,7 @@ impl Inner {
             };
             handled.extend(covers_other_locks(lock, fate).then_some(lock.start_ts));
             if removal(lock, fate).is_some() {
-                self.remove(lock, fate, o).await?;
+                self.remove_group(&group_of(lock, locks), fate, o).await?;
             } else {
                 alive = Some(lock);
             }
@@ -291,7 +294,7 @@ impl Inner {
     /// Decides an async commit from its secondaries. Returns `None` if it fell back to two phases.
     pub(super) async fn ask_secondaries(
         &self,
-        (start_ts, keys, min_commit_ts): (Timestamp, &[troupe_types::Key], Timestamp),
+        (start_ts, keys, min_commit_ts): (Timestamp, &[Key], Timestamp),
         o: &CallOptions,
     ) -> Result<Option<TxnOutcome>, ServiceError> {
         let make = move |keys| TxnCommand::CheckSecondaryLocks { keys, start_ts };
@@ -313,12 +316,7 @@ impl Inner {
     }
 
     /// Resolves all locks of a decided async commit in the background.
-    fn finish_async(
-        self: &Arc<Self>,
-        lock: &LockInfo,
-        keys: Vec<troupe_types::Key>,
-        fate: TxnOutcome,
-    ) {
+    fn finish_async(self: &Arc<Self>, lock: &LockInfo, keys: Vec<Key>, fate: TxnOutcome) {
         let commit_ts = match fate {
             TxnOutcome::Committed(commit_ts) => commit_ts,
             TxnOutcome::RolledBack => Timestamp::ZERO,
@@ -345,15 +343,6 @@ impl Inner {
     ) -> Result<(), ServiceError> {
         let Some(command) = removal(lock, fate) else { return Ok(()) };
         let mut causes = Causes::default();
-        let command = match command {
-            TxnCommand::ResolveKeys { start_ts, commit_ts, .. } if is_resolved_by_region(lock) => {
-                // The transaction probably has more locks in this Region.
-                let route = self.route_or_wait(&lock.key, o, &mut causes).await?;
-                let range = route.region.range.clone();
-                TxnCommand::ResolveLocks { range, txns: vec![(start_ts, commit_ts)] }
-            }
-            command => command,
-        };
         match self.tell(&lock.key, command, o, &mut causes).await? {
             super::tell::CommandOutcome::Answer(answer) => match answer {
                 Ok(reply) => expect_done(reply),
@@ -364,13 +353,55 @@ impl Inner {
         }
     }
 
-    fn remove_later(self: &Arc<Self>, lock: &LockInfo, fate: TxnOutcome) {
-        if removal(lock, fate).is_none() {
+    /// Resolves the locks from [`group_of`]. A large transaction probably has more in their Region,
+    /// but the request does not wait for those.
+    async fn remove_group(
+        self: &Arc<Self>,
+        locks: &[LockInfo],
+        fate: TxnOutcome,
+        o: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        self.resolve_txn(locks, fate, o).await?;
+        if locks[0].txn_size >= MIN_SWEEP_KEYS
+            && let Some(TxnCommand::ResolveKeys { keys, start_ts, commit_ts }) =
+                removal(&locks[0], fate)
+        {
+            let inner = self.clone();
+            self.spawn(async move {
+                if let Err(error) = inner.sweep(&keys[0], start_ts, commit_ts).await {
+                    tracing::debug!(%error, "failed to resolve a finished transaction's locks");
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Resolves all of a transaction's locks in the Region of `key`, unless that is in progress.
+    async fn sweep(
+        &self,
+        key: &Key,
+        start_ts: Timestamp,
+        commit_ts: Timestamp,
+    ) -> Result<(), ServiceError> {
+        let (o, causes) = (&self.background(), &mut Causes::default());
+        let region = &self.route_or_wait(key, o, causes).await?.region;
+        let sweep = (start_ts, region.id);
+        if !self.txn.sweeps.begin(&sweep, (MAX_SWEEPS, BACKGROUND), self.parts.env.now()) {
+            return Ok(());
+        }
+        let (range, txns) = (region.range.clone(), vec![(start_ts, commit_ts)]);
+        let result = self.tell(key, TxnCommand::ResolveLocks { range, txns }, o, causes).await;
+        self.txn.sweeps.forget(&sweep);
+        result.map(drop)
+    }
+
+    fn remove_later(self: &Arc<Self>, locks: Vec<LockInfo>, fate: TxnOutcome) {
+        if removal(&locks[0], fate).is_none() {
             return;
         }
-        let (inner, lock) = (self.clone(), lock.clone());
+        let inner = self.clone();
         self.spawn(async move {
-            if let Err(error) = inner.remove(&lock, fate, &inner.background()).await {
+            if let Err(error) = inner.remove_group(&locks, fate, &inner.background()).await {
                 tracing::debug!(%error, "failed to resolve a finished transaction's lock");
             }
         });
@@ -392,13 +423,19 @@ impl Inner {
     }
 }
 
-fn is_resolved_by_region(lock: &LockInfo) -> bool {
-    lock.kind != LockKind::Pessimistic && lock.txn_size >= FEW_KEYS
+/// Returns the `locks` that can be resolved together with `lock`. A pessimistic lock is on its own,
+/// because it may be void while the rest of its transaction is not.
+fn group_of(lock: &LockInfo, locks: &[LockInfo]) -> Vec<LockInfo> {
+    if lock.kind == LockKind::Pessimistic {
+        return vec![lock.clone()];
+    }
+    let prewritten = locks.iter().filter(|other| other.kind != LockKind::Pessimistic);
+    prewritten.filter(|other| other.start_ts == lock.start_ts).cloned().collect()
 }
 
-/// Returns whether handling `lock` also takes care of its transaction's other locks in the Region.
+/// Returns whether handling `lock` also takes care of its transaction's other blocking locks.
 fn covers_other_locks(lock: &LockInfo, outcome: TxnOutcome) -> bool {
-    removal(lock, outcome).is_none() || is_resolved_by_region(lock)
+    removal(lock, outcome).is_none() || lock.kind != LockKind::Pessimistic
 }
 
 fn decided_outcome(commit_ts: Timestamp) -> TxnOutcome {

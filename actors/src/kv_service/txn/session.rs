@@ -76,6 +76,7 @@ impl KvService {
         check_keys(&[], ops.iter())?;
         txn.buffer.set_savepoint();
         txn.reads.set_savepoint();
+        let seen = txn.seen.clone();
         txn.newly_locked.clear();
         txn.bytes_read = 0;
         txn.bytes_asked = ops.iter().map(TxnOp::approximate_bytes).sum();
@@ -94,6 +95,9 @@ impl KvService {
         };
         if let Err(error) = &ran {
             txn.buffer.undo();
+            if !reveals_stored_data(error.code) {
+                txn.seen = seen;
+            }
             if txn.is_serializable() && reveals_stored_data(error.code) {
                 txn.keep_locks_of_reads();
             } else {

@@ -8,6 +8,7 @@ use crate::store::{SafePointRefusal, StoreHandle};
 use crate::txn_scheduler::{LockWaitsQuery, SubmitTxn};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use troupe_storage::read::txn_values;
 use troupe_types::error::NotReadyReason;
 use troupe_types::key::successor;
 use troupe_types::request::{Consistency, RegionReply, RegionResult, RegionTarget};
@@ -298,7 +299,7 @@ impl BlockingLocks {
                         *value = TxnValue::Locked(Box::new(lock));
                     }
                 }
-                RegionReply::Read(ReadReply::TxnValues(values))
+                RegionReply::Read(txn_values(values))
             }
             (
                 RegionReply::Read(ReadReply::TxnRows { rows, rest, lock }),

@@ -8,8 +8,13 @@
 use super::CommandId;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use troupe_types::Key;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use troupe_types::{Key, RegionId};
+
+/// A command with at least this many keys is large.
+const LARGE_COMMAND_KEYS: usize = 128;
+/// Maximum number of large commands that run at a time in one Region.
+const LARGE_COMMAND_LANES: u64 = 4;
 
 /// The latch queues of a Store. None is empty.
 #[derive(Debug, Default)]
@@ -23,11 +28,28 @@ pub type Slots = Vec<u64>;
 /// Returns the slots that `keys` hash to.
 #[must_use]
 pub fn slots_of<'k>(keys: impl IntoIterator<Item = &'k Key>) -> Slots {
-    let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let mut slots: Slots = keys.into_iter().map(|key| hasher.hash_one(key)).collect();
+    let mut slots: Slots = keys.into_iter().map(slot).collect();
     slots.sort_unstable();
     slots.dedup();
     slots
+}
+
+/// Returns the slots of command `id`. A large command also latches one of its Region's few lanes,
+/// so that a backlog of them waits here, and not in the worker's queue ahead of small commands.
+#[must_use]
+pub fn slots_of_command(id: CommandId, region: RegionId, keys: Vec<&Key>) -> Slots {
+    let mut slots = slots_of(keys);
+    if slots.len() >= LARGE_COMMAND_KEYS {
+        let lane = slot((region, id % LARGE_COMMAND_LANES));
+        if let Err(position) = slots.binary_search(&lane) {
+            slots.insert(position, lane);
+        }
+    }
+    slots
+}
+
+fn slot(of: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
 
 impl Latches {

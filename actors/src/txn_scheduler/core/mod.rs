@@ -27,7 +27,7 @@ pub mod waits;
 
 pub use io::{CommandId, Effects, GivenUp, Input, MemoryView, Output, Task};
 
-use latches::{Latches, Slots, slots_of};
+use latches::{Latches, Slots, slots_of, slots_of_command};
 use max_ts::MaxTsSync;
 use memory_locks::MemoryLocks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -217,7 +217,7 @@ impl<W> SchedulerCore<W> {
         let region = task.target.region;
         let slots = match *task.command {
             TxnCommand::PersistLocks { .. } => self.slots_of_memory_locks(region),
-            _ => slots_of(task.command.keys()),
+            _ => slots_of_command(id, region, task.command.keys()),
         };
         let behind = self.latches.enter(id, &slots);
         let bytes = task.command.approximate_bytes();

@@ -95,14 +95,30 @@ fn bytes_are_bounded_but_one_command_always_fits() {
     script.saw(&["run c"]);
 }
 
+fn large_commit(prefix: &str) -> TxnCommand {
+    let names: Vec<_> = (0..1024_u64).map(|i| format!("{prefix}/{}", i.pow(5))).collect();
+    commit(&names.iter().map(String::as_str).collect::<Vec<_>>(), 1)
+}
+
+/// Regression: a small command waited for seconds in the worker's queue, after hundreds of large ones.
+#[test]
+fn a_small_command_overtakes_a_backlog_of_large_ones() {
+    let mut script = Script::new();
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        script.submit(name, large_commit(name));
+    }
+    script.submit("small", commit(&["k"], 2));
+    script.saw(&["run a", "run b", "run c", "run d", "run small"]);
+    script.done("a", effects(1));
+    script.saw(&["run e"]);
+}
+
 /// Regression: large commands collided in a fixed table of latches, so one of them blocked the rest.
 #[test]
 fn large_commands_on_different_keys_run_concurrently() {
     let mut script = Script::new();
     for name in ["a", "b", "c", "d"] {
-        let names: Vec<_> = (0..1024_u64).map(|i| format!("{name}/{}", i.pow(5))).collect();
-        let names: Vec<_> = names.iter().map(String::as_str).collect();
-        script.submit(name, commit(&names, 1));
+        script.submit(name, large_commit(name));
     }
     script.saw(&["run a", "run b", "run c", "run d"]);
 }

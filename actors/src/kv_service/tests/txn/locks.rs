@@ -234,3 +234,15 @@ async fn a_lock_waiter_backs_off() {
     let asked = world.of_node(1).sent().iter().filter(|name| **name == "pessimistic_lock").count();
     assert!((3..25).contains(&asked), "{asked} requests in 200 ms");
 }
+
+/// Regression: steps that were undone and rerun conflicted with their own earlier read.
+#[actix::test]
+async fn a_read_that_was_undone_does_not_cause_a_conflict() {
+    let world = World::new();
+    let mut txn = SessionClient::begin(&world, waiting(100)).await;
+    meanwhile(&world, vec![store("a", "1")]).await;
+    txn.limit(1_000);
+    let too_large = vec![get("a", false), store("b", &"x".repeat(2_000))];
+    assert_eq!(txn.ops(too_large).await.unwrap_err().code, Code::TooLarge);
+    txn.ops(vec![store("a", "2")]).await.unwrap();
+}

@@ -1,6 +1,6 @@
 //! Requests that take many locks, or are blocked by many.
 use super::talk::SessionClient;
-use super::world::{begin, run_until_idle};
+use super::world::{all_settings, begin, run_until_idle};
 use super::*;
 use crate::kv_service::core::rounds::MAX_CONCURRENT_COMMANDS;
 use troupe_types::Footprint;
@@ -121,4 +121,74 @@ async fn a_page_of_locks_is_limited_in_bytes() {
         (count, rest) = (count + page.0.len(), page.1);
     }
     assert_eq!(count, 501);
+}
+
+/// Commits `then` and returns the most bytes of keys that one command stored in locks or resolved.
+async fn largest_command(then: Vec<TxnOp>, settings: TxnSettings) -> usize {
+    let (world, largest) = (World::new(), Arc::new(Mutex::new(0)));
+    let seen = largest.clone();
+    world.engine.lock().unwrap().instead = Some(Box::new(move |_, command| {
+        let primary = match command {
+            TxnCommand::Prewrite(prewrite) => prewrite.primary.len(),
+            TxnCommand::PessimisticLock(lock) => lock.primary.len(),
+            _ => 0,
+        };
+        let mut largest = seen.lock().unwrap();
+        *largest = usize::max(*largest, command.keys().iter().map(|k| k.len() + primary).sum());
+        None
+    }));
+    let request = OneShot { then, settings, ..OneShot::default() };
+    begin(&world.service(), request, 20_000).await.unwrap().unwrap();
+    run_until_idle().await;
+    assert_eq!(world.engine.lock().unwrap().locks(), []);
+    *largest.lock().unwrap()
+}
+
+/// Regression: a 35 KB request became 8 MB of locks, because its first key was long.
+#[actix::test]
+async fn a_long_key_is_not_chosen_as_the_primary() {
+    for (name, settings) in all_settings() {
+        let keys = names(500).into_iter().chain(["a".repeat(8_000)]);
+        let bytes = largest_command(keys.map(|key| store(&key, "")).collect(), settings).await;
+        assert!(bytes < 20_000, "{name}: {bytes}");
+    }
+}
+
+/// Regression: the command that resolves the locks did not fit in a Raft entry, so they stayed.
+#[actix::test]
+async fn commands_on_long_keys_are_split_by_size() {
+    let then = names(600).iter().map(|name| store(&name.repeat(1_300), "")).collect();
+    let bytes = largest_command(then, TxnSettings::default()).await;
+    assert!(bytes < 1_100_000, "{bytes}");
+}
+
+#[actix::test]
+async fn copies_of_a_long_primary_count_towards_memory() {
+    let service = World::new().service();
+    let absent = |name: &String| TxnCompare { key: k(name), condition: Condition::Exists(false) };
+    let conditions = names(500).iter().map(absent).collect();
+    let then = vec![store(&"a".repeat(8_000), "")];
+    let o = options(&service, 20_000);
+    service.txn_once(OneShot { conditions, then, ..OneShot::default() }, &o).await.unwrap();
+    assert!(o.memory.bytes() > 3_000_000, "{:?}", o.memory);
+}
+
+/// Regression: each reader resolved all of a large commit's locks, and waited until that was done.
+#[actix::test]
+async fn readers_of_a_large_commit_resolve_only_their_own_keys() {
+    let world = World::new();
+    let keys = lock_many(&world, "a");
+    let start_ts = world.engine.lock().unwrap().locks()[0].start_ts;
+    let commit = TxnCommand::Commit { keys: vec![k("a")], start_ts, commit_ts: start_ts.next() };
+    world.engine.lock().unwrap().execute(&commit).unwrap();
+    let (service, sweep) = (world.service(), world.hold("resolve_locks"));
+    for key in &keys[..20] {
+        let read = service.txn_get(key.clone(), None, &options(&service, 5000)).await;
+        assert!(read.unwrap().0.is_some());
+        run_until_idle().await;
+    }
+    assert_eq!(count_sent(&world, "resolve_locks"), 1);
+    sweep.open.notify_one();
+    run_until_idle().await;
+    assert_eq!(world.engine.lock().unwrap().locks(), []);
 }

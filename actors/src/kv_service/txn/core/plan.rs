@@ -49,7 +49,8 @@ impl Plan {
             MutationOp::Put { .. } | MutationOp::Insert { .. } | MutationOp::Delete => true,
             MutationOp::Lock | MutationOp::CheckNotExists => false,
         };
-        let chosen = mutations.iter().find(changes).or(mutations.first())?;
+        let cheapest = mutations.iter().filter(changes).min_by_key(|m| primary_cost(&m.key));
+        let chosen = cheapest.or(mutations.first())?;
         let primary = primary.unwrap_or_else(|| chosen.key.clone());
         assert!(
             mutations.iter().any(|mutation| mutation.key == primary),
@@ -93,6 +94,14 @@ impl Plan {
     }
 }
 
+/// Returns the bytes that `key` would add to each lock as the primary, beyond what any key of an
+/// ordinary length adds.
+#[must_use]
+pub fn primary_cost(key: &Key) -> usize {
+    const ORDINARY_KEY_BYTES: usize = 128;
+    key.len().saturating_sub(ORDINARY_KEY_BYTES)
+}
+
 /// See [`Plan::ttl_ms`].
 #[must_use]
 pub fn ttl_ms(bytes: usize) -> u64 {
@@ -103,11 +112,11 @@ pub fn ttl_ms(bytes: usize) -> u64 {
 
 /// Splits one Region's mutations into batches of bounded size.
 #[must_use]
-pub fn cut(mutations: Vec<Mutation>) -> Vec<Vec<Mutation>> {
+pub fn cut(mutations: Vec<Mutation>, primary: &Key) -> Vec<Vec<Mutation>> {
     let mut batches: Vec<Vec<Mutation>> = Vec::new();
     let mut bytes = 0;
     for mutation in mutations {
-        let size = mutation.key.len() + mutation.value_bytes();
+        let size = mutation.key.len() + mutation.value_bytes() + primary_cost(primary);
         match batches.last_mut() {
             Some(batch) if bytes + size <= BATCH_BYTES && batch.len() < BATCH_KEYS => {
                 batch.push(mutation);
