@@ -153,7 +153,7 @@ fn cluster(cluster: &ClusterConfig, findings: &mut Findings) {
         [("cluster.replicas", cluster.replicas), ("cluster.pd-replicas", cluster.pd_replicas)];
     for (key, count) in counts {
         findings.within(key, count, 1..=7);
-        let problem = format!("must be odd: {count} tolerates no more failures than one fewer");
+        let problem = format!("must be odd, not {count}: an even number adds no fault tolerance");
         findings.require(count % 2 == 1, key, problem);
     }
 }

@@ -107,7 +107,7 @@ const fn advice_on(code: Code) -> Advice {
         Code::CasMismatch => advice(
             "The If-Match or If-None-Match condition failed: another client changed the \
              key. Nothing was written.",
-            "Read the key again, then retry with the new ETag given in `current`.",
+            "Read the key again, recompute your change, and send it with the ETag of that read.",
         ),
         Code::TooLarge => advice(
             "A key, value, batch, line or body exceeds its limit, or the request would read too much data. \
@@ -253,8 +253,8 @@ const fn advice_on(code: Code) -> Advice {
             "Retry, or read from the leader.",
         ),
         Code::TxnOutcomeUnknown => advice(
-            "There are three causes. The reply to a commit was lost, so the commit may have taken effect or \
-             may still do so. The reply to some steps was lost, so the transaction is being rolled back. Or the \
+            "A commit is in progress or its reply was lost, so it may have taken effect or may still do so. \
+             Or the reply to some steps was lost, so the transaction is being rolled back. Or the \
              transaction began more than 24 hours ago, so its record is no longer kept.",
             "After a commit: retry it, or check GET /v1/txns/{id}. After POST /v1/txn: resend the identical body \
              with the same Idempotency-Key; without a key, read before you write again. After steps: \

@@ -77,7 +77,7 @@ fn a_problem_is_displayed_with_its_context() {
     assert_eq!(
         problem.to_string(),
         "The precondition does not hold (CAS_MISMATCH): the value has another ETag\n  \
-         current: \"00ff\"\n  what to do: Read the key again, then retry with the new ETag given in `current`.\n  request: r1"
+         current: \"00ff\"\n  what to do: Read the key again, recompute your change, and send it with the ETag of that read.\n  request: r1"
     );
 }
 

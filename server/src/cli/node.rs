@@ -48,7 +48,7 @@ pub struct StartArgs {
 /// Run a small cluster on this machine.
 #[derive(Clone, Debug, Args)]
 pub struct DemoArgs {
-    /// Number of nodes
+    /// Number of nodes; with fewer than three, data is not replicated
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub nodes: u32,
     /// Initial number of Regions in each of the two key spaces
