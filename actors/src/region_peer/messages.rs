@@ -76,6 +76,8 @@ impl Message for AppliedQuery {
 #[derive(Debug)]
 pub struct AdminRequest {
     pub command: AdminCommand,
+    /// If set, the command is rejected unless the Region still has this epoch.
+    pub planned_for: Option<RegionEpoch>,
     /// Completed once a membership change is applied, or a leader transfer has started.
     pub reply: ReplyTo<RegionResult>,
 }

@@ -192,7 +192,8 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        self.ask(&handle, deadline, Outcome::Unknown, |reply| AdminRequest { command, reply }).await
+        let request = |reply| AdminRequest { command, planned_for: None, reply };
+        self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
     async fn release(&self, target: RegionTarget, deadline: Moment) -> RegionResult {

@@ -267,7 +267,7 @@ fn write(waiter: u64) -> Input<u64> {
 
 fn add_voter(store: u64, waiter: u64) -> Input<u64> {
     let changes = vec![PeerChange::AddVoter(voter(store))];
-    Input::Admin { command: AdminCommand::ChangePeers { changes }, waiter }
+    Input::Admin { command: AdminCommand::ChangePeers { changes }, planned_for: None, waiter }
 }
 
 /// Returns the input that reports the entries in `out` as applied, and the resulting descriptor.

@@ -89,9 +89,9 @@ impl RegionPeer {
 
 impl On<AdminRequest> for RegionPeer {
     fn on(&mut self, message: AdminRequest, cx: &mut Cx<'_, Self>) {
-        let AdminRequest { command, reply } = message;
+        let AdminRequest { command, planned_for, reply } = message;
         let hands_over = matches!(command, AdminCommand::TransferLeader { .. });
-        let order = Input::Admin { command, waiter: Waiter::Result(reply) };
+        let order = Input::Admin { command, planned_for, waiter: Waiter::Result(reply) };
         if hands_over {
             self.hand_over(order, cx);
         } else {

@@ -3,18 +3,27 @@ use super::members::{after_entry, conf_change, refusal};
 use super::{Output, RegionCore};
 use std::time::Duration;
 use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
-use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionError};
+use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
 
 /// How long a stopping node takes, at most, to transfer its leaders and exit.
 const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 
 impl<W> RegionCore<W> {
-    pub(super) fn on_admin(&mut self, command: AdminCommand, waiter: W, out: &mut Vec<Output<W>>) {
+    pub(super) fn on_admin(
+        &mut self,
+        command: AdminCommand,
+        planned_for: Option<RegionEpoch>,
+        waiter: W,
+        out: &mut Vec<Output<W>>,
+    ) {
         if !self.is_leader() {
             out.push(Output::Reply(waiter, Err(self.not_leader())));
             return;
         }
+        // A late order could add back a replica that has been removed and destroyed since.
+        let is_stale = planned_for.is_some_and(|epoch| epoch != self.region().epoch);
         let refused = match command {
+            _ if is_stale => Some("the Region has changed since the command was planned"),
             AdminCommand::ChangePeers { changes } => match self.change_peers(&changes) {
                 None => {
                     self.conf_waiters.push(waiter);

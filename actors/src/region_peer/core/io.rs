@@ -67,7 +67,7 @@ pub enum Input<W> {
     /// Reply once `index` is applied locally.
     AwaitApplied { index: LogIndex, deadline: Moment, waiter: W },
     /// Change the membership or transfer leadership.
-    Admin { command: AdminCommand, waiter: W },
+    Admin { command: AdminCommand, planned_for: Option<RegionEpoch>, waiter: W },
     /// Report the replica's status.
     Status { waiter: W },
     /// Everything up to the `Persist` with this number is durable.

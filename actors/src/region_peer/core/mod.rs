@@ -296,7 +296,9 @@ impl<W> RegionCore<W> {
             Input::AwaitApplied { index, deadline, waiter } => {
                 self.on_await_applied(index, Reader { deadline, waiter }, out);
             }
-            Input::Admin { command, waiter } => self.on_admin(command, waiter, out),
+            Input::Admin { command, planned_for, waiter } => {
+                self.on_admin(command, planned_for, waiter, out)
+            }
             Input::Status { waiter } => out.push(Output::Describe(waiter, Box::new(self.status()))),
             Input::Persisted { number } => self.on_persisted(number, out),
             Input::Applied(outcome) => self.on_applied(outcome, out),

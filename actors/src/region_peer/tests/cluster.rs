@@ -564,7 +564,7 @@ impl Cluster {
 
     pub(super) fn admin(&mut self, store: u64, command: AdminCommand) -> u64 {
         let waiter = self.waiter();
-        self.give(store, Input::Admin { command, waiter });
+        self.give(store, Input::Admin { command, planned_for: None, waiter });
         self.settle();
         waiter
     }

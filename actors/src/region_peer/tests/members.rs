@@ -460,3 +460,19 @@ fn the_last_voter_keeps_leading_after_an_aborted_transfer() {
     assert!(cluster.node(1).leads());
     assert!(matches!(cluster.reply(1, waiter), Some(Ok(_))));
 }
+
+/// Regression (seed 200348): PD's order to promote a learner arrived just after the learner was
+/// removed. It added the destroyed replica back, as a voter that could never respond.
+#[test]
+fn an_order_planned_for_an_older_membership_is_rejected() {
+    let mut cluster = Cluster::led();
+    cluster.change(1, vec![PeerChange::AddLearner(learner(3))]);
+    let planned_for = Some(cluster.status(1).region.epoch);
+    cluster.change(1, vec![PeerChange::Remove(learner(3))]);
+    let command = AdminCommand::ChangePeers { changes: vec![PeerChange::AddVoter(voter(3))] };
+    let waiter = cluster.waiter();
+    cluster.give(1, Input::Admin { command, planned_for, waiter });
+    cluster.settle();
+    assert_eq!(cluster.status(1).region.peers, [voter(1), voter(2)]);
+    assert!(matches!(cluster.reply(1, waiter), Some(Err(RegionError::ChangeRefused { .. }))));
+}

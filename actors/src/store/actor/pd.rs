@@ -128,7 +128,7 @@ impl Store {
         self.ask_pd(PdRequest::RegionHeartbeat { reports }, cx, move |store, result, cx| {
             store.reporting = false;
             match result {
-                Ok(PdReply::RegionHeartbeat(steps)) => store.take_steps(steps, cx),
+                Ok(PdReply::RegionHeartbeat(steps)) => store.take_steps(steps, &again, cx),
                 Ok(other) => tracing::error!(?other, "unexpected reply from PD to region reports"),
                 Err(error) => {
                     tracing::debug!(%error, "cannot send region reports to PD");
@@ -140,12 +140,20 @@ impl Store {
         });
     }
 
-    fn take_steps(&mut self, steps: Vec<(RegionId, RegionInstruction)>, cx: &mut Cx<'_, Self>) {
+    /// Executes the `steps` that PD planned from `reports`.
+    fn take_steps(
+        &mut self,
+        steps: Vec<(RegionId, RegionInstruction)>,
+        reports: &[RegionReport],
+        cx: &mut Cx<'_, Self>,
+    ) {
         for (region, RegionInstruction::Do(command)) in steps {
             let Some(handle) = self.parts.router.get(region) else { continue };
+            let reported = reports.iter().find(|report| report.region.id == region);
+            let planned_for = reported.map(|report| report.region.epoch);
             let (reply, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
-            let told = handle.mailbox.tell(AdminRequest { command, reply });
+            let told = handle.mailbox.tell(AdminRequest { command, planned_for, reply });
             if told.is_ok() {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {
