@@ -100,6 +100,8 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
     let worker = move || {
         let (connections, stopping) = (state.connections.clone(), stopping.clone());
         let accept = fn_service(move |stream: TcpStream| {
+            // Responses to a long pipeline take several writes, which Nagle's algorithm would delay.
+            let _ = stream.set_nodelay(true);
             let connection = connections.add(&stream).map_err(DispatchError::Io);
             ready(connection.map(|connection| (Socket::new(stream, connection), None)))
         });

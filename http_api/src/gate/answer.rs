@@ -10,6 +10,7 @@ use crate::json::reply::Hex64;
 use crate::state::HttpState;
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::ServiceResponse;
+use actix_web::http::Method;
 use actix_web::web;
 use bytes::Bytes;
 use std::pin::Pin;
@@ -99,6 +100,10 @@ pub(super) fn send(
     context: &RequestContext,
 ) -> ServiceResponse<BoxBody> {
     let size = response.response().body().size();
+    if size == BodySize::Stream && response.request().method() == Method::HEAD {
+        // actix would run the whole export, only to discard it.
+        return response.map_body(|_, _| BoxBody::new(actix_web::body::None::new()));
+    }
     let is_small = matches!(size, BodySize::None)
         || matches!(size, BodySize::Sized(bytes) if bytes <= PART_BYTES as u64);
     let Some(turn) = turn.filter(|_| !is_small) else { return response };

@@ -32,7 +32,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/cluster",
-        route: || web::get().to(cluster),
+        route: || web::to(cluster),
         ..READ
     },
     Operation {
@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/stores",
-        route: || web::get().to(stores),
+        route: || web::to(stores),
         ..READ
     },
     Operation {
@@ -65,7 +65,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable, Code::StoreNotFound],
         curl: "curl localhost:20180/v1/stores/1",
-        route: || web::get().to(store),
+        route: || web::to(store),
         ..READ
     },
     Operation {
@@ -88,7 +88,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::PdUnavailable, Code::StoreNotFound, Code::OperatorConflict, Code::BadJson],
         curl: "curl -X PATCH localhost:20180/v1/stores/4 -d '{\"state\":\"leaving\"}'",
         writes: true,
-        route: || web::patch().to(patch),
+        route: || web::to(patch),
         ..READ
     },
     Operation {
@@ -107,7 +107,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::PdUnavailable, Code::StoreNotFound, Code::StoreNotEmpty],
         curl: "curl -X DELETE localhost:20180/v1/stores/4",
         writes: true,
-        route: || web::delete().to(remove),
+        route: || web::to(remove),
         ..READ
     },
     Operation {
@@ -128,7 +128,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/ts",
-        route: || web::get().to(timestamps),
+        route: || web::to(timestamps),
         ..READ
     },
 ];

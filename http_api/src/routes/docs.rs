@@ -41,7 +41,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns the OpenAPI 3.1 document, which is generated from the route table.",
         replies: &[Reply { status: 200, about: "The document.", content: Content::Document }],
         curl: "curl localhost:20180/openapi.json",
-        route: || web::get().to(openapi),
+        route: || web::to(openapi),
         ..READ
     },
     Operation {
@@ -56,7 +56,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Nothing,
         }],
         curl: "curl -L localhost:20180/docs",
-        route: || web::get().to(to_docs),
+        route: || web::to(to_docs),
         ..READ
     },
     Operation {
@@ -67,7 +67,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists all error codes, with links to their causes and remedies.",
         replies: &[PAGE],
         curl: "curl localhost:20180/docs/errors",
-        route: || web::get().to(all_errors),
+        route: || web::to(all_errors),
         ..READ
     },
     Operation {
@@ -80,7 +80,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[PAGE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/errors/KEY_NOT_FOUND",
-        route: || web::get().to(one_error),
+        route: || web::to(one_error),
         ..READ
     },
     Operation {
@@ -93,7 +93,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: &[FILE],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/docs/",
-        route: || web::get().to(swagger),
+        route: || web::to(swagger),
         ..READ
     },
 ];

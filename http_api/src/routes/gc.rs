@@ -38,7 +38,7 @@ pub const OPERATIONS: &[Operation] = &[
         replies: STATE,
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/gc",
-        route: || web::get().to(show),
+        route: || web::to(show),
         ..READ
     },
     Operation {
@@ -56,7 +56,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::PdUnavailable],
         curl: "curl localhost:20180/v1/gc -d '{\"safe_point\":\"-10m\"}'",
         writes: true,
-        route: || web::post().to(advance),
+        route: || web::to(advance),
         ..READ
     },
     Operation {
@@ -74,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::SnapshotGone, Code::PdUnavailable],
         curl: "curl -X PUT localhost:20180/v1/gc/barriers/backup -d '{\"at\":\"-1m\",\"ttl\":\"1h\"}'",
         writes: true,
-        route: || web::put().to(keep),
+        route: || web::to(keep),
         ..READ
     },
     Operation {
@@ -89,7 +89,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::PdUnavailable],
         curl: "curl -X DELETE localhost:20180/v1/gc/barriers/backup",
         writes: true,
-        route: || web::delete().to(release),
+        route: || web::to(release),
         ..READ
     },
 ];

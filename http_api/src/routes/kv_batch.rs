@@ -43,7 +43,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         curl: "curl localhost:20180/v1/kv/get -d '{\"keys\":[\"a\",\"b\"],\"at\":\"-5s\"}'",
         data: true,
-        route: || web::post().to(get),
+        route: || web::to(get),
         ..READ
     },
     Operation {
@@ -66,7 +66,7 @@ pub const OPERATIONS: &[Operation] = &[
                '{\"items\":[{\"key\":\"a\",\"value\":\"1\"},{\"key\":\"b\",\"value\":{\"json\":{\"n\":2}},\"ttl\":\"30s\"}]}'",
         writes: true,
         data: true,
-        route: || web::post().to(put),
+        route: || web::to(put),
     },
     Operation {
         verb: Verb::Post,
@@ -87,7 +87,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/kv/delete -d '{\"keys\":[\"a\",\"b\"]}'",
         writes: true,
         data: true,
-        route: || web::post().to(delete),
+        route: || web::to(delete),
     },
     Operation {
         verb: Verb::Post,
@@ -109,7 +109,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -T rows.ndjson -X POST localhost:20180/v1/kv/import",
         writes: true,
         data: true,
-        route: || web::post().to(import),
+        route: || web::to(import),
     },
 ];
 

@@ -142,10 +142,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         curl: "curl 'localhost:20180/v1/kv/keys/user/42?enc=json'",
         data: true,
-        route: || {
-            let reads = actix_web::guard::Any(actix_web::guard::Get()).or(actix_web::guard::Head());
-            web::route().guard(reads).to(get)
-        },
+        route: || web::to(get),
         ..READ
     },
     Operation {
@@ -189,7 +186,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X PUT localhost:20180/v1/kv/keys/user/42 -d '{\"name\":\"Ada\"}'",
         writes: true,
         data: true,
-        route: || web::put().to(put),
+        route: || web::to(put),
     },
     Operation {
         verb: Verb::Delete,
@@ -208,7 +205,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/kv/keys/user/42",
         writes: true,
         data: true,
-        route: || web::delete().to(delete),
+        route: || web::to(delete),
         ..READ
     },
 ];

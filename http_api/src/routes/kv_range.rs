@@ -64,7 +64,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/kv/delete-range -d '{\"prefix\":\"user/\",\"dry_run\":true}'",
         writes: true,
         data: true,
-        route: || web::post().to(delete_range),
+        route: || web::to(delete_range),
         ..READ
     },
     Operation {
@@ -98,7 +98,7 @@ pub const OPERATIONS: &[Operation] = &[
         ],
         curl: "curl localhost:20180/v1/kv/history/user/42",
         data: true,
-        route: || web::get().to(history),
+        route: || web::to(history),
         ..READ
     },
 ];

@@ -82,7 +82,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: ERRORS,
         curl: "curl 'localhost:20180/v1/kv/scan?prefix=user/&limit=2'",
         data: true,
-        route: || web::get().to(by_query),
+        route: || web::to(by_query),
         ..READ
     },
     Operation {
@@ -98,7 +98,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: ERRORS,
         curl: "curl localhost:20180/v1/kv/scan -d '{\"prefix\":\"user/\",\"at\":\"-5s\"}'",
         data: true,
-        route: || web::post().to(by_body),
+        route: || web::to(by_body),
         ..READ
     },
 ];

@@ -45,7 +45,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/leases -d '{\"ttl\":\"30s\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(grant),
+        route: || web::to(grant),
         ..READ
     },
     Operation {
@@ -63,7 +63,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadCursor, Code::PdUnavailable],
         curl: "curl localhost:20180/v1/leases",
         data: true,
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -77,7 +77,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: READ_ERRORS,
         curl: "curl localhost:20180/v1/leases/455930112233472001",
         data: true,
-        route: || web::get().to(get),
+        route: || web::to(get),
         ..READ
     },
     Operation {
@@ -98,7 +98,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/leases/455930112233472001",
         writes: true,
         data: true,
-        route: || web::delete().to(revoke),
+        route: || web::to(revoke),
         ..READ
     },
     Operation {
@@ -116,7 +116,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: READ_ERRORS,
         curl: "curl localhost:20180/v1/leases/455930112233472001/keys",
         data: true,
-        route: || web::get().to(keys),
+        route: || web::to(keys),
         ..READ
     },
     Operation {
@@ -132,7 +132,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/leases/455930112233472001/keepalive",
         writes: true,
         data: true,
-        route: || web::post().to(keepalive),
+        route: || web::to(keepalive),
         ..READ
     },
 ];

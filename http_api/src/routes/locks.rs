@@ -47,7 +47,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadRange, Code::BadCursor, Code::BadEncoding, Code::TooLarge],
         curl: "curl 'localhost:20180/v1/locks?began_by=-10s'",
         data: true,
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -76,7 +76,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/locks/resolve -d '{\"began_by\":\"-10s\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(resolve),
+        route: || web::to(resolve),
         ..READ
     },
     Operation {
@@ -92,7 +92,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::RegionUnavailable],
         curl: "curl localhost:20180/v1/deadlocks",
-        route: || web::get().to(deadlocks),
+        route: || web::to(deadlocks),
         ..READ
     },
 ];

@@ -56,7 +56,7 @@ use crate::json::reply::to_body;
 use crate::json::strict::shortened;
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
-use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, guard, web};
 use bytes::Bytes;
 use serde::Serialize;
 use troupe_actors::kv_service::ServedBy;
@@ -115,7 +115,9 @@ pub fn configure(config: &mut web::ServiceConfig) {
     for operations in by_path() {
         let mut resource = web::resource(operations.all()[0].operation.path);
         for placed in operations.all() {
-            resource = resource.route((placed.operation.route)());
+            let verb = placed.operation.verb;
+            let method = guard::fn_guard(move |request| verb.answers(&request.head().method));
+            resource = resource.route((placed.operation.route)().guard(method));
         }
         let resource = resource.app_data(operations).default_service(web::to(other_method));
         config.service(resource);

@@ -42,7 +42,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<ActorsOut>),
         }],
         curl: "curl 'localhost:20180/v1/actors?sort=depth&limit=10'",
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -57,7 +57,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<RestartsOut>),
         }],
         curl: "curl localhost:20180/v1/actors/restarts",
-        route: || web::get().to(restarts),
+        route: || web::to(restarts),
         ..READ
     },
     Operation {
@@ -74,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/v1/actors/1",
-        route: || web::get().to(one),
+        route: || web::to(one),
         ..READ
     },
 ];

@@ -30,7 +30,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/operators",
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -47,7 +47,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable, Code::NotFound],
         curl: "curl localhost:20180/v1/operators/17",
-        route: || web::get().to(one),
+        route: || web::to(one),
         ..READ
     },
 ];

@@ -27,8 +27,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_get",
         tag: "raw",
         summary: "Read several keys",
-        about: "Results are in request order. Keys in different Regions may be read at different \
-                times.",
+        about: "Results are in request order. The keys may be read at different times.",
         params: &[ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KeysBody>),
@@ -40,7 +39,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::NotUtf8],
         curl: "curl localhost:20180/v1/raw/get -d '{\"keys\":[\"a\",{\"hex\":\"00ff\"}]}'",
         data: true,
-        route: || web::post().to(get),
+        route: || web::to(get),
         ..READ
     },
     Operation {
@@ -49,7 +48,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_put",
         tag: "raw",
         summary: "Write several keys",
-        about: "Atomic only within each Region. If some Regions fail, the status is 207 and the response lists \
+        about: "Atomic only within each Region, and only up to 1 MiB and 1,024 keys there. \
+                If some Regions fail, the status is 207 and the response lists \
                 their keys. If all fail, it is an error.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<PutBody>),
@@ -66,7 +66,7 @@ pub const OPERATIONS: &[Operation] = &[
                '{\"items\":[{\"key\":\"a\",\"value\":\"1\"},{\"key\":\"b\",\"value\":{\"json\":{\"n\":2}},\"ttl\":\"30s\"}]}'",
         writes: true,
         data: true,
-        route: || web::post().to(put),
+        route: || web::to(put),
         ..READ
     },
     Operation {
@@ -91,7 +91,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/raw/delete -d '{\"keys\":[\"a\",\"b\"]}'",
         writes: true,
         data: true,
-        route: || web::post().to(delete),
+        route: || web::to(delete),
         ..READ
     },
     Operation {
@@ -115,7 +115,7 @@ pub const OPERATIONS: &[Operation] = &[
                '{\"key\":\"lock\",\"expect\":{\"absent\":true},\"put\":\"me\",\"ttl\":\"30s\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(cas),
+        route: || web::to(cas),
     },
 ];
 

@@ -54,7 +54,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     curl: "curl -T rows.ndjson -X POST localhost:20180/v1/raw/import",
     writes: true,
     data: true,
-    route: || web::post().to(import),
+    route: || web::to(import),
 }];
 
 async fn import(call: Call, body: BodyStream) -> HandlerResult {

@@ -58,7 +58,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::KeyNotFound, Code::NotUtf8, Code::BadEncoding, Code::TooLarge],
         curl: "curl localhost:20180/v1/raw/keys/greeting",
         data: true,
-        route: || web::route().guard(reads()).to(get),
+        route: || web::to(get),
         ..READ
     },
     Operation {
@@ -90,7 +90,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X PUT localhost:20180/v1/raw/keys/greeting -d 'hello, world'",
         writes: true,
         data: true,
-        route: || web::put().to(put),
+        route: || web::to(put),
     },
     Operation {
         verb: Verb::Delete,
@@ -109,14 +109,10 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/raw/keys/greeting",
         writes: true,
         data: true,
-        route: || web::delete().to(delete),
+        route: || web::to(delete),
         ..READ
     },
 ];
-
-fn reads() -> impl actix_web::guard::Guard {
-    actix_web::guard::Any(actix_web::guard::Get()).or(actix_web::guard::Head())
-}
 
 async fn get(request: HttpRequest, call: Call) -> HandlerResult {
     let (key, enc) = (key_in_path(&request, &call, PATH_PREFIX)?, call.enc()?);

@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
                '{\"prefix\":\"user/\",\"dry_run\":true}'",
         writes: true,
         data: true,
-        route: || web::post().to(delete_range),
+        route: || web::to(delete_range),
         ..READ
     },
     Operation {
@@ -69,7 +69,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[Code::BadJson, Code::BadRange, Code::BadEncoding, Code::TooLarge],
         curl: "curl localhost:20180/v1/raw/checksum -d '{}'",
         data: true,
-        route: || web::post().to(checksum),
+        route: || web::to(checksum),
         ..READ
     },
 ];

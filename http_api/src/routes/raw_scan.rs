@@ -75,7 +75,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: ERRORS,
         curl: "curl 'localhost:20180/v1/raw/scan?prefix=user/&limit=10'",
         data: true,
-        route: || web::get().to(by_query),
+        route: || web::to(by_query),
         ..READ
     },
     Operation {
@@ -91,7 +91,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: ERRORS,
         curl: "curl localhost:20180/v1/raw/scan -d '{\"prefix\":\"user/\",\"limit\":10}'",
         data: true,
-        route: || web::post().to(by_body),
+        route: || web::to(by_body),
         ..READ
     },
 ];

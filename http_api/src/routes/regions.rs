@@ -99,7 +99,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable, Code::BadCursor, Code::BadEncoding],
         curl: "curl 'localhost:20180/v1/regions?limit=10'",
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -116,7 +116,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::PdUnavailable, Code::RegionNotFound],
         curl: "curl localhost:20180/v1/regions/2",
-        route: || web::get().to(one),
+        route: || web::to(one),
         ..READ
     },
     Operation {
@@ -124,7 +124,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_add_peer",
         summary: "Add a replica",
         curl: "curl localhost:20180/v1/regions/2/add-peer -d '{\"store\":4}'",
-        route: || web::post().to(add_peer),
+        route: || web::to(add_peer),
         ..CHANGE
     },
     Operation {
@@ -132,7 +132,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_remove_peer",
         summary: "Remove a replica",
         curl: "curl localhost:20180/v1/regions/2/remove-peer -d '{\"store\":1}'",
-        route: || web::post().to(remove_peer),
+        route: || web::to(remove_peer),
         ..CHANGE
     },
     Operation {
@@ -141,7 +141,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Move a replica",
         takes: Content::Json(schema::<MoveBody>),
         curl: "curl 'localhost:20180/v1/regions/2/move-peer?wait=30s' -d '{\"from\":1,\"to\":4}'",
-        route: || web::post().to(move_peer),
+        route: || web::to(move_peer),
         ..CHANGE
     },
     Operation {
@@ -149,7 +149,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_transfer_leader",
         summary: "Transfer leadership",
         curl: "curl localhost:20180/v1/regions/2/transfer-leader -d '{\"store\":2}'",
-        route: || web::post().to(transfer_leader),
+        route: || web::to(transfer_leader),
         ..CHANGE
     },
     Operation {
@@ -173,7 +173,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::DeadlineExceeded,
         ],
         curl: "curl localhost:20180/v1/regions/2/quarantine/release -d '{\"store\":2}'",
-        route: || web::post().to(release),
+        route: || web::to(release),
         ..CHANGE
     },
 ];

@@ -27,7 +27,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<RootOut>),
         }],
         curl: "curl localhost:20180/",
-        route: || web::get().to(root),
+        route: || web::to(root),
         ..READ
     },
     Operation {
@@ -42,7 +42,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<LiveOut>),
         }],
         curl: "curl localhost:20180/livez",
-        route: || web::get().to(livez),
+        route: || web::to(livez),
         ..READ
     },
     Operation {
@@ -59,7 +59,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::NotReady],
         curl: "curl 'localhost:20180/readyz?verbose'",
-        route: || web::get().to(readyz),
+        route: || web::to(readyz),
         ..READ
     },
     Operation {
@@ -74,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Text("text/plain"),
         }],
         curl: "curl localhost:20180/metrics",
-        route: || web::get().to(metrics),
+        route: || web::to(metrics),
         ..READ
     },
     Operation {
@@ -89,7 +89,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<LimitsOut>),
         }],
         curl: "curl localhost:20180/v1/limits",
-        route: || web::get().to(limits),
+        route: || web::to(limits),
         ..READ
     },
     Operation {
@@ -104,7 +104,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<VersionOut>),
         }],
         curl: "curl localhost:20180/v1/version",
-        route: || web::get().to(version),
+        route: || web::to(version),
         ..READ
     },
 ];

@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X PATCH 'localhost:20180/v1/kv/keys/session/42?ttl=30m'",
         writes: true,
         data: true,
-        route: || web::patch().to(kv_key_touch),
+        route: || web::to(kv_key_touch),
         ..READ
     },
     Operation {
@@ -70,7 +70,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/kv/touch -d '{\"keys\":[\"a\",\"b\"],\"ttl\":\"30m\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(kv_touch),
+        route: || web::to(kv_touch),
     },
     Operation {
         verb: Verb::Patch,
@@ -89,7 +89,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X PATCH 'localhost:20180/v1/raw/keys/greeting?ttl=30m'",
         writes: true,
         data: true,
-        route: || web::patch().to(raw_key_touch),
+        route: || web::to(raw_key_touch),
         ..READ
     },
     Operation {
@@ -115,7 +115,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/raw/touch -d '{\"keys\":[\"a\",\"b\"],\"ttl\":\"none\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(raw_touch),
+        route: || web::to(raw_touch),
         ..READ
     },
 ];

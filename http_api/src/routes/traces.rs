@@ -38,7 +38,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<TracesOut>),
         }],
         curl: "curl localhost:20180/v1/traces",
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -76,7 +76,7 @@ pub const OPERATIONS: &[Operation] = &[
         }],
         errors: &[Code::NotFound],
         curl: "curl 'localhost:20180/v1/traces/00f3a1b2c4d5e6f7?format=text'",
-        route: || web::get().to(one),
+        route: || web::to(one),
         ..READ
     },
 ];

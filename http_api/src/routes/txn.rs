@@ -38,7 +38,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
            \"else\":[{\"get\":{\"key\":\"acct/a\"}}],\"mode\":\"pessimistic\"}'",
     writes: true,
     data: true,
-    route: || web::post().to(run),
+    route: || web::to(run),
 }];
 
 async fn run(request: HttpRequest, call: Call, body: Body) -> HandlerResult {

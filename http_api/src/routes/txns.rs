@@ -80,7 +80,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl localhost:20180/v1/txns -d '{\"mode\":\"optimistic\",\"ttl\":\"30s\"}'",
         writes: true,
         data: true,
-        route: || web::post().to(begin),
+        route: || web::to(begin),
         ..READ
     },
     Operation {
@@ -95,7 +95,7 @@ pub const OPERATIONS: &[Operation] = &[
             content: Content::Json(schema::<SessionsOut>),
         }],
         curl: "curl localhost:20180/v1/txns",
-        route: || web::get().to(list),
+        route: || web::to(list),
         ..READ
     },
     Operation {
@@ -109,7 +109,7 @@ pub const OPERATIONS: &[Operation] = &[
         errors: GONE,
         curl: "curl localhost:20180/v1/txns/tx_2-455930120-9fk3",
         data: true,
-        route: || web::get().to(status),
+        route: || web::to(status),
         ..READ
     },
     Operation {
@@ -125,7 +125,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X DELETE localhost:20180/v1/txns/tx_2-455930120-9fk3",
         writes: true,
         data: true,
-        route: || web::delete().to(rollback),
+        route: || web::to(rollback),
         ..READ
     },
     Operation {
@@ -169,7 +169,7 @@ pub const OPERATIONS: &[Operation] = &[
                {\"lock\":{\"keys\":[\"c\"],\"wait\":\"1s\"}}]}'",
         writes: true,
         data: true,
-        route: || web::post().to(ops),
+        route: || web::to(ops),
     },
     Operation {
         verb: Verb::Post,
@@ -184,7 +184,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/txns/tx_2-455930120-9fk3/commit",
         writes: true,
         data: true,
-        route: || web::post().to(commit),
+        route: || web::to(commit),
         ..READ
     },
     Operation {
@@ -200,7 +200,7 @@ pub const OPERATIONS: &[Operation] = &[
         curl: "curl -X POST localhost:20180/v1/txns/tx_2-455930120-9fk3/keepalive",
         writes: true,
         data: true,
-        route: || web::post().to(keepalive),
+        route: || web::to(keepalive),
         ..READ
     },
 ];

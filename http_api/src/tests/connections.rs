@@ -349,12 +349,25 @@ async fn a_client_that_pipelines_without_reading_is_stopped() {
 async fn a_body_that_looks_like_pipelined_requests_is_read_in_full() {
     let server = server(|_| {});
     let mut client = Client::connect(&server);
-    let body = "{\"key\":\"log\",\"value\":\"GET / HTTP/1.1\"}\n".repeat(5_000);
-    for (request, end) in [("PUT /v1/raw/keys/a", "}\n"), ("POST /v1/raw/import", "\"rows\":5000")]
+    let value = "GET / HTTP/1.1\r\n".repeat(5_000);
+    let rows = "{\"key\":\"log\",\"value\":\"GET / HTTP/1.1\"}\n".repeat(50_000);
+    for (request, body, end) in
+        [("PUT /v1/raw/keys/a", value, "}\n"), ("POST /v1/raw/import", rows, "\"rows\":50000")]
     {
         client.send(&format!("{request} HTTP/1.1\r\ncontent-length: {}\r\n", body.len()));
         client.0.write_all(body.as_bytes()).unwrap();
         assert!(client.read_until(end).contains("200 OK"));
+    }
+    server.stop(false).await;
+}
+
+#[actix_web::test]
+async fn head_works_wherever_get_does() {
+    let server = server(|_| {});
+    let mut client = Client::connect(&server);
+    for path in ["/livez", "/v1/kv/scan?prefix=a", "/v1/limits"] {
+        client.send(&format!("HEAD {path} HTTP/1.1\r\n"));
+        assert!(client.read_until("\r\n\r\n").starts_with("HTTP/1.1 200 OK"), "{path}");
     }
     server.stop(false).await;
 }

@@ -210,3 +210,16 @@ async fn a_read_that_reserved_its_memory_succeeds() {
     assert!(status.contains("200 OK"), "{status}");
     server.stop(false).await;
 }
+
+/// Regression: actix kept every chunk extension of a queued request in memory.
+#[actix_web::test]
+async fn little_input_is_read_while_an_earlier_request_waits() {
+    let (server, fake) = server_over_fake(|_| {});
+    let mut client = wait_for_lock(&server, &fake, 0);
+    client.send("PUT /v1/raw/keys/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n");
+    client.0.set_write_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
+    let chunk = format!("1;{}\r\na\r\n", "x".repeat(16_000));
+    // More than the socket buffers hold.
+    assert!((0..4_000).any(|_| client.0.write_all(chunk.as_bytes()).is_err()));
+    server.stop(false).await;
+}

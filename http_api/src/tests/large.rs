@@ -181,3 +181,12 @@ async fn only_the_start_of_a_failed_exports_reason_is_kept() {
     let detail = problem["detail"].as_str().unwrap();
     assert!(detail.contains("failed: why") && detail.len() < 200, "{} bytes", detail.len());
 }
+
+#[actix_web::test]
+async fn head_does_not_run_an_export() {
+    let (state, _fake) = small_and_large_rows().await;
+    let app = app!(state);
+    let head = send!(app, request("HEAD", "/v1/kv/scan?prefix=row-").insert_header(NDJSON));
+    assert_eq!(head.status, 200);
+    assert!(head.body.is_empty());
+}

@@ -13,9 +13,9 @@ const REQUEST: &str = "GET / HTTP/1.1\r\n\r\n";
 fn a_request_counts_once_wherever_it_is_split() {
     for at in 0..REQUEST.len() {
         let (first, second) = REQUEST.as_bytes().split_at(at);
-        let mut credit = 1;
-        assert_eq!(admit(first, &mut credit) + admit(second, &mut credit), REQUEST.len());
-        assert_eq!(credit, 0, "split at {at}");
+        let mut credit = Credit { requests: 1, ..Credit::FULL };
+        assert_eq!(credit.spend(first) + credit.spend(second), REQUEST.len());
+        assert_eq!(credit.requests, 0, "split at {at}");
     }
 }
 
