@@ -20,7 +20,7 @@ impl KvService {
     }
 
     /// Returns the row for `key` as of `at`, and the replica that served it. If `at` is `None`,
-    /// performs a linearizable read of the latest commit without fetching a timestamp.
+    /// reads the latest commit, and fetches a timestamp only to decide whether it has expired.
     ///
     /// # Errors
     /// `BAD_PARAMETER` if `at` is in the future, `SNAPSHOT_GONE` if it is too old, and

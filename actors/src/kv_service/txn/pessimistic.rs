@@ -16,6 +16,8 @@ use troupe_types::txn::{HeartBeat, LockInfo, PessimisticLock, TxnCommand, TxnErr
 use troupe_types::{Code, Key, Moment, Timestamp};
 
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(LOCK_TTL_MS / 3);
+/// If the copies of the first key would take more than this, a shorter key becomes the primary.
+const MAX_PRIMARY_COPIES_BYTES: usize = 256 << 10;
 
 fn is_not_found(error: &ServiceError) -> bool {
     matches!(error.txn.as_deref(), Some(TxnError::TxnNotFound { .. }))
@@ -56,7 +58,10 @@ impl Inner {
         keys.sort();
         keys.dedup();
         keys.retain(|key| !txn.locked.contains_key(key));
-        let Some(first) = keys.iter().min_by_key(|key| primary_cost(key)).cloned() else {
+        // The primary is locked first. Give up the key order only to avoid very large locks: the
+        // deadlock detector covers that case.
+        let cost = |key: &&Key| (primary_cost(key) * keys.len()).max(MAX_PRIMARY_COPIES_BYTES);
+        let Some(first) = keys.iter().min_by_key(cost).cloned() else {
             return Ok(());
         };
         let o = &at_leaders(o);

@@ -9,8 +9,9 @@ use crate::kv_service::ranges::left_of;
 use crate::kv_service::reads::Read;
 use crate::kv_service::{CallOptions, ScanOptions, ServedBy, ServiceError};
 use std::sync::{Arc, Mutex, PoisonError};
+use troupe_types::request::Consistency;
 use troupe_types::txn::{LockInfo, TxnRow, TxnValue};
-use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp};
+use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};
 
 impl Inner {
     pub(super) async fn txn_get_one(
@@ -41,7 +42,7 @@ impl Inner {
                             // With an explicit timestamp, the Region has already checked expiry.
                             if let Some(end) = end
                                 && look.ts() == Timestamp::MAX
-                                && self.has_ended(end, o).await
+                                && self.may_have_expired(end, o).await
                             {
                                 // Only a read at a timestamp sees a renewal made since, and keeps a
                                 // delayed one from committing before the expiry.
@@ -62,6 +63,12 @@ impl Inner {
             keep_memory(before, 0, o);
             self.pass(&[*lock], &mut look, o).await?;
         }
+    }
+
+    /// Returns whether a value needs a read at a timestamp to decide if it has expired. The local
+    /// estimate of the oracle's clock misses jumps, so only lease reads rely on it.
+    async fn may_have_expired(self: &Arc<Self>, end: UnixMillis, o: &CallOptions) -> bool {
+        o.consistency != Consistency::Leader || self.has_ended(end, o).await
     }
 
     pub(super) async fn txn_get_many(

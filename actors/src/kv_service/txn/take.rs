@@ -223,6 +223,11 @@ impl Inner {
         taken: &mut Taken,
         o: &CallOptions,
     ) -> Result<bool, ServiceError> {
+        // If there is no primary yet, the Region may choose any of the keys.
+        if let Some(primary) = txn.primary.as_ref().or(keys.iter().max_by_key(|key| key.len())) {
+            let count = txn.locked.len() + keys.len().min(taken.wanted() as usize);
+            Self::reserve_for_locks(primary, count, o)?;
+        }
         if !txn.locked.is_empty() {
             txn.for_update_ts = self.timestamp(o).await?;
         }

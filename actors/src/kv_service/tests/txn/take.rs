@@ -456,3 +456,16 @@ async fn an_insert_does_not_overwrite_a_row_that_a_take_left_locked() {
         assert_eq!(error.map(|error| error.code), Some(Code::AlreadyExists), "{name}");
     }
 }
+
+#[actix::test]
+async fn a_take_pays_for_a_long_primary_before_it_locks() {
+    let world = World::new();
+    store_jobs(&world, 400).await;
+    meanwhile(&world, vec![store(&format!("job/{}", "!".repeat(8_000)), "")]).await;
+    let (service, gate) = (world.service(), world.hold_after(0));
+    let o = options(&service, 5000);
+    tokio::select! {
+        () = gate.reached.notified() => assert!(o.memory.bytes() > 1_500_000, "{:?}", o.memory),
+        done = service.txn_once(taking(200), &o) => panic!("{done:?}"),
+    }
+}

@@ -118,3 +118,15 @@ fn a_slow_read_finds_a_value_that_was_renewed_in_time() {
         assert!(read.unwrap().0.is_some());
     });
 }
+
+/// Regression: the node's estimate of the oracle's clock missed a jump, so the value stayed visible.
+#[actix::test]
+async fn a_linearizable_read_sees_expiry_after_the_oracle_clock_jumps() {
+    let world = World::new();
+    meanwhile(&world, vec![expiring(3_600_000)]).await;
+    let reader = world.service();
+    let o = CallOptions { consistency: Consistency::Linearizable, ..options(&reader, 5000) };
+    assert!(reader.txn_get(k("s"), None, &o).await.unwrap().0.is_some());
+    world.pass(3_700_000);
+    assert_eq!(reader.txn_get(k("s"), None, &o).await.unwrap().0, None);
+}
