@@ -1,9 +1,10 @@
-//! Tests of truncating a scan page at a published lock.
-use super::txn::Page;
+//! Tests of applying published locks to the reply to a read.
+use super::txn::{BlockingLocks, Page};
 use bytes::Bytes;
 use troupe_types::key::{successor, txn_key};
-use troupe_types::txn::{LockInfo, LockKind, TxnRow};
-use troupe_types::{Key, KeyRange, Timestamp};
+use troupe_types::request::RegionReply;
+use troupe_types::txn::{LockInfo, LockKind, ReadView, TxnRow, TxnValue};
+use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp};
 
 fn key(name: &str) -> Key {
     txn_key(0, name.as_bytes())
@@ -72,4 +73,27 @@ fn a_reverse_page_is_truncated_in_scan_order() {
     assert_eq!(names(&cut), [key("y")]);
     let rest = KeyRange::new(key("a"), successor(&key("x")));
     assert_eq!((cut.rest, cut.lock.unwrap().key), (Some(rest), key("x")));
+}
+
+fn merge(of_keys: Vec<(usize, LockInfo)>, reply: ReadReply) -> RegionReply {
+    let view = ReadView::at(Timestamp(9));
+    let get = ReadCommand::TxnGet { keys: Vec::new(), view, keys_only: false, max_bytes: 1 };
+    BlockingLocks { of_keys, of_scan: None }.merge(&get, RegionReply::Read(reply))
+}
+
+/// Regression (seed 200802): a small read saw only the length and a large read only the lock, so the
+/// reader alternated between them in a busy loop.
+#[test]
+fn a_published_lock_hides_the_length_of_its_value() {
+    let too_long = || ReadReply::TooLong(1 << 20);
+    let locked = ReadReply::TxnValues(vec![TxnValue::Locked(Box::new(lock("a")))]);
+    assert_eq!(merge(vec![(0, lock("a"))], too_long()), RegionReply::Read(locked));
+    assert_eq!(merge(vec![(1, lock("b"))], too_long()), RegionReply::Read(too_long()));
+}
+
+#[test]
+fn published_locks_are_limited_in_bytes() {
+    let locks = (0..100).map(|i| (i, lock(&"a".repeat(8_000)))).collect();
+    let reply = merge(locks, ReadReply::TxnValues(vec![TxnValue::Row(None); 100]));
+    assert!(matches!(reply, RegionReply::Read(ReadReply::TxnValues(values)) if values.len() == 3));
 }

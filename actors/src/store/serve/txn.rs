@@ -29,9 +29,9 @@ const RESOLVE_PAGE: u32 = 256;
 #[derive(Default)]
 pub(super) struct BlockingLocks {
     /// For a point read: each blocked key's position and its lock.
-    of_keys: Vec<(usize, LockInfo)>,
+    pub(super) of_keys: Vec<(usize, LockInfo)>,
     /// For a scan: the first blocking lock.
-    of_scan: Option<LockInfo>,
+    pub(super) of_scan: Option<LockInfo>,
 }
 
 impl StoreHandle {
@@ -292,6 +292,13 @@ impl BlockingLocks {
     pub(super) fn merge(self, command: &ReadCommand, reply: RegionReply) -> RegionReply {
         let Self { of_keys, of_scan } = self;
         match (reply, command) {
+            // Only small reads wait for locks, so they must see the lock and not the value's length.
+            (RegionReply::Read(ReadReply::TooLong(bytes)), _) => {
+                RegionReply::Read(match of_keys.into_iter().next() {
+                    Some((0, lock)) => txn_values(vec![TxnValue::Locked(Box::new(lock))]),
+                    _ => ReadReply::TooLong(bytes),
+                })
+            }
             (RegionReply::Read(ReadReply::TxnValues(mut values)), _) => {
                 for (place, lock) in of_keys {
                     // Keys omitted from the reply are requested again.
