@@ -14,8 +14,8 @@ section! {
         /// A Store that has been silent for this long counts as down. At least twice `store-heartbeat`.
         #[serde(with = "crate::units::duration")]
         store_silent_after: Duration = Duration::from_secs(30),
-        /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader waits until the
-        /// reserved time has passed.
+        /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader starts after
+        /// the reserved time, so a failover can shorten a TTL by up to this much.
         #[serde(with = "crate::units::duration")]
         tso_window: Duration = Duration::from_secs(3),
         /// Timeout after which a change to a Region is cancelled. Copying a large Region is allowed
