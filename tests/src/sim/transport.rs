@@ -7,8 +7,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
+use serde::Serialize;
 use std::fmt;
 use std::future::Future;
+use std::io::{Cursor, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +67,13 @@ const BROKEN_MS: (u64, u64) = (50, 1_000);
 /// Number of reply characters to log. The logged checksum covers the whole reply.
 const ANSWER_CHARS: usize = 120;
 
+/// Formats only the start of `reply`. Formatting large values in full is slow.
+fn preview(reply: &impl fmt::Debug) -> String {
+    let mut buffer = Cursor::new([0; ANSWER_CHARS]);
+    let _is_truncated = write!(buffer, "{reply:?}");
+    String::from_utf8_lossy(&buffer.get_ref()[..buffer.position() as usize]).into_owned()
+}
+
 fn broken(why: &str) -> TransportError {
     TransportError::Broken { why: why.to_owned() }
 }
@@ -84,7 +93,7 @@ impl SimTransport {
         serve: impl FnOnce(Endpoint) -> F + Send + 'static,
     ) -> BoxFuture<'static, Result<T, TransportError>>
     where
-        T: std::fmt::Debug + Send + 'static,
+        T: fmt::Debug + Serialize + Send + 'static,
         F: Future<Output = Result<T, TransportError>> + 'static,
     {
         let Some(to) = to else {
@@ -113,7 +122,7 @@ impl SimTransport {
         serve: impl FnOnce(Endpoint) -> F,
     ) -> Result<T, TransportError>
     where
-        T: std::fmt::Debug,
+        T: fmt::Debug + Serialize,
         F: Future<Output = Result<T, TransportError>>,
     {
         if !self.net.is_up(link) || !self.env.power.is_on() {
@@ -135,9 +144,7 @@ impl SimTransport {
             () = cut => Err(broken("the other node crashed")),
             result = gate.gated(serve(end)) => result,
         }?;
-        let text = format!("{result:?}");
-        let crc = crc32c::crc32c(text.as_bytes());
-        let start: String = text.chars().take(ANSWER_CHARS).collect();
+        let (crc, start) = (crc32c::crc32c(&codec::encode(&result)), preview(&result));
         let back = format!("reply ({crc:08x}) to {what}: {start}");
         if self.net.carry((link.1, link.0), back, true).await {
             return Ok(result);
@@ -200,9 +207,9 @@ impl Transport for SimTransport {
     ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
         let patience = self.patience(deadline);
         let what = request_line(&request);
-        if matches!(request.body, RegionBody::Txn(_))
-            && let Some(wait) = self.net.echo()
-        {
+        let is_txn = matches!(request.body, RegionBody::Txn(_));
+        let echo = is_txn.then(|| self.net.echo()).flatten();
+        if let Some(wait) = echo {
             self.repeat(&request, (wait, patience));
         }
         match self.net.judge_call(&request) {
@@ -237,6 +244,10 @@ impl Transport for SimTransport {
         });
         async move {
             let answer = answer.await;
+            // `Unreachable` promises that nothing was sent, but the copy may still arrive.
+            if echo.is_some() && matches!(answer, Err(TransportError::Unreachable { .. })) {
+                return Err(broken("the request is delayed"));
+            }
             if answer.is_ok()
                 && let Ok(back) = back.await
             {
