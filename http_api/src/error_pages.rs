@@ -245,7 +245,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::NotAnInteger => advice(
             "A numeric operation found a value that is not a 64-bit decimal integer.",
-            "Write the value as decimal digits, or use another operation.",
+            "Write the value as a decimal number of at most 64 characters, or use another operation.",
         ),
         Code::DataNotReady => advice(
             "No replica is as up to date as the read requires. None of the documented operations returns this \

@@ -26,6 +26,8 @@ pub struct Admission {
     pub(super) waiting: Arc<Waiting>,
     /// Limits the concurrency of expensive work, such as encoding a large response.
     pub(crate) offload_permits: Arc<Semaphore>,
+    /// Metrics have their own permit, so that they and other work cannot hold each other up.
+    pub(crate) metrics_permit: Arc<Semaphore>,
 }
 
 impl Admission {
@@ -41,6 +43,7 @@ impl Admission {
             memory,
             refused: AtomicU64::new(0),
             waiting,
+            metrics_permit: Arc::new(Semaphore::new(1)),
             offload_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
             )),

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tokio::sync::Semaphore;
 use troupe_actors::memory::MemoryShare;
 use troupe_types::{Footprint, Moment};
 
@@ -173,7 +174,16 @@ pub async fn offload<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let turn = call.state.admission.offload_permits.clone().acquire_owned().await;
+    offload_with(&call.state.admission.offload_permits, call, work).await
+}
+
+/// Like [`offload`], but limited by the given `permits`.
+pub async fn offload_with<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    call: &Call,
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let turn = permits.clone().acquire_owned().await;
     let memory = call.context.memory.clone();
     let done = web::block(move || {
         // The work continues if the client disconnects, so hold both until it finishes.

@@ -83,10 +83,13 @@ impl Connection {
         (since <= now).then_some(since)
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(*self.phase(), Phase::Idle(_))
+    }
+
     /// Returns whether the node is waiting for a request, or for more of its body.
     pub(super) fn needs_input(&self) -> bool {
-        matches!(*self.phase(), Phase::Idle(_))
-            || self.body_late.load(Ordering::Relaxed) != Moment::NEVER.0
+        self.is_idle() || self.body_late.load(Ordering::Relaxed) != Moment::NEVER.0
     }
 
     pub(super) fn client(&self) -> Option<IpAddr> {

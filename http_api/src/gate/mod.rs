@@ -9,7 +9,7 @@
 //! | [`admission`] | requests and bytes in flight |
 //! | [`connection`] | connection timeouts |
 //! | `places` | connection slots and eviction |
-//! | `socket` | backpressure on pipelined requests |
+//! | `socket` | serving pipelined requests one at a time |
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |

@@ -1,14 +1,15 @@
-//! Applies backpressure to pipelined requests.
+//! Passes pipelined requests to actix one at a time.
 //!
 //! actix decodes every request in its read buffer at once, which turns 128 KiB of input into 35 MB.
-//! It then serves them without yielding, and buffers responses that have no body without limit. So
-//! this socket passes on only a few requests, and holds back the rest until those have been served.
+//! It then serves them without yielding, buffers empty responses without limit, and confuses which
+//! of them was a HEAD. So this socket holds back each request until the one before has been served.
 //!
-//! It does not parse HTTP, but counts the version string that ends every request line. A body that
-//! contains such lines is passed on in smaller pieces, as if it had arrived that way.
+//! It does not parse HTTP, but stops at the version string that ends every request line. If the
+//! connection still needs input after everything before that point, the string either belongs to
+//! the current request's body or begins the request that is due. Either way it can be passed on.
 //!
-//! Each time actix polls a connection, it reads, runs handlers, writes, and flushes unless a write
-//! blocked. If the connection still needs input after such a flush, no request is queued.
+//! actix flushes once it has handled its input and written its output, so the need for input is
+//! checked only after a flush.
 use super::connection::Connection;
 use actix_web::rt::net::TcpStream;
 use bytes::Bytes;
@@ -19,10 +20,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const VERSION: &[u8] = b"HTTP/1.";
-/// Below actix's limit of 16 queued requests, at which undecoded ones would pile up in its buffer.
-const MAX_PIPELINED: usize = 8;
-/// actix limits only the data of a queued body, but also keeps its chunk framing in memory.
-const MAX_READ_AHEAD_BYTES: usize = 256 << 10;
+/// actix limits only the data of an unread body, but also keeps its chunk framing in memory.
+const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A client's socket, as actix sees it.
 pub struct Socket {
@@ -33,6 +32,8 @@ pub struct Socket {
     held_back: Bytes,
     /// Whether the last operation was a flush.
     is_flushed: bool,
+    /// Whether anything was written since the credit was last renewed.
+    has_responded: bool,
 }
 
 impl Socket {
@@ -44,6 +45,16 @@ impl Socket {
             credit: Credit::FULL,
             held_back: Bytes::new(),
             is_flushed: false,
+            has_responded: false,
+        }
+    }
+
+    fn renew_credit(&mut self) {
+        self.credit.bytes = MAX_READ_AHEAD_BYTES;
+        // The usual case, in which the next request need not be held back first.
+        let is_served = std::mem::take(&mut self.has_responded) && self.connection.is_idle();
+        if is_served || request_lines(&self.held_back).next() == Some(0) {
+            self.credit.requests = 1;
         }
     }
 }
@@ -55,7 +66,7 @@ struct Credit {
 }
 
 impl Credit {
-    const FULL: Self = Self { requests: MAX_PIPELINED, bytes: MAX_READ_AHEAD_BYTES };
+    const FULL: Self = Self { requests: 1, bytes: MAX_READ_AHEAD_BYTES };
 
     /// Returns how many bytes of `input` the credit covers, and deducts them.
     fn spend(&mut self, input: &[u8]) -> usize {
@@ -86,10 +97,10 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if std::mem::take(&mut this.is_flushed) && this.connection.needs_input() {
-            this.credit = Credit::FULL;
+            this.renew_credit();
         }
-        let start = buf.filled().len();
-        if this.held_back.is_empty() {
+        let (start, is_new_input) = (buf.filled().len(), this.held_back.is_empty());
+        if is_new_input {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
             let end = start + this.credit.spend(&buf.filled()[start..]);
             this.held_back = Bytes::copy_from_slice(&buf.filled()[end..]);
@@ -99,11 +110,16 @@ impl AsyncRead for Socket {
             let length = this.credit.spend(&this.held_back[..fits]);
             buf.put_slice(&this.held_back.split_to(length));
         }
-        if buf.filled().len() == start && !this.held_back.is_empty() {
-            this.connection.reader.register(cx.waker());
-            return Poll::Pending;
+        if this.held_back.is_empty() {
+            return Poll::Ready(Ok(()));
         }
-        Poll::Ready(Ok(()))
+        this.connection.reader.register(cx.waker());
+        let has_passed_input = buf.filled().len() > start;
+        if is_new_input || has_passed_input {
+            // While it drains a rejected body, actix does not flush again until it is woken.
+            cx.waker().wake_by_ref();
+        }
+        if has_passed_input { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 }
 
@@ -113,7 +129,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.is_flushed = false;
+        (self.is_flushed, self.has_responded) = (false, true);
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

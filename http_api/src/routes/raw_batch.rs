@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_batch_put",
         tag: "raw",
         summary: "Write several keys",
-        about: "Atomic only within each Region, and only up to 1 MiB and 1,024 keys there. \
+        about: "Atomic only within each Region, and only up to 1 MB and 1,024 keys there. \
                 If some Regions fail, the status is 207 and the response lists \
                 their keys. If all fail, it is an error.",
         body: BodyKind::Json,

@@ -371,3 +371,14 @@ async fn head_works_wherever_get_does() {
     }
     server.stop(false).await;
 }
+
+#[actix_web::test]
+async fn a_rejected_body_that_looks_like_pipelined_requests_is_drained() {
+    let server = server(|_| {});
+    let mut client = Client::connect(&server);
+    let body = ("GET / HTTP/1.1\r\n".repeat(20) + &"x".repeat(MIB)).repeat(13);
+    client.send(&format!("PUT /v1/raw/keys/a HTTP/1.1\r\ncontent-length: {}\r\n", body.len()));
+    client.0.write_all(body.as_bytes()).unwrap();
+    assert!(client.read_until("}\n").contains("TOO_LARGE"));
+    server.stop(false).await;
+}

@@ -223,3 +223,18 @@ async fn little_input_is_read_while_an_earlier_request_waits() {
     assert!((0..4_000).any(|_| client.0.write_all(chunk.as_bytes()).is_err()));
     server.stop(false).await;
 }
+
+/// Regression: actix took the method of the last request it had decoded for that of the response, so
+/// a pipelined HEAD removed another response's body, or got one itself.
+#[actix_web::test]
+async fn a_pipelined_head_does_not_affect_the_response_before_it() {
+    let (server, fake) = server_over_fake(|_| {});
+    let mut client = wait_for_lock(&server, &fake, 0);
+    client.send("HEAD /livez HTTP/1.1\r\n");
+    until("the write retries", || fake.writes.load(Ordering::Relaxed) >= 8).await;
+    let keys = vec![txn_key(0, b"locked")];
+    fake.txn.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
+    client.read_until("200 OK");
+    assert!(client.read_until("200 OK").contains("\"succeeded\":true"));
+    server.stop(false).await;
+}

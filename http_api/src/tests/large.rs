@@ -190,3 +190,15 @@ async fn head_does_not_run_an_export() {
     assert_eq!(head.status, 200);
     assert!(head.body.is_empty());
 }
+
+/// Regression: a flood of requests for metrics kept the HTTP workers from serving anything else.
+#[actix_web::test]
+async fn metrics_are_rendered_one_at_a_time() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let scrape = async || send!(app, request("GET", "/metrics")).status;
+    let other = state.admission.metrics_permit.acquire().await.unwrap();
+    assert!(timeout(Duration::from_millis(300), scrape()).await.is_err());
+    drop(other);
+    assert_eq!(scrape().await, 200);
+}

@@ -13,7 +13,7 @@ const REQUEST: &str = "GET / HTTP/1.1\r\n\r\n";
 fn a_request_counts_once_wherever_it_is_split() {
     for at in 0..REQUEST.len() {
         let (first, second) = REQUEST.as_bytes().split_at(at);
-        let mut credit = Credit { requests: 1, ..Credit::FULL };
+        let mut credit = Credit::FULL;
         assert_eq!(credit.spend(first) + credit.spend(second), REQUEST.len());
         assert_eq!(credit.requests, 0, "split at {at}");
     }
@@ -21,7 +21,7 @@ fn a_request_counts_once_wherever_it_is_split() {
 
 /// Regression: sixty connections with 4,800 pipelined requests each took 2 GB.
 #[actix_web::test]
-async fn pipelined_requests_are_passed_on_a_few_at_a_time() {
+async fn pipelined_requests_are_passed_on_one_at_a_time() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(REQUEST.repeat(100).as_bytes()).await.unwrap();
@@ -31,7 +31,7 @@ async fn pipelined_requests_are_passed_on_a_few_at_a_time() {
     let mut socket = Socket::new(stream, connection);
     let mut buffer = [0; 4096];
     for _ in 0..3 {
-        assert_eq!(socket.read(&mut buffer).await.unwrap() / REQUEST.len(), MAX_PIPELINED);
+        assert_eq!(socket.read(&mut buffer).await.unwrap() / REQUEST.len(), 1);
         assert!(socket.read(&mut buffer).now_or_never().is_none());
         socket.flush().await.unwrap();
     }
