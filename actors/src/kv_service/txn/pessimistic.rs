@@ -44,7 +44,8 @@ impl Inner {
     }
 
     /// Locks `keys`, starting with the primary. Regions are visited one at a time in key order, so
-    /// that transactions that acquire all their locks in one call do not deadlock.
+    /// that transactions that acquire all their locks in one call do not deadlock. If the first key is
+    /// too long to be the primary, that order is broken and the deadlock detector takes over.
     ///
     /// # Errors
     /// `WRITE_CONFLICT` if a key that the transaction read from its snapshot has changed since.
@@ -58,10 +59,9 @@ impl Inner {
         keys.sort();
         keys.dedup();
         keys.retain(|key| !txn.locked.contains_key(key));
-        // The primary is locked first. Give up the key order only to avoid very large locks: the
-        // deadlock detector covers that case.
-        let cost = |key: &&Key| (primary_cost(key) * keys.len()).max(MAX_PRIMARY_COPIES_BYTES);
-        let Some(first) = keys.iter().min_by_key(cost).cloned() else {
+        let is_cheap = |key: &&Key| primary_cost(key) * keys.len() <= MAX_PRIMARY_COPIES_BYTES;
+        let shortest = || keys.iter().min_by_key(|key| key.len());
+        let Some(first) = keys.iter().find(is_cheap).or_else(shortest).cloned() else {
             return Ok(());
         };
         let o = &at_leaders(o);

@@ -66,7 +66,7 @@ impl Inner {
     }
 
     /// Returns whether a value needs a read at a timestamp to decide if it has expired. The local
-    /// estimate of the oracle's clock misses jumps, so only lease reads rely on it.
+    /// estimate of the oracle's clock misses jumps, so only the default consistency relies on it.
     async fn may_have_expired(self: &Arc<Self>, end: UnixMillis, o: &CallOptions) -> bool {
         o.consistency != Consistency::Leader || self.has_ended(end, o).await
     }

@@ -149,8 +149,8 @@ impl Store {
     ) {
         for (region, RegionInstruction::Do(command)) in steps {
             let Some(handle) = self.parts.router.get(region) else { continue };
-            let reported = reports.iter().find(|report| report.region.id == region);
-            let planned_for = reported.map(|report| report.region.epoch);
+            let Some(report) = reports.iter().find(|it| it.region.id == region) else { continue };
+            let planned_for = Some(report.region.epoch);
             let (reply, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
             let told = handle.mailbox.tell(AdminRequest { command, planned_for, reply });

@@ -4,7 +4,7 @@ use super::world::{all_settings, begin, run_until_idle};
 use super::*;
 use crate::kv_service::core::rounds::MAX_CONCURRENT_COMMANDS;
 use troupe_types::Footprint;
-use troupe_types::txn::session::TxnSettings;
+use troupe_types::txn::session::{TxnMode, TxnSettings};
 use troupe_types::txn::{TxnCommand, TxnReply, TxnValue};
 
 fn names(count: usize) -> Vec<String> {
@@ -191,4 +191,15 @@ async fn readers_of_a_large_commit_resolve_only_their_own_keys() {
     sweep.open.notify_one();
     run_until_idle().await;
     assert_eq!(world.engine.lock().unwrap().locks(), []);
+}
+
+#[actix::test]
+async fn a_few_keys_are_locked_in_key_order_even_if_the_first_is_long() {
+    let (world, long) = (World::new(), "a".repeat(200));
+    let gate = world.hold_after(1);
+    let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
+    let then = vec![store("z", ""), store(&long, "")];
+    let _running = begin(&world.service(), OneShot { then, settings, ..OneShot::default() }, 5000);
+    gate.reached.notified().await;
+    assert_eq!(world.engine.lock().unwrap().locks()[0].key, k(&long));
 }
