@@ -34,6 +34,7 @@ pub mod range;
 pub mod routes;
 pub mod rows;
 pub mod scan;
+mod scrapes;
 pub mod server;
 pub mod space;
 pub mod state;

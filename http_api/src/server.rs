@@ -24,8 +24,6 @@ use std::time::Duration;
 const STOP_SECONDS: u64 = 10;
 /// How long a client has to close its end of a connection that the server is closing.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of connections waiting to be accepted.
-const BACKLOG: u32 = 1024;
 /// Per-worker headroom above the limit, for probes and for connections that are still closing.
 const EXTRA_CONNECTIONS: usize = 64;
 
@@ -92,7 +90,6 @@ fn build(listener: TcpListener, state: Arc<HttpState>) -> io::Result<Server> {
     let http = state.parts.config.http.clone();
     let server = Server::build()
         .workers(http.workers)
-        .backlog(BACKLOG)
         .max_concurrent_connections(http.max_connections + EXTRA_CONNECTIONS)
         .shutdown_timeout(STOP_SECONDS)
         .disable_signals();

@@ -3,6 +3,7 @@ use crate::gate::admission::Admission;
 use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
 use crate::metrics::{Metrics, Sample};
+use crate::scrapes::Scrapes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_actors::env::Env;
@@ -35,6 +36,7 @@ pub struct HttpParts {
 pub struct HttpState {
     pub parts: HttpParts,
     pub metrics: Metrics,
+    pub(crate) scrapes: Scrapes,
     pub admission: Arc<Admission>,
     pub connections: Arc<Connections>,
     pub hosts: HostRule,
@@ -56,6 +58,7 @@ impl HttpState {
         let document = crate::openapi::document(&parts.node.version);
         let openapi = document.to_json().expect("invariant: the document is plain data") + "\n";
         Ok(Arc::new(Self {
+            scrapes: Scrapes::default(),
             metrics: Metrics::new()?,
             admission,
             connections: Connections::new(&parts.config.http, parts.env.clone()).into(),

@@ -189,7 +189,7 @@ impl Transport for GrpcTransport {
             tokio::select! {
                 biased;
                 answer = &mut forwarded.call.answer => {
-                    answer.unwrap_or_else(|_| Err(unreachable("the link to the node stopped")))
+                    answer.unwrap_or_else(|_| Err(forwarded.call.give_up("the link to the node stopped")))
                 }
                 () = time_is_up => Err(forwarded.call.give_up("the request timed out")),
             }

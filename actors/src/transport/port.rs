@@ -50,6 +50,7 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Forwards `request` to the remote node that runs `request.store`.
     ///
+    /// A request is delivered at most once, and never after [`TransportError::Unreachable`].
     /// The error shows whether the request was sent. If a write was sent, it is `OutcomeUnknown`.
     fn call_region(
         &self,

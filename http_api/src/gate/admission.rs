@@ -26,8 +26,6 @@ pub struct Admission {
     pub(super) waiting: Arc<Waiting>,
     /// Limits the concurrency of expensive work, such as encoding a large response.
     pub(crate) offload_permits: Arc<Semaphore>,
-    /// Metrics have their own permit, so that they and other work cannot hold each other up.
-    pub(crate) metrics_permit: Arc<Semaphore>,
 }
 
 impl Admission {
@@ -43,7 +41,6 @@ impl Admission {
             memory,
             refused: AtomicU64::new(0),
             waiting,
-            metrics_permit: Arc::new(Semaphore::new(1)),
             offload_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
             )),
@@ -70,7 +67,7 @@ impl Admission {
     }
 
     /// Counts a rejection for exceeding `limit` and returns the error.
-    pub(super) fn refuse(&self, what: &'static str, limit: u64) -> Problem {
+    pub(crate) fn refuse(&self, what: &'static str, limit: u64) -> Problem {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let detail = format!("the node has reached its limit of {limit} {what} in progress");
         let mut problem = Problem::new(Code::ServerBusy, detail).with("what", what);

@@ -163,6 +163,11 @@ impl RequestGuard {
         self.0.is_extra
     }
 
+    /// Returns whether the connection must close after this request, because it has no regular slot.
+    pub(super) fn is_last(&self) -> bool {
+        self.0.is_extra || self.0.is_evicted()
+    }
+
     pub(super) fn connection(&self) -> Arc<Connection> {
         self.0.clone()
     }

@@ -80,12 +80,13 @@ pub async fn gate<B: MessageBody + 'static>(
     let (id, started) = (state.next_request(), state.parts.env.now());
     let turn = RequestGuard::begin(&request);
     let is_extra = turn.as_ref().is_some_and(RequestGuard::is_extra);
+    let is_last = turn.as_ref().is_some_and(RequestGuard::is_last);
     let memory = match pass(&request, &state, is_extra) {
         Ok(memory) => memory,
         Err(problem) => {
             let effect = effect_of(request.request());
             let mut reply = problem.response(&Hex64(id).to_string(), effect);
-            if is_extra {
+            if is_last {
                 reply.head_mut().set_connection_type(ConnectionType::Close);
             }
             set_hex(reply.headers_mut(), &REQUEST_ID, id);
@@ -103,6 +104,9 @@ pub async fn gate<B: MessageBody + 'static>(
     };
     let mut response = answer::send(render_problem(response?, id), turn, &state, &context);
     finish(&state, &context, &mut response);
+    if is_last {
+        response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+    }
     Ok(response)
 }
 

@@ -115,7 +115,7 @@ impl AsyncRead for Socket {
         }
         this.connection.reader.register(cx.waker());
         let has_passed_input = buf.filled().len() > start;
-        if is_new_input || has_passed_input {
+        if (is_new_input || has_passed_input) && this.connection.is_idle() {
             // While it drains a rejected body, actix does not flush again until it is woken.
             cx.waker().wake_by_ref();
         }

@@ -2,7 +2,6 @@
 use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
-use crate::gate::answer::offload_with;
 use crate::gate::call::Call;
 use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, VersionOut};
 use actix_web::http::header;
@@ -146,9 +145,7 @@ async fn readyz(call: Call) -> HandlerResult {
 }
 
 async fn metrics(call: Call) -> HandlerResult {
-    let state = call.state.clone();
-    let render = move || Ok(state.metrics.render(&state));
-    let text = offload_with(&call.state.admission.metrics_permit, &call, render).await?;
+    let text = call.state.scrapes.text(&call).await?;
     Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, PROMETHEUS)).body(text))
 }
 

@@ -382,3 +382,24 @@ async fn a_rejected_body_that_looks_like_pipelined_requests_is_drained() {
     assert!(client.read_until("}\n").contains("TOO_LARGE"));
     server.stop(false).await;
 }
+
+/// Regression: an evicted connection stayed open for as long as it had pipelined requests, so such
+/// connections could reach the limit at which the server stops accepting.
+#[actix_web::test]
+async fn eviction_ends_a_pipeline() {
+    let server = server(|_| {});
+    let mut greedy = Client::connect(&server);
+    greedy.put_in("raw", 60_000);
+    for _ in 0..1000 {
+        greedy.send("GET /v1/raw/keys/a HTTP/1.1\r\n");
+    }
+    let mut others = Vec::new();
+    for _ in 0..200 {
+        others.push(Client::connect(&server));
+        others.last_mut().unwrap().get("/livez");
+    }
+    let mut received = Vec::new();
+    let _may_be_reset = greedy.0.read_to_end(&mut received);
+    assert!(received.len() < 1000 * 60_000, "every request was served");
+    server.stop(false).await;
+}

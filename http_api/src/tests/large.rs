@@ -197,8 +197,22 @@ async fn metrics_are_rendered_one_at_a_time() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let scrape = async || send!(app, request("GET", "/metrics")).status;
-    let other = state.admission.metrics_permit.acquire().await.unwrap();
+    let other = state.scrapes.rendering.acquire().await.unwrap();
     assert!(timeout(Duration::from_millis(300), scrape()).await.is_err());
     drop(other);
     assert_eq!(scrape().await, 200);
+}
+
+/// Regression: queued requests for metrics held every connection, and locked out health checks.
+#[actix_web::test]
+async fn only_a_few_requests_wait_for_metrics() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let scrape = async || send!(app, request("GET", "/metrics")).body;
+    let latest = scrape().await;
+    let _other = state.scrapes.rendering.acquire().await.unwrap();
+    let flood = (0..100).map(|_| timeout(Duration::from_millis(300), scrape()));
+    let served: Vec<_> = futures::future::join_all(flood).await.into_iter().flatten().collect();
+    assert_eq!(served.len(), 92);
+    assert!(served.iter().all(|text| *text == latest));
 }

@@ -352,8 +352,8 @@ impl Net {
         self.0.wake.notify_one();
     }
 
-    /// Decides whether to duplicate an RPC, and returns the copy's delay. Use only for RPCs that
-    /// are guaranteed to be safe to repeat.
+    /// Decides whether to duplicate an RPC, and returns the copy's delay. Use only for transaction
+    /// commands, which their senders also repeat.
     pub(super) fn echo(&self) -> Option<Duration> {
         let mut state = self.state();
         if state.chance(|w| w.doubled) {
