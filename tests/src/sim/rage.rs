@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::env::{FaultPoint, Rngs};
 use troupe_actors::kv_service::ServiceError;
-use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
 use troupe_types::{KeyRange, NodeId, Peer, Region, RegionId, StoreId};
 
 /// Timeout for requests sent as part of a fault.
@@ -27,6 +27,8 @@ pub struct Ledger {
     pub lines: Vec<(u64, String)>,
     /// Fault counts by kind.
     pub counts: BTreeMap<&'static str, u64>,
+    /// Replicas that a manual operator was to add on the node where replicas fail permanently.
+    pub added_on_ailing_node: Vec<(RegionId, StoreId)>,
 }
 
 /// Injects the faults for one run.
@@ -187,6 +189,12 @@ impl FaultInjector {
             Fault::Transfer(region, to) => return self.transfer(&region, to),
             Fault::Comeback(region) => return world.replace_leader_briefly(&region),
             Fault::Operator(region, request) => {
+                if let OperatorRequest::AddPeer { store: to } | OperatorRequest::MovePeer { to, .. } =
+                    request
+                    && world.plan.ailing.is_some_and(|node| world.net.home(to) == Some(node))
+                {
+                    self.ledger.borrow_mut().added_on_ailing_node.push((region, to));
+                }
                 return self.ask_pd(PdRequest::AddOperator { region, request });
             }
             Fault::Join => return self.join(),

@@ -215,7 +215,7 @@ async fn under_load(
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
     rage.run(options.rage, options.likes).await;
-    check_liveness(world, &clients).await;
+    check_liveness(world, rage, &clients).await;
     clients.stop();
     txns.stop().await;
     rage.finish_leaving(PLACEMENT).await;
@@ -281,10 +281,10 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
 
 /// Checks that every key can be written and read through every node soon after the last fault.
 /// Waits for stale leaders to step down first, because writes that they accept may be lost.
-async fn check_liveness(world: &Rc<World>, clients: &Rc<Clients>) {
+async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Clients>) {
     let is_led = || std::future::ready(is_led(&world.claims()));
     world.until("one leader with a lease for each Region", LIVENESS, is_led).await;
-    check_catching_up(world).await;
+    check_catching_up(world, rage).await;
     let mut value = 900_000_000;
     for node in world.ids() {
         for key in 0..KEYS {
@@ -298,16 +298,23 @@ async fn check_liveness(world: &Rc<World>, clients: &Rc<Clients>) {
 }
 
 /// Checks that every replica catches up with its leader while clients keep writing.
-async fn check_catching_up(world: &World) {
-    let end = Instant::now() + CATCHING_UP;
+async fn check_catching_up(world: &World, rage: &FaultInjector) {
+    let (start, mut limit) = (Instant::now(), CATCHING_UP);
+    let manual = rage.ledger().added_on_ailing_node.clone();
     loop {
         let behind = world.left_behind();
         if behind.as_ref().is_some_and(Vec::is_empty) {
             return;
         }
+        // PD does not cancel a manual operator whose new replica is dead, but lets it time out.
+        if let Some(behind) = &behind {
+            let is_manual = behind.iter().all(|replica| manual.contains(replica));
+            let extra = if is_manual { world.plan.pd().operator_timeout } else { Duration::ZERO };
+            limit = CATCHING_UP + extra;
+        }
         assert!(
-            Instant::now() < end,
-            "replicas catch up under write load: after {CATCHING_UP:?}, these still need entries \
+            start.elapsed() < limit,
+            "replicas catch up under write load: after {limit:?}, these still need entries \
              that their leaders have truncated: {behind:?}"
         );
         tokio::time::sleep(millis(100)).await;
