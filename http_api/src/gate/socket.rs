@@ -51,8 +51,11 @@ impl Socket {
 
     fn renew_credit(&mut self) {
         self.credit.bytes = MAX_READ_AHEAD_BYTES;
-        // The usual case, in which the next request need not be held back first.
-        let is_served = std::mem::take(&mut self.has_responded) && self.connection.is_idle();
+        // The usual case, in which the next request need not be held back first. On an evicted
+        // connection it must be, because actix closes only between requests.
+        let is_served = std::mem::take(&mut self.has_responded)
+            && self.connection.is_idle()
+            && !self.connection.is_evicted();
         if is_served || request_lines(&self.held_back).next() == Some(0) {
             self.credit.requests = 1;
         }

@@ -387,12 +387,19 @@ async fn a_rejected_body_that_looks_like_pipelined_requests_is_drained() {
 /// connections could reach the limit at which the server stops accepting.
 #[actix_web::test]
 async fn eviction_ends_a_pipeline() {
+    evict_pipeline("host: localhost\r\n\r\n").await;
+    // actix ignores `Connection: close` while it is draining a chunked body. The socket splits this
+    // one at its last line, so the response is ready first.
+    let chunked = "transfer-encoding: chunked\r\n\r\n8\r\nHTTP/1.1\r\n0\r\n\r\n";
+    evict_pipeline(&format!("host: localhost\r\n{chunked}")).await;
+}
+
+async fn evict_pipeline(rest: &str) {
     let server = server(|_| {});
     let mut greedy = Client::connect(&server);
     greedy.put_in("raw", 60_000);
-    for _ in 0..1000 {
-        greedy.send("GET /v1/raw/keys/a HTTP/1.1\r\n");
-    }
+    let request = format!("GET /v1/raw/keys/a HTTP/1.1\r\n{rest}");
+    greedy.0.write_all(request.repeat(1000).as_bytes()).unwrap();
     let mut others = Vec::new();
     for _ in 0..200 {
         others.push(Client::connect(&server));
@@ -401,5 +408,6 @@ async fn eviction_ends_a_pipeline() {
     let mut received = Vec::new();
     let _may_be_reset = greedy.0.read_to_end(&mut received);
     assert!(received.len() < 1000 * 60_000, "every request was served");
+    assert!(String::from_utf8_lossy(&received).matches("connection: close").count() <= 1);
     server.stop(false).await;
 }

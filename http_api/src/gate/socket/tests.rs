@@ -19,20 +19,41 @@ fn a_request_counts_once_wherever_it_is_split() {
     }
 }
 
-/// Regression: sixty connections with 4,800 pipelined requests each took 2 GB.
-#[actix_web::test]
-async fn pipelined_requests_are_passed_on_one_at_a_time() {
+/// Returns a client that has sent `input`, and the server's end of its connection.
+async fn connect(input: &str) -> (TcpStream, Socket) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    client.write_all(REQUEST.repeat(100).as_bytes()).await.unwrap();
+    client.write_all(input.as_bytes()).await.unwrap();
     let (stream, _) = listener.accept().await.unwrap();
     let connections = Connections::new(&Config::default().http, parts(Config::default()).0.env);
     let connection = connections.add(&stream).unwrap();
-    let mut socket = Socket::new(stream, connection);
+    (client, Socket::new(stream, connection))
+}
+
+/// Regression: sixty connections with 4,800 pipelined requests each took 2 GB.
+#[actix_web::test]
+async fn pipelined_requests_are_passed_on_one_at_a_time() {
+    let (_client, mut socket) = connect(&REQUEST.repeat(100)).await;
     let mut buffer = [0; 4096];
     for _ in 0..3 {
         assert_eq!(socket.read(&mut buffer).await.unwrap() / REQUEST.len(), 1);
         assert!(socket.read(&mut buffer).now_or_never().is_none());
         socket.flush().await.unwrap();
     }
+}
+
+/// Regression: the end of each unread body was passed on together with the next request, so actix
+/// never closed the connection.
+#[actix_web::test]
+async fn an_evicted_connection_stops_before_the_next_request() {
+    let (mut client, mut socket) = connect(REQUEST).await;
+    let mut buffer = [0; 4096];
+    assert_eq!(socket.read(&mut buffer).await.unwrap(), REQUEST.len());
+    client.write_all(format!("end of body {REQUEST}").as_bytes()).await.unwrap();
+    socket.stream.peek(&mut buffer).await.unwrap();
+    socket.connection.evict();
+    socket.write_all(b"response").await.unwrap();
+    socket.flush().await.unwrap();
+    let length = socket.read(&mut buffer).await.unwrap();
+    assert_eq!(&buffer[..length], b"end of body GET / ");
 }
