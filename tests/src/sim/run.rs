@@ -307,10 +307,8 @@ async fn check_catching_up(world: &World, rage: &FaultInjector) {
             return;
         }
         // PD does not cancel a manual operator whose new replica is dead, but lets it time out.
-        if let Some(behind) = &behind {
-            let is_manual = behind.iter().all(|replica| manual.contains(replica));
-            let extra = if is_manual { world.plan.pd().operator_timeout } else { Duration::ZERO };
-            limit = CATCHING_UP + extra;
+        if behind.as_ref().is_some_and(|all| all.iter().all(|replica| manual.contains(replica))) {
+            limit = CATCHING_UP + world.plan.pd().operator_timeout;
         }
         assert!(
             start.elapsed() < limit,
