@@ -1,0 +1,98 @@
+//! Compiles the RocksDB sources that ship with `librocksdb-sys` as a unity build.
+//!
+//! RocksDB has over 300 source files that include the same headers and instantiate the same
+//! templates. Compiling them in a few large groups does that work once per group. See
+//! `docs/adr/0006-rocksdb-compiled-once.md`.
+use std::error::Error;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+/// The value of `ROCKSDB_LIB_DIR` in `.cargo/config.toml`. With any other value, or none,
+/// `librocksdb-sys` provides the library.
+const BUILT_HERE: &str = "built-by-troupe-storage";
+
+/// Each group takes about a minute and 2 GiB of memory to compile.
+const GROUPS: usize = 8;
+
+/// The flags that `librocksdb-sys` uses on Linux, but at RocksDB's own default of `-O2`.
+const FLAGS: &[&str] = &[
+    "-O2",
+    "-std=c++20",
+    "-includecstdint",
+    "-DNDEBUG",
+    "-DLZ4",
+    "-DHAVE_ALIGNED_NEW",
+    "-DHAVE_UINT128_EXTENSION",
+    "-DOS_LINUX",
+    "-DROCKSDB_PLATFORM_POSIX",
+    "-DROCKSDB_LIB_IO_POSIX",
+    "-DROCKSDB_SCHED_GETCPU_PRESENT",
+    "-DROCKSDB_AUXV_GETAUXVAL_PRESENT",
+    "-DROCKSDB_FALLOCATE_PRESENT",
+    "-DROCKSDB_RANGESYNC_PRESENT",
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    if env::var("ROCKSDB_LIB_DIR").as_deref() != Ok(BUILT_HERE) {
+        return Ok(());
+    }
+    let sources = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
+    let output = output_directory(&sources)?;
+    let done = output.join("done");
+    if !done.exists() {
+        compile(&sources, &output)?;
+        fs::write(done, "")?;
+    }
+    println!("cargo:rustc-link-search=native={}", output.display());
+    // GNU ld resolves symbols from left to right, so LZ4 must be named again after RocksDB.
+    println!("cargo:rustc-link-lib=rocksdb");
+    println!("cargo:rustc-link-lib=lz4");
+    Ok(())
+}
+
+/// Returns `<target>/<profile>/rocksdb/<hash>`. `OUT_DIR` itself differs between `build`, `check`
+/// and feature sets, which must share one library.
+fn output_directory(sources: &Path) -> Result<PathBuf, Box<dyn Error>> {
+    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
+    let build = out_dir.ancestors().find(|directory| directory.ends_with("build"));
+    let profile = build.and_then(Path::parent).unwrap_or(&out_dir);
+    let mut hasher = DefaultHasher::new();
+    (sources.file_name(), FLAGS).hash(&mut hasher);
+    Ok(profile.join("rocksdb").join(format!("{:016x}", hasher.finish())))
+}
+
+fn compile(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
+    fs::create_dir_all(output)?;
+    let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
+    // RocksDB generates `build_version.cc`; the crate ships a ready-made one at its root.
+    let includes: Vec<String> = list
+        .split_whitespace()
+        .map(|file| if file == "util/build_version.cc" { "build_version.cc" } else { file })
+        .map(|file| format!("#include \"{file}\"\n"))
+        .collect();
+
+    let mut build = cc::Build::new();
+    for (number, group) in includes.chunks(includes.len().div_ceil(GROUPS)).enumerate() {
+        let file = output.join(format!("group-{number}.cc"));
+        fs::write(&file, group.concat())?;
+        build.file(file);
+    }
+    for flag in FLAGS {
+        build.flag(flag);
+    }
+    let headers = ["rocksdb/include", "rocksdb", "rocksdb/third-party/gtest-1.8.1/fused-src", "."];
+    build
+        .includes(headers.map(|directory| sources.join(directory)))
+        .include(env::var("DEP_LZ4_INCLUDE")?)
+        .cpp(true)
+        .debug(false)
+        .warnings(false)
+        .cargo_metadata(false)
+        .flag("-w")
+        .out_dir(output)
+        .try_compile("rocksdb")?;
+    Ok(())
+}
