@@ -36,8 +36,7 @@ setup: ## install missing system packages, or list them
 	@.ci/setup
 
 run: setup ## build, then start a three-node cluster and print its URLs (ARGS="--processes" …)
-	@echo "building; the first build compiles RocksDB and takes 15 to 20 minutes on two cores"
-	$(BUILD)
+	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
 test: setup fmt-check lint unit mutants scenarios ## check formatting, then run clippy, all tests and all scenarios
