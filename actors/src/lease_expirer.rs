@@ -4,11 +4,11 @@
 //!
 //! Only the expirer on the node that leads PD is active, although two running concurrently would be
 //! safe. Once a second it checks each lease list for due entries, which costs one small read if
-//! there are none. It never scans all leases. The rules are in `kv_service/txn/leases.rs`.
+//! there are none. It never scans all leases. The rules are in `kv_service/leases/mod.rs`.
 use crate::cell::{Acts, Cx, Mailbox};
 use crate::env::Env;
 use crate::kv_service::KvService;
-use crate::kv_service::txn::{LeaseList, LeaseRounds};
+use crate::kv_service::{LeaseList, LeaseRounds};
 use crate::node::LocalPd;
 use crate::registry::ActorId;
 use crate::supervision::{ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise};

@@ -14,6 +14,16 @@
 //! | [`gc`] | safe points |
 //! | [`session`] | operations, conditions and whole transactions submitted by gateways |
 //!
+//! A write takes one form at each boundary that it crosses:
+//!
+//! | boundary | type | form |
+//! |---|---|---|
+//! | client to gateway | `StepIn` | JSON, not yet validated |
+//! | gateway to coordinator | [`session::TxnOp`] | a step, which may read first: add, take, touch |
+//! | coordinator to Region | [`MutationOp`] | the net change to one key |
+//! | leader to Raft log | [`crate::command::TxnChange`] | an encoded lock, commit record or value |
+//! | apply to engine | `Modify` | any row, including replica metadata, which the log cannot address |
+//!
 //! Keys are stored keys (`x`, keyspace, user key; see [`crate::key`]), never encoded.
 use crate::ids::{Timestamp, UnixMillis};
 use crate::key::Key;

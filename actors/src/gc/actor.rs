@@ -82,7 +82,8 @@ impl GcActor {
 
     fn perform(&mut self, output: Output, cx: &mut Cx<'_, Self>) {
         let service = self.parts.service.clone();
-        let options = service.session_options(cx.now().after(STEP_TIMEOUT), TraceTags::NONE);
+        let options =
+            service.client.internal_options(cx.now().after(STEP_TIMEOUT), TraceTags::NONE);
         match output {
             Output::Ask(request) => {
                 let asked = self.parts.pd.call(request, cx.now().after(PD_TIMEOUT));

@@ -1,6 +1,6 @@
 //! The state machine of a GC round. Pure. At most one request is in flight, and the next input is
 //! either its response or a timer.
-use crate::kv_service::txn::Walked;
+use crate::kv_service::Walked;
 use std::time::Duration;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::txn::gc::{GcPhase, GcRound, GcState};

@@ -35,7 +35,7 @@
 //! | what counts as garbage | `storage/src/gc.rs` |
 //! | what a Store rejects below the safe point | `store/safe_point.rs` |
 //! | when a Store runs GC | `store/collector.rs` |
-//! | how locks are resolved and values removed | `kv_service/txn/collect.rs` |
+//! | how locks are resolved and values removed | `kv_service/commands/gc.rs` |
 //! | barriers | `pd_actor/src/core/gc.rs` |
 pub mod actor;
 pub mod core;
@@ -44,7 +44,7 @@ pub use actor::{GcActor, GcHandle, GcParts, start};
 pub use core::GcOptions;
 
 /// Maximum number of records scanned per step of the sweep for expired values.
-pub const SWEEP_ROWS: u32 = crate::kv_service::txn::ROWS_PER_SCAN;
+pub const SWEEP_ROWS: u32 = crate::kv_service::ROWS_PER_SCAN;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Tests of GC rounds and their recovery from failures.
 use super::core::{GcCore, GcOptions, Input, Output};
-use crate::kv_service::txn::Walked;
+use crate::kv_service::Walked;
 use std::time::Duration;
 use troupe_types::key::txn_key;
 use troupe_types::pd::{PdError, PdReply, PdRequest};

@@ -1,13 +1,13 @@
 //! Tests of the service layer against scripted Regions and a scripted PD (`fake.rs`). Its pure
 //! parts have table-driven tests (`tables.rs`).
 mod fake;
-mod swap;
+mod raw_cas;
 mod tables;
 mod txn;
 
-use super::core::{
-    Causes, Reaction, RegionCache, RetryBackoff, on_region_error, on_transport_error,
-};
+use super::client::core::cache::RegionCache;
+use super::client::core::causes::Causes;
+use super::client::core::retry::{RetryAction, RetryBackoff, on_region_error, on_transport_error};
 use super::{CallOptions, KvService, ScanOptions, ServiceParts, StoppedBy};
 use crate::env::CellOptions;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
@@ -107,7 +107,7 @@ async fn follows_hints_and_remembers_the_leader() {
     let service = world.service();
     // The cached route still points to Store 2.
     let stale = region(2, "", "", 1);
-    service.0.cache.write().unwrap().insert(stale, Some(peer(2)));
+    service.client.cache.write().unwrap().insert(stale, Some(peer(2)));
     let o = options(&service, 2000);
     assert!(service.raw_get(key("a"), &o).await.unwrap().0.is_none());
     assert!(service.raw_get(key("a"), &o).await.is_ok());
@@ -414,7 +414,7 @@ async fn a_traced_request_records_a_service_span() {
 async fn concurrent_trace_fetches_are_limited() {
     let service = Fake::one_region().service();
     let trace = |ms| service.trace(77, options(&service, ms).deadline);
-    let others = service.0.traces.acquire_many(2).await.unwrap();
+    let others = service.trace_permits.acquire_many(2).await.unwrap();
     assert_eq!(trace(20).await.unwrap_err().code, Code::ServerBusy);
     drop(others);
     assert!(trace(5000).await.is_ok());

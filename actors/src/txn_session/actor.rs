@@ -2,7 +2,7 @@
 use super::core::{CommitEnd, Input, Output, SessionCore, SessionStats, Ticket};
 use super::{GiveWay, SessionCall, SessionOver};
 use crate::cell::{Acts, Cx, Mailbox, On, Port, ReplyTo};
-use crate::kv_service::txn::{Committed, Ended, Transaction};
+use crate::kv_service::coordinator::{Cleanup, Committed, Finished, Transaction};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
 use crate::memory::{MemoryShare, Waiting};
 use crate::supervision::{ChildSpec, Policy, StartFailure, Verdict};
@@ -31,7 +31,7 @@ struct Pending {
     reply: ReplyTo<SessionResult>,
     ops: Vec<TxnOp>,
     /// Maximum size of the results of `ops`.
-    answer_bytes: u64,
+    max_reply_bytes: u64,
     /// The memory charged for `ops` and the rows that they read.
     memory: Arc<MemoryShare>,
     /// Held until `ops` start to run.
@@ -70,7 +70,7 @@ impl TxnActor {
             Output::RunCommit(ticket) => self.run_commit(ticket, cx),
             Output::RollBack => {
                 if let Some(txn) = self.txn.take() {
-                    self.service.end_session(self.service.all_locks(&txn));
+                    self.service.coordinator.clean_up(Cleanup::all_locks(&txn));
                 }
             }
             Output::Beat => self.beat(cx),
@@ -97,17 +97,17 @@ impl TxnActor {
         };
         let ops = std::mem::take(&mut pending.ops);
         pending.waiting = None;
-        txn.answer_bytes = pending.answer_bytes;
+        txn.max_reply_bytes = pending.max_reply_bytes;
         let (cut, is_cut) = oneshot::channel::<()>();
         self.cut = Some(cut);
         let service = self.service.clone();
-        let o = service.session_options(pending.deadline, trace::current().tags);
+        let o = service.client.internal_options(pending.deadline, trace::current().tags);
         // Unlike internal work, a client's reads are subject to the memory limit.
         let o = CallOptions { memory: pending.memory.clone(), ..o };
         let work = async move {
             let ran = tokio::select! {
                 biased;
-                ran = service.session_ops(&mut txn, &ops, &o) => ran.map_err(told),
+                ran = service.coordinator.run_session_steps(&mut txn, &ops, &o) => ran.map_err(told),
                 _ = is_cut => {
                     let detail = "the transaction was rolled back mid-request; begin again".to_owned();
                     Err(SessionError { code: Code::TxnRolledBack, detail, txn: None })
@@ -136,24 +136,24 @@ impl TxnActor {
             return;
         };
         let (service, id) = (self.service.clone(), self.id);
-        let o = service.session_options(pending.deadline, trace::current().tags);
+        let o = service.client.internal_options(pending.deadline, trace::current().tags);
         let idempotency = pending.idempotency.take();
         let (first, at_first) = oneshot::channel();
         let (last, at_last) = oneshot::channel();
         let owner = service.clone();
-        owner.spawn_detached(async move {
-            let Ended { outcome, then } =
-                service.session_commit(&mut txn, &id, idempotency.as_ref(), &o).await;
+        owner.client.spawn(async move {
+            let Finished { outcome, cleanup } =
+                service.coordinator.commit_session(&mut txn, &id, idempotency.as_ref(), &o).await;
             let is_known = !matches!(&outcome, Err(error) if error.code == Code::TxnOutcomeUnknown);
             // The actor may have crashed.
             let _ = first.send(end_of(outcome));
             if is_known {
-                service.end_session(service.stray_locks(&txn));
-                service.end_session(then);
+                service.coordinator.clean_up(Cleanup::unused_locks(&txn));
+                service.coordinator.clean_up(cleanup);
                 return;
             }
-            let commit_ts = service.settle_session(&id, then).await;
-            service.end_session(service.stray_locks(&txn));
+            let commit_ts = service.coordinator.settle_session(&id, cleanup).await;
+            service.coordinator.clean_up(Cleanup::unused_locks(&txn));
             if let Some(commit_ts) = commit_ts {
                 let _ = last.send(commit_ts);
             }
@@ -189,9 +189,9 @@ impl TxnActor {
         let Some(mut txn) = self.txn.take() else { return };
         let service = self.service.clone();
         let deadline = cx.now().after(HEARTBEAT_TIMEOUT);
-        let o = service.session_options(deadline, troupe_types::TraceTags::NONE);
+        let o = service.client.internal_options(deadline, troupe_types::TraceTags::NONE);
         let work = async move {
-            let beaten = service.session_heartbeat(&mut txn, &o).await;
+            let beaten = service.coordinator.keep_alive(&mut txn, &o).await;
             // An unresponsive Region does not mean that the transaction was rolled back.
             let is_lost = beaten.is_err_and(|error| error.txn.is_some());
             (txn, !is_lost)
@@ -252,7 +252,7 @@ impl On<SessionCall> for TxnActor {
         let SessionCall { mut request, deadline, reply, memory, waiting } = message;
         self.next += 1;
         let ticket = self.next;
-        let (ops, answer_bytes) = match &mut *request {
+        let (ops, max_reply_bytes) = match &mut *request {
             SessionRequest::Ops { ops, .. } => (std::mem::take(ops), u64::MAX),
             SessionRequest::OpsWithin { ops, max_bytes, .. } => (std::mem::take(ops), *max_bytes),
             _ => Default::default(),
@@ -263,7 +263,7 @@ impl On<SessionCall> for TxnActor {
         };
         self.pending.insert(
             ticket,
-            Pending { deadline, reply, ops, answer_bytes, memory, waiting, idempotency },
+            Pending { deadline, reply, ops, max_reply_bytes, memory, waiting, idempotency },
         );
         self.step(Input::Call(ticket, &request), cx);
     }

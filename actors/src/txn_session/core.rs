@@ -25,7 +25,7 @@ pub type Ticket = u64;
 /// queued requests fit in the share that `transport/service.rs` gives to sessions.
 const QUEUE: usize = 7;
 /// Interval between heartbeats for the locks of an open transaction.
-pub const HEARTBEAT_INTERVAL: Duration = crate::kv_service::txn::HEARTBEAT_INTERVAL;
+pub const HEARTBEAT_INTERVAL: Duration = crate::kv_service::coordinator::HEARTBEAT_INTERVAL;
 
 /// A summary of the keys and locks that a transaction holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,5 @@
 //! Remembers recently finished transactions and replies to requests about them. Pure.
-use crate::kv_service::txn::committed;
+use crate::kv_service::coordinator::already_committed;
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::Code;
 use troupe_types::txn::session::{
@@ -41,7 +41,7 @@ impl Ended {
             | SessionRequest::KeepAlive { .. }
             | SessionRequest::Begin { .. }
             | SessionRequest::List => {
-                let error = committed(&self.state.id, commit_ts);
+                let error = already_committed(&self.state.id, commit_ts);
                 let (code, detail) = (error.code(), error.to_string());
                 Err(SessionError { code, detail, txn: Some(Box::new(error)) })
             }

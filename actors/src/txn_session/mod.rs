@@ -3,7 +3,7 @@
 //! the client goes away.
 //!
 //! ```text
-//! any node: KvService::session ─► owner's node: TxnSessions ─┬─► TxnActor ─► coordinator (kv_service/txn)
+//! any node: KvService::session ─► owner's node: TxnSessions ─┬─► TxnActor ─► Coordinator (kv_service)
 //!                                    │ not known here        └─► TxnActor
 //!                                    └─► the record of the transaction
 //! ```

@@ -5,7 +5,7 @@ use super::ended::EndedLog;
 use super::{GiveWay, SessionCall, SessionOver};
 use crate::cell::{Acts, Cx, Mailbox, Message, On, Refused, ReplyTo};
 use crate::env::Rng;
-use crate::kv_service::txn::{Transaction, session_key};
+use crate::kv_service::coordinator::{Transaction, session_key};
 use crate::kv_service::{KvService, ServiceError};
 use crate::memory::MemoryLimit;
 use crate::node::SessionService;
@@ -187,8 +187,8 @@ impl TxnSessions {
     ) {
         self.beginning += 1;
         let service = self.parts.service.clone();
-        let o = service.session_options(deadline, trace::current().tags);
-        let work = async move { service.begin(settings, &o).await };
+        let o = service.client.internal_options(deadline, trace::current().tags);
+        let work = async move { service.coordinator.begin(settings, &o).await };
         cx.spawn(work, move |actor, begun, cx| actor.begun(begun, idle, reply, cx));
     }
 
@@ -255,9 +255,10 @@ impl TxnSessions {
     fn ask_record(&self, id: TxnId, call: SessionCall, cx: &mut Cx<'_, Self>) {
         let SessionCall { request, deadline, reply, .. } = call;
         let (service, since) = (self.parts.service.clone(), self.since);
-        let o = service.session_options(deadline, trace::current().tags);
+        let o = service.client.internal_options(deadline, trace::current().tags);
         let work = async move {
-            let answer = service.without_owner(&id, &request, Some(since), &o).await;
+            let answer =
+                service.coordinator.reply_from_record(&id, &request, Some(since), &o).await;
             reply.send(answer.map_err(told));
         };
         cx.spawn(work, |_, (), _| {});

@@ -1,7 +1,8 @@
 //! Tests commands on the in-memory engine: retries, delayed requests and known protocol bugs.
 use super::*;
+use crate::apply::txn_modify;
 use crate::engine::memory::MemoryEngine;
-use crate::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use crate::engine::{Cf, Durability, KvEngine, WriteBatch};
 use bytes::Bytes;
 use troupe_types::key::txn_key;
 use troupe_types::txn::error::ConflictReason;
@@ -48,18 +49,7 @@ impl World {
         };
         let done = execute(command, &context).unwrap();
         drop(snapshot);
-        let changes = done.changes.into_iter().map(|change| {
-            let cf = match change.cf {
-                troupe_types::command::TxnCf::Default => Cf::Default,
-                troupe_types::command::TxnCf::Lock => Cf::Lock,
-                troupe_types::command::TxnCf::Write => Cf::Write,
-            };
-            match change.value {
-                Some(value) if change.if_present => Modify::ReplaceRecord(change.key, value),
-                Some(value) => Modify::Put(cf, change.key, value),
-                None => Modify::Delete(cf, change.key),
-            }
-        });
+        let changes = done.changes.iter().map(txn_modify);
         let batch = WriteBatch { changes: changes.collect() };
         self.engine.write(batch, Durability::Buffered).unwrap();
         for key in done.forgotten {

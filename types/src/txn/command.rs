@@ -510,7 +510,7 @@ impl TxnCommand {
     fn value_bytes(&self) -> usize {
         match self {
             Self::Prewrite(Prewrite { mutations, .. }) | Self::Flush { mutations, .. } => {
-                mutations.iter().map(Mutation::value_bytes).sum()
+                mutations.iter().map(|mutation| mutation.op.value_bytes()).sum()
             }
             Self::Commit { .. }
             | Self::Rollback { .. }
@@ -528,13 +528,13 @@ impl TxnCommand {
     }
 }
 
-impl Mutation {
+impl MutationOp {
     /// Returns the length of the value, or 0 if there is none.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
-        match &self.op {
-            MutationOp::Put { value, .. } | MutationOp::Insert { value, .. } => value.len(),
-            MutationOp::Delete | MutationOp::Lock | MutationOp::CheckNotExists => 0,
+        match self {
+            Self::Put { value, .. } | Self::Insert { value, .. } => value.len(),
+            Self::Delete | Self::Lock | Self::CheckNotExists => 0,
         }
     }
 }

@@ -62,43 +62,49 @@ mod cache {
     }
 }
 
-fn all_region_errors() -> Vec<(RegionError, Reaction)> {
+fn all_region_errors() -> Vec<(RegionError, RetryAction)> {
     let region_id = RegionId(2);
     let shape = region(2, "", "m", 2);
     vec![
         (
             RegionError::NotLeader { region: region_id, leader: Some(peer(2)) },
-            Reaction::AskLeader(peer(2)),
+            RetryAction::TryLeader(peer(2)),
         ),
-        (RegionError::NotLeader { region: region_id, leader: None }, Reaction::NextReplica),
+        (RegionError::NotLeader { region: region_id, leader: None }, RetryAction::NextReplica),
         (
             RegionError::RegionNotFound { region: region_id, store: StoreId(1) },
-            Reaction::RefreshRoute,
+            RetryAction::RefreshRoute,
         ),
         (
             RegionError::EpochNotMatch { current: Box::new(shape.clone()) },
-            Reaction::NewDescriptor(shape),
+            RetryAction::NewDescriptor(shape),
         ),
-        (RegionError::KeyNotInRegion { region: region_id }, Reaction::RefreshRoute),
-        (busy(70), Reaction::BackOff { at_least_ms: 70 }),
-        (RegionError::StaleCommand, Reaction::BackOff { at_least_ms: 0 }),
+        (RegionError::KeyNotInRegion { region: region_id }, RetryAction::RefreshRoute),
+        (busy(70), RetryAction::BackOff { at_least_ms: 70 }),
+        (RegionError::StaleCommand, RetryAction::BackOff { at_least_ms: 0 }),
         (
             RegionError::NotReady { region: region_id, why: NotReadyReason::NewTerm },
-            Reaction::NextReplica,
+            RetryAction::NextReplica,
         ),
         (
             RegionError::NotReady { region: region_id, why: NotReadyReason::TimestampUnchecked },
-            Reaction::BackOff { at_least_ms: 0 },
+            RetryAction::BackOff { at_least_ms: 0 },
         ),
-        (RegionError::RegionHalted { region: region_id, store: StoreId(1) }, Reaction::NextReplica),
-        (RegionError::EntryTooLarge { actual: 2, limit: 1 }, Reaction::Fail(Code::TooLarge)),
-        (RegionError::ReplyTooLarge { actual: 2, limit: 1 }, Reaction::Fail(Code::TooLarge)),
-        (RegionError::DiskFull { store: StoreId(1) }, Reaction::Fail(Code::DiskFull)),
-        (RegionError::DeadlineExceeded, Reaction::Fail(Code::DeadlineExceeded)),
-        (unknown(), Reaction::Fail(Code::OutcomeUnknown)),
-        (RegionError::ChangeRefused { why: String::new() }, Reaction::Fail(Code::OperatorConflict)),
-        (RegionError::WrongRecipient, Reaction::RefreshRoute),
-        (RegionError::Malformed { what: String::new() }, Reaction::Fail(Code::Corruption)),
+        (
+            RegionError::RegionHalted { region: region_id, store: StoreId(1) },
+            RetryAction::NextReplica,
+        ),
+        (RegionError::EntryTooLarge { actual: 2, limit: 1 }, RetryAction::Fail(Code::TooLarge)),
+        (RegionError::ReplyTooLarge { actual: 2, limit: 1 }, RetryAction::Fail(Code::TooLarge)),
+        (RegionError::DiskFull { store: StoreId(1) }, RetryAction::Fail(Code::DiskFull)),
+        (RegionError::DeadlineExceeded, RetryAction::Fail(Code::DeadlineExceeded)),
+        (unknown(), RetryAction::Fail(Code::OutcomeUnknown)),
+        (
+            RegionError::ChangeRefused { why: String::new() },
+            RetryAction::Fail(Code::OperatorConflict),
+        ),
+        (RegionError::WrongRecipient, RetryAction::RefreshRoute),
+        (RegionError::Malformed { what: String::new() }, RetryAction::Fail(Code::Corruption)),
     ]
 }
 
@@ -107,32 +113,36 @@ fn reactions_to_region_errors() {
     for (error, reaction) in all_region_errors() {
         assert_eq!(on_region_error(&error, true), reaction, "{error:?}");
     }
-    assert_eq!(on_region_error(&unknown(), false), Reaction::NextReplica, "reads may be retried");
+    assert_eq!(
+        on_region_error(&unknown(), false),
+        RetryAction::NextReplica,
+        "reads may be retried"
+    );
 }
 
 #[test]
 fn a_write_is_retried_only_after_errors_that_guarantee_no_effect() {
     for (error, reaction) in all_region_errors() {
         if error.class() == Class::Unknown {
-            assert!(matches!(reaction, Reaction::Fail(code) if code.class() == Class::Unknown));
+            assert!(matches!(reaction, RetryAction::Fail(code) if code.class() == Class::Unknown));
         }
     }
     let broken = TransportError::Broken { why: String::new() };
-    assert_eq!(on_transport_error(&broken, true), Reaction::Fail(Code::OutcomeUnknown));
-    assert_eq!(on_transport_error(&broken, false), Reaction::NextReplica);
+    assert_eq!(on_transport_error(&broken, true), RetryAction::Fail(Code::OutcomeUnknown));
+    assert_eq!(on_transport_error(&broken, false), RetryAction::NextReplica);
     let unreachable = TransportError::Unreachable { why: String::new() };
-    assert_eq!(on_transport_error(&unreachable, true), Reaction::NextReplica);
+    assert_eq!(on_transport_error(&unreachable, true), RetryAction::NextReplica);
 }
 
 #[test]
 fn backoff_grows_and_only_two_hints_skip_it() {
     let mut pauses = RetryBackoff::default();
-    let hint = Reaction::AskLeader(peer(1));
+    let hint = RetryAction::TryLeader(peer(1));
     assert_eq!(pauses.next(&hint), Duration::ZERO);
     assert_eq!(pauses.next(&hint), Duration::ZERO);
     let waits: Vec<u128> = (0..9).map(|_| pauses.next(&hint).as_millis()).collect();
     assert_eq!(waits, [2, 4, 8, 16, 32, 64, 128, 200, 200]);
-    let busy = Reaction::BackOff { at_least_ms: 700 };
+    let busy = RetryAction::BackOff { at_least_ms: 700 };
     assert_eq!(pauses.next(&busy), Duration::from_millis(700));
 }
 

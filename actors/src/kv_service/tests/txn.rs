@@ -1,10 +1,11 @@
 //! Tests of transactions against Regions that execute real commands (`txn/world.rs`).
-mod busy;
 mod codes;
-mod collect;
 mod commits;
-mod death;
+mod contention;
+mod crashes;
 mod gateway;
+mod gc;
+mod idempotency;
 mod isolation;
 mod large;
 mod lease_lists;
@@ -12,13 +13,13 @@ mod leases;
 mod lists;
 mod locks;
 mod many_locks;
-mod once;
 mod oracle;
 mod owner;
+mod session_client;
 mod sessions;
 mod slow;
+mod tables;
 mod take;
-mod talk;
 mod touch;
 mod world;
 

@@ -1,5 +1,5 @@
 //! Slow commits, and commits delayed by readers.
-use super::talk::{SessionClient, scan};
+use super::session_client::{SessionClient, scan};
 use super::world::{Engine, all_settings, begin, get, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::{TxnIsolation, TxnSettings};

@@ -1,5 +1,5 @@
 //! Anomalies: which isolation levels allow write skew and which prevent it.
-use super::talk::meanwhile;
+use super::session_client::meanwhile;
 use super::world::{Running, all_settings, begin, get, run_until_idle, values};
 use super::*;
 use troupe_types::txn::session::{OneShotOutcome, TxnIsolation, TxnOpResult, TxnSettings};

@@ -1,5 +1,5 @@
 //! Small requests that read a lot of data.
-use super::talk::{SessionClient, meanwhile, scan};
+use super::session_client::{SessionClient, meanwhile, scan};
 use super::world::{all_settings, get, run_until_idle};
 use super::*;
 use crate::kv_service::{ScanOptions, StoppedBy};

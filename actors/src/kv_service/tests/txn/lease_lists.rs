@@ -1,10 +1,10 @@
 //! Lease expiry: isolation between leases, the cost of live leases, and behaviour during outages.
 use super::leases::{Expirer, TTL_MS, bind, grant, records, some};
-use super::talk::meanwhile;
+use super::session_client::meanwhile;
 use super::world::{Engine, run_until_idle, values};
 use super::*;
 use crate::cell::tests::run;
-use crate::kv_service::txn::{LeaseList, LeaseRounds};
+use crate::kv_service::{LeaseList, LeaseRounds};
 use std::collections::BTreeSet;
 use tokio::task::JoinHandle as Task;
 use troupe_types::txn::{LockInfo, TxnCommand, TxnError};

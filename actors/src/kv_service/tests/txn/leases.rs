@@ -1,8 +1,8 @@
 //! Leases: races and crashes during expiry and revocation.
-use super::talk::{SessionClient, meanwhile};
+use super::session_client::{SessionClient, meanwhile};
 use super::world::{run_until_idle, values};
 use super::*;
-use crate::kv_service::txn::{LeaseList, LeaseRounds, Revoked};
+use crate::kv_service::{LeaseList, LeaseRounds, Revoked};
 use troupe_types::txn::session::{OneShotOutcome, TxnMode, TxnSettings};
 
 pub(super) const TTL_MS: u64 = 10_000;
@@ -233,7 +233,7 @@ fn a_contended_key_does_not_block_deletion_of_others() {
         let lease = grant(&service).await;
         bind(&service, lease, &["a", "b"]).await.unwrap();
         run_until_idle().await;
-        let _turn_of_another = service.0.txn.turns.wait(k("a")).await;
+        let _turn_of_another = service.coordinator.retry_queues.wait(k("a")).await;
         let mut is_changed = false;
         world.engine.lock().unwrap().instead = Some(Box::new(move |engine, command| {
             if command.name() == "prewrite" && command.keys().contains(&&k("a")) && !is_changed {

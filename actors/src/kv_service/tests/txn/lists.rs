@@ -1,5 +1,5 @@
 //! Multi-Region listings with short deadlines.
-use super::talk::meanwhile;
+use super::session_client::meanwhile;
 use super::*;
 use crate::kv_service::{ScanOptions, StoppedBy};
 

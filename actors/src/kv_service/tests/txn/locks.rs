@@ -1,9 +1,9 @@
 //! Pessimistic locks that are denied, arrive late or are lost.
-use super::talk::{SessionClient, meanwhile, text};
+use super::session_client::{SessionClient, meanwhile, text};
 use super::world::{Engine, begin, get, run_until_idle, values};
 use super::*;
 use crate::env::{Clock, Env};
-use crate::kv_service::txn::session_key;
+use crate::kv_service::coordinator::session_key;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::UnixMillis;
 use troupe_types::txn::session::{TxnId, TxnMode, TxnSettings};

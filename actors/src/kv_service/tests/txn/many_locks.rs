@@ -1,8 +1,8 @@
 //! Requests that take many locks, or are blocked by many.
-use super::talk::SessionClient;
+use super::session_client::SessionClient;
 use super::world::{all_settings, begin, run_until_idle};
 use super::*;
-use crate::kv_service::core::rounds::MAX_CONCURRENT_COMMANDS;
+use crate::kv_service::client::core::rounds::MAX_CONCURRENT_COMMANDS;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::Footprint;
 use troupe_types::txn::session::{TxnMode, TxnSettings};

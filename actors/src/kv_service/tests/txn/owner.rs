@@ -1,5 +1,5 @@
 //! Interactive transactions whose owner is gone, or no longer knows them.
-use super::talk::{SessionClient, meanwhile};
+use super::session_client::{SessionClient, meanwhile};
 use super::world::{all_settings, run_until_idle, values};
 use super::*;
 use crate::env::{Env, Rng, Rngs};
@@ -40,7 +40,7 @@ async fn a_transaction_reported_as_rolled_back_never_commits() {
 
             let (request, o) = (requests(id).remove(kind), options(&owner, 5000));
             let restarted = Some(UnixMillis(u64::MAX));
-            let told = owner.without_owner(&id, &request, restarted, &o).await;
+            let told = owner.coordinator.reply_from_record(&id, &request, restarted, &o).await;
             match told {
                 Ok(SessionReply::State(state)) => assert_eq!(state.phase, SessionPhase::RolledBack),
                 Ok(other) => panic!("{name}: {request:?} returned {other:?}"),
@@ -62,7 +62,7 @@ async fn by_record(
     since: Option<UnixMillis>,
 ) -> Result<SessionPhase, Code> {
     let (id, o) = (request.id().unwrap(), options(service, 5000));
-    match service.without_owner(&id, &request, since, &o).await {
+    match service.coordinator.reply_from_record(&id, &request, since, &o).await {
         Ok(SessionReply::State(state)) => Ok(state.phase),
         Ok(other) => panic!("{request:?} returned {other:?}"),
         Err(error) => Err(error.code),

@@ -1,8 +1,8 @@
 //! Interactive transactions: commits made between their steps are neither lost nor partially seen.
-use super::talk::{SessionClient, meanwhile, scan, text};
+use super::session_client::{SessionClient, meanwhile, scan, text};
 use super::world::{all_settings, get, values};
 use super::*;
-use crate::kv_service::txn::session_key;
+use crate::kv_service::coordinator::session_key;
 use troupe_types::txn::TxnCommand;
 use troupe_types::txn::session::{TxnIsolation, TxnMode, TxnSettings};
 

@@ -1,5 +1,5 @@
 //! Taking rows from a range, as workers take jobs from a queue.
-use super::talk::{SessionClient, meanwhile, text};
+use super::session_client::{SessionClient, meanwhile, text};
 use super::world::{all_settings, begin, get, run_until_idle, values};
 use super::*;
 use std::collections::BTreeSet;

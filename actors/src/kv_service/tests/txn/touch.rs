@@ -1,5 +1,5 @@
 //! Updating a TTL without resending the value.
-use super::talk::{SessionClient, meanwhile};
+use super::session_client::{SessionClient, meanwhile};
 use super::world::{all_settings, begin, values};
 use super::*;
 use troupe_types::txn::session::TxnOpResult;

@@ -3,7 +3,7 @@ use super::clients::{Pd, options, service};
 use super::*;
 use crate::env::Env;
 use crate::kv_service::KvService;
-use crate::kv_service::txn::session_key;
+use crate::kv_service::coordinator::{Cleanup, session_key};
 use crate::lease_expirer::{ExpirerParts, start};
 use troupe_types::txn::session::{OneShot, TxnId, TxnMode, TxnOp, TxnSettings};
 
@@ -22,18 +22,20 @@ impl Candidate {
         let (o, lock_wait_ms) = (&options(service), Some(self.lock_wait_ms));
         let settings =
             TxnSettings { mode: TxnMode::Pessimistic, lock_wait_ms, ..TxnSettings::default() };
-        let mut txn = service.begin(settings, o).await.unwrap();
+        let mut txn = service.coordinator.begin(settings, o).await.unwrap();
         let id = TxnId { store: STORE, start_ts: txn.start_ts, nonce: number };
         txn.primary = Some(session_key(&id));
         let look = TxnOp::Get { key: key("leader"), for_update: true, keys_only: false };
-        let is_locked = service.session_ops(&mut txn, &[look], o).await.is_ok();
+        let is_locked = service.coordinator.run_session_steps(&mut txn, &[look], o).await.is_ok();
         tokio::time::sleep(self.holds).await;
         if self.takes_notes && is_locked {
             let note = put(&format!("note/{number}"));
-            service.session_ops(&mut txn, &[note], o).await.unwrap();
-            service.end_session(service.session_commit(&mut txn, &id, None, o).await.then);
+            service.coordinator.run_session_steps(&mut txn, &[note], o).await.unwrap();
+            service
+                .coordinator
+                .clean_up(service.coordinator.commit_session(&mut txn, &id, None, o).await.cleanup);
         } else {
-            service.end_session(service.all_locks(&txn));
+            service.coordinator.clean_up(Cleanup::all_locks(&txn));
         }
     }
 }

@@ -1,0 +1,12 @@
+//! The pure decision logic of the Region client.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`cache`] | the Region and leader for each key |
+//! | [`retry`] | whether and how to retry after an error |
+//! | [`causes`] | a request's error history and final error code |
+//! | [`rounds`] | multi-key reads: which Regions to query next, and for how many bytes |
+pub mod cache;
+pub mod causes;
+pub mod retry;
+pub mod rounds;
