@@ -308,12 +308,12 @@ impl World {
     /// Returns whether each Region has enough voters, and data on exactly its members' Stores.
     #[must_use]
     pub fn is_placed(&self) -> bool {
-        let (shapes, replicas) = (self.shapes(), self.replicas());
+        let (shapes, nodes) = (self.shapes(), self.nodes.borrow());
         shapes.len() == 2 * self.plan.regions as usize + 1
             && shapes.iter().all(|(region, shape)| {
                 let wanted: BTreeSet<StoreId> = shape.peers.iter().map(|peer| peer.store).collect();
-                let found = replicas.get(region).into_iter().flatten();
-                let found: BTreeSet<StoreId> = found.map(|replica| replica.store).collect();
+                let found = nodes.values().filter(|n| state::has_data(&*n.disk.engine, *region));
+                let found: BTreeSet<StoreId> = found.map(|node| node.store).collect();
                 let are_voters = shape.peers.iter().all(|peer| peer.role == PeerRole::Voter);
                 are_voters && wanted == found && wanted.len() >= self.plan.replicas as usize
             })

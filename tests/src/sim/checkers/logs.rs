@@ -10,7 +10,7 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::raft_log::{LogState, RaftLog};
 use troupe_storage::region_state::{ReplicaState, read_apply_state, read_replica_state};
 use troupe_types::{LogIndex, PeerId, PeerRole, Region, RegionId, StoreId, Term};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Maximum number of violations to report.
 const MAX_REPORTED: usize = 20;
@@ -99,11 +99,9 @@ pub fn views(store: StoreId, life: u64, engine: &dyn KvEngine, log: &dyn RaftLog
 }
 
 fn entry_view(entry: &raft::eraftpb::Entry) -> EntryView {
-    let mut hash = Xxh3::new();
-    hash.update(&[entry.entry_type as u8]);
-    hash.update(&entry.data);
+    let hash = xxh3_64_with_seed(&entry.data, entry.entry_type as u64);
     let is_conf = entry.entry_type != raft::eraftpb::EntryType::EntryNormal;
-    EntryView { term: Term(entry.term), hash: hash.digest(), is_conf }
+    EntryView { term: Term(entry.term), hash, is_conf }
 }
 
 /// A replica's state at the previous check.

@@ -55,6 +55,12 @@ pub(crate) fn regions(engine: &dyn KvEngine) -> Vec<RegionId> {
     found
 }
 
+/// Returns whether [`replicas`] would list a replica of `region` in `engine`, without hashing it.
+pub(crate) fn has_data(engine: &dyn KvEngine, region: RegionId) -> bool {
+    let state = read_replica_state(engine, region).expect("the row decodes");
+    matches!(state, Some(ReplicaState::Normal { .. }))
+}
+
 /// Reads the GC safe point from PD's rows. Returns zero if this Store does not have them.
 fn gc_safe_point(engine: &dyn KvEngine) -> Timestamp {
     let row = engine.get(Cf::Default, GC).expect("read GC state");
