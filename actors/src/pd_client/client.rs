@@ -100,11 +100,10 @@ impl Inner {
         let mut search = Search::new(&request, &self.parts.own_address);
         let mut step = search.begin(self.remembered());
         loop {
-            if env.now() >= deadline {
-                return Err(search.give_up());
-            }
             step = match step {
+                // Even past the deadline: giving up would report a change as having had no effect.
                 Step::Answer(answer) => return answer,
+                _ if env.now() >= deadline => return Err(search.give_up()),
                 Step::Ask(target) => self.attempt(&mut search, target, &request, deadline).await,
                 Step::AskAll => search.again(self.remembered().as_ref(), &self.addresses()),
                 Step::Wait(wait) => {

@@ -1,7 +1,7 @@
 //! Tests of the client against scripted PDs, one local and two remote.
 use super::core::{Search, Step, Target};
 use super::{PdClient, PdClientParts};
-use crate::env::CellOptions;
+use crate::env::{CellOptions, Env};
 use crate::node::{LocalPd, PdCaller, SharedDirectory};
 use crate::real_env::real_env;
 use crate::transport::{OutgoingSnapshot, Transport, TransportError};
@@ -49,8 +49,12 @@ impl Fake {
     }
 
     fn client_with(&self, directory: SharedDirectory) -> PdClient {
+        self.client_in(real_env(CellOptions::default(), 0), directory)
+    }
+
+    fn client_in(&self, env: Env, directory: SharedDirectory) -> PdClient {
         PdClient::new(PdClientParts {
-            env: real_env(CellOptions::default(), 0),
+            env,
             transport: Arc::new(self.clone()),
             local: Arc::new(self.clone()),
             directory,
@@ -313,4 +317,17 @@ fn nodes_are_listed_only_after_the_remembered_leader_has_failed() {
     let there = Target::Remote(THERE.to_owned());
     assert_eq!(search.failed(&Target::Local, &down), Step::Ask(there.clone()));
     assert!(matches!(search.failed(&there, &down), Step::Wait(_)), "each node is tried once");
+}
+
+/// Regression test: a reply that arrived just after the deadline was dropped, and the change was
+/// reported as not applied.
+#[test]
+fn a_change_that_succeeds_at_the_deadline_is_reported_as_done() {
+    crate::cell::tests::run(|env| async move {
+        let world = Fake::led_by(THERE);
+        let client = world.client_in(env, SharedDirectory::default());
+        // The remote PD takes exactly this long.
+        assert_eq!(ask(&client, operator(), 1).await, Ok(PdReply::Done));
+        assert_eq!(world.0.lock().unwrap().requests, 1);
+    });
 }
