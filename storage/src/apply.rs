@@ -17,7 +17,7 @@ use crate::error::StorageError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use troupe_types::command::{Found, RawChange, RawExpectation, TxnCf, TxnChange};
+use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE, TxnCf, TxnChange};
 use troupe_types::raw_value::{RawValue, value_hash};
 use troupe_types::{Key, KeyRange, UnixMillis, WriteCommand, WriteReply};
 
@@ -42,6 +42,17 @@ struct Overlay {
     rows: BTreeMap<Key, Option<Bytes>>,
     /// Deleted ranges. Entries in `rows` take precedence.
     deleted: Vec<KeyRange>,
+    /// Large values that conditional writes have examined, and that have not changed since. A flood
+    /// of tiny commands must not make the apply thread read the same megabytes for each of them.
+    large: BTreeMap<Key, Summary>,
+}
+
+/// What most conditions need to know about a raw value.
+#[derive(Clone, Copy)]
+struct Summary {
+    length: u64,
+    hash: u64,
+    expires_at: Option<UnixMillis>,
 }
 
 impl<'a> ApplyBatch<'a> {
@@ -144,35 +155,65 @@ impl<'a> ApplyBatch<'a> {
         now: UnixMillis,
         max_copied: u64,
     ) -> Result<WriteReply, StorageError> {
-        let previous = match self.read(key)? {
-            Some(stored) => {
-                let found = RawValue::decode(&stored)?;
-                (!found.is_expired(now)).then_some(found.value)
+        let (summary, mut value) = self.examine(key)?;
+        let previous = summary.filter(|found| found.expires_at.is_none_or(|end| now < end));
+        let length = previous.map_or(0, |found| found.length);
+        let hash = previous.map(|found| found.hash);
+        let holds = match expect {
+            RawExpectation::Absent => previous.is_none(),
+            RawExpectation::Present => previous.is_some(),
+            RawExpectation::Hash(expected) => hash == Some(*expected),
+            RawExpectation::NotHash(expected) => hash != Some(*expected),
+            RawExpectation::Equals(expected) => {
+                previous.is_some()
+                    && length == expected.len() as u64
+                    && self.value(key, &mut value)? == *expected
             }
-            None => None,
         };
         let is_touch = matches!(change, RawChange::Touch { .. });
-        let succeeded = (previous.is_some() || !is_touch) && holds(expect, previous.as_ref());
+        let succeeded = holds && (previous.is_some() || !is_touch);
         let copies = if is_touch { succeeded } else { max_copied > 0 };
-        let length = previous.as_ref().map_or(0, Bytes::len) as u64;
         if copies && length > max_copied {
             return Ok(WriteReply::Swapped { succeeded: false, found: Found::TooLong(length) });
         }
-        match (change, &previous) {
+        let found = match hash {
+            None => Found::Nothing,
+            Some(_) if copies && !is_touch => Found::Value(self.value(key, &mut value)?),
+            Some(hash) => Found::Hash(hash),
+        };
+        match change {
             _ if !succeeded => {}
-            (RawChange::Touch { expires_at }, Some(value)) => {
-                let (value, expires_at) = (value.clone(), *expires_at);
+            RawChange::Touch { expires_at } => {
+                let (value, expires_at) = (self.value(key, &mut value)?, *expires_at);
                 self.raw(key, &RawChange::Put { value, expires_at });
             }
-            (RawChange::Touch { .. }, None) => {}
-            (RawChange::Put { .. } | RawChange::Delete, _) => self.raw(key, change),
+            RawChange::Put { .. } | RawChange::Delete => self.raw(key, change),
         }
-        let found = match previous {
-            None => Found::Nothing,
-            Some(value) if copies && !is_touch => Found::Value(value),
-            Some(value) => Found::Hash(value_hash(&value)),
-        };
         Ok(WriteReply::Swapped { succeeded, found })
+    }
+
+    /// Returns the summary of the raw value of `key`, and the value itself if it had to be read.
+    fn examine(&mut self, key: &Key) -> Result<(Option<Summary>, Option<Bytes>), StorageError> {
+        self.overlay.absorb(&self.changes);
+        if let Some(summary) = self.overlay.large.get(key) {
+            return Ok((Some(*summary), None));
+        }
+        let Some(stored) = self.read(key)? else { return Ok((None, None)) };
+        let RawValue { value, expires_at } = RawValue::decode(&stored)?;
+        let summary = Summary { length: value.len() as u64, hash: value_hash(&value), expires_at };
+        if summary.length > SMALL_VALUE {
+            self.overlay.large.insert(key.clone(), summary);
+        }
+        Ok((Some(summary), Some(value)))
+    }
+
+    /// Returns the raw value of `key`, which must exist. Reads it only if it is not `known` yet.
+    fn value(&mut self, key: &Key, known: &mut Option<Bytes>) -> Result<Bytes, StorageError> {
+        if let Some(value) = known {
+            return Ok(value.clone());
+        }
+        let stored = self.read(key)?.expect("invariant: a key with a summary has a value");
+        Ok(known.insert(RawValue::decode(&stored)?.value).clone())
     }
 
     fn system(
@@ -217,12 +258,15 @@ impl Overlay {
         for change in &changes[self.absorbed..] {
             match change {
                 Modify::Put(Cf::Default, key, value) => {
+                    self.large.remove(key);
                     self.rows.insert(key.clone(), Some(value.clone()));
                 }
                 Modify::Delete(Cf::Default, key) => {
+                    self.large.remove(key);
                     self.rows.insert(key.clone(), None);
                 }
                 Modify::DeleteRange(Cf::Default, range) => {
+                    self.large.retain(|key, _| !range.contains(key));
                     self.rows.retain(|key, _| !range.contains(key));
                     self.deleted.push(range.clone());
                 }
@@ -261,16 +305,6 @@ pub fn txn_modify(change: &TxnChange) -> Modify {
         }
         Some(value) => Modify::Put(cf, change.key.clone(), value.clone()),
         None => Modify::Delete(cf, change.key.clone()),
-    }
-}
-
-fn holds(expect: &RawExpectation, found: Option<&Bytes>) -> bool {
-    match expect {
-        RawExpectation::Absent => found.is_none(),
-        RawExpectation::Present => found.is_some(),
-        RawExpectation::Equals(value) => found == Some(value),
-        RawExpectation::Hash(hash) => found.is_some_and(|value| value_hash(value) == *hash),
-        RawExpectation::NotHash(hash) => found.is_none_or(|value| value_hash(value) != *hash),
     }
 }
 

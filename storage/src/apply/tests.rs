@@ -1,9 +1,10 @@
 //! Tests each command on its own and as part of a batch.
 use super::*;
 use crate::engine::memory::MemoryEngine;
-use crate::engine::{Durability, KvEngine};
+use crate::engine::{Durability, KvEngine, Visit};
 use proptest::prelude::*;
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const NOW: UnixMillis = UnixMillis(1_000);
 
@@ -274,5 +275,75 @@ proptest! {
             let of = |engine: &MemoryEngine| engine.get(Cf::Default, key.as_bytes()).unwrap();
             prop_assert_eq!(of(&together), of(&single));
         }
+    }
+}
+
+/// A snapshot that counts its point reads.
+struct Counting(Arc<dyn KvSnapshot>, AtomicUsize);
+
+impl KvSnapshot for Counting {
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.get(cf, key)
+    }
+
+    fn scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.0.scan(cf, range, reverse, visit)
+    }
+}
+
+fn large(fill: &str) -> String {
+    fill.repeat(SMALL_VALUE as usize + 1)
+}
+
+fn swap_by_hash(expect: RawExpectation, change: RawChange) -> WriteCommand {
+    WriteCommand::RawCompareAndSwap { key: "k".into(), expect, change, now: NOW, max_copied: 0 }
+}
+
+/// Regression: 2,000 tiny writes whose condition failed kept every replica's apply thread busy.
+#[test]
+fn failing_conditions_read_a_large_value_once_per_batch() {
+    let engine = MemoryEngine::new();
+    apply(&engine, &[write("k", set(&large("a")))]);
+    let snapshot = Arc::new(Counting(engine.snapshot(), AtomicUsize::new(0)));
+    let base = || snapshot.clone() as Arc<dyn KvSnapshot>;
+    let mut batch = ApplyBatch::new(&base);
+    let hash = value_hash(large("a").as_bytes());
+    let refused = WriteReply::Swapped { succeeded: false, found: Found::Hash(hash) };
+    for expect in [
+        RawExpectation::Absent,
+        RawExpectation::Hash(1),
+        RawExpectation::NotHash(hash),
+        RawExpectation::Equals("a".into()),
+    ] {
+        assert_eq!(batch.apply(&swap_by_hash(expect, set("x"))).unwrap(), refused);
+    }
+    assert_eq!(snapshot.1.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn a_condition_sees_a_large_value_change_within_the_batch() {
+    let range = KeyRange::new("a", "z");
+    let changes = [
+        (write("k", set(&large("b"))), Found::Hash(value_hash(large("b").as_bytes()))),
+        (write("k", RawChange::Delete), Found::Nothing),
+        (WriteCommand::RawDeleteRange { range }, Found::Nothing),
+        (
+            swap_by_hash(RawExpectation::Equals(large("a").into()), RawChange::Delete),
+            Found::Nothing,
+        ),
+    ];
+    for (change, found) in changes {
+        let engine = MemoryEngine::new();
+        apply(&engine, &[write("k", set(&large("a")))]);
+        let probe = swap_by_hash(RawExpectation::Hash(1), set("x"));
+        let replies = apply(&engine, &[probe.clone(), change, probe]);
+        assert_eq!(replies[2], WriteReply::Swapped { succeeded: false, found });
     }
 }
