@@ -4,7 +4,7 @@
 use crate::error::Problem;
 use crate::gate::RequestContext;
 use crate::gate::answer::{PART_BYTES, offload};
-use crate::gate::body::Body;
+use crate::gate::body::{Body, BodyKind};
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, not_one_of, shortened, unknown};
 use crate::routes::operation::{Param, ParamType};
@@ -12,8 +12,9 @@ use crate::routes::{Operation, Place, ResourceOps};
 use crate::state::HttpState;
 use crate::txn::idempotency;
 use actix_web::dev::Payload;
-use actix_web::http::header::{HeaderMap, HeaderName};
+use actix_web::http::header::{self, HeaderMap, HeaderName};
 use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
+use futures::future::{Either, LocalBoxFuture, Ready, ready};
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -65,6 +66,7 @@ impl Call {
         check_param_types(&query, placed.operation)?;
         check_headers(request.headers())?;
         check_idempotency_key(request.headers(), placed.operation)?;
+        check_conditions(request.headers(), placed.operation)?;
         let given = OptionSources { query: &query, headers: request.headers() };
         let timeout = given.timeout(&state)?;
         let consistency = given.consistency()?;
@@ -177,11 +179,55 @@ impl Call {
 
 impl FromRequest for Call {
     type Error = Problem;
-    type Future = std::future::Ready<Result<Self, Problem>>;
+    type Future =
+        Either<Ready<Result<Self, Problem>>, LocalBoxFuture<'static, Result<Self, Problem>>>;
 
-    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
-        std::future::ready(Self::read(request))
+    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
+        match Self::read(request) {
+            Ok(call) if call.writes && has_unexpected_body(request) => {
+                let body = Body::from_request(request, payload);
+                Either::Right(Box::pin(async move { check_empty(&body.await?).map(|()| call) }))
+            }
+            read => Either::Left(ready(read)),
+        }
     }
+}
+
+/// Returns whether the request announces a body although its operation takes none.
+fn has_unexpected_body(request: &HttpRequest) -> bool {
+    let placed = request.app_data::<ResourceOps>().and_then(|ops| ops.find(request.method()));
+    let headers = request.headers();
+    placed.is_some_and(|placed| placed.operation.body == BodyKind::None)
+        && (headers.contains_key(header::TRANSFER_ENCODING)
+            || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0"))
+}
+
+/// Rejects a body that would be ignored. Many HTTP libraries send `{}` when there is nothing to send.
+fn check_empty(body: &Body) -> Result<(), Problem> {
+    if matches!(body.0.trim_ascii(), b"" | b"{}") {
+        return Ok(());
+    }
+    Err(Problem::bad_parameter(
+        "body",
+        "this operation takes no body; send the request without one",
+    ))
+}
+
+/// Rejects conditional headers on writes that would ignore them and write unconditionally.
+fn check_conditions(headers: &HeaderMap, operation: &Operation) -> Result<(), Problem> {
+    const CONDITIONS: [&str; 2] = ["if-match", "if-none-match"];
+    let Some(name) = CONDITIONS.into_iter().find(|name| headers.contains_key(*name)) else {
+        return Ok(());
+    };
+    let is_condition =
+        |param: &Param| CONDITIONS.iter().any(|c| param.name.eq_ignore_ascii_case(c));
+    if !operation.writes || operation.params.iter().any(is_condition) {
+        return Ok(());
+    }
+    let detail = format!(
+        "this operation does not support the {name} header; write a single key, or use `if` in POST /v1/txn"
+    );
+    Err(Problem::bad_parameter(name, detail))
 }
 
 fn read_query(text: &str, operation: &Operation) -> Result<Query, Problem> {

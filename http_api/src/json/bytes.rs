@@ -288,9 +288,11 @@ impl Serialize for BytesOut {
             Enc::Base64 => tagged(serializer, "b64", &STANDARD.encode(&self.bytes)),
             Enc::Hex => tagged(serializer, "hex", &hex::encode(&self.bytes)),
             Enc::Utf8 | Enc::Utf8OrAuto => match std::str::from_utf8(&self.bytes) {
-                Ok(text) => serializer.serialize_str(text),
-                Err(_) if self.enc == Enc::Utf8OrAuto => self.serialize_auto(serializer),
-                Err(_) => Err(S::Error::custom(self.encoding_error("UTF-8"))),
+                Ok(text) if self.enc == Enc::Utf8 || !is_costly_to_escape(text) => {
+                    serializer.serialize_str(text)
+                }
+                _ if self.enc == Enc::Utf8OrAuto => self.serialize_auto(serializer),
+                _ => Err(S::Error::custom(self.encoding_error("UTF-8"))),
             },
             Enc::Json | Enc::JsonOrAuto => match serde_json::from_slice::<&RawValue>(&self.bytes) {
                 Ok(raw) => tagged(serializer, "json", raw),
@@ -309,6 +311,13 @@ fn tagged<S: Serializer, T: Serialize + ?Sized>(
     let mut map = serializer.serialize_map(Some(1))?;
     map.serialize_entry(tag, content)?;
     map.end()
+}
+
+/// Returns whether escapes such as `\u0001` would more than double a long `text`. The response to a
+/// write cannot be refused for lack of memory, so it must not grow beyond what was reserved for it.
+fn is_costly_to_escape(text: &str) -> bool {
+    let escaped = text.bytes().filter(|byte| *byte < 0x20 && !b"\n\r\t".contains(byte));
+    escaped.count() * 5 > text.len().max(256)
 }
 
 /// Returns whether a terminal can display `text` verbatim.

@@ -348,3 +348,38 @@ async fn a_commit_that_races_for_an_idempotency_key_is_a_mismatch() {
     assert_eq!(refused.code(), "IDEMPOTENCY_MISMATCH");
     assert_eq!(refused.json()["retryable"], false);
 }
+
+/// Regression test: steps in the body of a commit were dropped, and the rest committed.
+#[actix_web::test]
+async fn a_write_rejects_a_body_that_it_would_ignore() {
+    let (state, _fake) = gateway_with_sessions(Config::default());
+    let app = app!(state);
+    let path = begin!(app, json!({}));
+    ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
+    let with_body = |method, uri: &str, body: &'static str| {
+        request(method, uri).insert_header(("content-length", body.len())).set_payload(body)
+    };
+    let commit = format!("{path}/commit");
+    let steps = r#"{"ops":[{"put":{"key":"b","value":"2"}}]}"#;
+    assert_eq!(send!(app, with_body("POST", &commit, steps)).code(), "BAD_PARAMETER");
+    assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).status, 404);
+    assert_eq!(send!(app, with_body("POST", &commit, "{}")).status, 200);
+    let touch = with_body("PATCH", "/v1/kv/keys/a?ttl=1h", "new");
+    assert_eq!(send!(app, touch).code(), "BAD_PARAMETER");
+}
+
+/// Regression test: a batch with `If-None-Match: *` overwrote existing keys.
+#[actix_web::test]
+async fn a_write_rejects_a_condition_that_it_would_ignore() {
+    let (state, _fake) = gateway_with_sessions(Config::default());
+    let app = app!(state);
+    let items = r#"{"items":[{"key":"a","value":"1"}]}"#;
+    let steps = r#"{"then":[{"put":{"key":"a","value":"1"}}]}"#;
+    for (uri, body) in [("/v1/kv/put", items), ("/v1/raw/put", items), ("/v1/txn", steps)] {
+        for name in ["if-match", "if-none-match"] {
+            let put = request("POST", uri).insert_header((name, "*")).set_payload(body);
+            assert_eq!(send!(app, put).code(), "BAD_PARAMETER", "{uri} {name}");
+        }
+    }
+    assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).status, 404);
+}

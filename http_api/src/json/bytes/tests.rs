@@ -87,3 +87,14 @@ fn auto_uses_strings_only_for_printable_text() {
     assert_eq!(shown(b"\xff"), "{\"b64\":\"/w==\"}");
     assert_eq!(shown(b""), "\"\"");
 }
+
+/// Regression test: a transaction that read 30 MiB of control characters got a 189 MB response.
+#[test]
+fn escapes_do_not_multiply_the_response_to_a_write() {
+    let json = |bytes: Vec<u8>| {
+        let out = BytesOut::value(&Bytes::new(), bytes.into(), Enc::Utf8.or_auto());
+        serde_json::to_string(&out).unwrap()
+    };
+    assert!(json(vec![1; 10_000]).len() < 20_000);
+    assert_eq!(json(vec![1]), r#""\u0001""#);
+}
