@@ -22,9 +22,11 @@ NAME ?= hello
 ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
+TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
 SIM_TEST := a_cluster_keeps_its_promises_under_random_faults
 # Always select all crates, so that dependencies get the same features in every command.
 BUILD := cargo build --locked --workspace --bin troupe
+BUILD_WITH_BENCH := $(BUILD) --bin troupe-bench
 
 .PHONY: help setup run test check fmt fmt-check lint unit mutants scenarios scenario sim sim-one \
 	bench bench-txn bench-quick crash replace golden-update doctor deny
@@ -59,11 +61,11 @@ unit:
 	cargo test --locked --workspace
 
 scenarios: ## run every scenario, each against a fresh cluster
-	$(BUILD)
+	$(BUILD_WITH_BENCH)
 	"$(TROUPE)" scenario run all
 
 scenario: ## run one scenario: make scenario NAME=cas-race
-	$(BUILD)
+	$(BUILD_WITH_BENCH)
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
@@ -76,34 +78,34 @@ sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42
 
 # Directories for the benchmark's server data and results.
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench
-BENCH := "$(TROUPE)" bench run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
+BENCH := "$(TROUPE_BENCH)" run --dir "$(BENCH_DIR)" --out "$(BENCH_DIR)/bench.json"
 
 bench: ## benchmark against etcd (half an hour; needs etcd-server), and write docs/benchmarks/RESULTS.md
-	$(BUILD)
+	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --rate 4000 $(ARGS)
-	"$(TROUPE)" bench report "$(BENCH_DIR)/bench.json" --out docs/benchmarks
+	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out docs/benchmarks
 
 # Workloads for the transaction goal and for comparing commit protocols.
 TXN_LOADS := transfer,transfer-if,one-phase,near-two-phase,async,two-phase,kv-put,kv-get
 
 bench-txn: ## benchmark transactions against etcd (a quarter of an hour), and write docs/benchmarks/transactions/
-	$(BUILD)
+	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --workloads $(TXN_LOADS) --clients 1,64 --value-bytes 256 $(ARGS)
-	"$(TROUPE)" bench report "$(BENCH_DIR)/bench.json" --out docs/benchmarks/transactions
+	"$(TROUPE_BENCH)" report "$(BENCH_DIR)/bench.json" --out docs/benchmarks/transactions
 
 bench-quick: ## benchmark for a minute and print the results (ARGS="--targets troupe" needs no etcd)
-	$(BUILD)
+	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --quick $(ARGS)
 
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
-	cargo build --locked --workspace --bins
+	$(BUILD) --bin nemesis
 	exec "$(CARGO_TARGET_DIR)/debug/nemesis" --events "$(EVENTS)" --seed "$(SEED)" $(ARGS)
 
 replace: ## replace a replica of a large Region under steady writes, and kill its receiver: make replace GIB=4
-	cargo build --locked --workspace --bins
+	$(BUILD) --bin replace
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each

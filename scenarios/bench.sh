@@ -5,18 +5,21 @@
 # timeout: 90s
 source "$(dirname "$0")/lib.sh"
 
+BENCH=$(dirname "$TROUPE_BIN")/troupe-bench
+[ -x "$BENCH" ] || fail "$BENCH has not been built: use make scenario NAME=bench"
+
 KEYS=2000
 RATE=100
 result=$TROUPE_SCRATCH/bench.json
 
 step "measure puts, gets and a mix, in closed loops and at $RATE requests per second"
 pids=$(control '[.nodes[].pid | tostring] | join(",")')
-"$TROUPE_BIN" bench run --targets running --url "$BASE" --pids "$pids" --keys "$KEYS" \
+"$BENCH" run --targets running --url "$BASE" --pids "$pids" --keys "$KEYS" \
     --clients 1,8 --workloads put,get,mixed --value-bytes 256 --repetitions 1 --rate "$RATE" \
     --warm-up 200ms --duration 800ms --verify 1000 --out "$result" >"$TROUPE_SCRATCH/table"
 [ "$(grep -c '^running ' "$TROUPE_SCRATCH/table")" = 9 ] || fail "expected nine rows in the table"
 BODY=$(<"$result")
-LAST_REQUEST="troupe bench run"
+LAST_REQUEST="troupe-bench run"
 
 step "every measurement has requests, no errors, and percentiles in order"
 expect_json .schema troupe-bench/1
@@ -52,10 +55,10 @@ expect '[.ceilings[0].cells[] | .errors == 0 and .operations > 1000 and .client_
     | length == 2 and all'
 
 step "comparing a result with itself shows no difference, and a report can be generated"
-"$TROUPE_BIN" bench compare "$result" "$result" -o json >"$TROUPE_SCRATCH/compared"
+"$BENCH" compare "$result" "$result" -o json >"$TROUPE_SCRATCH/compared"
 BODY=$(<"$TROUPE_SCRATCH/compared")
 expect '[.items[].verdict == "noise"] | length > 9 and all'
-"$TROUPE_BIN" bench report "$result" --out "$TROUPE_SCRATCH/page"
+"$BENCH" report "$result" --out "$TROUPE_SCRATCH/page"
 for file in RESULTS.md result.json throughput-256.svg p50-256.svg p99-256.svg server-cpu-256.svg; do
     [ -s "$TROUPE_SCRATCH/page/$file" ] || fail "$file was not written"
 done

@@ -1,6 +1,7 @@
 //! The error type of CLI commands.
 use crate::api::Problem;
 use crate::exit::Exit;
+use std::process::ExitCode;
 use troupe_config::ConfigError;
 
 /// An error from a CLI command. [`CliError::exit`] maps it to an exit code.
@@ -94,9 +95,12 @@ impl CliError {
         }
     }
 
-    /// Returns whether to exit without printing the error.
+    /// Prints the error to stderr, prefixed with `program`, and returns the exit code.
     #[must_use]
-    pub fn is_silent(&self) -> bool {
-        matches!(self, Self::NoReader)
+    pub fn report(&self, program: &str) -> ExitCode {
+        if !matches!(self, Self::NoReader) {
+            eprintln!("{program}: {self}");
+        }
+        self.exit().into()
     }
 }

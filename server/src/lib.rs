@@ -11,17 +11,15 @@
 //! | [`boot`] | runs a node in this process |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
 //! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
-//! | [`bench`] | `troupe bench`: benchmarks Troupe side by side with another system |
 //! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
 //! | [`output`] | tables, JSON, progress |
 //! | [`exit`] | exit codes, decided in one place |
 //!
 //! Data goes to stdout; progress and diagnostics go to stderr.
 pub mod api;
-pub mod bench;
 pub mod boot;
 pub mod cli;
-mod clock;
+pub mod clock;
 pub mod ctl;
 pub mod demo;
 pub mod doctor;
@@ -46,16 +44,7 @@ use std::process::ExitCode;
 /// Parses the command line and runs the command.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
-    match run(cli) {
-        Ok(code) => code,
-        Err(error) => {
-            if !error.is_silent() {
-                eprintln!("troupe: {error}");
-            }
-            error.exit().into()
-        }
-    }
+    run(Cli::parse()).unwrap_or_else(|error| error.report("troupe"))
 }
 
 fn run(cli: Cli) -> Result<ExitCode, CliError> {
@@ -71,7 +60,6 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),
         Command::Scenario(args) => scenario::run(&args),
-        Command::Bench(args) => bench::run(&cli.client, &args),
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),
     }

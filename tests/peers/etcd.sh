@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a local three-node etcd cluster for comparison. Used by `troupe bench`; also works on its own.
+# Runs a local three-node etcd cluster for comparison. Used by `troupe-bench`; also works on its own.
 #
 #   etcd.sh start DIR    Start the nodes on free ports, with data, logs and process ids in DIR. Once
 #                        healthy, print {"endpoints":["127.0.0.1:…"],"pids":[…],"version":"…"}

@@ -1,6 +1,5 @@
 //! Command-line arguments and their help texts. Each command is implemented in the top-level module
 //! of the same name.
-mod bench;
 mod client;
 mod ctl;
 mod kv;
@@ -9,7 +8,6 @@ mod node;
 mod scenario;
 mod txn;
 
-pub use bench::{BenchArgs, BenchCommand, BenchRunArgs, EchoProtocol};
 pub use client::{ClientArgs, OutputFormat};
 pub use ctl::{
     BarrierCommand, ConfigCommand, CtlArgs, CtlCommand, GcCommand, KeyRangeArgs, LockListArgs,
@@ -77,8 +75,6 @@ pub enum Command {
     Ctl(CtlArgs),
     /// Run test scripts against fresh clusters
     Scenario(ScenarioArgs),
-    /// Measure speed and cost, and compare them with etcd
-    Bench(BenchArgs),
     /// Check whether this machine is suitable for a node
     Doctor(DoctorArgs),
     /// Print a completion script for a shell

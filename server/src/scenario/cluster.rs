@@ -31,21 +31,25 @@ struct Node {
 }
 
 /// A running cluster.
-pub(crate) struct Cluster {
+pub struct Cluster {
     demo: Child,
     /// The demo's process group id, which equals its process id.
     group: u32,
-    pub(crate) control: PathBuf,
-    pub(crate) program: PathBuf,
+    pub(super) control: PathBuf,
+    pub(super) program: PathBuf,
     nodes: u32,
     log: PathBuf,
 }
 
 impl Cluster {
-    /// Starts a cluster without waiting for it to become ready.
-    pub(crate) fn start((nodes, regions): (u32, u32), folder: &Path) -> Result<Self, CliError> {
+    /// Starts a cluster without waiting for it to become ready. `program` is the canonical path of
+    /// the `troupe` binary.
+    pub fn start(
+        program: PathBuf,
+        (nodes, regions): (u32, u32),
+        folder: &Path,
+    ) -> Result<Self, CliError> {
         let failed = |source| CliError::io("cannot start a cluster", source);
-        let program = std::env::current_exe().map_err(failed)?;
         let (control, log) = (folder.join("control.json"), folder.join("demo.log"));
         let output = File::create(&log).map_err(failed)?;
         let demo = Command::new(&program)
@@ -66,7 +70,7 @@ impl Cluster {
     }
 
     /// Waits until every node is ready.
-    pub(crate) async fn ready(&mut self) -> Result<(), CliError> {
+    pub async fn ready(&mut self) -> Result<(), CliError> {
         let started = now();
         let mut ready = 0;
         while started.elapsed() < START_TIMEOUT {
@@ -86,12 +90,12 @@ impl Cluster {
     }
 
     /// Returns the HTTP addresses of the nodes known so far.
-    pub(crate) fn urls(&self) -> Vec<String> {
+    pub fn urls(&self) -> Vec<String> {
         self.nodes().into_iter().map(|node| node.http).collect()
     }
 
     /// Returns the nodes' process ids.
-    pub(crate) fn pids(&self) -> Vec<u32> {
+    pub fn pids(&self) -> Vec<u32> {
         self.nodes().into_iter().map(|node| node.pid).collect()
     }
 
@@ -101,7 +105,7 @@ impl Cluster {
     }
 
     /// Stops the cluster gracefully, then kills any remaining processes.
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         signal_process(self.group, libc::SIGTERM);
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.demo.wait()).await;
         if stopped.is_err() {

@@ -17,7 +17,7 @@ mod find;
 mod header;
 mod script;
 
-pub(crate) use cluster::Cluster;
+pub use cluster::Cluster;
 pub use find::Scenario;
 pub use header::Header;
 
@@ -97,7 +97,7 @@ async fn run_all(scenarios: &[Scenario], args: &ScenarioRunArgs) -> Result<ExitC
 }
 
 /// Waits for SIGINT or SIGTERM and returns the matching exit code.
-pub(crate) async fn stopped() -> Result<Exit, CliError> {
+pub async fn stopped() -> Result<Exit, CliError> {
     let handler =
         |kind| signal(kind).map_err(|source| CliError::io("cannot handle signals", source));
     let (mut interrupt, mut terminate) =
@@ -129,7 +129,10 @@ async fn run_one(scenario: &Scenario, args: &ScenarioRunArgs) -> Result<(), CliE
 
 /// Runs a scenario in a fresh cluster. The cluster is stopped even if a signal drops this future.
 async fn in_cluster(scenario: &Scenario, folder: &Path) -> Result<(), CliError> {
-    let mut cluster = Cluster::start((scenario.header.nodes, scenario.header.regions), folder)?;
+    let program =
+        std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
+    let size = (scenario.header.nodes, scenario.header.regions);
+    let mut cluster = Cluster::start(program, size, folder)?;
     let outcome = match cluster.ready().await {
         Ok(()) => script::run(scenario, &cluster, folder).await,
         Err(error) => Err(error),

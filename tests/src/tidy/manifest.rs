@@ -3,7 +3,7 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 9] = [
+const LAYERS: [&str; 10] = [
     "troupe-types",
     "troupe-config",
     "troupe-storage",
@@ -12,6 +12,7 @@ const LAYERS: [&str; 9] = [
     "troupe-http-api",
     "troupe-grpc-api",
     "troupe-server",
+    "troupe-bench",
     "troupe-tests",
 ];
 

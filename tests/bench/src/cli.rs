@@ -1,0 +1,135 @@
+//! Command-line arguments and their help texts.
+use crate::options::{Route, TargetName, Workload};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use std::path::PathBuf;
+use std::time::Duration;
+use troupe_server::cli::OutputFormat;
+
+/// Measure Troupe's speed and cost, and compare them with etcd.
+#[derive(Debug, Parser)]
+#[command(name = "troupe-bench", version, max_term_width = 100)]
+pub struct Cli {
+    /// Output format
+    #[arg(short, long, global = true, value_enum, default_value_t)]
+    pub output: OutputFormat,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// Run, compare and report on benchmarks.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Start clusters, benchmark them, and write the results to a file
+    Run(Box<RunArgs>),
+    /// Compare two results, and fail if a metric has regressed beyond noise
+    Compare {
+        /// Baseline result file
+        before: PathBuf,
+        /// Result file to compare with the baseline
+        after: PathBuf,
+    },
+    /// Write a report with tables and charts
+    Report {
+        /// Result file
+        result: PathBuf,
+        /// Directory for the report, its charts and a copy of the result
+        #[arg(long, value_name = "DIR", default_value = "docs/benchmarks")]
+        out: PathBuf,
+    },
+    /// Run an echo server for measuring the load generator itself
+    #[command(hide = true)]
+    Echo {
+        /// Protocol to serve
+        #[arg(long, value_enum)]
+        protocol: EchoProtocol,
+        /// Size of the values returned by reads, in bytes
+        #[arg(long, default_value_t = 256)]
+        value_bytes: usize,
+    },
+}
+
+/// The protocol of an echo server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum EchoProtocol {
+    /// Imitate Troupe's JSON API
+    Http,
+    /// Imitate etcd's key-value service
+    Grpc,
+}
+
+/// Start clusters, benchmark them, and write the results to a file.
+#[derive(Clone, Debug, Args)]
+pub struct RunArgs {
+    /// Systems to measure, in order
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "troupe,etcd")]
+    pub targets: Vec<TargetName>,
+    /// Run for about a minute, with fewer clients, sizes and repetitions
+    #[arg(long)]
+    pub quick: bool,
+    /// Number of concurrent clients [default: 1,64,256; quick: 1,256]
+    #[arg(long, value_delimiter = ',')]
+    pub clients: Vec<usize>,
+    /// Workloads to run [default: put,get,mixed; quick: put,get]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub workloads: Vec<Workload>,
+    /// Value sizes in bytes [default: 256,1024; quick: 256]
+    #[arg(long, value_delimiter = ',')]
+    pub value_bytes: Vec<usize>,
+    /// Also run an open loop: send this many requests per second without waiting for responses
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Vec<u32>,
+    /// Run only the open loops
+    #[arg(long, requires = "rate")]
+    pub open_only: bool,
+    /// Number of repetitions, each with a fresh cluster [default: 3; quick: 1]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub repetitions: Option<u32>,
+    /// Number of keys, all written before the first measurement
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub keys: u32,
+    /// Warm-up before each measurement [default: 2s; quick: 1s]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub warm_up: Option<Duration>,
+    /// Duration of each measurement [default: 6s; quick: 3s]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub duration: Option<Duration>,
+    /// Number of Regions in each of Troupe's two key spaces
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub regions: u32,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// File to write the results to
+    #[arg(long, value_name = "FILE", default_value = "bench.json")]
+    pub out: PathBuf,
+    /// Number of keys to read back after each repetition, to check that no acknowledged write was lost
+    #[arg(long, default_value_t = 2000)]
+    pub verify: u32,
+    /// Which server a client sends requests to
+    #[arg(long, value_enum, default_value_t)]
+    pub route: Route,
+    /// Number of load generator threads
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub threads: u32,
+    /// Maximum number of gRPC connections shared by the etcd clients
+    #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..))]
+    pub grpc_connections: u32,
+    /// Do not measure the load generator itself
+    #[arg(long)]
+    pub no_ceiling: bool,
+    /// HTTP address of a node, for --targets running; only the first of a list is used
+    #[arg(long, env = "TROUPE_URL", value_parser = first_url, default_value = "http://127.0.0.1:20180")]
+    pub url: String,
+    /// Process ids of the cluster at --url, if it runs on this machine, to measure their CPU and memory
+    #[arg(long, value_delimiter = ',')]
+    pub pids: Vec<u32>,
+    /// Seed for random keys and values
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+}
+
+/// Accepts a list because `TROUPE_URL` is shared with `troupe`, which tries each node in turn.
+fn first_url(list: &str) -> Result<String, &'static str> {
+    let url = list.split(',').next().unwrap_or_default().trim();
+    if url.is_empty() { Err("an address cannot be empty") } else { Ok(url.to_owned()) }
+}

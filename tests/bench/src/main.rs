@@ -1,0 +1,145 @@
+//! `troupe-bench`: measures speed and resource cost, side by side with another system.
+//!
+//! ```text
+//! matrix ── targets/ ─ starts servers in a fresh directory and stops them
+//!    │ ──── fill ───── preloads all keys, verifies a sample afterwards
+//!    └ ──── measure ── warm-up, window, the servers' resource usage (process)
+//!              └ load/ ── threads, clients (client: http | etcd), open loop (schedule)
+//!                            └ recorder, books: latencies; possible final values of each key
+//! ```
+//!
+//! | file | subject |
+//! |---|---|
+//! | `cli.rs`, `options.rs` | the command line; what a run measures, in which order |
+//! | `data.rs`, `ledger.rs`, `accounts.rs`, `books.rs`, `recorder.rs`, `schedule.rs` | pure parts |
+//! | `machine.rs`, `result.rs` | the result file, and details of the machine |
+//! | `routes.rs` | which server leads which keys |
+//! | `table.rs`, `progress.rs` | terminal output |
+//! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
+//! | `echo/` | the server that the load generator is measured against |
+//!
+//! The load generator, the servers and the echo server are separate processes. See
+//! `docs/benchmarks/README.md` for how to read the results.
+mod accounts;
+mod books;
+mod cli;
+mod client;
+mod compare;
+mod data;
+mod echo;
+mod etcd;
+mod fill;
+mod groups;
+mod http;
+mod ledger;
+mod load;
+mod machine;
+mod matrix;
+mod measure;
+mod options;
+mod process;
+mod progress;
+mod recorder;
+mod report;
+mod result;
+mod routes;
+mod schedule;
+mod table;
+mod targets;
+
+use clap::Parser;
+use cli::{Cli, Command, RunArgs};
+use matrix::Run;
+use options::{Options, TargetName};
+use result::RunResult;
+use std::process::ExitCode;
+use troupe_server::CliError;
+use troupe_server::cli::OutputFormat;
+use troupe_server::exit::Exit;
+use troupe_server::output::{write_line, write_stdout};
+
+/// The load generator shares CPUs with the servers, so its allocations must be cheap.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// A load average above this distorts the measurements.
+const BUSY: f64 = 0.5;
+
+fn main() -> ExitCode {
+    run(Cli::parse()).unwrap_or_else(|error| error.report("troupe-bench"))
+}
+
+fn run(cli: Cli) -> Result<ExitCode, CliError> {
+    match cli.command {
+        Command::Run(args) => in_runtime(run_matrix(&args, cli.output)),
+        Command::Compare { before, after } => {
+            compare::run(&before, &after, cli.output).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Report { result, out } => report::run(&result, &out).map(|()| ExitCode::SUCCESS),
+        Command::Echo { protocol, value_bytes } => {
+            in_runtime(echo::run(protocol, value_bytes)).map(|()| ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|source| CliError::io("cannot start", source))?.block_on(work)
+}
+
+async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
+    check(args)?;
+    warn(args);
+    let run = Run { args, options: Options::new(args) };
+    // Dropping this future stops everything that it started.
+    let result = tokio::select! {
+        result = run.all() => result?,
+        exit = troupe_server::scenario::stopped() => return Err(CliError::Signal(exit?)),
+    };
+    result.write(&args.out)?;
+    print(&result, format)?;
+    eprintln!("troupe-bench: wrote {}", args.out.display());
+    let void = result.repetitions.iter().filter(|repetition| repetition.void.is_some()).count();
+    Ok(if void == 0 { ExitCode::SUCCESS } else { Exit::Partial.into() })
+}
+
+fn check(args: &RunArgs) -> Result<(), CliError> {
+    if args.value_bytes.iter().any(|&bytes| bytes < data::STAMP_BYTES) {
+        let least = data::STAMP_BYTES;
+        return Err(CliError::Usage(format!("--value-bytes must be at least {least}")));
+    }
+    if args.targets.contains(&TargetName::Etcd) && !targets::etcd_is_installed() {
+        let advice = "install it (Debian, Ubuntu: sudo apt-get install etcd-server), or leave it \
+                      out with --targets troupe";
+        return Err(CliError::NotFound(format!("`etcd` is not on the PATH: {advice}")));
+    }
+    if args.clients.contains(&0) {
+        return Err(CliError::Usage("--clients must be at least 1".to_owned()));
+    }
+    Ok(())
+}
+
+/// Warns about conditions that would distort the results.
+fn warn(args: &RunArgs) {
+    let folder = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+    let machine = machine::Machine::this(&folder);
+    if machine.file_system == "tmpfs" {
+        let folder = folder.display();
+        eprintln!(
+            "troupe-bench: {folder} is in memory, where syncs are free; choose a disk with --dir"
+        );
+    }
+    let load = machine::load_average();
+    if load > BUSY {
+        eprintln!("troupe-bench: the machine is busy (load average {load}); expect noise");
+    }
+}
+
+fn print(result: &RunResult, format: OutputFormat) -> Result<(), CliError> {
+    let json = || serde_json::to_value(result).expect("invariant: a result serialises to JSON");
+    match format {
+        OutputFormat::Table => write_stdout(table::table(result).as_bytes()),
+        OutputFormat::Json => write_line(&format!("{:#}", json())),
+        OutputFormat::Ndjson => write_line(&json().to_string()),
+    }
+}

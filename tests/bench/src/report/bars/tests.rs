@@ -1,0 +1,46 @@
+//! Tests that goals are evaluated on the medians of both systems.
+use super::*;
+use crate::groups::groups;
+use crate::groups::tests::{cell, repetition, result};
+use crate::result::RunResult;
+
+/// Returns a run in which Troupe and etcd have the given throughputs.
+fn run(troupe: f64, etcd: f64) -> RunResult {
+    let cells = |ops: f64| {
+        vec![
+            cell(Workload::Put, 1, ops / 10.0),
+            cell(Workload::Put, 256, ops),
+            cell(Workload::Get, 256, ops),
+            cell(Workload::Transfer, 64, ops),
+        ]
+    };
+    result(vec![
+        repetition(TargetName::Troupe, cells(troupe)),
+        repetition(TargetName::Etcd, cells(etcd)),
+    ])
+}
+
+fn met(run: &RunResult) -> Vec<bool> {
+    let groups = groups(run);
+    GOALS.iter().filter_map(|goal| goal.reached(&groups)).map(|reached| reached.met).collect()
+}
+
+#[test]
+fn each_goal_is_met_at_its_threshold() {
+    // In these results latency and CPU are the inverse of throughput.
+    assert_eq!(met(&run(400.0, 100.0)), [true; 6]);
+    assert_eq!(met(&run(310.0, 100.0)), [true, true, false, true, true, true]);
+    assert_eq!(met(&run(190.0, 100.0)), [false, false, false, true, false, false]);
+    assert_eq!(met(&run(100.0, 100.0)), [false; 6]);
+}
+
+#[test]
+fn unmeasured_goals_are_not_evaluated() {
+    let only_troupe =
+        result(vec![repetition(TargetName::Troupe, vec![cell(Workload::Put, 256, 9.0)])]);
+    assert_eq!(met(&only_troupe), [false; 0]);
+    let concerned = GOALS.map(|goal| goal.concerns(&groups(&only_troupe)));
+    assert_eq!(concerned, [true, true, false, true, true, false]);
+    assert_eq!(GOALS[0].wanted(), "at least 3.00 ×");
+    assert_eq!(GOALS[4].wanted(), "at most 0.33 ×");
+}

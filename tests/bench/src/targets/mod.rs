@@ -1,0 +1,135 @@
+//! The systems under test: starts their servers, provides their addresses, and stops them.
+//!
+//! | file | servers |
+//! |---|---|
+//! | `troupe.rs` | three Troupe nodes, as started by `troupe demo --processes` |
+//! | `etcd.rs` | three etcd nodes, started by `tests/peers/etcd.sh` |
+//! | `running.rs` | a Troupe cluster that is already running |
+//! | `echo.rs` | an echo server in a separate process |
+mod echo;
+mod etcd;
+mod running;
+mod troupe;
+
+pub use etcd::is_installed as etcd_is_installed;
+
+use super::client::Protocol;
+use super::options::TargetName;
+use super::process::{Disk, Usage};
+use crate::cli::RunArgs;
+use std::path::Path;
+use std::time::Duration;
+use troupe_server::CliError;
+
+/// The servers under test.
+pub struct Servers {
+    pub name: TargetName,
+    pub protocol: Protocol,
+    /// `host:port` of each server.
+    pub addresses: Vec<String>,
+    /// Empty if the process ids are unknown.
+    pub pids: Vec<u32>,
+    pub version: String,
+    /// Names of the metrics that count syncs.
+    syncs: &'static [&'static str],
+    /// The disk that the servers write to.
+    disk: Option<Disk>,
+    /// Stops the servers on drop.
+    guard: Guard,
+}
+
+enum Guard {
+    Cluster(Box<troupe_server::scenario::Cluster>),
+    Etcd(etcd::Nodes),
+    Echo(echo::Echo),
+    NotOurs,
+}
+
+/// The servers' cumulative resource usage.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sample {
+    /// Summed over all processes.
+    pub usage: Usage,
+    /// Summed over all servers; `None` if they do not report syncs.
+    pub syncs: Option<u64>,
+    /// Bytes written to disk; `None` if the kernel does not report them.
+    pub written_bytes: Option<u64>,
+}
+
+/// Parameters for starting servers.
+pub struct Start<'a> {
+    pub args: &'a RunArgs,
+    /// An empty directory for the servers' data.
+    pub folder: &'a Path,
+    /// Size of the values that an echo server returns.
+    pub value_bytes: usize,
+}
+
+impl Servers {
+    /// Starts the servers and waits until they are ready.
+    pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
+        let servers = match name {
+            TargetName::Troupe => troupe::start(start).await,
+            TargetName::Etcd => etcd::start(start.folder).await,
+            TargetName::Running => return running::find(start).await,
+            TargetName::EchoHttp => echo::start(name, Protocol::Http, start.value_bytes).await,
+            TargetName::EchoGrpc => echo::start(name, Protocol::Grpc, start.value_bytes).await,
+        }?;
+        Ok(Self { disk: Disk::under(start.folder), ..servers })
+    }
+
+    /// Samples the usage so far. Returns `None` if the process ids are unknown.
+    ///
+    /// # Errors
+    /// Fails if a process has exited.
+    pub async fn sample(&self) -> Result<Option<Sample>, CliError> {
+        if self.pids.is_empty() {
+            return Ok(None);
+        }
+        let usage = Usage::of_all(&self.pids)
+            .map_err(|source| CliError::io("cannot read a server's resource usage", source))?;
+        let written_bytes = self.disk.as_ref().and_then(Disk::written_bytes);
+        Ok(Some(Sample { usage, syncs: self.count_syncs().await, written_bytes }))
+    }
+
+    async fn count_syncs(&self) -> Option<u64> {
+        if self.syncs.is_empty() {
+            return None;
+        }
+        let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build().ok()?;
+        let mut sum = 0;
+        for address in &self.addresses {
+            let answer = client.get(format!("http://{address}/metrics")).send().await.ok()?;
+            let text = answer.text().await.ok()?;
+            sum += self.syncs.iter().map(|name| counter(&text, name)).sum::<Option<u64>>()?;
+        }
+        Some(sum)
+    }
+
+    /// Stops the servers gracefully.
+    pub async fn stop(self) {
+        match self.guard {
+            Guard::Cluster(cluster) => cluster.stop().await,
+            Guard::Etcd(nodes) => drop(nodes),
+            Guard::Echo(echo) => drop(echo),
+            Guard::NotOurs => {}
+        }
+    }
+}
+
+/// Sums a counter over its labels in Prometheus text format. Returns `None` if it is absent.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "event counters")]
+pub fn counter(text: &str, name: &str) -> Option<u64> {
+    let values = text.lines().filter_map(|line| {
+        let rest = line.strip_prefix(name)?;
+        let rest = match rest.strip_prefix('{') {
+            Some(labels) => labels.split_once('}')?.1,
+            None => rest,
+        };
+        rest.strip_prefix(' ')?.trim().parse::<f64>().ok()
+    });
+    values.fold(None, |sum, value| Some(sum.unwrap_or(0) + value as u64))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,36 @@
+//! A three-node Troupe cluster, run from the `troupe` binary next to this program.
+use super::{Guard, Servers, Start};
+use crate::client::Protocol;
+use crate::options::TargetName;
+use std::path::PathBuf;
+use troupe_server::CliError;
+use troupe_server::scenario::Cluster;
+
+const NODES: u32 = 3;
+pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
+
+pub(super) async fn start(start: &Start<'_>) -> Result<Servers, CliError> {
+    let mut cluster = Cluster::start(program()?, (NODES, start.args.regions), start.folder)?;
+    cluster.ready().await?;
+    let addresses = cluster.urls().iter().map(|url| address(url)).collect();
+    Ok(Servers {
+        name: TargetName::Troupe,
+        protocol: Protocol::Http,
+        addresses,
+        pids: cluster.pids(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        syncs: SYNCS,
+        disk: None,
+        guard: Guard::Cluster(Box::new(cluster)),
+    })
+}
+
+fn program() -> Result<PathBuf, CliError> {
+    let found = std::env::current_exe().and_then(|own| own.with_file_name("troupe").canonicalize());
+    found.map_err(|source| CliError::io("cannot find `troupe` next to this program", source))
+}
+
+/// Returns the `host:port` of a URL.
+pub(super) fn address(url: &str) -> String {
+    url.trim_start_matches("http://").trim_end_matches('/').to_owned()
+}
