@@ -8,7 +8,8 @@
 //! | [`txn`] | `troupe txn`: transactions |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
 //! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
-//! | [`boot`] | runs a node in this process |
+//! | [`boot`] | runs a node on real disks and sockets |
+//! | [`node`] | assembles a node from its ports; shared with the simulator |
 //! | [`demo`] | `troupe demo`: a cluster on this machine |
 //! | [`scenario`] | `troupe scenario`: runs the scripts in `scenarios/` against fresh clusters |
 //! | [`doctor`] | `troupe doctor`: checks that this machine is suitable for a node |
@@ -29,6 +30,7 @@ mod files;
 pub mod kv;
 pub mod lease;
 pub mod logs;
+pub mod node;
 pub mod output;
 pub mod scenario;
 pub mod start;

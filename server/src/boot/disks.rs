@@ -1,4 +1,4 @@
-//! Opens a node's data directories, and reads and writes the identities of their Stores.
+//! Opens a node's data directories, and reads the identities of their Stores.
 use super::options;
 use super::{BootError, identity};
 use std::path::{Path, PathBuf};
@@ -7,11 +7,9 @@ use troupe_actors::env::Env;
 use troupe_actors::store::{StoreDisks, space};
 use troupe_config::Config;
 use troupe_storage::engine::rocks::RocksEngine;
-use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::failure;
 use troupe_storage::raft_log::engine::EngineRaftLog;
-use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent, read_store_ident};
-use troupe_types::codec;
+use troupe_storage::region_state::{StoreIdent, read_store_ident};
 
 /// An open data directory, with its Store's identity if it has one.
 pub(super) struct Disk {
@@ -91,12 +89,6 @@ fn open_one(config: &Config, folder: &Path) -> Result<Disk, BootError> {
     let disks =
         StoreDisks { folder: folder.to_owned(), engine: Arc::new(engine), log: Arc::new(log) };
     Ok(Disk { disks, ident, may_have_served })
-}
-
-/// Durably writes a Store's identity.
-pub(super) fn write_ident(engine: &dyn KvEngine, ident: &StoreIdent) -> Result<(), BootError> {
-    let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(ident).into());
-    Ok(engine.write(WriteBatch { changes: vec![put] }, Durability::Synced)?)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Readiness checks and metrics of a node.
+use crate::node::Node;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use troupe_types::{KeyRange, Peer, PeerRole, SYSTEM_REGION, UnixMillis};
 /// A node's progress towards readiness.
 #[derive(Default)]
 pub(super) struct Progress {
-    pub registered: AtomicBool,
+    pub registered: Arc<AtomicBool>,
     pub bootstrapped: AtomicBool,
     /// PD has its configured number of replicas, or one per node if that is fewer.
     pub safe: AtomicBool,
@@ -43,26 +44,29 @@ async fn pd_is_replicated(env: &Env, pd: &Arc<dyn PdCaller>) -> bool {
     voters >= wanted
 }
 
-/// Registers with PD, then waits until the initial Regions have leaders and PD is replicated.
-pub(super) async fn become_ready(
-    env: Env,
-    pd: Arc<dyn PdCaller>,
-    register: PdRequest,
-    progress: Arc<Progress>,
-) {
-    let steps = [(register, &progress.registered), (PdRequest::Cluster, &progress.bootstrapped)];
-    for (request, reached) in steps {
-        while !reached.load(Ordering::Relaxed) {
-            match pd.call(request.clone(), env.now().after(Duration::from_secs(5))).await {
-                Ok(PdReply::Done) => reached.store(true, Ordering::Relaxed),
-                Ok(PdReply::Cluster(view)) if view.bootstrapped => {
-                    reached.store(true, Ordering::Relaxed);
-                }
-                Ok(_) => {}
-                Err(error) => tracing::info!(%error, "PD has not registered this node"),
+/// Starts tracking the node's progress in the background.
+pub(super) fn watch(node: &Node) -> Arc<Progress> {
+    let progress =
+        Arc::new(Progress { registered: node.registered.clone(), ..Progress::default() });
+    let watching = become_ready(node.env.clone(), node.pd_client.clone(), progress.clone());
+    node.env.spawner.spawn_local(Box::pin(watching));
+    progress
+}
+
+/// Waits until the node is registered, the initial Regions have leaders and PD is replicated.
+async fn become_ready(env: Env, pd: Arc<dyn PdCaller>, progress: Arc<Progress>) {
+    while !progress.registered.load(Ordering::Relaxed) {
+        env.spawner.sleep(POLL_INTERVAL).await;
+    }
+    while !progress.bootstrapped.load(Ordering::Relaxed) {
+        match pd.call(PdRequest::Cluster, env.now().after(Duration::from_secs(5))).await {
+            Ok(reply) => {
+                let bootstrapped = matches!(reply, PdReply::Cluster(view) if view.bootstrapped);
+                progress.bootstrapped.store(bootstrapped, Ordering::Relaxed);
             }
-            env.spawner.sleep(POLL_INTERVAL).await;
+            Err(error) => tracing::info!(%error, "PD has not reported the first Regions"),
         }
+        env.spawner.sleep(POLL_INTERVAL).await;
     }
     while !progress.led.load(Ordering::Relaxed) {
         let range = KeyRange::new(KeyRange::raw_space().start, Vec::new());

@@ -17,20 +17,18 @@
 //! log has lost data. Its node must not start: the replicas would come back under their old ids
 //! without their votes and entries, which could lose acknowledged writes.
 use super::BootError;
-use super::disks::{self, DATABASE, Disk};
+use super::disks::{DATABASE, Disk};
+use crate::node::first_start;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::env::Env;
 use troupe_actors::node::{PdCaller, SharedDirectory};
-use troupe_actors::pd_client::{PdClient, PdClientParts};
-use troupe_actors::store::create_system_region;
+use troupe_actors::transport::Transport;
 use troupe_config::Config;
-use troupe_pd_actor::BootstrapPlan;
 use troupe_storage::region_state::{StoreIdent, read_replica_state};
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
-use troupe_types::{
-    ClusterId, KeyRange, NodeId, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId,
-};
+use troupe_types::{ClusterId, NodeId, SYSTEM_REGION, StoreId};
 
 /// How long a new node keeps trying to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -98,13 +96,7 @@ pub(super) fn found(env: &Env, disks: &[Disk]) -> Result<Membership, BootError> 
     let cluster = ClusterId((env.rngs.rng("cluster").next_u64() >> 12).max(1));
     let identities = identities(env, disks)?;
     if let Some(first) = disks.first() {
-        let region = Region {
-            id: SYSTEM_REGION,
-            range: KeyRange::system(),
-            epoch: RegionEpoch::INITIAL,
-            peers: vec![Peer::voter(PeerId(1), StoreId(1))],
-        };
-        create_system_region(&first.disks, StoreId(1), &region)?;
+        first_start::create_system_region(&first.disks)?;
     }
     let stores: Vec<StoreId> = (1..).map(StoreId).take(disks.len()).collect();
     let idents = write_idents(disks, (cluster, node), (&stores, &identities))?;
@@ -123,60 +115,29 @@ fn write_idents(
     };
     let idents: Vec<StoreIdent> = stores.iter().zip(identities).map(ident).collect();
     for (disk, ident) in disks.iter().zip(&idents).rev() {
-        disks::write_ident(&*disk.disks.engine, ident)?;
+        first_start::write_ident(&*disk.disks.engine, ident)?;
     }
     Ok(idents)
-}
-
-/// Returns PD's initial state on the node that created the cluster. Harmless on later starts.
-pub(super) fn bootstrap_plan(config: &Config, membership: &Membership) -> Option<BootstrapPlan> {
-    if membership.node != NodeId(1) {
-        return None;
-    }
-    let labels = labels(config);
-    let stores = membership.idents.iter().map(|i| (i.store, i.identity, labels.clone())).collect();
-    Some(BootstrapPlan {
-        cluster: membership.cluster,
-        name: config.cluster.name.clone(),
-        node: node_info(config, membership.node),
-        stores,
-        replicas: config.cluster.replicas,
-        pd_replicas: config.cluster.pd_replicas,
-        bootstrap_stores: config.cluster.bootstrap_stores,
-        bootstrap_regions: config.cluster.bootstrap_regions,
-        split_keys: Vec::new(),
-    })
-}
-
-/// Returns the labels of the node's Stores.
-pub(super) fn labels(config: &Config) -> Vec<(String, String)> {
-    config.node.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Requests ids from the cluster at `config.cluster.join`. An interrupted node gets the same ids on
 /// its next attempt, because PD recognises its directories by their `identity`.
 pub(super) async fn join(
     config: &Config,
-    parts: PdClientParts,
+    env: &Env,
+    transport: Arc<dyn Transport>,
     disks: &[Disk],
 ) -> Result<Membership, BootError> {
-    let env = parts.env.clone();
     check_not_half_created(disks)?;
-    let identities = identities(&env, disks)?;
+    let identities = identities(env, disks)?;
     let deadline = env.now().after(JOIN_TIMEOUT);
     let mut last = String::new();
     while env.now() < deadline {
         match grpc_addresses(&config.cluster.join).await {
-            Ok(bootstrap) => {
-                let client = PdClient::new(PdClientParts {
-                    bootstrap,
-                    directory: SharedDirectory::default(),
-                    env: env.clone(),
-                    transport: parts.transport.clone(),
-                    local: parts.local.clone(),
-                    own_address: parts.own_address.clone(),
-                });
+            Ok(seeds) => {
                 let node = node_info(config, NodeId(0));
+                let address = node.grpc_address.clone();
+                let client = first_start::joining_client(env, transport.clone(), seeds, address);
                 let request = PdRequest::Join { node, identities: identities.clone() };
                 let answer = client.call(request, env.now().after(Duration::from_secs(5))).await;
                 match answer {

@@ -1,26 +1,25 @@
-//! Starts and runs a node in this process.
+//! Runs a [`Node`](crate::node::Node) in this process, on real disks and sockets.
 //!
 //! ```text
-//! disks ─► identity (disk, join, or a new cluster) ─► network ─► Stores ─► PD ─► gRPC ─► HTTP
+//! disks ─► network ─► identity (disk, join, or a new cluster) ─► node ─► gRPC ─► HTTP
 //! ```
-//! Shutdown runs in reverse: HTTP stops accepting requests, leaders are transferred, actors stop.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`node`] | startup and shutdown order |
+//! | `server.rs` | the steps above |
 //! | `disks.rs` | data directories |
 //! | `identity.rs` | creating and joining a cluster |
-//! | `late.rs` | components that depend on each other |
+//! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
 //! | `options.rs` | each component's options |
 mod disks;
 mod health;
 mod identity;
 mod late;
-pub mod node;
 mod options;
+mod server;
 
-pub use node::{Listeners, Node};
+pub use server::{Listeners, Server};
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -132,14 +131,14 @@ pub fn run(config: Config) -> ExitCode {
         let listeners = listen(&config)?;
         let http = config.node.reachable_http().to_owned();
         let marks = config.node.data.first().cloned();
-        let node = Node::start(env, Arc::new(config), listeners).await?;
+        let server = Server::start(env.clone(), Arc::new(config), listeners).await?;
         tracing::info!(url = %format!("http://{http}"), "listening");
-        let forget = clear_marks_when_healthy(marks, node.env.clone());
+        let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);
         shutdown_signal().await;
         tracing::info!("stopping: transferring leadership (repeat the signal to force)");
         tokio::select! {
-            () = node.stop(STOP_TIMEOUT) => {}
+            () = server.stop(STOP_TIMEOUT) => {}
             () = shutdown_signal() => tracing::warn!("forcing shutdown"),
         }
         Ok::<(), BootError>(())

@@ -1,4 +1,5 @@
 //! Translates the configuration into each component's options.
+use crate::node::{NewCluster, NodeOptions};
 use std::time::Duration;
 use troupe_actors::env::CellOptions;
 use troupe_actors::gc::{GcOptions, SWEEP_ROWS};
@@ -25,7 +26,29 @@ pub(super) fn cells(config: &Config) -> CellOptions {
     }
 }
 
-pub(super) fn sessions(config: &Config) -> SessionOptions {
+pub(super) fn node(config: &Config) -> NodeOptions {
+    NodeOptions {
+        store: store(config),
+        snapshots: snapshots(config),
+        pd: pd(config),
+        sessions: sessions(config),
+        gc: gc(config),
+        value_bytes: config.limits.value.bytes(),
+        read_bytes: config.limits.read_bytes.bytes(),
+        in_flight_bytes: config.limits.in_flight_bytes.bytes(),
+        register_retry: Duration::from_millis(100),
+        labels: config.node.labels.clone().into_iter().collect(),
+        new_cluster: NewCluster {
+            name: config.cluster.name.clone(),
+            replicas: config.cluster.replicas,
+            pd_replicas: config.cluster.pd_replicas,
+            stores: config.cluster.bootstrap_stores,
+            regions: config.cluster.bootstrap_regions,
+        },
+    }
+}
+
+fn sessions(config: &Config) -> SessionOptions {
     let limits = &config.limits;
     SessionOptions {
         open: limits.txn_open,
@@ -62,7 +85,7 @@ fn core(config: &Config) -> CoreOptions {
     }
 }
 
-pub(super) fn store(config: &Config) -> StoreOptions {
+fn store(config: &Config) -> StoreOptions {
     let election = config.raft.tick * config.raft.election_ticks;
     StoreOptions {
         core: core(config),
@@ -95,7 +118,7 @@ pub(super) fn store(config: &Config) -> StoreOptions {
     }
 }
 
-pub(super) fn gc(config: &Config) -> GcOptions {
+fn gc(config: &Config) -> GcOptions {
     GcOptions {
         interval: config.gc.interval,
         life_time: config.gc.life_time,
@@ -104,7 +127,7 @@ pub(super) fn gc(config: &Config) -> GcOptions {
     }
 }
 
-pub(super) fn snapshots(config: &Config) -> SnapshotOptions {
+fn snapshots(config: &Config) -> SnapshotOptions {
     SnapshotOptions {
         sending: config.snapshot.concurrent_send,
         keep_generated: config.snapshot.stale_after,
@@ -130,7 +153,7 @@ pub(super) fn server(config: &Config) -> ServerOptions {
     }
 }
 
-pub(super) fn pd(config: &Config) -> PdOptions {
+fn pd(config: &Config) -> PdOptions {
     PdOptions {
         tso_window: config.pd.tso_window,
         silent_after: config.pd.store_silent_after,

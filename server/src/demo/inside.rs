@@ -1,7 +1,7 @@
 //! Runs nodes as threads of this process, with one arbiter each and real sockets between them.
 use super::plan::NodePlan;
 use super::{DemoError, banner};
-use crate::boot::{self, Listeners, Node, STOP_TIMEOUT, shutdown_signal};
+use crate::boot::{self, Listeners, STOP_TIMEOUT, Server, shutdown_signal};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::{oneshot, watch};
@@ -64,8 +64,8 @@ fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, 
         actix_rt::System::new().block_on(async move {
             let env = boot::environment(&plan.config);
             let listeners = Listeners { http: plan.http, grpc: plan.grpc };
-            let node = match Node::start(env, Arc::new(plan.config), listeners).await {
-                Ok(node) => node,
+            let server = match Server::start(env, Arc::new(plan.config), listeners).await {
+                Ok(server) => server,
                 Err(error) => {
                     let _ = started_tx.send(Err(error.to_string()));
                     return;
@@ -73,7 +73,7 @@ fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, 
             };
             let _ = started_tx.send(Ok(()));
             let _ = stopped.wait_for(|stop| *stop).await;
-            node.stop(STOP_TIMEOUT / 5).await;
+            server.stop(STOP_TIMEOUT / 5).await;
         });
     });
     let thread =

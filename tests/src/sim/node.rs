@@ -1,6 +1,6 @@
-//! A simulated node with one Store, wired like a real node but using in-memory disks.
+//! Runs the server's [`Node`] with one Store, on a simulated clock, disk and network.
 use super::clock::SimClock;
-use super::disk::{Disk, Mounted};
+use super::disk::Disk;
 use super::env::{LifeParts, sim_env};
 use super::gate::{Death, Gate};
 use super::holds::Holds;
@@ -10,74 +10,41 @@ use super::space;
 use super::transport::{Endpoint, SimTransport, address};
 
 pub use super::plan::Plan;
-use super::plan::READ_BYTES;
-use futures::future::BoxFuture;
 use std::future::Future;
+use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use troupe_actors::env::{Env, Power};
-use troupe_actors::gc::{self, GcHandle, GcParts};
-use troupe_actors::kv_service::{KvService, ServiceParts};
-use troupe_actors::lease_expirer::{self, ExpirerParts};
-use troupe_actors::node::{LocalPd, PdCaller, SessionService, SharedDirectory};
-use troupe_actors::pd_client::{PdClient, PdClientParts};
-use troupe_actors::registry::ActorId;
-use troupe_actors::snapshot::{self, SnapshotParts};
-use troupe_actors::store::inbox::LocalStores;
-use troupe_actors::store::{
-    self, StoreDisks, StoreHandle, StoreSetup, create_system_region, find_replicas,
-};
-use troupe_actors::supervision::ChildHandle;
-use troupe_actors::txn_session::{self, SessionOptions, Sessions, SessionsParts};
-use troupe_pd_actor::{BootstrapPlan, PdHandle, PdParts};
-use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use troupe_actors::node::{PdCaller, SharedDirectory};
+use troupe_actors::snapshot::folders;
+use troupe_actors::store::{StoreDisks, StoreHandle};
+use troupe_server::node::{DataDirectory, Node, NodeParts, first_start};
+use troupe_storage::engine::KvEngine;
 use troupe_storage::failure::Ended;
 use troupe_storage::raft_log::RaftLog;
-use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent, read_store_ident};
-use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
-use troupe_types::{
-    ClusterId, KeyRange, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId,
-    Timestamp, codec,
-};
+use troupe_storage::region_state::{StoreIdent, read_store_ident};
+use troupe_types::pd::{NodeInfo, PdReply, PdRequest};
+use troupe_types::{ClusterId, NodeId, StoreId};
 
 const CLUSTER: ClusterId = ClusterId(7);
 
-/// Maximum number of open interactive transactions per node.
-const OPEN_TXNS: usize = 64;
-
-/// A late-bound PD handle. Breaks the start-up cycle between a node's PD and its Stores.
-#[derive(Clone, Default)]
-struct LatePd(Arc<OnceLock<PdHandle>>);
-
-impl LocalPd for LatePd {
-    fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult> {
-        match self.0.get() {
-            Some(pd) => pd.call(request, deadline),
-            None => Box::pin(async { Err(PdError::NotLeader { leader: None }) }),
-        }
-    }
-
-    fn take_timestamp(&self) -> Option<Timestamp> {
-        self.0.get()?.take_timestamp()
-    }
-}
-
 /// One incarnation of a node, from start to crash.
 pub struct Life {
-    pub env: Env,
     pub gate: Arc<Gate>,
+    /// The node's only Store.
     pub store: StoreHandle,
-    /// The node's Stores, as exposed to the network.
-    pub stores: LocalStores,
-    pub service: KvService,
-    pub gc: GcHandle,
-    _pd: PdHandle,
-    _snapshots: ChildHandle,
-    _sessions: Arc<Sessions>,
-    _leases: ChildHandle,
+    node: Node,
+}
+
+impl Deref for Life {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.node
+    }
 }
 
 /// A node and its disks.
@@ -156,38 +123,29 @@ impl SimNode {
     fn write_ident(&self) {
         let (node, store, identity) = (self.id, self.store, self.identity());
         let ident = StoreIdent { cluster: CLUSTER, node, store, identity, bootstrapped: false };
-        let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(&ident).into());
-        let written = self.disk.engine.write(WriteBatch { changes: vec![put] }, Durability::Synced);
-        written.expect("in-memory writes succeed");
+        first_start::write_ident(&*self.disk.engine, &ident).expect("in-memory writes succeed");
     }
 
     /// Makes this the first node of a cluster.
     pub fn found(&self) {
         self.write_ident();
-        let region = Region {
-            id: SYSTEM_REGION,
-            range: KeyRange::system(),
-            epoch: RegionEpoch::INITIAL,
-            peers: vec![Peer::voter(PeerId(1), self.store)],
-        };
         let disks = self.disks(self.disk.engine.clone(), self.disk.log.clone());
-        let founded = create_system_region(&disks, self.store, &region);
-        founded.expect("in-memory writes succeed");
+        first_start::create_system_region(&disks).expect("in-memory writes succeed");
     }
 
     /// Joins the cluster, retrying until PD assigns ids. These must match the ids on disk.
     pub fn join(&self) -> impl Future<Output = ()> + use<> {
         self.write_ident();
         let env = self.env(&self.gate());
-        let (transport, local) = (Arc::new(self.transport(&env)), Arc::new(LatePd::default()));
-        let asker = self.pd_client(&env, transport, local, &SharedDirectory::default());
+        let client =
+            first_start::joining_client(&env, self.transport(&env), self.seeds(), address(self.id));
         let node = NodeInfo { id: NodeId(0), ..self.info() };
         let request = PdRequest::Join { node, identities: vec![self.identity()] };
         let expected = (self.id, vec![self.store]);
         async move {
             loop {
                 let deadline = env.now().after(Duration::from_secs(5));
-                match asker.call(request.clone(), deadline).await {
+                match client.call(request.clone(), deadline).await {
                     Ok(PdReply::Joined { node, stores, .. }) => {
                         assert_eq!((node, stores), expected, "ids are assigned in order");
                         return;
@@ -216,31 +174,18 @@ impl SimNode {
         })
     }
 
-    fn transport(&self, env: &Env) -> SimTransport {
-        SimTransport {
+    fn transport(&self, env: &Env) -> Arc<SimTransport> {
+        Arc::new(SimTransport {
             node: self.id,
             env: env.clone(),
             net: self.net.clone(),
             snapshot_transfer: self.plan.snapshot_transfer,
-        }
+        })
     }
 
-    fn pd_client(
-        &self,
-        env: &Env,
-        transport: Arc<SimTransport>,
-        local: Arc<LatePd>,
-        directory: &SharedDirectory,
-    ) -> PdClient {
-        let all = 1..=u64::from(self.plan.nodes);
-        PdClient::new(PdClientParts {
-            env: env.clone(),
-            transport,
-            local,
-            directory: directory.clone(),
-            bootstrap: all.map(|id| address(NodeId(id))).collect(),
-            own_address: address(self.id),
-        })
+    /// Returns the addresses of the world's initial nodes.
+    fn seeds(&self) -> Vec<String> {
+        (1..=u64::from(self.plan.nodes)).map(|id| address(NodeId(id))).collect()
     }
 
     /// Limits the disk's free space to `bytes`, or removes the limit if `None`.
@@ -277,156 +222,41 @@ impl SimNode {
 
     fn boot(&self, gate: &Arc<Gate>) -> Life {
         let env = self.env(gate);
-        let disk = self.disk.mount(&env.power);
-        let ident = read_store_ident(&*disk).expect("the row decodes");
-        let ident = ident.expect("the node has created or joined a cluster");
-        let transport = Arc::new(self.transport(&env));
-        let (late, directory) = (LatePd::default(), self.directory.clone());
-        if directory.load().nodes.is_empty() {
-            directory.update(&[(self.info(), vec![self.store])]);
+        if self.directory.load().nodes.is_empty() {
+            self.directory.update(&[(self.info(), vec![self.store])]);
         }
-        let caller: Arc<dyn PdCaller> =
-            Arc::new(self.pd_client(&env, transport.clone(), Arc::new(late.clone()), &directory));
-        let (store, snapshots) = self.start_store(&env, (&disk, &ident), &directory, &caller);
-        let stores = LocalStores::new([store.clone()]);
-        let pd = troupe_pd_actor::start(
-            PdParts {
-                env: env.clone(),
-                node: self.info(),
-                system_stores: vec![self.store],
-                regions: Arc::new(stores.clone()),
-                directory: directory.clone(),
-                options: self.plan.pd(),
-                bootstrap: self.bootstrap(&ident),
-            },
-            ActorId(0),
-        );
-        let _ = late.0.set(pd.clone());
-        let end = Endpoint {
+        let parts = NodeParts {
             env: env.clone(),
+            info: self.info(),
+            data: vec![self.mount(&env.power)],
+            transport: self.transport(&env),
+            directory: self.directory.clone(),
+            seeds: self.seeds(),
+            options: self.plan.node(),
+        };
+        let node = Node::start(&parts).expect("the replicas and snapshots can be listed");
+        let end = Endpoint {
+            env,
             gate: gate.clone(),
-            stores: stores.clone(),
-            pd: Arc::new(pd.clone()),
+            stores: node.stores.clone(),
+            pd: Arc::new(node.pd.clone()),
             disk: self.disk.clone(),
         };
         self.net.plug_in(self.id, end);
-        self.register(&env, &caller, ident.identity);
-        let service = KvService::new(ServiceParts {
-            env: env.clone(),
-            local: Arc::new(stores.clone()),
-            transport,
-            pd: caller,
-            directory,
-            value_bytes: 6 << 20,
-            read_bytes: READ_BYTES,
-            in_flight_bytes: self.plan.memory_bytes,
-        });
-        let sessions = txn_session::start(
-            SessionsParts {
-                service: service.clone(),
-                store: self.store,
-                options: SessionOptions {
-                    open: OPEN_TXNS,
-                    idle: Duration::from_secs(30),
-                    bytes: 1 << 20,
-                    open_bytes: OPEN_TXNS << 20,
-                },
-            },
-            ActorId(0),
-        );
-        let served: Arc<dyn SessionService> = sessions.clone();
-        stores.serve_sessions(&served);
-        let collector = GcParts {
-            env: env.clone(),
-            pd: Arc::new(pd.clone()),
-            service: service.clone(),
-            options: self.plan.gc(),
-        };
-        let gc = gc::start(collector, ActorId(0));
-        let expirer =
-            ExpirerParts { env: env.clone(), pd: Arc::new(pd.clone()), service: service.clone() };
-        let leases = lease_expirer::start(expirer, ActorId(0));
-        Life {
-            env,
-            gate: gate.clone(),
-            store,
-            stores,
-            service,
-            gc,
-            _pd: pd,
-            _snapshots: snapshots,
-            _sessions: sessions,
-            _leases: leases,
-        }
+        let store = node.stores.get(self.store).expect("the node has its Store").clone();
+        Life { gate: gate.clone(), store, node }
     }
 
-    fn start_store(
-        &self,
-        env: &Env,
-        (disk, ident): (&Arc<Mounted>, &StoreIdent),
-        directory: &SharedDirectory,
-        pd: &Arc<dyn PdCaller>,
-    ) -> (StoreHandle, ChildHandle) {
-        let folder = self.folder.join("snap");
-        let found = find_replicas(&**disk).expect("the rows decode");
-        let left_over =
-            snapshot::folders::left_over(&folder, &**disk).expect("list snapshot directory");
-        left_over.iter().for_each(|folder| snapshot::folders::remove(folder));
-        let parts = SnapshotParts {
-            env: env.clone(),
-            store: self.store,
-            engine: disk.clone(),
-            worker: env.spawner.worker("snap", 1),
-            transport: Arc::new(self.transport(env)),
-            folder: folder.clone(),
-            options: self.plan.snapshots(),
-        };
-        let (ports, snapshots) = snapshot::start(parts, ActorId(0));
-        let setup = StoreSetup {
-            env: env.clone(),
-            ident: ident.clone(),
-            disks: self.disks(disk.clone(), disk.clone()),
-            transport: Arc::new(self.transport(env)),
-            directory: directory.clone(),
-            pd: pd.clone(),
-            generate_snapshot: ports.generate,
-            send_snapshot: ports.send,
-            snapshot_folder: folder,
-            snapshots_in_use: ports.in_use,
-            found,
-            options: self.plan.store_options(),
-        };
-        (store::start(ActorId(0), &setup), snapshots)
-    }
-
-    /// Registers the node with PD, retrying until it succeeds.
-    fn register(&self, env: &Env, pd: &Arc<dyn PdCaller>, identity: u64) {
-        let stores = vec![(self.store, identity, Vec::new())];
-        let request = PdRequest::Register { node: self.info(), stores };
-        let (power, clock, pd) = (env.power.clone(), env.clock.clone(), pd.clone());
-        env.spawner.spawn_local(Box::pin(async move {
-            while power.is_on() {
-                let deadline = clock.now().after(Duration::from_secs(5));
-                if pd.call(request.clone(), deadline).await.is_ok() {
-                    return;
-                }
-                tokio::time::sleep(millis(500)).await;
-            }
-        }));
-    }
-
-    fn bootstrap(&self, ident: &StoreIdent) -> Option<BootstrapPlan> {
-        (self.id == NodeId(1)).then(|| BootstrapPlan {
-            cluster: CLUSTER,
-            name: "simulated".to_owned(),
-            node: self.info(),
-            stores: vec![(ident.store, ident.identity, Vec::new())],
-            replicas: self.plan.replicas,
-            pd_replicas: self.plan.replicas,
-            bootstrap_stores: self.plan.nodes,
-            bootstrap_regions: self.plan.regions,
-            split_keys: Vec::new(),
-        })
+    fn mount(&self, power: &Power) -> DataDirectory {
+        let disk = self.disk.mount(power);
+        let ident = read_store_ident(&*disk).expect("the row decodes");
+        let ident = ident.expect("the node has created or joined a cluster");
+        let snapshot_folder = self.folder.join("snap");
+        // The node would remove these in a background job. That job's random delay would change the
+        // events of the seeds that `tests/mutants.rs` relies on.
+        let left_over = folders::left_over(&snapshot_folder, &*disk).expect("list snapshots");
+        left_over.iter().for_each(|folder| folders::remove(folder));
+        DataDirectory { ident, disks: self.disks(disk.clone(), disk), snapshot_folder }
     }
 
     /// Returns whether the node has started and has not aborted.

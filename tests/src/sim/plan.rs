@@ -12,7 +12,9 @@ use troupe_actors::store::collector::CollectOptions;
 use troupe_actors::store::core::ChoreTimes;
 use troupe_actors::store::space::SpaceOf;
 use troupe_actors::supervision::Policy;
+use troupe_actors::txn_session::SessionOptions;
 use troupe_pd_actor::PdOptions;
+use troupe_server::node::{NewCluster, NodeOptions};
 use troupe_types::NodeId;
 
 /// Raft tick interval. Other timings derive from it, as in a real node's fast profile.
@@ -26,6 +28,9 @@ pub const LEASE: Duration = Duration::from_millis(800);
 const REPLACE_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How long a Store trusts the last safe point it received: a few heartbeat intervals.
 const TRUST: Duration = Duration::from_secs(4);
+
+/// Maximum number of open interactive transactions per node.
+const OPEN_TXNS: usize = 64;
 
 /// Maximum bytes that one request may read.
 pub const READ_BYTES: u64 = 16 << 20;
@@ -196,7 +201,34 @@ impl Plan {
         }
     }
 
-    pub(super) fn snapshots(&self) -> SnapshotOptions {
+    pub(super) fn node(&self) -> NodeOptions {
+        NodeOptions {
+            store: self.store(),
+            snapshots: self.snapshots(),
+            pd: self.pd(),
+            sessions: SessionOptions {
+                open: OPEN_TXNS,
+                idle: Duration::from_secs(30),
+                bytes: 1 << 20,
+                open_bytes: OPEN_TXNS << 20,
+            },
+            gc: self.gc(),
+            value_bytes: 6 << 20,
+            read_bytes: READ_BYTES,
+            in_flight_bytes: self.memory_bytes,
+            register_retry: millis(500),
+            labels: Vec::new(),
+            new_cluster: NewCluster {
+                name: "simulated".to_owned(),
+                replicas: self.replicas,
+                pd_replicas: self.replicas,
+                stores: self.nodes,
+                regions: self.regions,
+            },
+        }
+    }
+
+    fn snapshots(&self) -> SnapshotOptions {
         SnapshotOptions {
             generating: self.max_concurrent_snapshots,
             sending: self.max_concurrent_snapshots,
@@ -207,7 +239,7 @@ impl Plan {
         }
     }
 
-    pub(super) fn store_options(&self) -> StoreOptions {
+    fn store(&self) -> StoreOptions {
         let core = CoreOptions {
             tick: TICK,
             heartbeat_ticks: 2,
@@ -264,7 +296,7 @@ impl Plan {
         PdOptions { replace_down_after, ..options }
     }
 
-    pub(super) fn gc(&self) -> GcOptions {
+    fn gc(&self) -> GcOptions {
         GcOptions {
             interval: Duration::from_secs(1),
             life_time: self.gc_life_time,

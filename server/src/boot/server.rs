@@ -1,0 +1,168 @@
+//! Connects a [`Node`] to real disks and sockets.
+use super::disks::{self, Disk};
+use super::identity::{self, Membership};
+use super::late::LateStores;
+use super::{BootError, health, options};
+use crate::node::{DataDirectory, Node, NodeParts, ROOT};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use troupe_actors::env::Env;
+use troupe_actors::node::SharedDirectory;
+use troupe_actors::transport::{
+    GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, serve,
+};
+use troupe_config::Config;
+use troupe_http_api::{HttpParts, HttpServer};
+
+/// How long calls from other nodes may take to finish during shutdown.
+const GRPC_GRACE: Duration = Duration::from_millis(100);
+
+/// A node's listening sockets. The caller binds them, so that a port conflict is detected early.
+pub struct Listeners {
+    /// Serves the JSON API.
+    pub http: TcpListener,
+    /// Serves other nodes.
+    pub grpc: TcpListener,
+}
+
+/// A node with its HTTP and gRPC servers. Lives on the arbiter that started it.
+pub struct Server {
+    node: Node,
+    progress: Arc<health::Progress>,
+    http: HttpServer,
+    grpc: ServerHandle,
+}
+
+impl Server {
+    /// Starts a server on the caller's arbiter. Returns once it is listening; `/readyz` reports
+    /// when it is ready.
+    pub async fn start(
+        env: Env,
+        config: Arc<Config>,
+        listeners: Listeners,
+    ) -> Result<Self, BootError> {
+        let disks = disks::open(&config, &env)?;
+        let network = Network::start(&env, &config)?;
+        let membership = match identity::from_disks(&disks)? {
+            Some(known) => known,
+            None if config.cluster.join.is_empty() => identity::found(&env, &disks)?,
+            None => identity::join(&config, &env, network.transport.clone(), &disks).await?,
+        };
+        identity::mark_as_served(&disks, &membership.idents)?;
+        network.identity.set(membership.cluster, membership.node);
+
+        let parts = node_parts(&env, &config, &network, &disks, &membership).await;
+        if let Some(first) = disks.first() {
+            let (folder, directory) = (first.disks.folder.clone(), network.directory.clone());
+            let remember = identity::remember_directory(env.clone(), folder, directory);
+            env.spawner.spawn_local(Box::pin(remember));
+        }
+        let node = Node::start(&parts)?;
+        let grpc = network.serve(&node, &config, listeners.grpc)?;
+
+        let progress = health::watch(&node);
+        let (stores, gc) = (node.stores.clone(), node.gc.clone());
+        let http = HttpParts {
+            env,
+            service: node.service.clone(),
+            config,
+            node: parts.info,
+            cluster: membership.cluster,
+            ready: health::checks(stores.clone(), progress.clone()),
+            extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
+        };
+        let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
+        Ok(Self { node, progress, http, grpc })
+    }
+
+    /// Stops accepting requests, transfers leadership away, then stops the node's actors.
+    pub async fn stop(self, timeout: Duration) {
+        self.progress.stopping.store(true, Ordering::Relaxed);
+        let env = self.node.env.clone();
+        self.node.stop(timeout, self.http.stop(true), self.grpc.stop(&env, GRPC_GRACE)).await;
+    }
+}
+
+/// Gathers the node's ports, and adds the node to its own directory.
+async fn node_parts(
+    env: &Env,
+    config: &Config,
+    network: &Network,
+    disks: &[Disk],
+    membership: &Membership,
+) -> NodeParts {
+    let info = identity::node_info(config, membership.node);
+    let mut nodes = membership.directory.clone();
+    nodes.retain(|(node, _)| node.id != info.id);
+    nodes.push((info.clone(), membership.idents.iter().map(|ident| ident.store).collect()));
+    network.directory.update(&nodes);
+    let seeds = if nodes.len() > 1 { Vec::new() } else { identity::known_addresses(config).await };
+    let data = disks.iter().zip(&membership.idents).map(|(disk, ident)| DataDirectory {
+        ident: ident.clone(),
+        disks: disk.disks.clone(),
+        snapshot_folder: disks::snapshot_folder(&disk.disks.folder),
+    });
+    NodeParts {
+        env: env.clone(),
+        info,
+        data: data.collect(),
+        transport: network.transport.clone(),
+        directory: network.directory.clone(),
+        seeds,
+        options: options::node(config),
+    }
+}
+
+/// The gRPC network. It starts before the node does, because joining a cluster needs it.
+struct Network {
+    runtime: NetRuntime,
+    identity: Identity,
+    directory: SharedDirectory,
+    stores: Arc<LateStores>,
+    counters: Arc<NetCounters>,
+    transport: Arc<GrpcTransport>,
+}
+
+impl Network {
+    fn start(env: &Env, config: &Config) -> Result<Self, BootError> {
+        let runtime =
+            NetRuntime::start(config.actors.network_threads).map_err(BootError::Network)?;
+        let identity = Identity::unknown();
+        let directory = SharedDirectory::default();
+        let stores = Arc::new(LateStores::default());
+        let counters = Arc::new(NetCounters::default());
+        let parts = LinkParts {
+            env: env.clone(),
+            runtime: runtime.clone(),
+            identity: identity.clone(),
+            directory: directory.clone(),
+            inbox: stores.clone(),
+            options: options::transport(config),
+            counters: counters.clone(),
+        };
+        let transport = GrpcTransport::start(parts, ROOT);
+        Ok(Self { runtime, identity, directory, stores, counters, transport })
+    }
+
+    /// Routes traffic from other nodes to `node`.
+    fn serve(
+        self,
+        node: &Node,
+        config: &Config,
+        listener: TcpListener,
+    ) -> Result<ServerHandle, BootError> {
+        self.stores.fill(node.stores.clone());
+        let parts = ServerParts {
+            env: node.env.clone(),
+            identity: self.identity,
+            inbox: Arc::new(node.stores.clone()),
+            regions: Arc::new(node.stores.clone()),
+            pd: Arc::new(node.pd.clone()),
+            counters: self.counters,
+            options: options::server(config),
+        };
+        serve(&self.runtime, listener, parts).map_err(BootError::Network)
+    }
+}

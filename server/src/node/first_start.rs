@@ -1,0 +1,48 @@
+//! The steps that create or join a cluster, before a node can start for the first time.
+//! `boot/identity.rs` explains the order in which a server takes them.
+use super::late_pd::LatePd;
+use std::sync::Arc;
+use troupe_actors::env::Env;
+use troupe_actors::node::SharedDirectory;
+use troupe_actors::pd_client::{PdClient, PdClientParts};
+use troupe_actors::store::{self, StoreDisks};
+use troupe_actors::transport::Transport;
+use troupe_storage::StorageError;
+use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
+use troupe_types::{KeyRange, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId, codec};
+
+/// Creates the system Region's first replica on `disks`, which become Store 1 of a new cluster.
+pub fn create_system_region(disks: &StoreDisks) -> Result<(), StorageError> {
+    let region = Region {
+        id: SYSTEM_REGION,
+        range: KeyRange::system(),
+        epoch: RegionEpoch::INITIAL,
+        peers: vec![Peer::voter(PeerId(1), StoreId(1))],
+    };
+    store::create_system_region(disks, StoreId(1), &region)
+}
+
+/// Returns a PD client for a node that has yet to join, and knows only the gRPC addresses `seeds`.
+#[must_use]
+pub fn joining_client(
+    env: &Env,
+    transport: Arc<dyn Transport>,
+    seeds: Vec<String>,
+    own_address: String,
+) -> PdClient {
+    PdClient::new(PdClientParts {
+        env: env.clone(),
+        transport,
+        local: Arc::new(LatePd::default()),
+        directory: SharedDirectory::default(),
+        bootstrap: seeds,
+        own_address,
+    })
+}
+
+/// Durably writes a Store's identity.
+pub fn write_ident(engine: &dyn KvEngine, ident: &StoreIdent) -> Result<(), StorageError> {
+    let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(ident).into());
+    engine.write(WriteBatch { changes: vec![put] }, Durability::Synced)
+}

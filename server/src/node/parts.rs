@@ -1,0 +1,68 @@
+//! What a node is built from: its ports and its options.
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::env::Env;
+use troupe_actors::gc::GcOptions;
+use troupe_actors::node::SharedDirectory;
+use troupe_actors::snapshot::SnapshotOptions;
+use troupe_actors::store::{StoreDisks, StoreOptions};
+use troupe_actors::transport::Transport;
+use troupe_actors::txn_session::SessionOptions;
+use troupe_pd_actor::PdOptions;
+use troupe_storage::region_state::StoreIdent;
+use troupe_types::pd::NodeInfo;
+
+/// Everything that differs between a real node and a simulated one.
+pub struct NodeParts {
+    pub env: Env,
+    pub info: NodeInfo,
+    /// One for each Store; at least one.
+    pub data: Vec<DataDirectory>,
+    pub transport: Arc<dyn Transport>,
+    /// The nodes known so far, including this one.
+    pub directory: SharedDirectory,
+    /// Further gRPC addresses at which to look for PD.
+    pub seeds: Vec<String>,
+    pub options: NodeOptions,
+}
+
+/// An open data directory that belongs to a cluster.
+pub struct DataDirectory {
+    pub ident: StoreIdent,
+    pub disks: StoreDisks,
+    pub snapshot_folder: PathBuf,
+}
+
+/// The limits and timeouts of a node's components.
+pub struct NodeOptions {
+    pub store: StoreOptions,
+    pub snapshots: SnapshotOptions,
+    pub pd: PdOptions,
+    pub sessions: SessionOptions,
+    pub gc: GcOptions,
+    /// Maximum size of a value.
+    pub value_bytes: u64,
+    /// Maximum bytes that one request may read.
+    pub read_bytes: u64,
+    /// Memory budget shared by all requests.
+    pub in_flight_bytes: u64,
+    /// Pause between attempts to register with PD.
+    pub register_retry: Duration,
+    /// Applied to each of the node's Stores.
+    pub labels: Vec<(String, String)>,
+    pub new_cluster: NewCluster,
+}
+
+/// The settings of a new cluster. Only the node that creates the cluster uses them.
+pub struct NewCluster {
+    pub name: String,
+    /// Voters per data Region.
+    pub replicas: u32,
+    /// Voters in the system Region.
+    pub pd_replicas: u32,
+    /// Number of Stores required before the data Regions are created.
+    pub stores: u32,
+    /// Initial Regions per key space.
+    pub regions: u32,
+}
