@@ -1,7 +1,7 @@
 //! The transactional API for gateways. Each method delegates to a sibling module.
 use super::Walked;
 use super::api::{ResolvedLocks, TxnScanPage};
-use super::locks::LOCK_PAGE_BYTES;
+use super::locks::LockFilter;
 use crate::kv_service::{
     CallOptions, KvService, ScanOptions, ServedBy, ServiceError, WriteOutcome,
 };
@@ -114,7 +114,7 @@ impl KvService {
         o: &CallOptions,
     ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
         let o = &self.0.traced("txn_locks", o);
-        self.0.list_locks(range, max_ts, (limit, LOCK_PAGE_BYTES), o).await
+        self.0.list_locks(range, LockFilter { max_ts, except: None }, limit, o).await
     }
 
     /// Commits or rolls back the locks in `range` whose transactions have finished or expired.

@@ -21,7 +21,16 @@ use troupe_types::{
 /// Maximum number of locks scanned per batch.
 const LOCKS_PER_BATCH: u32 = 256;
 /// Size at which a page of locks ends. A thousand locks on short keys fit.
-pub(super) const LOCK_PAGE_BYTES: u64 = 512 << 10;
+const LOCK_PAGE_BYTES: u64 = 512 << 10;
+
+/// Selects the locks to list.
+#[derive(Clone, Copy)]
+pub(super) struct LockFilter {
+    /// Only transactions that started at or before this timestamp.
+    pub(super) max_ts: Option<Timestamp>,
+    /// Not the transaction that started at this timestamp.
+    pub(super) except: Option<Timestamp>,
+}
 
 /// Groups `locks` by transaction, with pessimistic locks in separate groups.
 pub(super) fn by_txn(locks: Vec<LockInfo>) -> Vec<Vec<LockInfo>> {
@@ -56,27 +65,31 @@ impl Inner {
         }
     }
 
+    /// Returns a page of the locks in `range`, and the remaining range. Locks that `filter.except`
+    /// leaves out count towards `limit`, but not towards the size of the page.
     pub(super) async fn list_locks(
         &self,
         range: KeyRange,
-        max_ts: Option<Timestamp>,
-        (limit, max_bytes): (u32, u64),
+        filter: LockFilter,
+        mut limit: u32,
         o: &CallOptions,
     ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
         let o = &at_leaders(o);
-        let max_ts = max_ts.unwrap_or(Timestamp::MAX);
+        let max_ts = filter.max_ts.unwrap_or(Timestamp::MAX);
         let mut left = range.intersect(&KeyRange::txn_space());
-        let (mut locks, half_time) = (Vec::<LockInfo>::new(), self.half_time(o));
+        let (mut locks, mut bytes, half_time) = (Vec::new(), 0, self.half_time(o));
         while let Some(range) = left.clone()
-            && (locks.len() as u64) < u64::from(limit)
-            && locks.footprint() < max_bytes
+            && limit > 0
+            && bytes < LOCK_PAGE_BYTES
         {
-            let limit = limit - u32::try_from(locks.len()).unwrap_or(limit);
             let make = move |range| ReadCommand::ScanLocks { range, max_ts, limit };
             let (reply, part) = self.ask_first(&range, &make, o).await?;
-            let ReadReply::Locks { locks: more, rest } = reply else {
+            let ReadReply::Locks { locks: mut more, rest } = reply else {
                 return Err(ServiceError::unexpected(&reply));
             };
+            limit = limit.saturating_sub(u32::try_from(more.len()).unwrap_or(u32::MAX));
+            more.retain(|lock| Some(lock.start_ts) != filter.except);
+            bytes += more.footprint();
             locks.extend(more);
             left = left_of(&range, &part, rest, false);
             if self.parts.env.now() >= half_time {
@@ -94,10 +107,10 @@ impl Inner {
     ) -> Result<ResolvedLocks, ServiceError> {
         let o = &at_leaders(o);
         let mut done = ResolvedLocks::default();
+        let filter = LockFilter { max_ts, except: None };
         let mut left = Some(range);
         while let Some(range) = left {
-            let (locks, rest) =
-                self.list_locks(range, max_ts, (LOCKS_PER_BATCH, LOCK_PAGE_BYTES), o).await?;
+            let (locks, rest) = self.list_locks(range, filter, LOCKS_PER_BATCH, o).await?;
             for locks in by_txn(locks) {
                 let count = locks.len() as u64;
                 let fate = self.lock_outcome(&locks[0], Timestamp::ZERO, o).await?;

@@ -59,14 +59,18 @@ impl Inner {
         }
     }
 
+    /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.
+    pub(super) fn has_reached(&self, end: UnixMillis) -> Option<bool> {
+        self.newest().and_then(|newest| newest.has_reached(end, self.parts.env.now()))
+    }
+
     /// Returns whether the expiry time `end` has passed. Queries the oracle only if `end` is near,
     /// and falls back to an estimate if the oracle does not reply.
     pub(super) async fn has_ended(self: &Arc<Self>, end: UnixMillis, o: &CallOptions) -> bool {
-        let now = self.parts.env.now();
-        let known = self.newest().and_then(|newest| newest.has_reached(end, now));
-        if let Some(has_ended) = known {
+        if let Some(has_ended) = self.has_reached(end) {
             return has_ended;
         }
+        let now = self.parts.env.now();
         let o =
             CallOptions { deadline: o.deadline.min(now.after(EXPIRY_CHECK_TIMEOUT)), ..o.clone() };
         match self.timestamp(&o).await {

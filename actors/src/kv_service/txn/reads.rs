@@ -42,7 +42,7 @@ impl Inner {
                             // With an explicit timestamp, the Region has already checked expiry.
                             if let Some(end) = end
                                 && look.ts() == Timestamp::MAX
-                                && self.may_have_expired(end, o).await
+                                && self.may_have_expired(end, o)
                             {
                                 // Only a read at a timestamp sees a renewal made since, and keeps a
                                 // delayed one from committing before the expiry.
@@ -67,8 +67,8 @@ impl Inner {
 
     /// Returns whether a value needs a read at a timestamp to decide if it has expired. The local
     /// estimate of the oracle's clock misses jumps, so only the default consistency relies on it.
-    async fn may_have_expired(self: &Arc<Self>, end: UnixMillis, o: &CallOptions) -> bool {
-        o.consistency != Consistency::Leader || self.has_ended(end, o).await
+    fn may_have_expired(&self, end: UnixMillis, o: &CallOptions) -> bool {
+        o.consistency != Consistency::Leader || self.has_reached(end) != Some(false)
     }
 
     pub(super) async fn txn_get_many(

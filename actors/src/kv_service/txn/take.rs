@@ -13,7 +13,7 @@
 //! If other rows are available, rows locked by dead workers are reclaimed in the background.
 use super::core::buffer::Written;
 use super::core::fate::is_expired;
-use super::locks::by_txn;
+use super::locks::{LockFilter, by_txn};
 use super::resolve::ReadContext;
 use super::steps::{SCAN_BYTES, Transaction};
 use super::tell::{CommandOutcome, at_leaders};
@@ -308,9 +308,8 @@ impl Inner {
         let stops = &self.txn.stopped_searches;
         let part = KeyRange::new(stops.next(range), range.end.clone());
         let is_whole = part.start == range.start;
-        // The page must get past the caller's own locks, whatever their size.
-        let (mut locks, rest) = self.list_locks(part, None, (limit, u64::MAX), o).await?;
-        locks.retain(|lock| lock.start_ts != start_ts);
+        let others = LockFilter { max_ts: None, except: Some(start_ts) };
+        let (locks, rest) = self.list_locks(part, others, limit, o).await?;
         let (mut is_freed, mut is_held) = (false, !is_whole || rest.is_some());
         stops.note(range, rest);
         for txns in by_txn(locks).chunks(MAX_CONCURRENT_COMMANDS) {

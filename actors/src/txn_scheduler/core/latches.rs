@@ -64,11 +64,6 @@ impl Latches {
         behind
     }
 
-    /// Returns the commands queued in `slots`, once for each slot they are in.
-    pub fn queued(&self, slots: &Slots) -> impl Iterator<Item = CommandId> {
-        slots.iter().filter_map(|slot| self.queues.get(slot)).flatten().copied()
-    }
-
     /// Removes `id` from `slots`. Calls `next` with each command that moves to the front of a queue.
     pub fn leave(&mut self, id: CommandId, slots: &Slots, mut next: impl FnMut(CommandId)) {
         for slot in slots {

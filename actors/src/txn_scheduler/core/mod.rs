@@ -84,6 +84,12 @@ enum Stage<W> {
     Running,
 }
 
+impl<W> Task<W> {
+    fn start_ts(&self) -> Timestamp {
+        self.command.start_ts().unwrap_or_default()
+    }
+}
+
 #[derive(Debug)]
 struct Entry<W> {
     region: RegionId,
@@ -115,6 +121,8 @@ pub struct SchedulerCore<W> {
     /// Deadlines of the commands waiting for latches.
     deadlines: BTreeSet<(Moment, CommandId)>,
     waits: WaitQueues<W>,
+    /// Commands that were woken from a lock wait and have not run again yet, by transaction.
+    woken: BTreeSet<(Timestamp, CommandId)>,
     resend_at: Option<Moment>,
     memory: MemoryLocks,
     max_ts: MaxTsSync,
@@ -133,6 +141,7 @@ impl<W> SchedulerCore<W> {
             entries: BTreeMap::new(),
             latches: Latches::default(),
             ready: VecDeque::new(),
+            woken: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             waits: WaitQueues::default(),
             resend_at: None,
@@ -226,9 +235,18 @@ impl<W> SchedulerCore<W> {
         } else {
             self.deadlines.insert((task.deadline, id));
         }
+        if woken_on.is_some() {
+            self.woken.insert((task.start_ts(), id));
+        }
         self.bytes += bytes;
         let entry = Entry { region, slots, behind, bytes, stage: Stage::Queued(task), woken_on };
         self.entries.insert(id, entry);
+    }
+
+    /// Removes a command from the indexes of queued commands.
+    fn dequeue(&mut self, id: CommandId, task: &Task<W>) {
+        self.deadlines.remove(&(task.deadline, id));
+        self.woken.remove(&(task.start_ts(), id));
     }
 
     /// Returns the slots of all in-memory locks in `region`, including any that its running commands
@@ -249,7 +267,7 @@ impl<W> SchedulerCore<W> {
             match std::mem::replace(&mut entry.stage, Stage::Running) {
                 Stage::Queued(task) => {
                     assert!(entry.behind == 0, "a command cannot run without holding its latches");
-                    self.deadlines.remove(&(task.deadline, id));
+                    self.dequeue(id, &task);
                     let in_the_way =
                         if has_its_turn { None } else { self.known_blocking_lock(&task) };
                     if task.deadline <= self.now {
@@ -299,7 +317,7 @@ impl<W> SchedulerCore<W> {
         self.memory.remember(region, term, remembered);
         self.memory.forget(region, term, &forgotten);
         let entry = self.leave(id);
-        self.end_requests(start_ts, &given_up, &entry.slots, out);
+        self.end_requests(start_ts, &given_up, out);
         if self.waits.is_empty() {
             return;
         }
@@ -336,7 +354,7 @@ impl<W> SchedulerCore<W> {
     fn answer_queued(&mut self, id: CommandId, answer: RegionResult, out: &mut Vec<Output<W>>) {
         let entry = self.leave(id);
         let Stage::Queued(task) = entry.stage else { unreachable!("the command has not started") };
-        self.deadlines.remove(&(task.deadline, id));
+        self.dequeue(id, &task);
         out.push(Output::Answer(task.waiter, answer));
         if let Some(key) = entry.woken_on {
             self.wake_oldest(&key, out);

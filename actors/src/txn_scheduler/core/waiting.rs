@@ -1,8 +1,7 @@
 //! Lock waits: wake-ups, timeouts, cancellation and reports to the deadlock detector.
-use super::latches::Slots;
 use super::waits::{SeenLock, Waiting};
 use super::{CommandId, GivenUp, Output, SchedulerCore, Stage, Task};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
@@ -63,7 +62,7 @@ impl<W> SchedulerCore<W> {
         }
         // The list may be long, and can be fetched from the primary if needed.
         held_by.lock.secondaries = Vec::new();
-        let start_ts = task.command.start_ts().unwrap_or_default();
+        let start_ts = task.start_ts();
         let (key, holder) = (held_by.lock.key.clone(), held_by.lock.start_ts);
         let edge = WaitEdge { waiter: start_ts, holder, key: key.clone() };
         let ends_lease = task.command.ends_lease();
@@ -105,13 +104,11 @@ impl<W> SchedulerCore<W> {
     }
 
     /// Cancels transaction `start_ts`'s earlier requests for locks it has given up, since nothing would
-    /// release those locks. Requests that were already woken are queued in `slots`, the latches of the
-    /// command that gave up the locks.
+    /// release those locks. This includes requests that were woken and now wait for latches.
     pub(super) fn end_requests(
         &mut self,
         start_ts: Timestamp,
         given_up: &GivenUp,
-        slots: &Slots,
         out: &mut Vec<Output<W>>,
     ) {
         let GivenUp { keys, for_update_ts } = given_up;
@@ -133,14 +130,14 @@ impl<W> SchedulerCore<W> {
                 }
             }
         }
-        let void_key = |id: CommandId| {
+        let void_key = |&(_, id): &(Timestamp, CommandId)| {
             let entry = self.entries.get(&id)?;
             let Stage::Queued(task) = &entry.stage else { return None };
             let key = entry.woken_on.as_ref().filter(|key| is_void(task) && keys.contains(key))?;
             Some((id, key.clone()))
         };
-        let woken: BTreeMap<_, _> = self.latches.queued(slots).filter_map(void_key).collect();
-        for (id, key) in woken {
+        let woken = self.woken.range((start_ts, 0)..=(start_ts, CommandId::MAX));
+        for (id, key) in woken.filter_map(void_key).collect::<Vec<_>>() {
             self.answer_queued(id, rolled_back(&key), out);
         }
     }

@@ -3,6 +3,7 @@ use super::talk::SessionClient;
 use super::world::{all_settings, begin, run_until_idle};
 use super::*;
 use crate::kv_service::core::rounds::MAX_CONCURRENT_COMMANDS;
+use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::Footprint;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
 use troupe_types::txn::{TxnCommand, TxnReply, TxnValue};
@@ -202,4 +203,21 @@ async fn a_few_keys_are_locked_in_key_order_even_if_the_first_is_long() {
     let _running = begin(&world.service(), OneShot { then, settings, ..OneShot::default() }, 5000);
     gate.reached.notified().await;
     assert_eq!(world.engine.lock().unwrap().locks()[0].key, k(&long));
+}
+
+/// Regression: every concurrent `take` held its own copy of hundreds of long locks.
+#[actix::test]
+async fn a_take_lists_a_bounded_amount_of_other_transactions_locks() {
+    static LISTED: AtomicU64 = AtomicU64::new(0);
+    let world = World::new();
+    lock_many(&world, &"a".repeat(8_000));
+    world.engine.lock().unwrap().takes = |_, reply| {
+        if let Ok(RegionReply::Read(ReadReply::Locks { locks, .. })) = reply {
+            LISTED.fetch_add(locks.footprint(), Ordering::Relaxed);
+        }
+        0
+    };
+    let then = vec![TxnOp::Take { range: KeyRange::new(k("b"), k("c")), limit: 1 }];
+    begin(&world.service(), OneShot { then, ..OneShot::default() }, 20_000).await.unwrap().unwrap();
+    assert!((1..1 << 20).contains(&LISTED.load(Ordering::Relaxed)), "{LISTED:?} bytes");
 }

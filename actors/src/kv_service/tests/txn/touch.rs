@@ -130,3 +130,18 @@ async fn a_linearizable_read_sees_expiry_after_the_oracle_clock_jumps() {
     world.pass(3_700_000);
     assert_eq!(reader.txn_get(k("s"), None, &o).await.unwrap().0, None);
 }
+
+/// Regression: without the oracle, the node's own clock decided, and an expired value came back.
+#[actix::test]
+async fn a_read_fails_if_only_the_unreachable_oracle_can_tell_whether_a_value_has_expired() {
+    let world = World::new();
+    // Put the oracle's clock far ahead of the nodes' clocks.
+    world.pass(1 << 42);
+    meanwhile(&world, vec![expiring(10_000), store("a", "")]).await;
+    let reader = world.service();
+    reader.txn_get(k("a"), None, &options(&reader, 5000)).await.unwrap();
+    world.pass(11_000);
+    world.engine.lock().unwrap().pd_is_down = true;
+    let error = reader.txn_get(k("s"), None, &options(&reader, 5000)).await.unwrap_err();
+    assert_eq!(error.code, Code::PdUnavailable);
+}
