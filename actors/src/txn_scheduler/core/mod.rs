@@ -35,7 +35,7 @@ use std::time::Duration;
 use troupe_types::error::BusyReason;
 use troupe_types::request::RegionResult;
 use troupe_types::txn::TxnCommand;
-use troupe_types::{Key, Moment, RegionError, RegionId};
+use troupe_types::{Key, Moment, RegionError, RegionId, Timestamp};
 use waits::{SeenLock, WaitQueues};
 
 /// The scheduler's limits and intervals.
