@@ -253,7 +253,7 @@ impl SimNode {
         let ident = ident.expect("the node has created or joined a cluster");
         let snapshot_folder = self.folder.join("snap");
         // The node would remove these in a background job. That job's random delay would change the
-        // events of the seeds that `tests/mutants.rs` relies on.
+        // events of the seeds that `make mutants` relies on.
         let left_over = folders::left_over(&snapshot_folder, &*disk).expect("list snapshots");
         left_over.iter().for_each(|folder| folders::remove(folder));
         DataDirectory { ident, disks: self.disks(disk.clone(), disk), snapshot_folder }
