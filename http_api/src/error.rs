@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt;
 use troupe_actors::kv_service::ServiceError;
-use troupe_types::{Class, Code};
+use troupe_types::{Class, Code, Key};
 
 pub mod retry;
 
@@ -226,6 +226,15 @@ impl From<ServiceError> for Problem {
         }
         problem
     }
+}
+
+/// Picks the error to report for a batch: if any outcome is unknown, so is the batch's. `failed`
+/// must not be empty.
+#[must_use]
+pub fn worst(mut failed: Vec<(Key, ServiceError)>) -> ServiceError {
+    let is_unknown = |code: Code| matches!(code.class(), Class::Unknown | Class::Fatal);
+    let unknown = failed.iter().position(|(_, error)| is_unknown(error.code));
+    failed.swap_remove(unknown.unwrap_or(0)).1
 }
 
 /// The JSON representation of a problem.

@@ -6,14 +6,17 @@ use crate::json::bytes::{BytesOut, Enc};
 use crate::json::reply::{ExportEnd, ExportRow, Hex64, to_json, user_part};
 use crate::json::txn::row::version;
 use crate::routes::HandlerResult;
-use crate::routes::raw_scan::NDJSON;
-use crate::scan::{Page, Row, Scan};
+use crate::scan::Scan;
+use crate::space::{Page, Row};
 use actix_web::HttpResponse;
 use actix_web::http::header;
 use bytes::Bytes;
-use futures::stream;
+use futures::{Stream, StreamExt, stream};
 use troupe_types::UnixMillis;
 use troupe_types::command::RawChecksum;
+
+/// The media type of newline-delimited JSON.
+pub const NDJSON: &str = "application/x-ndjson";
 
 /// Rows per page: enough to fill a frame, but few enough to respond quickly.
 const PAGE_ROWS: u64 = 1000;
@@ -26,7 +29,7 @@ const PAGE_RESERVE_BYTES: u64 = 384 << 10;
 ///
 /// # Errors
 /// Fails if the first page does. Later errors are reported in the last line of the stream.
-pub async fn answer(call: Call, scan: Scan) -> HandlerResult {
+pub async fn respond(call: Call, scan: Scan) -> HandlerResult {
     let mut export = Export { call, scan, sum: RawChecksum::default(), state: State::Reading };
     let first = export.next_lines().await?;
     let rest = stream::unfold(export, |mut export| async move {
@@ -37,13 +40,19 @@ pub async fn answer(call: Call, scan: Scan) -> HandlerResult {
             Ok(lines) => lines,
             Err(problem) => export.broken(&problem),
         };
-        Some((Ok::<_, actix_web::Error>(lines), export))
+        Some((Ok(lines), export))
     });
-    let body = futures::StreamExt::chain(stream::iter([Ok(first)]), rest);
-    Ok(HttpResponse::Ok()
+    Ok(ndjson(stream::iter([Ok(first)]).chain(rest)))
+}
+
+/// Builds a response that streams `lines`.
+pub fn ndjson(
+    lines: impl Stream<Item = Result<Bytes, actix_web::Error>> + 'static,
+) -> HttpResponse {
+    HttpResponse::Ok()
         .insert_header((header::CONTENT_TYPE, NDJSON))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-        .streaming(body))
+        .streaming(lines)
 }
 
 enum State {

@@ -6,13 +6,12 @@
 //! Rows before an invalid line are still written. The body is read only as fast as batches are
 //! acknowledged. A batch waits if any of its keys is in flight in an earlier batch, so the last line
 //! for a key wins. In the transactional space, each batch is one transaction.
-use crate::error::Problem;
+use crate::error::{Problem, worst};
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::PacedBody;
 use crate::gate::call::Call;
 use crate::json::request::{ImportRow, Trailer};
 use crate::json::strict::{from_json, shortened};
-use crate::routes::raw_batch::worst;
 use crate::rows::imported;
 use crate::space::Space;
 use bytes::{Bytes, BytesMut};
@@ -286,7 +285,7 @@ impl Import {
                 return Ok(());
             }
         };
-        let now = self.now();
+        let now = self.space.now(&self.call);
         let row = imported(&self.call, self.space, row, now)?;
         self.read.add(&row.key[PREFIX_LEN..], &row.value);
         if row.expires_at.is_some_and(|end| end <= now) {
@@ -295,14 +294,6 @@ impl Import {
             self.add(row);
         }
         Ok(())
-    }
-
-    /// Returns the current time on the clock that governs expiry in this key space.
-    fn now(&self) -> UnixMillis {
-        match self.space {
-            Space::Raw => self.call.state.parts.env.clock.unix(),
-            Space::Txn => self.call.service().cluster_time(),
-        }
     }
 
     fn add(&mut self, row: RawRow) {
@@ -372,7 +363,7 @@ impl Import {
                 })
             }
             Space::Txn => {
-                let now = self.now();
+                let now = self.space.now(&self.call);
                 let steps = rows.into_iter().map(|row| put(row, now)).collect();
                 Box::pin(commit(service, options, steps))
             }

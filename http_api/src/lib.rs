@@ -10,7 +10,8 @@
 //! | [`gate`] | the middleware; reading bodies; deadline, consistency and tracing |
 //! | [`routes`] | operations and their handlers, by resource |
 //! | [`import`], [`export`] | streaming rows in and out |
-//! | [`space`], [`rows`], [`scan`] | row parsing and pagination for both key spaces |
+//! | [`space`] | the two key spaces, and how they differ |
+//! | [`rows`], [`scan`], [`precondition`] | rows, pagination and `If-Match`, for both spaces |
 //! | [`txn`] | building transactions from requests |
 //! | [`json`], [`range`], [`cursor`] | request and response formats |
 //! | [`pd`] | requests to the Placement Driver |
@@ -30,6 +31,7 @@ pub mod json;
 pub mod metrics;
 pub mod openapi;
 pub mod pd;
+pub mod precondition;
 pub mod range;
 pub mod routes;
 pub mod rows;

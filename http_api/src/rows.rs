@@ -3,6 +3,7 @@ use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::bytes::{BytesIn, display_key, percent_decode};
 use crate::json::request::{ImportRow, RowIn};
+use crate::routes::ResourceOps;
 use crate::space::Space;
 use actix_web::HttpRequest;
 use bytes::Bytes;
@@ -23,16 +24,27 @@ pub struct CheckedRow {
     pub ttl_ms: Option<u64>,
 }
 
-/// Decodes and validates a row for `space`.
+/// Decodes and validates the rows of a batch.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
-pub fn row(call: &Call, space: Space, row: RowIn) -> Result<CheckedRow, Problem> {
-    Ok(CheckedRow {
-        ttl_ms: row.ttl.as_deref().map(ttl_ms).transpose()?,
-        key: stored_key(call, space, row.key)?,
-        value: value(call, row.value)?,
-    })
+pub fn checked_rows(
+    call: &Call,
+    space: Space,
+    rows: Vec<RowIn>,
+) -> Result<Vec<CheckedRow>, Problem> {
+    check_count(call, rows.len())?;
+    let check = |row: RowIn| {
+        Ok(CheckedRow {
+            ttl_ms: row.ttl.as_deref().map(ttl_ms).transpose()?,
+            key: stored_key(call, space, row.key)?,
+            value: value(call, row.value)?,
+        })
+    };
+    let rows = rows.into_iter().map(check).collect::<Result<Vec<_>, Problem>>()?;
+    let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>() as u64;
+    let limit = call.state.parts.config.limits.batch_bytes.bytes();
+    if bytes > limit { Err(Problem::too_large("batch_bytes", limit, bytes)) } else { Ok(rows) }
 }
 
 /// Decodes and validates an imported row. A TTL is measured from `now`.
@@ -81,18 +93,20 @@ pub fn stored_key(call: &Call, space: Space, key: BytesIn) -> Result<Key, Proble
 /// Converts the keys of a batch to stored keys.
 ///
 /// # Errors
-/// As [`stored_key`] and [`check_count`].
+/// As [`stored_key`]; also if the batch is empty or has too many keys.
 pub fn stored_keys(call: &Call, space: Space, keys: Vec<BytesIn>) -> Result<Vec<Key>, Problem> {
     check_count(call, keys.len())?;
     keys.into_iter().map(|key| stored_key(call, space, key)).collect()
 }
 
-/// Decodes the user key that follows the prefix `before` in the request path.
+/// Decodes the user key in the path of a route that ends in `{key:.*}`.
 ///
 /// # Errors
 /// `BAD_ENCODING`, `BAD_PARAMETER`, `TOO_LARGE`.
-pub fn key_in_path(request: &HttpRequest, call: &Call, before: &str) -> Result<Key, Problem> {
-    let path = request.uri().path().strip_prefix(before);
+pub fn key_in_path(request: &HttpRequest, call: &Call) -> Result<Key, Problem> {
+    // Use the original path, because the router decodes some escapes in its copy.
+    let prefix = ResourceOps::of(request).path().trim_end_matches("{key:.*}");
+    let path = request.uri().path().strip_prefix(prefix);
     let path = path.ok_or_else(|| {
         Problem::new(Code::NotFound, "do not percent-encode the path before the key")
     })?;
@@ -110,8 +124,8 @@ pub fn not_found(key: &Key) -> Problem {
 /// Returns the error for a failed precondition. `tag` is "version" or "etag", and `current` is the
 /// key's current one.
 #[must_use]
-pub fn mismatch(key: &Key, tag: &str, current: Option<String>) -> Problem {
-    let key = display_key(key);
+pub fn mismatch(key: &Key, tag: &str, current: Option<impl ToString>) -> Problem {
+    let (key, current) = (display_key(key), current.map(|current| current.to_string()));
     let detail = match &current {
         Some(current) => {
             format!("key {key} now has {tag} {current}; read it again before you write")
@@ -158,25 +172,11 @@ pub fn expiry(call: &Call, ttl_ms: u64) -> UnixMillis {
     UnixMillis(call.state.parts.env.clock.unix().get().saturating_add(ttl_ms))
 }
 
-/// Checks the number of keys in a batch.
-///
-/// # Errors
-/// `BAD_PARAMETER` if the batch is empty, `TOO_LARGE`.
-pub fn check_count(call: &Call, count: usize) -> Result<(), Problem> {
+fn check_count(call: &Call, count: usize) -> Result<(), Problem> {
     let limit = call.state.parts.config.limits.batch_keys;
     match count {
         0 => Err(Problem::new(Code::BadParameter, "the batch is empty; it needs at least one key")),
         count if count > limit => Err(Problem::too_large("batch_keys", limit as u64, count as u64)),
         _ => Ok(()),
     }
-}
-
-/// Checks the total size of a batch.
-///
-/// # Errors
-/// `TOO_LARGE`.
-pub fn check_bytes(call: &Call, rows: &[CheckedRow]) -> Result<(), Problem> {
-    let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum::<usize>() as u64;
-    let limit = call.state.parts.config.limits.batch_bytes.bytes();
-    if bytes > limit { Err(Problem::too_large("batch_bytes", limit, bytes)) } else { Ok(()) }
 }

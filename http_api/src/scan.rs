@@ -1,4 +1,4 @@
-//! Scan logic shared by both key spaces: pages, cursors and rows.
+//! Scans a range page by page, and resumes a scan from a cursor.
 use crate::cursor::{self, ListingParams, Place, flags};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -6,13 +6,10 @@ use crate::json::bytes::Enc;
 use crate::json::strict::in_range;
 use crate::json::txn::when::When;
 use crate::range::Bounds;
-use crate::space::Space;
+use crate::space::{Page, Space};
 use crate::txn::moment;
-use bytes::Bytes;
-use troupe_actors::kv_service::{ScanOptions, StoppedBy};
-use troupe_types::command::RawRow;
-use troupe_types::txn::TxnRow;
-use troupe_types::{Code, Footprint, Key, KeyRange, Timestamp, UnixMillis};
+use troupe_actors::kv_service::ScanOptions;
+use troupe_types::{Code, Timestamp};
 
 /// Scan parameters other than the range.
 #[derive(Debug)]
@@ -33,69 +30,10 @@ pub struct Scan {
     /// The remaining range and the read timestamp (0 if the first page has yet to choose one).
     pub place: Place,
     /// The original parameters, which cursors are bound to.
-    pub question: ListingParams,
+    pub listing: ListingParams,
     /// Maximum number of rows, if the request set one.
     pub limit: Option<u64>,
     pub enc: Enc,
-}
-
-/// A row from either key space.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
-    /// Stored key.
-    pub key: Key,
-    pub value: Bytes,
-    /// Commit timestamp; 0 in the raw space.
-    pub version: Timestamp,
-    /// `None` if the row never expires.
-    pub expires_at: Option<UnixMillis>,
-}
-
-impl From<RawRow> for Row {
-    fn from(row: RawRow) -> Self {
-        let RawRow { key, value, expires_at } = row;
-        Self { key, value, version: Timestamp::ZERO, expires_at }
-    }
-}
-
-impl From<TxnRow> for Row {
-    fn from(row: TxnRow) -> Self {
-        let TxnRow { key, value, commit_ts, expires_at } = row;
-        Self { key, value, version: commit_ts, expires_at }
-    }
-}
-
-impl Footprint for Row {
-    fn footprint(&self) -> u64 {
-        self.key.footprint() + self.value.len() as u64
-    }
-}
-
-impl Row {
-    /// Converts to a raw row, dropping the version.
-    #[must_use]
-    pub fn raw(self) -> RawRow {
-        RawRow { key: self.key, value: self.value, expires_at: self.expires_at }
-    }
-
-    /// Converts to a transactional row.
-    #[must_use]
-    pub fn txn(self) -> TxnRow {
-        let Self { key, value, version, expires_at } = self;
-        TxnRow { key, value, commit_ts: version, expires_at }
-    }
-}
-
-/// One page of a scan.
-pub struct Page {
-    /// In scan order.
-    pub rows: Vec<Row>,
-    /// Where the next page begins; `None` at the end.
-    pub next: Option<Place>,
-    /// Why the page ended.
-    pub stopped_by: &'static str,
-    /// Timestamp of the read; 0 in the raw space.
-    pub read_ts: Timestamp,
 }
 
 impl Scan {
@@ -107,31 +45,31 @@ impl Scan {
         call: &Call,
         space: Space,
         bounds: &Bounds,
-        asked: ScanParams,
+        params: ScanParams,
     ) -> Result<Self, Problem> {
-        let flags = flags::of(asked.reverse, asked.keys_only);
-        let question = ListingParams { range: bounds.stored(call, space)?, flags };
-        let place = match asked.cursor {
+        let flags = flags::of(params.reverse, params.keys_only);
+        let listing = ListingParams { range: bounds.stored(call, space)?, flags };
+        let place = match params.cursor {
             Some(text) => {
-                let place = cursor::decode(call.state.parts.cluster, &question, &text)?;
-                check_moment(&place, asked.at)?;
+                let place = cursor::decode(call.state.parts.cluster, &listing, &text)?;
+                check_moment(&place, params.at)?;
                 place
             }
-            None => Place { rest: question.range.clone(), read_ts: read_ts(call, asked.at).await? },
+            None => Place { rest: listing.range.clone(), read_ts: read_ts(call, params.at).await? },
         };
-        Ok(Self { space, place, question, limit: asked.limit, enc: asked.enc })
+        Ok(Self { space, place, listing, limit: params.limit, enc: params.enc })
     }
 
     /// Returns whether the scan is in descending key order.
     #[must_use]
     pub fn reverse(&self) -> bool {
-        self.question.flags & flags::REVERSE != 0
+        self.listing.flags & flags::REVERSE != 0
     }
 
     /// Returns whether values are omitted.
     #[must_use]
     pub fn keys_only(&self) -> bool {
-        self.question.flags & flags::KEYS_ONLY != 0
+        self.listing.flags & flags::KEYS_ONLY != 0
     }
 
     /// Reads the page for a paginated response, within the configured limits.
@@ -155,30 +93,13 @@ impl Scan {
             reverse: self.reverse(),
             keys_only: self.keys_only(),
         };
-        let (range, call_options) = (self.place.rest.clone(), call.options());
-        let (rows, rest, stopped_by, read_ts) = match self.space {
-            Space::Raw => {
-                let page = call.service().raw_scan(range, options, &call_options).await?;
-                page.memory.keep();
-                let rows = page.rows.into_iter().map(Row::from).collect();
-                (rows, page.rest, page.stopped_by, Timestamp::ZERO)
-            }
-            Space::Txn => {
-                let at = Some(self.place.read_ts).filter(|at| *at != Timestamp::ZERO);
-                let page = call.service().txn_scan(range, options, at, &call_options).await?;
-                page.memory.keep();
-                let rows = page.rows.into_iter().map(Row::from).collect();
-                (rows, page.rest, page.stopped_by, page.read_ts)
-            }
-        };
-        let next = rest.map(|rest: KeyRange| Place { rest, read_ts });
-        Ok(Page { rows, next, stopped_by: reason(stopped_by), read_ts })
+        self.space.scan(call, &self.place, options).await
     }
 
     /// Returns a cursor that resumes this scan at `place`.
     #[must_use]
     pub fn cursor(&self, call: &Call, place: &Place) -> String {
-        cursor::encode(call.state.parts.cluster, &self.question, place)
+        cursor::encode(call.state.parts.cluster, &self.listing, place)
     }
 }
 
@@ -196,14 +117,5 @@ async fn read_ts(call: &Call, at: Option<When>) -> Result<Timestamp, Problem> {
     match at {
         Some(when) => moment::resolve(call, "at", when, &call.options()).await,
         None => Ok(Timestamp::ZERO),
-    }
-}
-
-fn reason(stopped_by: StoppedBy) -> &'static str {
-    match stopped_by {
-        StoppedBy::End => "end",
-        StoppedBy::Limit => "limit",
-        StoppedBy::Bytes => "bytes",
-        StoppedBy::Time => "time",
     }
 }

@@ -6,7 +6,7 @@ use crate::gate::RequestContext;
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::Body;
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
-use crate::json::strict::{Query, from_json_within, not_one_of, shortened, unknown};
+use crate::json::strict::{Query, from_json_within, hex64, not_one_of, shortened, unknown};
 use crate::routes::operation::{Param, ParamType};
 use crate::routes::{Operation, Place, ResourceOps};
 use crate::state::HttpState;
@@ -300,8 +300,7 @@ impl OptionSources<'_> {
 /// Parses a non-zero trace id of 16 hexadecimal digits.
 #[must_use]
 pub fn trace_id(text: &str) -> Option<u64> {
-    let digits = text.len() == 16 && text.bytes().all(|c| c.is_ascii_hexdigit());
-    digits.then(|| u64::from_str_radix(text, 16).ok())?.filter(|id| *id != 0)
+    hex64(text).filter(|id| *id != 0)
 }
 
 /// Returns the low 64 bits of the trace id in a sampled W3C `traceparent`. A malformed header is

@@ -1,6 +1,7 @@
 //! Common response types, and response bodies for the raw space.
 use crate::error::Problem;
 use crate::json::bytes::{BytesOut, Enc};
+use crate::json::txn::row::RowStyle;
 use crate::json::txn::when::WallTime;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
@@ -8,7 +9,7 @@ use troupe_actors::kv_service::ServiceError;
 use troupe_types::command::{RawChecksum, RawRow};
 use troupe_types::key::user_key;
 use troupe_types::raw_value::value_hash;
-use troupe_types::{Code, Key, UnixMillis};
+use troupe_types::{Code, Key};
 use utoipa::ToSchema;
 
 /// Serialises a response to JSON.
@@ -63,12 +64,6 @@ pub fn user_part(key: &Key) -> Key {
     user_key(key).unwrap_or_default()
 }
 
-/// Returns the row's remaining TTL at `now`, in milliseconds.
-#[must_use]
-pub fn ttl_ms(row: &RawRow, now: UnixMillis) -> Option<u64> {
-    row.expires_at.map(|at| at.get().saturating_sub(now.get()))
-}
-
 /// A row.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RowOut {
@@ -87,15 +82,15 @@ pub struct RowOut {
 }
 
 impl RowOut {
-    /// Converts `row`, computing its remaining TTL at `now`.
+    /// Renders `row` in the given style.
     #[must_use]
-    pub fn new(row: RawRow, enc: Enc, keys_only: bool, now: UnixMillis) -> Self {
+    pub fn new(row: RawRow, style: RowStyle) -> Self {
         let key = user_part(&row.key);
         Self {
-            etag: (!keys_only).then(|| Hex64(value_hash(&row.value))),
-            ttl_ms: ttl_ms(&row, now),
-            value: (!keys_only).then_some(BytesOut::value(&key, row.value, enc)),
-            key: BytesOut::key(key, enc),
+            etag: (!style.keys_only).then(|| Hex64(value_hash(&row.value))),
+            ttl_ms: style.ttl_ms(row.expires_at),
+            value: (!style.keys_only).then_some(BytesOut::value(&key, row.value, style.enc)),
+            key: BytesOut::key(key, style.enc),
         }
     }
 }
@@ -131,6 +126,20 @@ pub enum ItemOut {
 pub struct ItemsOut {
     /// One result per key, in request order.
     pub items: Vec<ItemOut>,
+}
+
+impl ItemsOut {
+    /// Renders the result of reading each of the stored keys `keys`.
+    #[must_use]
+    pub fn new(keys: &[Key], rows: Vec<Option<RawRow>>, style: RowStyle) -> Self {
+        let item = |(key, row)| match row {
+            Some(row) => ItemOut::Found(RowOut::new(row, style)),
+            None => {
+                ItemOut::Missing { key: BytesOut::key(user_part(key), style.enc), missing: true }
+            }
+        };
+        Self { items: keys.iter().zip(rows).map(item).collect() }
+    }
 }
 
 /// A key whose write failed.

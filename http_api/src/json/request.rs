@@ -1,6 +1,7 @@
 //! Request bodies for the raw space and the cluster, and those shared by both key spaces.
 use crate::json::bytes::BytesIn;
 use crate::json::formats::Duration;
+use crate::json::txn::request::{KvGetBody, KvScanBody};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -11,6 +12,12 @@ pub struct KeysBody {
     /// Keys. Results are returned in the same order.
     #[schema(min_items = 1)]
     pub keys: Vec<BytesIn>,
+}
+
+impl From<KeysBody> for KvGetBody {
+    fn from(KeysBody { keys }: KeysBody) -> Self {
+        Self { keys, at: None }
+    }
 }
 
 /// A new time to live for a set of keys.
@@ -34,6 +41,12 @@ pub struct KvTouchBody {
     /// Id of a lease. The rows are deleted when it expires or is revoked. If omitted, they are
     /// detached from any lease.
     pub lease: Option<String>,
+}
+
+impl From<TouchBody> for KvTouchBody {
+    fn from(TouchBody { keys, ttl }: TouchBody) -> Self {
+        Self { keys, ttl, lease: None }
+    }
 }
 
 /// Rows to write.
@@ -110,6 +123,13 @@ pub struct ScanBody {
     /// Encoding of keys and values in the reply: `auto`, `utf8`, `b64`, `hex` or `json`.
     #[schema(pattern = "^(auto|utf8|b64|hex|json)$")]
     pub enc: Option<String>,
+}
+
+impl From<ScanBody> for KvScanBody {
+    fn from(body: ScanBody) -> Self {
+        let ScanBody { prefix, start, end, limit, reverse, keys_only, cursor, enc } = body;
+        Self { prefix, start, end, limit, reverse, keys_only, cursor, enc, at: None }
+    }
 }
 
 /// A compare-and-swap of one key.

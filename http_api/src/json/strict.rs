@@ -182,5 +182,12 @@ fn form_decode(text: &str) -> Result<String, Problem> {
     percent_decode(spaced.as_bytes()).map(Cow::into_owned)
 }
 
+/// Parses exactly 16 hexadecimal digits.
+#[must_use]
+pub fn hex64(text: &str) -> Option<u64> {
+    let is_hex = text.len() == 16 && text.bytes().all(|c| c.is_ascii_hexdigit());
+    is_hex.then(|| u64::from_str_radix(text, 16).ok())?
+}
+
 #[cfg(test)]
 mod tests;

@@ -21,11 +21,7 @@ const SERVICE: Param = path(
     "Name of the service. Each service has one barrier.",
 );
 const MAX_NAME_LEN: usize = 64;
-const STATE: &[Reply] = &[Reply {
-    status: 200,
-    about: "Safe points and barriers.",
-    content: Content::Json(schema::<GcOut>),
-}];
+const STATE: &[Reply] = &[Reply::json::<GcOut>(200, "Safe points and barriers.")];
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {

@@ -1,8 +1,7 @@
 //! `/v1/leases`: groups of keys that expire together.
-use super::operation::{
-    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
 use super::pages::{CURSOR, LIMIT, Page};
+use super::params::ENC;
 use super::{HandlerResult, json_rows, json_with, ok};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
@@ -19,8 +18,7 @@ use troupe_types::key::txn_key;
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 const ID: Param = path("id", ParamType::Text, "Id of the lease.");
-const LEASE: &[Reply] =
-    &[Reply { status: 200, about: "The lease.", content: Content::Json(schema::<LeaseOut>) }];
+const LEASE: &[Reply] = &[Reply::json::<LeaseOut>(200, "The lease.")];
 const WRITE_ERRORS: &[Code] =
     &[Code::LeaseNotFound, Code::LockWaitTimeout, Code::TxnOutcomeUnknown, Code::PdUnavailable];
 const READ_ERRORS: &[Code] = &[Code::LeaseNotFound, Code::BadCursor, Code::PdUnavailable];
@@ -36,11 +34,7 @@ pub const OPERATIONS: &[Operation] = &[
                 and are deleted when it expires or is revoked.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<LeaseBody>),
-        replies: &[Reply {
-            status: 201,
-            about: "Granted.",
-            content: Content::Json(schema::<LeaseOut>),
-        }],
+        replies: &[Reply::json::<LeaseOut>(201, "Granted.")],
         errors: &[Code::BadJson, Code::TxnOutcomeUnknown, Code::PdUnavailable],
         curl: "curl localhost:20180/v1/leases -d '{\"ttl\":\"30s\"}'",
         writes: true,
@@ -55,11 +49,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "List leases",
         about: "Lists all active leases.",
         params: &[LIMIT, CURSOR],
-        replies: &[Reply {
-            status: 200,
-            about: "A page.",
-            content: Content::Json(schema::<LeasesOut>),
-        }],
+        replies: &[Reply::json::<LeasesOut>(200, "A page.")],
         errors: &[Code::BadCursor, Code::PdUnavailable],
         curl: "curl localhost:20180/v1/leases",
         data: true,
@@ -89,11 +79,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Revokes the lease immediately and deletes its keys. Any keys left when the request ends are \
                 deleted in the background.",
         params: &[ID],
-        replies: &[Reply {
-            status: 200,
-            about: "Revoked.",
-            content: Content::Json(schema::<RevokedOut>),
-        }],
+        replies: &[Reply::json::<RevokedOut>(200, "Revoked.")],
         errors: WRITE_ERRORS,
         curl: "curl -X DELETE localhost:20180/v1/leases/455930112233472001",
         writes: true,
@@ -108,11 +94,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "List a lease's keys",
         about: "Lists the keys that would be deleted if the lease expired now.",
         params: &[ID, LIMIT, CURSOR, ENC],
-        replies: &[Reply {
-            status: 200,
-            about: "A page.",
-            content: Content::Json(schema::<LeaseKeysOut>),
-        }],
+        replies: &[Reply::json::<LeaseKeysOut>(200, "A page.")],
         errors: READ_ERRORS,
         curl: "curl localhost:20180/v1/leases/455930112233472001/keys",
         data: true,

@@ -1,11 +1,11 @@
 //! `/v1/locks` and `/v1/deadlocks`: the locks that transactions hold and wait for.
 use super::operation::{Content, Operation, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
+use super::params::{END, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, json_rows, ok};
 use crate::cursor::{ListingParams, flags};
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
-use crate::json::bytes::KEY_ENCODINGS;
 use crate::json::txn::locks::{
     DeadlockOut, DeadlocksOut, EdgeOut, LockOut, LocksOut, ResolvedOut, WaitOut,
 };
@@ -26,24 +26,20 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists transaction locks in key order, including pessimistic locks that a leader holds only \
                 in memory. `GET /v1/deadlocks` shows which transactions are waiting for them.",
         params: &[
-            query("prefix", ParamType::Text, "Only keys with this prefix."),
-            query("start", ParamType::Text, "Start of the range, inclusive."),
-            query("end", ParamType::Text, "End of the range, exclusive."),
-            query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+            PREFIX,
+            START,
+            END,
+            QUERY_KENC,
             query(
                 "began_by",
                 ParamType::Time,
                 "Only locks of transactions that began by this time: a timestamp, an \
-                                            RFC 3339 time, or an age such as `-10s`.",
+                 RFC 3339 time, or an age such as `-10s`.",
             ),
             LIMIT,
             CURSOR,
         ],
-        replies: &[Reply {
-            status: 200,
-            about: "A page.",
-            content: Content::Json(schema::<LocksOut>),
-        }],
+        replies: &[Reply::json::<LocksOut>(200, "A page.")],
         errors: &[Code::BadRange, Code::BadCursor, Code::BadEncoding, Code::TooLarge],
         curl: "curl 'localhost:20180/v1/locks?began_by=-10s'",
         data: true,
@@ -61,11 +57,10 @@ pub const OPERATIONS: &[Operation] = &[
                 for ranges that are not being read.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<ResolveBody>),
-        replies: &[Reply {
-            status: 200,
-            about: "How many locks were resolved, and how many were kept.",
-            content: Content::Json(schema::<ResolvedOut>),
-        }],
+        replies: &[Reply::json::<ResolvedOut>(
+            200,
+            "How many locks were resolved, and how many were kept.",
+        )],
         errors: &[
             Code::BadJson,
             Code::BadRange,
@@ -85,11 +80,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "txn",
         summary: "List lock waits and deadlocks",
         about: "Lists transactions that are waiting for locks, and recent deadlocks.",
-        replies: &[Reply {
-            status: 200,
-            about: "Lock waits and deadlocks.",
-            content: Content::Json(schema::<DeadlocksOut>),
-        }],
+        replies: &[Reply::json::<DeadlocksOut>(200, "Lock waits and deadlocks.")],
         errors: &[Code::RegionUnavailable],
         curl: "curl localhost:20180/v1/deadlocks",
         route: || web::to(deadlocks),

@@ -1,48 +1,45 @@
 //! Routes, grouped by resource. Each file lists its operations first, followed by their handlers. A
 //! handler parses its input, makes one call to the service layer and renders the result.
 //!
+//! Most data resources exist in both key spaces. Their two operations extend one constant, and a
+//! handler that serves both takes a [`Space`](crate::space::Space) argument.
+//!
 //! | file | paths |
 //! |---|---|
 //! | [`operation`] | the types that describe an operation |
-//! | `pages` | pagination: `limit`, `cursor` and `next_cursor` |
-//! | [`kv_key`] | `/v1/kv/keys/{key}` |
-//! | [`kv_batch`] | `/v1/kv/{get,put,delete,import}` |
-//! | [`kv_scan`] | `/v1/kv/scan`, also as a stream (export) |
-//! | [`kv_range`] | `/v1/kv/{delete-range,history}` |
-//! | [`touch`] | `PATCH /v1/{kv,raw}/keys/{key}`, `/v1/{kv,raw}/touch`: TTL updates |
+//! | `params`, `pages` | shared parameters; pagination |
+//! | [`key`] | `/v1/{kv,raw}/keys/{key}` |
+//! | [`batch`] | `/v1/{kv,raw}/{get,put,delete,touch}` |
+//! | [`scan`] | `/v1/{kv,raw}/scan`, also as a stream (export) |
+//! | [`import`] | `/v1/{kv,raw}/import` |
+//! | [`range`] | `/v1/{kv,raw}/delete-range`, `/v1/raw/checksum` |
+//! | [`cas`], [`history`] | `/v1/raw/cas`, `/v1/kv/history/{key}` |
 //! | [`txn`], [`txns`] | `/v1/txn`, `/v1/txns` |
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
-//! | [`raw_key`] | `/v1/raw/keys/{key}` |
-//! | [`raw_batch`] | `/v1/raw/{get,put,delete,cas}` |
-//! | [`raw_scan`] | `/v1/raw/scan`, also as a stream (export) |
-//! | [`raw_range`] | `/v1/raw/{delete-range,checksum}` |
-//! | [`raw_import`] | `/v1/raw/import` |
 //! | [`cluster`] | `/v1/cluster`, `/v1/stores`, `/v1/ts` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`system`], [`docs`] | health, metrics, limits, documentation |
+pub mod batch;
+pub mod cas;
 pub mod cluster;
 pub mod docs;
 pub mod gc;
-pub mod kv_batch;
-pub mod kv_key;
-pub mod kv_range;
-pub mod kv_scan;
+pub mod history;
+pub mod import;
+pub mod key;
 pub mod leases;
 pub mod locks;
 pub mod node;
 pub mod operation;
 pub mod operators;
 mod pages;
-pub mod raw_batch;
-pub mod raw_import;
-pub mod raw_key;
-pub mod raw_range;
-pub mod raw_scan;
+mod params;
+pub mod range;
 pub mod regions;
+pub mod scan;
 pub mod system;
-pub mod touch;
 pub mod traces;
 pub mod txn;
 pub mod txns;
@@ -76,21 +73,18 @@ pub type HandlerResult = Result<HttpResponse, Problem>;
 #[must_use]
 pub fn all() -> Vec<&'static Operation> {
     [
-        kv_key::OPERATIONS,
-        kv_batch::OPERATIONS,
-        kv_scan::OPERATIONS,
-        kv_range::OPERATIONS,
+        key::OPERATIONS,
+        batch::OPERATIONS,
+        scan::OPERATIONS,
+        import::OPERATIONS,
+        range::OPERATIONS,
+        cas::OPERATIONS,
+        history::OPERATIONS,
         txn::OPERATIONS,
         txns::OPERATIONS,
         leases::OPERATIONS,
         locks::OPERATIONS,
         gc::OPERATIONS,
-        raw_key::OPERATIONS,
-        raw_batch::OPERATIONS,
-        raw_scan::OPERATIONS,
-        raw_range::OPERATIONS,
-        raw_import::OPERATIONS,
-        touch::OPERATIONS,
         cluster::OPERATIONS,
         regions::OPERATIONS,
         operators::OPERATIONS,
@@ -113,7 +107,7 @@ pub fn find(path: &str, method: &Method) -> Option<&'static Operation> {
 /// Registers all routes with an app.
 pub fn configure(config: &mut web::ServiceConfig) {
     for operations in by_path() {
-        let mut resource = web::resource(operations.all()[0].operation.path);
+        let mut resource = web::resource(operations.path());
         for placed in operations.all() {
             let verb = placed.operation.verb;
             let method = guard::fn_guard(move |request| verb.answers(&request.head().method));

@@ -1,5 +1,5 @@
 //! `/v1/actors`: the actors on this node.
-use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::operation::{Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -36,11 +36,7 @@ pub const OPERATIONS: &[Operation] = &[
                 "Maximum number of actors, up to 10000. Default: 200.",
             ),
         ],
-        replies: &[Reply {
-            status: 200,
-            about: "The actors.",
-            content: Content::Json(schema::<ActorsOut>),
-        }],
+        replies: &[Reply::json::<ActorsOut>(200, "The actors.")],
         curl: "curl 'localhost:20180/v1/actors?sort=depth&limit=10'",
         route: || web::to(list),
         ..READ
@@ -51,11 +47,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "node",
         summary: "List actor crashes",
         about: "Lists recent crashes on this node, with their panic messages.",
-        replies: &[Reply {
-            status: 200,
-            about: "The crashes, newest last.",
-            content: Content::Json(schema::<RestartsOut>),
-        }],
+        replies: &[Reply::json::<RestartsOut>(200, "The crashes, newest last.")],
         curl: "curl localhost:20180/v1/actors/restarts",
         route: || web::to(restarts),
         ..READ
@@ -67,11 +59,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Get an actor",
         about: "Returns the actor and its most recent inputs.",
         params: &[path("id", ParamType::Number, "Id of the actor on this node.")],
-        replies: &[Reply {
-            status: 200,
-            about: "The actor.",
-            content: Content::Json(schema::<ActorDetail>),
-        }],
+        replies: &[Reply::json::<ActorDetail>(200, "The actor.")],
         errors: &[Code::NotFound],
         curl: "curl localhost:20180/v1/actors/1",
         route: || web::to(one),

@@ -1,10 +1,9 @@
 //! Operation descriptors. Each is the single source for an operation's routing, parameter
 //! validation, metrics and OpenAPI documentation.
 use crate::gate::body::BodyKind;
-use crate::json::bytes::ENCODINGS;
 use crate::txn::idempotency;
-use actix_web::Route;
 use actix_web::http::Method;
+use actix_web::{HttpRequest, Route};
 use std::sync::Arc;
 use troupe_types::Code;
 use utoipa::ToSchema;
@@ -82,13 +81,6 @@ pub const fn query(name: &'static str, holds: ParamType, about: &'static str) ->
     Param { name, place: Place::Query, holds, about }
 }
 
-/// How the reply encodes bytes.
-pub const ENC: Param = query(
-    "enc",
-    ParamType::Choice(ENCODINGS),
-    "Encoding of keys and values in the reply. Default: auto.",
-);
-
 /// Declares a path parameter.
 #[must_use]
 pub const fn path(name: &'static str, holds: ParamType, about: &'static str) -> Param {
@@ -140,6 +132,14 @@ pub struct Reply {
     /// When this response is returned.
     pub about: &'static str,
     pub content: Content,
+}
+
+impl Reply {
+    /// Declares a response whose body is a `T` in JSON.
+    #[must_use]
+    pub const fn json<T: ToSchema>(status: u16, about: &'static str) -> Self {
+        Self { status, about, content: Content::Json(schema::<T>) }
+    }
 }
 
 /// One operation of the API.
@@ -220,6 +220,18 @@ impl ResourceOps {
     #[must_use]
     pub fn new(operations: Vec<IndexedOp>) -> Self {
         Self(operations.into())
+    }
+
+    /// Returns the operations of the resource that `request` was routed to.
+    #[must_use]
+    pub fn of(request: &HttpRequest) -> &Self {
+        request.app_data().expect("invariant: a handler runs only after routing")
+    }
+
+    /// Returns the route pattern that the operations share.
+    #[must_use]
+    pub fn path(&self) -> &'static str {
+        self.0[0].operation.path
     }
 
     /// Returns every operation on this path.

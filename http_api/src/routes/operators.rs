@@ -1,5 +1,5 @@
 //! `/v1/operators`: running and recent replica changes.
-use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
+use super::operation::{Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_with, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
@@ -23,11 +23,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "List operators",
         about: "Lists running and recent replica changes, newest first.",
         params: &[query("region", ParamType::Number, "Only operators for this Region.")],
-        replies: &[Reply {
-            status: 200,
-            about: "The operators.",
-            content: Content::Json(schema::<OperatorsOut>),
-        }],
+        replies: &[Reply::json::<OperatorsOut>(200, "The operators.")],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/operators",
         route: || web::to(list),
@@ -40,11 +36,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Get an operator",
         about: "Returns the operator's state and the progress of each step.",
         params: &[path("id", ParamType::Number, "Id of the operator.")],
-        replies: &[Reply {
-            status: 200,
-            about: "The operator.",
-            content: Content::Json(schema::<OperatorOut>),
-        }],
+        replies: &[Reply::json::<OperatorOut>(200, "The operator.")],
         errors: &[Code::PdUnavailable, Code::NotFound],
         curl: "curl localhost:20180/v1/operators/17",
         route: || web::to(one),

@@ -4,12 +4,12 @@ use super::operation::{
 };
 use super::operators::{added, wait_of};
 use super::pages::{CURSOR, LIMIT, Page};
+use super::params::QUERY_KENC;
 use super::{HandlerResult, json_rows, ok, path_id};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
-use crate::json::bytes::KEY_ENCODINGS;
 use crate::json::cluster::{
     OperatorOut, RegionDetail, RegionOut, RegionsOut, ReleasedOut, ReplicaOut,
 };
@@ -40,16 +40,11 @@ const CHANGE_ERRORS: &[Code] = &[
     Code::RegionUnavailable,
 ];
 const CHANGE_REPLIES: &[Reply] = &[
-    Reply {
-        status: 202,
-        about: "The change is running. `Location` has the URL of its operator.",
-        content: Content::Json(schema::<OperatorOut>),
-    },
-    Reply {
-        status: 200,
-        about: "The change has finished; only with `wait`.",
-        content: Content::Json(schema::<OperatorOut>),
-    },
+    Reply::json::<OperatorOut>(
+        202,
+        "The change is running. `Location` has the URL of its operator.",
+    ),
+    Reply::json::<OperatorOut>(200, "The change has finished; only with `wait`."),
 ];
 
 /// Defaults shared by the operations that change replicas.
@@ -76,7 +71,7 @@ pub const OPERATIONS: &[Operation] = &[
                 followed by the user key.",
         params: &[
             query("start", ParamType::Text, "Start at the Region that contains this key."),
-            query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8."),
+            QUERY_KENC,
             LIMIT,
             CURSOR,
             query(
@@ -92,11 +87,7 @@ pub const OPERATIONS: &[Operation] = &[
                 "Key space of `key` and `start`. Default: kv.",
             ),
         ],
-        replies: &[Reply {
-            status: 200,
-            about: "A page.",
-            content: Content::Json(schema::<RegionsOut>),
-        }],
+        replies: &[Reply::json::<RegionsOut>(200, "A page.")],
         errors: &[Code::PdUnavailable, Code::BadCursor, Code::BadEncoding],
         curl: "curl 'localhost:20180/v1/regions?limit=10'",
         route: || web::to(list),
@@ -109,11 +100,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Get a Region",
         about: "Returns the Region and the current state of each replica.",
         params: &[REGION],
-        replies: &[Reply {
-            status: 200,
-            about: "The Region.",
-            content: Content::Json(schema::<RegionDetail>),
-        }],
+        replies: &[Reply::json::<RegionDetail>(200, "The Region.")],
         errors: &[Code::PdUnavailable, Code::RegionNotFound],
         curl: "curl localhost:20180/v1/regions/2",
         route: || web::to(one),
@@ -159,11 +146,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Restarts a replica that has crashed too often. If the cause of the crashes remains, it will soon \
                 be quarantined again.",
         params: &[REGION],
-        replies: &[Reply {
-            status: 200,
-            about: "The replica was restarted.",
-            content: Content::Json(schema::<ReleasedOut>),
-        }],
+        replies: &[Reply::json::<ReleasedOut>(200, "The replica was restarted.")],
         errors: &[
             Code::BadJson,
             Code::RegionNotFound,

@@ -1,5 +1,5 @@
 //! Health, metrics, limits and version endpoints.
-use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema};
+use super::operation::{Content, Operation, ParamType, READ, Reply, query};
 use super::{HandlerResult, ok};
 use crate::error::Problem;
 use crate::gate::call::Call;
@@ -21,11 +21,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "List useful links",
         about: "Links to the documentation and to the most useful pages.",
-        replies: &[Reply {
-            status: 200,
-            about: "Links.",
-            content: Content::Json(schema::<RootOut>),
-        }],
+        replies: &[Reply::json::<RootOut>(200, "Links.")],
         curl: "curl localhost:20180/",
         route: || web::to(root),
         ..READ
@@ -36,11 +32,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "Check liveness",
         about: "If this fails, restart the process. It says nothing about the cluster.",
-        replies: &[Reply {
-            status: 200,
-            about: "The process is alive.",
-            content: Content::Json(schema::<LiveOut>),
-        }],
+        replies: &[Reply::json::<LiveOut>(200, "The process is alive.")],
         curl: "curl localhost:20180/livez",
         route: || web::to(livez),
         ..READ
@@ -52,11 +44,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Check readiness",
         about: "Returns 503 and the failing checks if the node is starting, stopping or otherwise not ready.",
         params: &[query("verbose", ParamType::Switch, "List all checks.")],
-        replies: &[Reply {
-            status: 200,
-            about: "The node is ready.",
-            content: Content::Json(schema::<ReadyOut>),
-        }],
+        replies: &[Reply::json::<ReadyOut>(200, "The node is ready.")],
         errors: &[Code::NotReady],
         curl: "curl 'localhost:20180/readyz?verbose'",
         route: || web::to(readyz),
@@ -83,11 +71,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "Get request limits",
         about: "Sizes are in bytes, after decoding.",
-        replies: &[Reply {
-            status: 200,
-            about: "The limits.",
-            content: Content::Json(schema::<LimitsOut>),
-        }],
+        replies: &[Reply::json::<LimitsOut>(200, "The limits.")],
         curl: "curl localhost:20180/v1/limits",
         route: || web::to(limits),
         ..READ
@@ -98,11 +82,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "Get the server version",
         about: "Returns the server version and the API version.",
-        replies: &[Reply {
-            status: 200,
-            about: "The version.",
-            content: Content::Json(schema::<VersionOut>),
-        }],
+        replies: &[Reply::json::<VersionOut>(200, "The version.")],
         curl: "curl localhost:20180/v1/version",
         route: || web::to(version),
         ..READ

@@ -32,11 +32,7 @@ pub const OPERATIONS: &[Operation] = &[
             ParamType::Range(1, 1000),
             "Maximum number of traces, up to 1000. Default: 100.",
         )],
-        replies: &[Reply {
-            status: 200,
-            about: "The traces, newest first.",
-            content: Content::Json(schema::<TracesOut>),
-        }],
+        replies: &[Reply::json::<TracesOut>(200, "The traces, newest first.")],
         curl: "curl localhost:20180/v1/traces",
         route: || web::to(list),
         ..READ

@@ -1,6 +1,6 @@
 //! `/v1/txn`: single-request transactions.
-use super::kv_key::{IDEMPOTENCY, TXN_ERRORS};
-use super::operation::{Content, ENC, Operation, Reply, Verb, schema};
+use super::operation::{Content, Operation, Reply, Verb, schema};
+use super::params::{ENC, IDEMPOTENCY};
 use super::{HandlerResult, READ_TS, VERSION, decimal, json_rows};
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
@@ -11,7 +11,31 @@ use crate::txn::idempotency;
 use crate::txn::settings::SettingsIn;
 use crate::txn::steps::{Steps, check_size, conditions};
 use actix_web::{HttpRequest, HttpResponse, web};
+use troupe_types::Code;
 use troupe_types::txn::session::OneShot;
+
+/// Codes that any transaction may fail with.
+pub(super) const TXN_ERRORS: &[Code] = &[
+    Code::BadJson,
+    Code::BadEncoding,
+    Code::BadRange,
+    Code::BadCursor,
+    Code::TooLarge,
+    Code::NotUtf8,
+    Code::WriteConflict,
+    Code::Deadlock,
+    Code::LockWaitTimeout,
+    Code::AlreadyExists,
+    Code::AssertionFailed,
+    Code::CommitTsExpired,
+    Code::TxnRolledBack,
+    Code::NotAnInteger,
+    Code::IdempotentInProgress,
+    Code::IdempotencyMismatch,
+    Code::TxnOutcomeUnknown,
+    Code::LeaseNotFound,
+    Code::PdUnavailable,
+];
 
 pub const OPERATIONS: &[Operation] = &[Operation {
     verb: Verb::Post,
@@ -26,11 +50,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
     params: &[ENC, IDEMPOTENCY],
     body: BodyKind::Json,
     takes: Content::Json(schema::<TxnBody>),
-    replies: &[Reply {
-        status: 200,
-        about: "Committed.",
-        content: Content::Json(schema::<TxnOut>),
-    }],
+    replies: &[Reply::json::<TxnOut>(200, "Committed.")],
     errors: TXN_ERRORS,
     curl: "curl localhost:20180/v1/txn -H 'Idempotency-Key: \"pay-8812\"' -d \
            '{\"if\":[{\"key\":\"acct/a\",\"value\":{\"ge_int\":100}},{\"key\":\"acct/b\",\"exists\":true}],\

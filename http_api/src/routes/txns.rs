@@ -1,9 +1,7 @@
 //! `/v1/txns`: interactive transactions. Each is owned by the node that began it; other nodes
 //! forward requests to the owner.
-use super::kv_key::IDEMPOTENCY;
-use super::operation::{
-    Content, ENC, Operation, Param, ParamType, READ, Reply, Verb, path, schema,
-};
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, path, schema};
+use super::params::{ENC, IDEMPOTENCY};
 use super::{HandlerResult, VERSION, decimal, json_rows, json_with, ok};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -24,11 +22,7 @@ use troupe_types::{Code, Timestamp};
 
 const ID: Param =
     path("id", ParamType::Like("^tx_[0-9]+-[0-9]+-[0-9a-z]+$"), "Id of the transaction.");
-const STATE: &[Reply] = &[Reply {
-    status: 200,
-    about: "State of the transaction.",
-    content: Content::Json(schema::<SessionOut>),
-}];
+const STATE: &[Reply] = &[Reply::json::<SessionOut>(200, "State of the transaction.")];
 /// Name of the commit operation.
 pub const COMMIT: &str = "txns_commit";
 /// Name of the operation that runs steps.
@@ -71,11 +65,7 @@ pub const OPERATIONS: &[Operation] = &[
                 `GET /v1/limits`) if other transactions need the capacity. `Location` has its URL.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<BeginBody>),
-        replies: &[Reply {
-            status: 201,
-            about: "The transaction is open.",
-            content: Content::Json(schema::<SessionOut>),
-        }],
+        replies: &[Reply::json::<SessionOut>(201, "The transaction is open.")],
         errors: &[Code::BadJson, Code::PdUnavailable, Code::ServerBusy, Code::TxnOutcomeUnknown],
         curl: "curl localhost:20180/v1/txns -d '{\"mode\":\"optimistic\",\"ttl\":\"30s\"}'",
         writes: true,
@@ -89,11 +79,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "txn",
         summary: "List open interactive transactions",
         about: "Lists the open transactions that this node owns.",
-        replies: &[Reply {
-            status: 200,
-            about: "Open transactions.",
-            content: Content::Json(schema::<SessionsOut>),
-        }],
+        replies: &[Reply::json::<SessionsOut>(200, "Open transactions.")],
         curl: "curl localhost:20180/v1/txns",
         route: || web::to(list),
         ..READ
@@ -139,11 +125,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[ID, ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<OpsBody>),
-        replies: &[Reply {
-            status: 200,
-            about: "One result for each step.",
-            content: Content::Json(schema::<OpsOut>),
-        }],
+        replies: &[Reply::json::<OpsOut>(200, "One result for each step.")],
         errors: &[
             Code::BadJson,
             Code::BadEncoding,

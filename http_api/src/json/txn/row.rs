@@ -41,18 +41,25 @@ pub struct RowStyle {
     pub now: UnixMillis,
 }
 
+impl RowStyle {
+    /// Returns the milliseconds that a row has left to live.
+    #[must_use]
+    pub fn ttl_ms(self, expires_at: Option<UnixMillis>) -> Option<u64> {
+        expires_at.map(|at| at.get().saturating_sub(self.now.get()))
+    }
+}
+
 impl KvRow {
     /// Renders `row` in the given style.
     #[must_use]
     pub fn new(row: TxnRow, style: RowStyle) -> Self {
-        let left = |at: UnixMillis| at.get().saturating_sub(style.now.get());
         let key = user_part(&row.key);
         Self {
             value: (!style.keys_only).then_some(BytesOut::value(&key, row.value, style.enc)),
             key: BytesOut::key(key, style.enc),
             version: version(row.commit_ts),
             committed_at: None,
-            ttl_ms: row.expires_at.map(left),
+            ttl_ms: style.ttl_ms(row.expires_at),
             read_ts: None,
         }
     }
@@ -98,6 +105,20 @@ pub struct KvItems {
     /// Timestamp of the read.
     #[schema(value_type = String)]
     pub read_ts: Decimal,
+}
+
+impl KvItems {
+    /// Renders the result of reading each of the stored keys `keys`.
+    #[must_use]
+    pub fn new(
+        keys: &[Key],
+        rows: Vec<Option<TxnRow>>,
+        read_ts: Timestamp,
+        style: RowStyle,
+    ) -> Self {
+        let items = keys.iter().zip(rows).map(|(key, row)| KvItem::new(key, row, style));
+        Self { items: items.collect(), read_ts: Decimal(read_ts.get()) }
+    }
 }
 
 /// A page of rows, all from the same snapshot.

@@ -1,9 +1,8 @@
-//! `/v1/raw/import`: streams rows in and progress lines out.
+//! `/v1/{kv,raw}/import`: streams rows in and progress lines out.
 use super::HandlerResult;
-use super::operation::{Content, Operation, Param, ParamType, Reply, Verb, query, schema};
-use super::raw_scan::NDJSON;
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
 use crate::error::Effect;
-use crate::export::error_line;
+use crate::export::{error_line, ndjson};
 use crate::gate::body::{BodyKind, BodyStream};
 use crate::gate::call::Call;
 use crate::import::{Finished, Import, Stopped};
@@ -11,8 +10,7 @@ use crate::json::lines::ImportLine;
 use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
 use crate::json::request::ImportRow;
 use crate::space::Space;
-use actix_web::http::header;
-use actix_web::{HttpResponse, web};
+use actix_web::web;
 use bytes::Bytes;
 use futures::stream;
 use std::time::Duration;
@@ -22,26 +20,15 @@ use troupe_types::command::RawChecksum;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Makes a missing closing line an error.
-pub(crate) const VERIFY: Param = query(
+const VERIFY: Param = query(
     "verify",
     ParamType::Switch,
     "Fail unless the body ends with the closing line of an export.",
 );
 
-pub const OPERATIONS: &[Operation] = &[Operation {
+const IMPORT: Operation = Operation {
     verb: Verb::Post,
-    path: "/v1/raw/import",
-    name: "raw_import",
-    tag: "raw",
     summary: "Import rows",
-    about: "The body has one row per line, as written by an export (`GET /v1/raw/scan` with `Accept: \
-            application/x-ndjson`), and may be of any length. The response has a progress line about every \
-            second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
-            `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
-            written, and `rows` counts them. If a key appears more than once, its last row wins. Expired rows \
-            are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
-            if there is no such line, `verified` is false, and the import fails if `verify` is set.",
     params: &[VERIFY],
     body: BodyKind::Lines,
     takes: Content::Lines(schema::<ImportRow>),
@@ -50,34 +37,51 @@ pub const OPERATIONS: &[Operation] = &[Operation {
         about: "Progress lines, followed by the result.",
         content: Content::Lines(schema::<ImportLine>),
     }],
-    errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
-    curl: "curl -T rows.ndjson -X POST localhost:20180/v1/raw/import",
     writes: true,
     data: true,
     route: || web::to(import),
-}];
+    ..READ
+};
 
-async fn import(call: Call, body: BodyStream) -> HandlerResult {
-    answer(call, Space::Raw, body).await
-}
+pub const OPERATIONS: &[Operation] = &[
+    Operation {
+        path: "/v1/kv/import",
+        name: "kv_import",
+        tag: "kv",
+        about: "Works like the raw import, and accepts exports from either key space. Rows are written \
+                in transactions of up to 512 rows; the import as a whole is not atomic.",
+        errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],
+        curl: "curl -T rows.ndjson -X POST localhost:20180/v1/kv/import",
+        ..IMPORT
+    },
+    Operation {
+        path: "/v1/raw/import",
+        name: "raw_import",
+        tag: "raw",
+        about: "The body has one row per line, as written by an export (`GET /v1/raw/scan` with `Accept: \
+                application/x-ndjson`), and may be of any length. The response has a progress line about every \
+                second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
+                `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
+                written, and `rows` counts them. If a key appears more than once, its last row wins. Expired rows \
+                are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
+                if there is no such line, `verified` is false, and the import fails if `verify` is set.",
+        errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
+        curl: "curl -T rows.ndjson -X POST localhost:20180/v1/raw/import",
+        ..IMPORT
+    },
+];
 
-/// Starts an import into `space` and returns the streaming response.
-///
-/// # Errors
 /// Fails if the first line does. Later errors are reported in the last line of the response.
-pub(crate) async fn answer(call: Call, space: Space, body: BodyStream) -> HandlerResult {
+async fn import(space: Space, call: Call, body: BodyStream) -> HandlerResult {
     let request = call.context.id;
     let import = Import::start(call, space, body.0).await?;
     // Run in a separate task: most clients do not read the response until they finish sending.
     let (lines, receiver) = mpsc::channel(4);
     actix_web::rt::spawn(run(import, lines, request));
     let lines = stream::unfold(receiver, |mut receiver| async move {
-        receiver.recv().await.map(|line: Bytes| (Ok::<_, actix_web::Error>(line), receiver))
+        receiver.recv().await.map(|line: Bytes| (Ok(line), receiver))
     });
-    Ok(HttpResponse::Ok()
-        .insert_header((header::CONTENT_TYPE, NDJSON))
-        .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
-        .streaming(lines))
+    Ok(ndjson(lines))
 }
 
 /// Runs the import, reporting progress periodically.

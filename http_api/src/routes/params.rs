@@ -1,0 +1,31 @@
+//! Parameters that several resources share.
+use super::operation::{Param, ParamType, header_like, query};
+use crate::json::bytes::{ENCODINGS, KEY_ENCODINGS};
+
+pub(super) const ENC: Param = query(
+    "enc",
+    ParamType::Choice(ENCODINGS),
+    "Encoding of keys and values in the reply. Default: auto.",
+);
+/// The encoding of a key in the path.
+pub(super) const KENC: Param = query(
+    "kenc",
+    ParamType::Choice(KEY_ENCODINGS),
+    "Encoding of the key, if not percent-encoded UTF-8.",
+);
+/// The encoding of keys in the query.
+pub(super) const QUERY_KENC: Param =
+    query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8.");
+
+pub(super) const PREFIX: Param = query("prefix", ParamType::Text, "Only keys with this prefix.");
+pub(super) const START: Param = query("start", ParamType::Text, "Start of the range, inclusive.");
+pub(super) const END: Param = query("end", ParamType::Text, "End of the range, exclusive.");
+
+/// Matches an idempotency key, optionally quoted.
+const IDEMPOTENCY_KEY_PATTERN: &str = r#"^("[!#-~]{1,255}"|[!#-~]{1,255})$"#;
+/// Listed by the operations that deduplicate retries.
+pub(super) const IDEMPOTENCY: Param = header_like(
+    "Idempotency-Key",
+    IDEMPOTENCY_KEY_PATTERN,
+    "Makes the request take effect only once, even if it is retried with the same key within 24 hours.",
+);
