@@ -27,7 +27,7 @@ async fn the_cluster_and_its_stores_are_shown() {
 /// Regression test: such a Store showed zero Regions and could be mistaken for a drained one.
 #[test]
 fn store_statistics_are_null_until_reported() {
-    let view = Fake::store(StoreStats::default());
+    let view = Fake::store_view(StoreStats::default());
     let shown = json!(StoreOut::new(&view, 1000));
     assert_eq!((&shown["alive"], &shown["regions"]), (&json!(true), &json!(null)));
 }

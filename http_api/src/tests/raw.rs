@@ -127,10 +127,7 @@ async fn rows_expire_after_their_ttl() {
     send!(app, request("PUT", "/v1/raw/keys/a?ttl=1h").set_payload("x"));
     let left = send!(app, request("GET", "/v1/raw/keys/a")).json()["ttl_ms"].as_u64().unwrap();
     assert!((3_500_000..=3_600_000).contains(&left), "{left}");
-    let past = troupe_types::UnixMillis(1);
-    for (_, ends) in fake.rows.lock().unwrap().values_mut() {
-        *ends = Some(past);
-    }
+    fake.store.put_raw("a", "x", Some(troupe_types::UnixMillis(1)));
     assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "KEY_NOT_FOUND");
 }
 
@@ -251,8 +248,7 @@ async fn compare_and_swap_returns_the_previous_value() {
 async fn filled() -> (std::sync::Arc<crate::HttpState>, std::sync::Arc<super::fake::Fake>) {
     let (state, fake) = gateway(Config::default());
     for key in ["a1", "a2", "a3", "m", "z1", "z2"] {
-        let row = (bytes::Bytes::from(key.to_uppercase()), None);
-        fake.rows.lock().unwrap().insert(troupe_types::key::raw_key(0, key.as_bytes()), row);
+        fake.store.put_raw(key, &key.to_uppercase(), None);
     }
     (state, fake)
 }

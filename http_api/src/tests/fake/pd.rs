@@ -92,7 +92,7 @@ impl Fake {
         }
     }
 
-    pub(in crate::tests) fn store(stats: StoreStats) -> StoreView {
+    pub(in crate::tests) fn store_view(stats: StoreStats) -> StoreView {
         let info = StoreInfo {
             id: STORE,
             node: NodeId(1),
@@ -106,7 +106,7 @@ impl Fake {
 
     fn cluster(&self) -> ClusterView {
         let stats = StoreStats { capacity_bytes: 1000, available_bytes: 400, ..Default::default() };
-        let mut store = Self::store(stats);
+        let mut store = Self::store_view(stats);
         store.info.state = *self.store_state.lock().unwrap();
         ClusterView {
             cluster: ClusterId(77),
