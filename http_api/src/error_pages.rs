@@ -52,8 +52,8 @@ const fn advice_on(code: Code) -> Advice {
             "The message says what is allowed.",
         ),
         Code::BadHost => advice(
-            "The Host header names another server, or a web page from another origin (scheme, host and \
-             port) sent the request. Malicious pages use both methods to reach servers on your machine.",
+            "The Host header names another server, or the request came from a web page with a different origin \
+             (scheme, host and port). Both are rejected so that a malicious page cannot reach a server on your machine.",
             "Use the address that the server was started with. If the server has other names, add them \
              to `http.allowed-hosts`. A web application should send requests \
              from its own backend, not from the browser.",
@@ -85,14 +85,14 @@ const fn advice_on(code: Code) -> Advice {
         Code::NotFound => advice(
             "Nothing exists at this path. Either it is mistyped, or the resource, such as an old \
              operator or trace, is gone.",
-            "GET / has links to start from.",
+            "Check the path. GET / lists the main resources.",
         ),
         Code::MethodNotAllowed => advice(
             "The path exists, but does not support this method.",
             "The Allow header lists the supported methods.",
         ),
         Code::OperatorConflict => advice(
-            "For example, the Region would be left with too few replicas; the Store already has a \
+            "The change is unsafe or impossible. For example, the Region would be left with too few replicas; the Store already has a \
              replica, is down or is low on disk space; or the replica is not in quarantine.",
             "The message says what prevents the change. Fix that first, or choose another Store.",
         ),
@@ -135,7 +135,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::DiskFull => advice(
             "Too few replicas of the Region have free disk space for new values. Reads and deletes still work. \
-             Values are accepted again as soon as space is free.",
+             Writes resume as soon as space is available.",
             "Free some space, or move replicas to other Stores. GET /v1/stores shows their disk usage.",
         ),
         Code::PdUnavailable => advice(
@@ -190,8 +190,8 @@ const fn advice_on(code: Code) -> Advice {
             "Check the id. A transaction without writes leaves no record once it has ended.",
         ),
         Code::LeaseNotFound => advice(
-            "The lease has expired, was revoked, or never existed. The request wrote nothing under it.",
-            "Grant a new lease and write its keys again. Send a keepalive every third of its time to live.",
+            "The lease has expired, was revoked, or never existed. The request attached no keys to it.",
+            "Grant a new lease and write its keys again. Send at least three keepalives per time to live.",
         ),
         Code::TxnExpired => advice(
             "The interactive transaction was idle for too long, or the node that owned it is gone. Its \
@@ -199,7 +199,7 @@ const fn advice_on(code: Code) -> Advice {
             "Begin a new transaction and repeat its steps.",
         ),
         Code::WriteConflict => advice(
-            "Another transaction committed a key after this one began. Nothing was changed.",
+            "Another transaction wrote to a key after this one began. Nothing was changed.",
             "Begin a new transaction and repeat its steps. If conflicts are common, use \
              pessimistic mode, or a single request with `if`, which the server retries automatically.",
         ),
@@ -218,7 +218,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::AssertionFailed => advice(
             "The request asserts that a key exists, or that it does not, and the opposite is true. Nothing was \
-             changed. Only internal commands and other gateways make such assertions, never the JSON API.",
+             changed. The JSON API never makes such assertions; only internal commands and other gateways do.",
             "Read the keys again: the client's assumption about them is wrong. For a conditional write, use \
              `if`, If-Match or `insert`.",
         ),
@@ -253,12 +253,12 @@ const fn advice_on(code: Code) -> Advice {
             "Retry, or read from the leader.",
         ),
         Code::TxnOutcomeUnknown => advice(
-            "A commit is in progress or its reply was lost, so it may have taken effect or may still do so. \
-             Or the reply to some steps was lost, so the transaction is being rolled back. Or the \
-             transaction began more than 24 hours ago, so its record is no longer kept.",
-            "After a commit: retry it, or check GET /v1/txns/{id}. After POST /v1/txn: resend the identical body \
-             with the same Idempotency-Key; without a key, read before you write again. After steps: \
-             roll the transaction back (DELETE /v1/txns/{id}), then begin a new one. After 24 hours: read the keys.",
+            "A commit is still in progress or its reply was lost, so it may have taken effect or may still do so. \
+             This code is also returned if the reply to some steps was lost, in which case the transaction is \
+             being rolled back, or if the transaction began more than 24 hours ago and its record is gone.",
+            "For a commit, retry it or check GET /v1/txns/{id}. For POST /v1/txn, resend the identical body \
+             with the same Idempotency-Key; without a key, read before you write again. For steps, \
+             roll the transaction back (DELETE /v1/txns/{id}), then begin a new one. After 24 hours, read the keys.",
         ),
         Code::TxnCommitted => advice(
             "The transaction committed before this request arrived. The reply to the commit may have been lost.",

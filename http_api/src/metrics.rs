@@ -61,7 +61,10 @@ impl Metrics {
             &["operation", "status"],
         )?;
         let refused = IntCounterVec::new(
-            Opts::new("troupe_http_refused_total", "Requests without an operation, by status."),
+            Opts::new(
+                "troupe_http_refused_total",
+                "Requests that reached no operation, by status.",
+            ),
             &["status"],
         )?;
         let options = HistogramOpts::new(

@@ -118,7 +118,7 @@ pub fn key_in_path(request: &HttpRequest, call: &Call) -> Result<Key, Problem> {
 /// Returns the error for a user key that does not exist.
 #[must_use]
 pub fn not_found(key: &Key) -> Problem {
-    Problem::new(Code::KeyNotFound, format!("key {} has no value", display_key(key)))
+    Problem::new(Code::KeyNotFound, format!("key {} does not exist", display_key(key)))
 }
 
 /// Returns the error for a failed precondition. `tag` is "version" or "etag", and `current` is the
@@ -130,7 +130,7 @@ pub fn mismatch(key: &Key, tag: &str, current: Option<impl ToString>) -> Problem
         Some(current) => {
             format!("key {key} now has {tag} {current}; read it again before you write")
         }
-        None => format!("key {key} has no value"),
+        None => format!("key {key} does not exist"),
     };
     let current = current.unwrap_or_else(|| "none".to_owned());
     Problem::new(Code::CasMismatch, detail).with("current", current)

@@ -170,7 +170,8 @@ impl PacedBody {
 
     fn too_slow(&self) -> Problem {
         let (rate, received) = (self.state.parts.config.limits.body_min_rate, self.pace.bytes);
-        let detail = format!("after {received} bytes, the body arrived at less than {rate}/s");
+        let detail =
+            format!("the body arrived too slowly: less than {rate}/s, after {received} bytes");
         Problem::new(Code::RequestTimeout, detail)
             .with("received", received)
             .with("min_rate", rate.bytes())

@@ -48,7 +48,7 @@ impl HostRule {
         };
         if !self.is_allowed(host) || head.uri.host().is_some_and(|host| !self.is_allowed(host)) {
             let detail = format!(
-                "`{host}` does not name this server; if it should, add it to http.allowed-hosts"
+                "`{host}` is not an allowed host name; to allow it, add it to http.allowed-hosts"
             );
             return Err(Problem::new(Code::BadHost, detail).with("host", host));
         }

@@ -371,7 +371,7 @@ impl KeyEnc {
                 let decoded = engine.decode(text.as_bytes());
                 decoded
                     .map(Bytes::from)
-                    .map_err(|error| bad_encoding(&text, "base64 for URLs", &error))
+                    .map_err(|error| bad_encoding(&text, "URL-safe base64", &error))
             }
         }
     }

@@ -207,7 +207,7 @@ pub struct ReadyOut {
     pub checks: BTreeMap<String, String>,
 }
 
-/// Links to start from.
+/// Links to the main resources.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RootOut {
     /// Name of the program.

@@ -49,12 +49,12 @@ pub fn from_json_within<T: DeserializeOwned>(body: &[u8], max: usize) -> Result<
 #[must_use]
 pub fn unknown(what: &'static str, name: &str, known: &[&str]) -> Problem {
     let name = &*shortened(name);
-    let mut detail = format!("there is no {what} `{name}`");
+    let mut detail = format!("unknown {what} `{name}`");
     let suggestion = similar(name, known);
     match suggestion {
         Some(best) => detail.push_str(&format!("; did you mean `{best}`?")),
-        None if known.is_empty() => detail.push_str(" here"),
-        None => detail.push_str(&format!("; known: {}", known.join(", "))),
+        None if known.is_empty() => {}
+        None => detail.push_str(&format!("; expected one of: {}", known.join(", "))),
     }
     let problem = Problem::new(Code::UnknownField, detail).with(what, name);
     match suggestion {
@@ -169,7 +169,7 @@ pub fn in_range(name: &str, number: Option<u64>, low: u64, high: u64) -> Result<
     number.filter(|n| (low..=high).contains(n)).ok_or_else(|| {
         let detail = match high {
             u64::MAX if low == 0 => format!("`{name}` must be a whole number"),
-            u64::MAX => format!("`{name}` must be a whole number, at least {low}"),
+            u64::MAX => format!("`{name}` must be a whole number of at least {low}"),
             _ => format!("`{name}` must be a whole number from {low} to {high}"),
         };
         Problem::bad_parameter(name, detail).with("min", low).with("max", high)

@@ -115,9 +115,8 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/raw/put",
         name: "raw_batch_put",
         tag: "raw",
-        about: "Atomic only within each Region, and only up to 1 MB and 1,024 keys there. \
-                If some Regions fail, the status is 207 and the response lists \
-                their keys. If all fail, it is an error.",
+        about: "Atomic only within each Region, and only up to 1 MB and 1,024 keys per Region. If some Regions \
+                fail, the status is 207 and the response lists their keys. If all fail, the response is an error.",
         replies: &[
             Reply::json::<WrittenOut>(200, "Written."),
             Reply::json::<WrittenOut>(207, "Some keys failed."),
@@ -159,7 +158,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Atomic. Keys that do not exist are listed as `missing` and are not created.",
         params: &[IDEMPOTENCY],
         takes: Content::Json(schema::<KvTouchBody>),
-        replies: &[Reply::json::<TouchedOut>(200, "Set.")],
+        replies: &[Reply::json::<TouchedOut>(200, "Updated.")],
         errors: TXN_ERRORS,
         curl: "curl localhost:20180/v1/kv/touch -d '{\"keys\":[\"a\",\"b\"],\"ttl\":\"30m\"}'",
         ..TOUCH
@@ -173,7 +172,7 @@ pub const OPERATIONS: &[Operation] = &[
                 further keys fail with `TOO_LARGE`.",
         takes: Content::Json(schema::<TouchBody>),
         replies: &[
-            Reply::json::<TouchedOut>(200, "Set."),
+            Reply::json::<TouchedOut>(200, "Updated."),
             Reply::json::<TouchedOut>(207, "Some keys failed."),
         ],
         errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],

@@ -68,7 +68,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[STORE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<StorePatch>),
-        replies: &[Reply::json::<StoreChanged>(202, "The change has begun.")],
+        replies: &[Reply::json::<StoreChanged>(202, "The change has started.")],
         errors: &[Code::PdUnavailable, Code::StoreNotFound, Code::OperatorConflict, Code::BadJson],
         curl: "curl -X PATCH localhost:20180/v1/stores/4 -d '{\"state\":\"leaving\"}'",
         writes: true,
@@ -103,7 +103,7 @@ pub const OPERATIONS: &[Operation] = &[
         )],
         replies: &[Reply::json::<TimestampsOut>(
             200,
-            "The largest timestamp; the others directly precede it.",
+            "The last of `count` consecutive timestamps.",
         )],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/ts",

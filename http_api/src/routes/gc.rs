@@ -44,7 +44,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "gc",
         summary: "Advance the safe point",
         about: "Allows versions replaced before this time to be garbage-collected, unless a barrier protects \
-                them. The safe point never moves back. Collection begins once every Store has the new safe \
+                them. The safe point never moves backwards. Collection begins once every Store has the new safe \
                 point and no older locks remain.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<GcBody>),

@@ -33,7 +33,7 @@ pub const OPERATIONS: &[Operation] = &[
             query(
                 "began_by",
                 ParamType::Time,
-                "Only locks of transactions that began by this time: a timestamp, an \
+                "Only locks of transactions that began at or before this time: a timestamp, an \
                  RFC 3339 time, or an age such as `-10s`.",
             ),
             LIMIT,

@@ -148,8 +148,10 @@ async fn other_method(request: HttpRequest) -> HttpResponse {
 }
 
 async fn other_path(request: HttpRequest) -> HandlerResult {
-    let detail =
-        format!("there is nothing at {}; GET / has links to start from", shortened(request.path()));
+    let detail = format!(
+        "no resource exists at {}; GET / lists the main resources",
+        shortened(request.path())
+    );
     Err(Problem::new(Code::NotFound, detail))
 }
 

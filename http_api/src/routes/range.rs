@@ -85,7 +85,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "raw",
         summary: "Compute the checksum of a range",
         about: "Returns the number of rows, their size, and a checksum. Two clusters with the same rows have the \
-                same checksum. `{}` stands for the whole raw space.",
+                same checksum. The body `{}` selects the whole raw space.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<RangeBody>),
         replies: &[Reply::json::<ChecksumOut>(200, "The checksum.")],

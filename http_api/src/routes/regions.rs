@@ -42,7 +42,7 @@ const CHANGE_ERRORS: &[Code] = &[
 const CHANGE_REPLIES: &[Reply] = &[
     Reply::json::<OperatorOut>(
         202,
-        "The change is running. `Location` has the URL of its operator.",
+        "The change is running. `Location` contains the URL of its operator.",
     ),
     Reply::json::<OperatorOut>(200, "The change has finished; only with `wait`."),
 ];
@@ -51,7 +51,7 @@ const CHANGE_REPLIES: &[Reply] = &[
 const CHANGE: Operation = Operation {
     verb: Verb::Post,
     tag: "regions",
-    about: "An operator makes the change in steps, and continues after the request has ended.",
+    about: "Creates an operator, which makes the change step by step and keeps running after the request ends.",
     params: &[REGION, WAIT],
     body: BodyKind::Json,
     takes: Content::Json(schema::<StoreBody>),

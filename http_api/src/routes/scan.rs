@@ -36,7 +36,7 @@ const CURSOR: Param = query(
 );
 
 const KV_ABOUT: &str = "Keys are sorted in byte order. All pages read the same snapshot, `read_ts`; \
-                        once it is older than the safe point (`GET /v1/gc`), the status is 410. With `Accept: \
+                        if it falls behind the safe point (`GET /v1/gc`), the status is 410. With `Accept: \
                         application/x-ndjson`, the whole range is returned as a stream with one row per line, which \
                         an import accepts; the last line is \
                         `{\"done\":true,\"rows\":…,\"checksum\":…,\"read_ts\":…}`, or `{\"error\":{…}}` if the \

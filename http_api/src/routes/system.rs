@@ -31,7 +31,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "livez",
         tag: "system",
         summary: "Check liveness",
-        about: "If this fails, restart the process. It says nothing about the cluster.",
+        about: "Checks only this process, not the cluster. If it fails, restart the process.",
         replies: &[Reply::json::<LiveOut>(200, "The process is alive.")],
         curl: "curl localhost:20180/livez",
         route: || web::to(livez),

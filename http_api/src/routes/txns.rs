@@ -61,8 +61,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "txns_begin",
         tag: "txn",
         summary: "Begin an interactive transaction",
-        about: "The transaction is rolled back after `ttl` without a request, or after just `txn_idle_ms` (see \
-                `GET /v1/limits`) if other transactions need the capacity. `Location` has its URL.",
+        about: "The transaction is rolled back if it is idle for `ttl`, or for only `txn_idle_ms` (see \
+                `GET /v1/limits`) if other transactions need the capacity. `Location` contains its URL.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<BeginBody>),
         replies: &[Reply::json::<SessionOut>(201, "The transaction is open.")],

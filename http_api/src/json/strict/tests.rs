@@ -20,9 +20,9 @@ fn a_query_is_decoded() {
 fn an_unknown_field_suggests_the_closest_name() {
     let problem = from_json::<ScanBody>(b"{\"revers\":true}").unwrap_err();
     assert_eq!(problem.code, Code::UnknownField);
-    assert_eq!(problem.detail, "there is no field `revers`; did you mean `reverse`?");
+    assert_eq!(problem.detail, "unknown field `revers`; did you mean `reverse`?");
     let far = unknown("field", "zzz", &["keys"]);
-    assert_eq!(far.detail, "there is no field `zzz`; known: keys");
+    assert_eq!(far.detail, "unknown field `zzz`; expected one of: keys");
 }
 
 /// Issue 11: 24 MiB of array elements used 2.3 GB of memory before any limit was checked.

@@ -35,7 +35,7 @@ pub struct LockOut {
     pub expired: bool,
     /// Number of keys known to be in the transaction.
     pub txn_size: u64,
-    /// Timestamp up to which a pessimistic lock has seen commits.
+    /// For a pessimistic lock, the timestamp up to which it was checked for conflicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub for_update_ts: Option<Decimal>,

@@ -47,17 +47,23 @@ pub fn detail(error: &TxnError) -> String {
         }
         TxnError::AlreadyExists { key, .. } => format!("key {} already exists", named(key)),
         TxnError::LockNotFound { key, .. } => {
-            format!("rolled back, because the lock on key {} had expired; begin again", named(key))
+            format!(
+                "the transaction was rolled back because its lock on key {} expired; begin again",
+                named(key)
+            )
         }
         TxnError::TxnNotFound { start_ts, .. } => {
             format!("there is no record of a transaction that began at {start_ts}")
         }
         TxnError::Deadlock { key, .. } => {
-            format!("rolled back to break a deadlock on {}; begin again", named(key))
+            format!(
+                "the transaction was rolled back to break a deadlock on key {}; begin again",
+                named(key)
+            )
         }
         TxnError::CommitTsExpired { key, .. } => {
             format!(
-                "key {} was read at a later timestamp in the meantime; send the request again",
+                "key {} was read at a later timestamp before this commit; retry the request",
                 named(key)
             )
         }
@@ -79,14 +85,14 @@ pub fn detail(error: &TxnError) -> String {
             format!("the transaction committed as version {commit_ts}; do not repeat it")
         }
         TxnError::SnapshotGone { ts, safe_point } => format!(
-            "versions at {ts} may have been collected; read at {safe_point} (the safe point) or later"
+            "versions at {ts} may have been garbage-collected; read at {safe_point} (the safe point) or later"
         ),
         TxnError::FutureTimestamp { ts } => format!("timestamp {ts} is in the future"),
         TxnError::NotAnInteger { key, overflows: false } => {
             format!("the value of key {} is not an integer", named(key))
         }
         TxnError::NotAnInteger { key, overflows: true } => {
-            format!("the sum at key {} would exceed 64 bits", named(key))
+            format!("adding to key {} would overflow a 64-bit integer", named(key))
         }
         TxnError::LockIfExistsNeedsValues { .. }
         | TxnError::GenerationPassed { .. }
