@@ -108,7 +108,7 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 mutants: ## plant bugs one at a time and check that the simulator finds each
 	cargo test --locked --workspace --features troupe-tests/mutants --test mutants -- --nocapture
 
-golden-update: ## regenerate the generated documents and golden files; review the diff
+golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace
 
 doctor: ## check this machine: ports, file limits, clock, disk sync latency

@@ -1,5 +1,5 @@
 //! Tests of the replica core, in a cluster whose disks, apply threads and network are stepped
-//! manually. Waiters are plain numbers.
+//! manually. Waiters are plain numbers. Start with the golden scripts in `tests/scripts/`.
 mod cluster;
 mod elections;
 mod halted;
@@ -10,6 +10,8 @@ mod memory;
 mod plausible;
 mod reads;
 mod room;
+mod scripts;
 mod snapshots;
 mod stalls;
+mod transcript;
 mod writes;

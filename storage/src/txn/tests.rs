@@ -1,4 +1,5 @@
 //! Tests commands on the in-memory engine: retries, delayed requests and known protocol bugs.
+//! Start with the golden scripts in `tests/scripts/`.
 use super::*;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
@@ -15,8 +16,9 @@ mod flush;
 mod lock_first;
 mod model;
 mod repeated;
-mod secondaries;
+mod scripts;
 mod status;
+mod transcript;
 mod values;
 mod views;
 
@@ -281,27 +283,4 @@ fn b20_a_repeated_prewrite_never_chooses_another_timestamp() {
     assert_eq!(world.run(&request), prewritten(0, 100));
     world.max_ts = 200;
     assert_eq!(world.run(&request), prewritten(0, 100));
-}
-
-#[test]
-fn a_status_check_pushes_a_live_transaction_past_the_reader() {
-    let (mut world, a) = (World::default(), key("a"));
-    let mut request = prewrite(vec![put(&a)], 10);
-    request.lock_ttl_ms = 1_000;
-    world.run(&TxnCommand::Prewrite(request)).unwrap();
-    let check = CheckTxnStatus {
-        primary: a.clone(),
-        start_ts: Timestamp(10),
-        caller_start_ts: Timestamp(30),
-        current_ts: Timestamp(31),
-        rollback_if_not_exist: true,
-        force_sync_commit: false,
-        resolving_pessimistic_lock: false,
-        verify_is_primary: true,
-    };
-    let status = world.run(&TxnCommand::CheckTxnStatus(check));
-    assert!(matches!(status, Ok(TxnReply::Status(TxnStatus::Alive { .. }))), "{status:?}");
-    let early = world.run(&commit(&a, 10, 30));
-    assert!(matches!(early, Err(TxnError::CommitTsExpired { .. })), "{early:?}");
-    assert_eq!(world.run(&commit(&a, 10, 31)), Ok(TxnReply::Done));
 }

@@ -3,7 +3,8 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 9] = [
+const LAYERS: [&str; 10] = [
+    "troupe-golden",
     "troupe-types",
     "troupe-config",
     "troupe-storage",

@@ -1,4 +1,5 @@
 //! A test cluster for one Region, with manually stepped disks, apply threads and network.
+use super::transcript::{self, Transcript};
 use crate::region_peer::core::members::after_entry;
 use crate::region_peer::core::storage::DurableState;
 use crate::region_peer::core::{
@@ -28,6 +29,8 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 /// Nine tenths of nine ticks.
 pub(super) const LEASE: Duration = Duration::from_millis(810);
 
+/// The time at which a cluster is created: one hour.
+pub(super) const START: Moment = Moment(3_600_000_000_000);
 /// A deadline that never expires.
 pub(super) const FOREVER: Moment = Moment(u64::MAX);
 
@@ -351,6 +354,8 @@ pub(super) struct Cluster {
     /// Snapshots stay in `held` instead of arriving.
     pub holds_snapshots: bool,
     pub held: Vec<Packet>,
+    /// If set, records every event.
+    pub transcript: Option<Transcript>,
     next_waiter: u64,
 }
 
@@ -362,7 +367,7 @@ impl Cluster {
 
     /// Creates the replicas of `region`, with no leader.
     pub(super) fn with(region: Region) -> Self {
-        let now = Moment(0).after(Duration::from_secs(3600));
+        let now = START;
         let node = |me: Peer| (me.store.get(), Node::new(me, region.clone(), now));
         Self {
             now,
@@ -372,6 +377,7 @@ impl Cluster {
             arrived: Vec::new(),
             holds_snapshots: false,
             held: Vec::new(),
+            transcript: None,
             next_waiter: 0,
         }
     }
@@ -396,12 +402,30 @@ impl Cluster {
 
     /// Feeds one input without flushing.
     pub(super) fn step(&mut self, store: u64, input: Input<u64>) {
+        self.record(|cluster| transcript::input(cluster.nodes[&store].me, &input));
         let mut out = Vec::new();
-        let node = self.nodes.get_mut(&store).unwrap();
-        node.core.step(self.now, input, &mut out);
+        self.nodes.get_mut(&store).unwrap().core.step(self.now, input, &mut out);
         for output in out {
-            node.perform(output, &mut self.wire);
+            self.record(|cluster| transcript::output(&cluster.nodes[&store], &output));
+            let earlier = self.wire.len();
+            self.nodes.get_mut(&store).unwrap().perform(output, &mut self.wire);
+            self.record(|cluster| {
+                let sent = cluster.wire.range(earlier..);
+                sent.map(|it| transcript::packet(it, cluster.is_lost(it))).collect::<Vec<_>>()
+            });
         }
+    }
+
+    fn record<L: IntoIterator<Item = String>>(&mut self, describe: impl FnOnce(&Self) -> L) {
+        if let Some(mut transcript) = self.transcript.take() {
+            transcript.add(self.now, describe(self));
+            self.transcript = Some(transcript);
+        }
+    }
+
+    fn is_lost(&self, packet: &Packet) -> bool {
+        let receiver = self.nodes.get(&packet.to.store.get());
+        receiver.is_none_or(|node| node.me.id != packet.to.id) || (self.loses)(packet)
     }
 
     /// Feeds one input and flushes.
@@ -428,7 +452,10 @@ impl Cluster {
         }
         let input = match node.applies.pop_front() {
             None => return false,
-            Some(Work::Entries(entries)) => Input::Applied(node.apply(entries)),
+            Some(Work::Entries(entries)) => {
+                self.record(|cluster| transcript::applied(&cluster.nodes[&store], &entries));
+                Input::Applied(self.node(store).apply(entries))
+            }
             Some(Work::Install(manifest)) => {
                 node.is_halted = false;
                 node.applied = (manifest.index, manifest.term);
@@ -473,9 +500,7 @@ impl Cluster {
             self.held.push(packet);
             return true;
         }
-        let to = packet.to.store.get();
-        let is_known = self.nodes.get(&to).is_some_and(|node| node.me.id == packet.to.id);
-        let is_lost = !is_known || (self.loses)(&packet);
+        let (to, is_lost) = (packet.to.store.get(), self.is_lost(&packet));
         if packet.snapshot.is_some() {
             self.give(packet.from.store.get(), packet.sent(!is_lost));
         }

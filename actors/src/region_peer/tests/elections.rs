@@ -2,19 +2,8 @@
 use super::cluster::{Cluster, TICK, learner, put, region_of, voter};
 use crate::region_peer::core::Input;
 use raft::eraftpb::{Message, MessageType};
+use troupe_types::RegionEpoch;
 use troupe_types::raft_message::DiskRoom;
-use troupe_types::{RegionEpoch, Term};
-
-#[test]
-fn all_replicas_learn_the_elected_leader() {
-    let mut cluster = Cluster::led();
-    cluster.tick(&[1], 3);
-    for store in 1..=3 {
-        let delegate = cluster.node(store).delegate.clone().unwrap();
-        assert_eq!((delegate.leader, delegate.term), (Some(voter(1)), Term(6)), "store {store}");
-        assert_eq!(delegate.may_serve, store == 1, "store {store}");
-    }
-}
 
 #[test]
 fn a_sole_replica_leads_immediately() {
@@ -47,14 +36,6 @@ fn a_sole_voter_sends_nothing_until_its_term_is_durable() {
     cluster.node(1).kinds.clear();
     cluster.write(1, put("b", "more"));
     assert!(cluster.node(1).kinds.contains(&"send"));
-}
-
-#[test]
-fn a_leader_without_a_quorum_steps_down() {
-    let mut cluster = Cluster::led();
-    cluster.isolate(1);
-    cluster.tick(&[1], 30);
-    assert!(!cluster.node(1).leads());
 }
 
 /// Sends store 2 a pre-vote request from store 3, with a term higher than any other.

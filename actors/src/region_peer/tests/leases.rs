@@ -40,21 +40,6 @@ fn the_lease_is_shorter_than_the_shortest_election() {
 }
 
 #[test]
-fn a_committed_write_renews_the_lease_from_when_it_was_sent() {
-    let mut cluster = Cluster::led();
-    let sent = cluster.now;
-    cluster.node(2).hold_disk = true;
-    cluster.node(3).hold_disk = true;
-    cluster.write(1, put("b", "1"));
-    let before = cluster.node(1).lease;
-    cluster.now = cluster.now.after(Duration::from_millis(70));
-    cluster.node(2).hold_disk = false;
-    cluster.settle();
-    assert!(before < cluster.node(1).lease);
-    assert_eq!(cluster.node(1).lease, sent.after(LEASE));
-}
-
-#[test]
 fn a_confirmed_read_renews_the_lease_from_when_its_round_began() {
     let mut cluster = Cluster::led();
     let sent = cluster.now;
@@ -66,17 +51,6 @@ fn a_confirmed_read_renews_the_lease_from_when_its_round_began() {
     assert!(cluster.status(1).lease_valid);
     cluster.now = sent.after(LEASE);
     assert!(!cluster.status(1).lease_valid);
-}
-
-#[test]
-fn the_lease_is_not_renewed_without_responses() {
-    let mut cluster = Cluster::led();
-    cluster.write(1, put("b", "1"));
-    let granted = cluster.node(1).lease;
-    cluster.isolate(1);
-    cluster.tick(&[1], 3);
-    cluster.write(1, put("b", "2"));
-    assert_eq!(cluster.node(1).lease, granted);
 }
 
 /// tikv#1593: a transfer target campaigns immediately, however fresh the lease is and however late
@@ -201,18 +175,6 @@ fn stepping_aside_avoids_the_previous_leader() {
     cluster.give(1, Input::StepAside { require_free_space: false });
     cluster.settle();
     assert!(cluster.node(3).leads());
-}
-
-#[test]
-fn a_deposed_leader_has_no_lease() {
-    let mut cluster = Cluster::led();
-    cluster.write(1, put("b", "1"));
-    cluster.isolate(1);
-    cluster.tick(&[2, 3], 30);
-    cluster.heal();
-    cluster.tick(&[2, 3], 2);
-    assert!(!cluster.node(1).leads());
-    assert_eq!(cluster.node(1).lease, Moment(0));
 }
 
 /// etcd#15247: a leader with a stuck disk keeps its lease through heartbeats, so its Region serves

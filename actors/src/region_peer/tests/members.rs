@@ -4,7 +4,7 @@ use crate::region_peer::core::Input;
 use crate::region_peer::core::members::{after_entry, conf_change, conf_state, refusal};
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::raft_message::DiskRoom;
-use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
+use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError, StoreId};
 
 fn with_role(store: u64, role: PeerRole) -> Peer {
@@ -87,28 +87,6 @@ fn a_single_change_needs_no_joint_configuration() {
         assert!(!after.is_joint());
         assert_eq!(conf_change(&[change]).get_changes().len(), 1);
     }
-}
-
-#[test]
-fn a_replica_joins_as_learner_and_becomes_a_voter() {
-    let mut cluster = Cluster::led();
-    cluster.write(1, put("b", "1"));
-    cluster.create(learner(4));
-    let added = cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
-    cluster.tick(&[1], 6);
-    let four = vec![voter(1), voter(2), voter(3), learner(4)];
-    let Some(Ok(RegionReply::Admin(region))) = cluster.reply(1, added) else { panic!("no reply") };
-    assert_eq!(region.peers, four);
-    assert_eq!(cluster.node(4).region.peers, four);
-    let promoted = cluster.change(1, vec![PeerChange::AddVoter(voter(4))]);
-    cluster.tick(&[1], 2);
-    assert!(cluster.reply(1, promoted).unwrap().is_ok());
-    // With one old voter unreachable, the new one is needed for a majority of four.
-    cluster.loses = Box::new(|p| p.from == voter(3) || p.to == voter(3));
-    let written = cluster.write(1, put("b", "2"));
-    assert!(cluster.reply(1, written).unwrap().is_ok());
-    cluster.tick(&[1], 2);
-    assert_eq!(cluster.node(4).commands, [put("b", "2")], "the first came with the snapshot");
 }
 
 /// Regression: a Region's only voter promoted a replica that had just died, and lost its quorum.
@@ -211,26 +189,6 @@ fn an_isolated_learner_forgets_its_leader() {
     assert_eq!(cluster.status(4).leader, None);
 }
 
-#[test]
-fn a_swap_completes_after_leaving_the_joint_configuration() {
-    let mut cluster = Cluster::led();
-    cluster.create(learner(4));
-    cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
-    cluster.tick(&[1], 6);
-    let changes = vec![PeerChange::AddLearner(learner(3)), PeerChange::AddVoter(voter(4))];
-    let swapped = cluster.change(1, changes);
-    cluster.tick(&[1], 4);
-    let Some(Ok(RegionReply::Admin(region))) = cluster.reply(1, swapped) else { panic!("none") };
-    assert_eq!(region.peers, [voter(1), voter(2), learner(3), voter(4)]);
-    let removed = cluster.change(1, vec![PeerChange::Remove(learner(3))]);
-    cluster.tick(&[1], 2);
-    assert!(cluster.reply(1, removed).unwrap().is_ok());
-    let left = vec![voter(1), voter(2), voter(4)];
-    for store in [1, 2, 4] {
-        assert_eq!(cluster.node(store).region.peers, left, "store {store}");
-    }
-}
-
 /// Regression: PD repeated a step on a stale report. raft-rs entered a no-op joint configuration
 /// that the descriptor did not record, and a replica that restarted in it crashed on leaving it.
 #[test]
@@ -257,21 +215,6 @@ fn a_swap_that_is_repeated_changes_nothing() {
     assert_eq!(cluster.node(1).region.epoch, epoch);
     let why = "the change is already in effect".to_owned();
     assert_eq!(cluster.reply(1, repeated), Some(Err(RegionError::ChangeRefused { why })));
-}
-
-#[test]
-fn self_demotion_concurrent_changes_and_changes_on_followers_are_rejected() {
-    let mut cluster = Cluster::led();
-    let refused = |why: &str| Some(Err(RegionError::ChangeRefused { why: why.to_owned() }));
-    let me = cluster.change(1, vec![PeerChange::AddLearner(learner(1))]);
-    let expected = refused("the leader cannot be demoted or removed; transfer leadership first");
-    assert_eq!(cluster.reply(1, me), expected);
-    cluster.isolate(1);
-    cluster.change(1, vec![PeerChange::AddLearner(learner(4))]);
-    let second = cluster.change(1, vec![PeerChange::AddLearner(learner(5))]);
-    assert_eq!(cluster.reply(1, second), refused("another change is in progress"));
-    let follower = cluster.change(2, vec![PeerChange::AddLearner(learner(4))]);
-    assert!(matches!(cluster.reply(2, follower), Some(Err(RegionError::NotLeader { .. }))));
 }
 
 /// Returns a cluster led by 1, from which learner 4 was removed while unreachable.
@@ -370,21 +313,6 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
         Input::Raft { from: learner(5), epoch, is_halted: false, room: DiskRoom::PLENTY, message },
     );
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);
-}
-
-#[test]
-fn leadership_is_transferred_only_to_a_voter() {
-    use troupe_types::request::AdminCommand::TransferLeader;
-    let mut cluster = Cluster::led();
-    let refused = cluster.admin(1, TransferLeader { to: learner(9) });
-    let why = "the target is not a voter".to_owned();
-    assert_eq!(cluster.reply(1, refused), Some(Err(RegionError::ChangeRefused { why })));
-    let to_itself = cluster.admin(1, TransferLeader { to: voter(1) });
-    assert!(cluster.reply(1, to_itself).unwrap().is_ok());
-    assert!(cluster.node(1).leads());
-    cluster.admin(1, TransferLeader { to: voter(2) });
-    cluster.tick(&[2], 1);
-    assert!(cluster.node(2).leads() && !cluster.node(1).leads());
 }
 
 #[test]

@@ -35,22 +35,6 @@ fn a_read_waits_for_the_first_commit_of_the_term() {
     assert_eq!(cluster.node(1).permits.get(&reader), Some(&own_first));
 }
 
-#[test]
-fn reads_of_a_batch_share_one_round() {
-    let mut cluster = Cluster::led();
-    let readers: Vec<u64> = (0..5).map(|_| cluster.read(1)).collect();
-    cluster.step(1, Input::Flush);
-    let contexts = contexts(&cluster);
-    assert_eq!(contexts.len(), 2, "one heartbeat to each follower");
-    assert_eq!(contexts[0], contexts[1]);
-    cluster.settle();
-    let applied = cluster.status(1).applied;
-    let expected: Vec<_> = readers.iter().map(|_| Some(&applied)).collect();
-    let node = cluster.node(1);
-    let got: Vec<_> = readers.iter().map(|reader| node.permits.get(reader)).collect();
-    assert_eq!(got, expected);
-}
-
 /// raft-rs tells rounds apart by their context alone.
 #[test]
 fn a_read_context_is_never_reused() {
@@ -124,41 +108,6 @@ fn a_read_sees_an_acknowledged_write() {
     let node = cluster.node(1);
     assert!(node.permits[&early] <= written_at);
     assert_eq!(node.permits[&late], written_at);
-}
-
-#[test]
-fn a_reader_waits_until_its_index_is_applied() {
-    let mut cluster = Cluster::led();
-    cluster.node(1).hold_apply = true;
-    cluster.write(1, put("b", "1"));
-    let reader = cluster.read(1);
-    cluster.step(1, Input::Flush);
-    cluster.settle();
-    assert_eq!(cluster.node(1).permits.get(&reader), None);
-    cluster.node(1).hold_apply = false;
-    cluster.settle();
-    let applied = cluster.status(1).applied;
-    assert_eq!(cluster.node(1).permits.get(&reader), Some(&applied));
-}
-
-#[test]
-fn a_follower_redirects_readers_but_waits_for_an_index() {
-    let mut cluster = Cluster::led();
-    cluster.tick(&[1], 2);
-    let asked = cluster.read(2);
-    let region = cluster.node(2).region.id;
-    let error = RegionError::NotLeader { region, leader: Some(voter(1)) };
-    assert_eq!(cluster.reply(2, asked), Some(Err(error)));
-    let index = cluster.status(1).committed.next();
-    cluster.step(2, Input::AwaitApplied { index, deadline: FOREVER, waiter: 700 });
-    cluster.step(
-        2,
-        Input::AwaitApplied { index: LogIndex(index.get() - 1), deadline: FOREVER, waiter: 701 },
-    );
-    assert_eq!(cluster.node(2).permits.keys().copied().collect::<Vec<_>>(), [701]);
-    cluster.write(1, put("b", "1"));
-    cluster.tick(&[1], 2);
-    assert_eq!(cluster.node(2).permits.get(&700), Some(&index));
 }
 
 /// Regression: a lagging replica retained every reader that had ever waited for it.

@@ -36,24 +36,6 @@ pub(super) fn two_far_behind() -> Cluster {
     cluster
 }
 
-#[test]
-fn a_replica_missing_truncated_entries_gets_a_snapshot_and_then_the_log() {
-    let mut cluster = far_behind();
-    cluster.heal();
-    cluster.tick(&[1], 4);
-    let at_leader = cluster.status(1);
-    let got = cluster.status(3);
-    assert_eq!((got.applied, got.term), (at_leader.applied, at_leader.term));
-    assert_eq!(cluster.node(3).commands, [], "the data came with the snapshot");
-    assert_eq!(got.first_index, at_leader.applied.next());
-    cluster.write(1, put("c", "after"));
-    cluster.tick(&[1], 2);
-    assert_eq!(cluster.node(3).commands, [put("c", "after")]);
-    // Its log on disk starts where the snapshot ends.
-    cluster.restart(3);
-    assert_eq!(cluster.status(3).first_index, at_leader.applied.next());
-}
-
 /// Regression: the learner's disk was full, and PD chose the same Store again after each timeout.
 #[test]
 fn a_learner_that_does_not_get_its_snapshot_is_reported_as_down() {

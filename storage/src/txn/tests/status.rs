@@ -1,17 +1,12 @@
-//! Tests heartbeats and cleanup, including duplicated, delayed and reordered requests.
+//! Regression tests of status checks and heartbeats. The scripts cover the ordinary cases.
 use super::*;
 use troupe_types::txn::command::StatusAction;
-use troupe_types::txn::{HeartBeat, LockKind, WriteKind};
+use troupe_types::txn::{HeartBeat, LockKind};
 
 fn beat(primary: &Key, start_ts: u64, ttl_ms: u64) -> TxnCommand {
     let (start_ts, readers_wait_until) = (Timestamp(start_ts), Timestamp::ZERO);
     let primary = primary.clone();
     TxnCommand::HeartBeat(HeartBeat { primary, start_ts, ttl_ms, readers_wait_until })
-}
-
-fn cleanup(key: &Key, start_ts: u64, current_ts: u64) -> TxnCommand {
-    let (start_ts, current_ts) = (Timestamp(start_ts), Timestamp(current_ts));
-    TxnCommand::Cleanup { key: key.clone(), start_ts, current_ts }
 }
 
 fn ask(primary: &Key, start_ts: u64, current_ts: u64) -> TxnCommand {
@@ -34,20 +29,6 @@ fn one_locked() -> (World, Key) {
     request.lock_ttl_ms = 50;
     world.run(&TxnCommand::Prewrite(request)).unwrap();
     (world, a)
-}
-
-#[test]
-fn a_heartbeat_extends_the_ttl_and_never_shortens_it() {
-    let (mut world, a) = one_locked();
-    assert_eq!(world.run(&beat(&a, at(100), 500)), Ok(TxnReply::Alive { ttl_ms: 500 }));
-    // An older heartbeat arrives late, then the newest is duplicated.
-    assert_eq!(world.run(&beat(&a, at(100), 200)), Ok(TxnReply::Alive { ttl_ms: 500 }));
-    assert_eq!(world.run(&beat(&a, at(100), 500)), Ok(TxnReply::Alive { ttl_ms: 500 }));
-    assert_eq!(world.locked(&a).unwrap().ttl_ms, 500);
-    let alive = world.run(&ask(&a, at(100), at(600))).unwrap();
-    assert!(matches!(alive, TxnReply::Status(TxnStatus::Alive { .. })), "{alive:?}");
-    let over = world.run(&ask(&a, at(100), at(601))).unwrap();
-    assert!(matches!(over, TxnReply::Status(TxnStatus::RolledBack { .. })), "{over:?}");
 }
 
 /// Runs a status check for a reader at `ms`. Returns the action and the lock's `min_commit_ts`.
@@ -77,31 +58,6 @@ fn readers_push_a_transaction_unless_they_must_wait() {
         assert_eq!(read_at(&mut world, &a, 110), behind(110), "the commit comes later anyway");
     }
     assert_eq!(read_at(&mut world, &a, 150), behind(150));
-}
-
-#[test]
-fn a_heartbeat_revives_an_expired_but_unresolved_lock() {
-    let (mut world, a) = one_locked();
-    world.run(&beat(&a, at(100), 10_000)).unwrap();
-    let asked = world.run(&ask(&a, at(100), at(9_000))).unwrap();
-    assert!(matches!(asked, TxnReply::Status(TxnStatus::Alive { .. })), "{asked:?}");
-    assert_eq!(world.run(&commit(&a, at(100), at(9_001))), Ok(TxnReply::Done));
-}
-
-#[test]
-fn a_heartbeat_without_a_matching_lock_fails_and_changes_nothing() {
-    let (mut world, a) = one_locked();
-    let refused = |result: TxnResult| matches!(result, Err(TxnError::TxnNotFound { .. }));
-    let before = world.stored(&a);
-    assert!(refused(world.run(&beat(&a, at(99), 500))));
-    assert!(refused(world.run(&beat(&key("b"), at(100), 500))));
-    assert_eq!((world.stored(&a), world.stored(&key("b"))), (before, None));
-    world.run(&commit(&a, at(100), at(101))).unwrap();
-    assert!(refused(world.run(&beat(&a, at(100), 500))), "already committed");
-    let (mut world, a) = one_locked();
-    world.run(&rollback(&a, at(100))).unwrap();
-    assert!(refused(world.run(&beat(&a, at(100), 500))), "already rolled back");
-    assert_eq!(world.locked(&a), None);
 }
 
 /// A client locks a key under one primary, later makes that key the primary of its prewrites, and
@@ -149,70 +105,4 @@ fn a_heartbeat_replicates_a_lock_that_is_held_in_memory() {
     let lock = world.locked(&a).unwrap();
     assert_eq!((lock.kind, lock.ttl_ms), (LockKind::Pessimistic, 777));
     assert_eq!(world.run(&beat(&a, 10, 700)), Ok(TxnReply::Alive { ttl_ms: 777 }));
-}
-
-#[test]
-fn cleanup_of_a_live_transaction_only_reports_its_lock() {
-    let (mut world, a) = one_locked();
-    let before = world.stored(&a);
-    match world.run(&cleanup(&a, at(100), at(150))) {
-        Err(TxnError::Locked(lock)) => assert_eq!(lock.start_ts, Timestamp(at(100))),
-        other => panic!("{other:?}"),
-    }
-    assert_eq!(world.stored(&a), before);
-    assert_eq!(world.run(&commit(&a, at(100), at(160))), Ok(TxnReply::Done));
-}
-
-#[test]
-fn cleanup_of_an_expired_lock_keeps_a_late_prewrite_out() {
-    let (mut world, a) = one_locked();
-    assert_eq!(world.run(&cleanup(&a, at(100), at(151))), Ok(TxnReply::Done));
-    assert_eq!(world.run(&cleanup(&a, at(100), at(151))), Ok(TxnReply::Done), "idempotent");
-    assert_eq!(world.locked(&a), None);
-    let records = world.stored(&a).unwrap().versions;
-    assert_eq!((records.len(), records[0].kind), (1, WriteKind::Rollback));
-    assert!(records[0].protects_rollback);
-    let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(100))));
-    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
-    let late = world.run(&commit(&a, at(100), at(160)));
-    assert!(matches!(late, Err(TxnError::LockNotFound { .. })), "{late:?}");
-}
-
-#[test]
-fn cleanup_without_a_timestamp_rolls_back_a_live_transaction() {
-    let (mut world, a) = one_locked();
-    assert_eq!(world.run(&cleanup(&a, at(100), 0)), Ok(TxnReply::Done));
-    assert_eq!(world.locked(&a), None);
-}
-
-#[test]
-fn cleanup_that_overtakes_the_prewrite_wins() {
-    let (mut world, a) = (World::default(), key("a"));
-    assert_eq!(world.run(&cleanup(&a, at(100), at(100))), Ok(TxnReply::Done));
-    let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(100))));
-    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
-    assert_eq!(world.locked(&a), None);
-}
-
-#[test]
-fn cleanup_after_the_commit_is_rejected_and_changes_nothing() {
-    let (mut world, a) = one_locked();
-    world.run(&commit(&a, at(100), at(120))).unwrap();
-    let before = world.stored(&a);
-    match world.run(&cleanup(&a, at(100), at(9_000))) {
-        Err(TxnError::Committed { commit_ts, .. }) => assert_eq!(commit_ts.get(), at(120)),
-        other => panic!("{other:?}"),
-    }
-    assert_eq!(world.stored(&a), before);
-}
-
-#[test]
-fn cleanup_keeps_another_transactions_lock() {
-    let (mut world, a) = one_locked();
-    assert_eq!(world.run(&cleanup(&a, at(90), at(9_000))), Ok(TxnReply::Done));
-    assert_eq!(world.locked(&a).unwrap().start_ts.get(), at(100));
-    assert_eq!(world.run(&commit(&a, at(100), at(120))), Ok(TxnReply::Done));
-    assert_eq!(world.value(&a, at(130)), Some("v".into()));
-    let late = world.run(&TxnCommand::Prewrite(prewrite(vec![put(&a)], at(90))));
-    assert!(is_rejected_as_rolled_back(&late), "{late:?}");
 }
