@@ -15,6 +15,7 @@
 //! | [`deadlock`] | cluster-wide deadlock detection |
 //! | [`pd_client`] | locates and calls the PD leader |
 //! | [`kv_service`] | one function per command, used by every gateway |
+//! | `testing` | fakes of the ports, for tests |
 /// Returns whether this mutant is enabled. See `storage/src/mutants.rs`.
 #[cfg(feature = "mutants")]
 macro_rules! planted {
@@ -48,6 +49,8 @@ pub mod router;
 pub mod snapshot;
 pub mod store;
 pub mod supervision;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod trace;
 pub mod transport;
 pub mod txn_scheduler;

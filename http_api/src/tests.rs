@@ -20,5 +20,4 @@ mod streams;
 mod take;
 mod txn;
 mod txn_codes;
-mod txn_world;
 mod txns;

@@ -3,14 +3,15 @@ use super::executor::{Adopted, ApplyStats, Done, Executor, Task};
 use super::expiry::ExpiryScanResult;
 use super::removal::remove;
 use crate::cell::ReplyTo;
-use crate::env::{FaultPoint, Faults};
+use crate::env::FaultPoint;
 use crate::region_peer::core::members::conf_change;
 use crate::region_peer::core::{ApplyOutcome, CommittedEntry};
+use crate::testing::PlantedPanics;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_storage::engine::memory::MemoryEngine;
@@ -25,32 +26,13 @@ use troupe_types::{
     StoreId, Term, UnixMillis, WriteCommand, WriteReply, codec,
 };
 
-pub(crate) mod failing;
 mod install;
 mod rounds;
-
-/// Injects a given number of panics while one Region's entries are applied.
-#[derive(Default)]
-struct Poison {
-    region: AtomicU64,
-    times: AtomicU64,
-}
-
-impl Faults for Poison {
-    fn hit(&self, point: FaultPoint, region: RegionId) {
-        let is_here =
-            point == FaultPoint::Apply && region.get() == self.region.load(Ordering::SeqCst);
-        if is_here && self.times.load(Ordering::SeqCst) > 0 {
-            self.times.fetch_sub(1, Ordering::SeqCst);
-            panic!("planted");
-        }
-    }
-}
 
 /// An executor with Regions 7 (`a` to `n`) and 8 (`n` onwards), both at index 5.
 struct Bench {
     engine: Arc<MemoryEngine>,
-    poison: Arc<Poison>,
+    poison: Arc<PlantedPanics>,
     figures: Arc<ApplyStats>,
     executor: Executor,
 }
@@ -119,7 +101,7 @@ impl Bench {
 
     /// Creates an executor with no Regions.
     fn on(engine: Arc<MemoryEngine>) -> Self {
-        let poison = Arc::new(Poison::default());
+        let poison = Arc::new(PlantedPanics::default());
         let figures = Arc::new(ApplyStats::default());
         let executor = Executor::new(engine.clone(), poison.clone(), StoreId(1), figures.clone());
         Self { engine, poison, figures, executor }
@@ -287,9 +269,8 @@ fn tasks_in_one_batch_report_their_own_applied_index() {
 #[test]
 fn a_poison_entry_halts_only_its_region() {
     let mut bench = Bench::new();
-    bench.poison.region.store(7, Ordering::SeqCst);
     bench.executor.run(vec![task(7, vec![alone(entry(6, vec![put("b", "1")]))])]);
-    bench.poison.times.store(2, Ordering::SeqCst);
+    bench.poison.plant(FaultPoint::Apply, RegionId(7), 2);
     let (poison, mut lost) = waited(entry(7, vec![put("c", "1")]), 1);
     let (other, mut answer) = waited(entry(6, vec![put("x", "1")]), 1);
     let outcomes = outcomes(bench.executor.run(vec![
@@ -312,8 +293,7 @@ fn a_poison_entry_halts_only_its_region() {
 #[test]
 fn a_transient_panic_does_not_halt_the_region() {
     let mut bench = Bench::new();
-    bench.poison.region.store(7, Ordering::SeqCst);
-    bench.poison.times.store(1, Ordering::SeqCst);
+    bench.poison.plant(FaultPoint::Apply, RegionId(7), 1);
     let (one, mut answer) = waited(entry(6, vec![put("b", "1")]), 1);
     let outcomes = outcomes(bench.executor.run(vec![task(7, vec![one])]));
     assert!(outcomes.iter().all(|(_, outcome)| !outcome.halted));

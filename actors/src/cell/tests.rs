@@ -1,56 +1,14 @@
 //! Tests of the cell, on a single thread with a paused clock.
 use super::{Acts, Cx, Delivery, Mailbox, Message, On, Port, Refused, ReplyTo};
-use crate::env::{CellOptions, Clock, Env};
-use crate::real_env::real_env;
+use crate::env::{CellOptions, Env};
 use crate::registry::{ActorId, ActorState};
 use crate::supervision::start_essential;
+use crate::testing::{run, run_with, until};
 use crate::trace;
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use troupe_types::TraceTags;
 use troupe_types::trace::TRACE_HOPS;
-use troupe_types::{Moment, TraceTags, UnixMillis};
-
-/// Tokio's clock, which tests can advance.
-struct PausedClock(tokio::time::Instant);
-
-impl Clock for PausedClock {
-    fn now(&self) -> Moment {
-        Moment(1_000_000_000).after(self.0.elapsed())
-    }
-
-    fn unix(&self) -> UnixMillis {
-        UnixMillis(u64::try_from(self.0.elapsed().as_millis()).unwrap())
-    }
-}
-
-/// Runs `test` in an actor system whose clock advances only when all tasks are idle.
-pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce(Env) -> F) {
-    run_with(CellOptions::default(), test);
-}
-
-pub(crate) fn run_with<F: Future<Output = ()>>(cells: CellOptions, test: impl FnOnce(Env) -> F) {
-    let runtime = || {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.enable_all().start_paused(true).build().unwrap()
-    };
-    actix::System::with_tokio_rt(runtime).block_on(async {
-        let mut env = real_env(cells, 100);
-        env.clock = Arc::new(PausedClock(tokio::time::Instant::now()));
-        test(env).await;
-    });
-}
-
-/// Waits until `holds` returns true, for up to a minute of virtual time.
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    for _ in 0..60_000 {
-        if holds() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    panic!("timed out after a minute waiting for: {what}");
-}
 
 /// An ordered log of events.
 #[derive(Clone, Default)]

@@ -12,7 +12,7 @@ use super::{CallOptions, KvService, ScanOptions, ServiceParts, StoppedBy};
 use crate::env::CellOptions;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::real_env::real_env;
-use crate::transport::{OutgoingSnapshot, Transport, TransportError};
+use crate::transport::TransportError;
 use bytes::Bytes;
 use fake::{Fake, Scripted};
 use futures::FutureExt;
@@ -20,16 +20,14 @@ use futures::future::BoxFuture;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use troupe_storage::read::first_within;
-use troupe_types::command::{Found, RawChange, RawExpectation, RawRow};
+use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::key::raw_key;
-use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult, RegionRoute};
-use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{Consistency, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
     Class, Code, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, ReadCommand, ReadReply,
-    Region, RegionEpoch, RegionError, RegionId, StoreId, TraceTags, WriteCommand, WriteReply,
+    Region, RegionEpoch, RegionError, RegionId, StoreId, TraceTags,
 };
 
 fn peer(store: u64) -> Peer {
@@ -87,10 +85,10 @@ fn four_regions() -> Fake {
         .zip(2_u64..)
         .map(|((start, end), id)| (region(id, start, end, 1), Some(peer(id % 3 + 1))));
     let fake = Fake::new(regions.collect());
-    let mut world = fake.0.lock().unwrap();
+    let world = fake.0.lock().unwrap();
     for i in 0..100 {
         let text = format!("{i:02}");
-        world.rows.insert(key(&text), Bytes::from(text));
+        world.store.put_raw(key(&text), text);
     }
     drop(world);
     fake
@@ -212,7 +210,9 @@ async fn a_batch_never_holds_more_than_it_may_read() {
         {
             let mut inner = world.0.lock().unwrap();
             inner.bytes_read = 0;
-            inner.rows.extend(keys.iter().cloned().zip(values.clone()));
+            for (key, value) in keys.iter().zip(&values) {
+                inner.store.put_raw(key.clone(), value.clone());
+            }
         }
         match service.raw_batch_get(keys.to_vec(), &o).await {
             Ok(rows) => {
@@ -228,7 +228,7 @@ async fn a_batch_never_holds_more_than_it_may_read() {
 #[actix::test]
 async fn a_large_page_ends_where_the_next_region_begins() {
     let world = four_regions();
-    world.0.lock().unwrap().rows.insert(key("00"), vec![b'x'; 200 << 10].into());
+    world.0.lock().unwrap().store.put_raw(key("00"), vec![b'x'; 200 << 10]);
     let service = world.service();
     let scan = ScanOptions { limit: 1000, max_bytes: 8 << 20, reverse: false, keys_only: false };
     let page = service.raw_scan(range("", ""), scan, &options(&service, 5000)).await.unwrap();
@@ -245,9 +245,9 @@ async fn a_batch_reserves_memory_once_all_regions_have_replied() {
     let regions = regions.map(|((start, end), id)| (region(id, start, end, 1), Some(peer(2))));
     let world = Fake::new(regions.collect());
     let put = |name: &str, bytes: usize| {
-        world.0.lock().unwrap().rows.insert(key(name), vec![b'x'; bytes].into())
+        world.0.lock().unwrap().store.put_raw(key(name), vec![b'x'; bytes])
     };
-    names.iter().for_each(|name| drop(put(name, 20 << 10)));
+    names.iter().for_each(|name| put(name, 20 << 10));
     let service = world.service();
     let others = service.memory().share();
     others.hold(256 << 20);
@@ -288,7 +288,7 @@ async fn the_last_change_of_a_key_in_a_batch_wins() {
     let changes = vec![put("a"), (key("a"), RawChange::Delete)];
     let outcome = service.raw_write(changes, &options(&service, 5000)).await;
     assert_eq!(outcome.written, 2);
-    assert!(world.0.lock().unwrap().rows.is_empty());
+    assert!(world.0.lock().unwrap().store.raw_rows().is_empty());
 }
 
 #[actix::test]
@@ -301,7 +301,7 @@ async fn a_concurrent_split_regroups_the_keys() {
         vec![(region(2, "", "m", 2), Some(peer(1))), (region(3, "m", "", 2), Some(peer(3)))];
     let outcome = service.raw_write(vec![put("a"), put("z")], &o).await;
     assert_eq!((outcome.written, outcome.failed), (2, Vec::new()));
-    assert_eq!(world.0.lock().unwrap().rows.len(), 2);
+    assert_eq!(world.0.lock().unwrap().store.raw_rows().len(), 2);
 }
 
 async fn scan_all(service: &KvService, page: ScanOptions) -> Vec<String> {
@@ -362,7 +362,7 @@ async fn a_range_deletion_returns_only_after_all_parts_finish() {
     let deleted = service.raw_delete_range(KeyRange::raw_space(), &options(&service, 5000)).await;
     let failed: Vec<_> = deleted.failed.iter().map(|(key, error)| (key, error.code)).collect();
     assert_eq!((deleted.written, failed), (3, vec![(&key("25"), Code::DiskFull)]));
-    assert_eq!(world.0.lock().unwrap().rows.len(), 25);
+    assert_eq!(world.0.lock().unwrap().store.raw_rows().len(), 25);
 }
 
 #[actix::test]

@@ -4,7 +4,8 @@ use super::{PdClient, PdClientParts};
 use crate::env::CellOptions;
 use crate::node::{LocalPd, PdCaller, SharedDirectory};
 use crate::real_env::real_env;
-use crate::transport::{OutgoingSnapshot, Transport, TransportError};
+use crate::testing::FakeTransport;
+use crate::transport::TransportError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex};
@@ -12,9 +13,7 @@ use std::time::Duration;
 use troupe_types::pd::{
     MAX_TIMESTAMPS, NodeInfo, OperatorRequest, PdError, PdReply, PdRequest, PdResult,
 };
-use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::request::{RegionRequest, RegionResult};
-use troupe_types::{Code, Moment, NodeId, RegionId, StoreId, Timestamp, TraceTags};
+use troupe_types::{Code, Moment, NodeId, RegionId, StoreId, Timestamp};
 
 const HERE: &str = "here:1";
 const THERE: &str = "there:1";
@@ -49,14 +48,39 @@ impl Fake {
     }
 
     fn client_with(&self, directory: SharedDirectory) -> PdClient {
+        let fake = self.clone();
+        let remote = move |address: &str, request| {
+            fake.clone().answer_remotely(address.to_owned(), request).boxed()
+        };
         PdClient::new(PdClientParts {
             env: real_env(CellOptions::default(), 0),
-            transport: Arc::new(self.clone()),
+            transport: Arc::new(FakeTransport::to_pds(remote)),
             local: Arc::new(self.clone()),
             directory,
             bootstrap: vec![HERE.to_owned(), THERE.to_owned(), FAR.to_owned()],
             own_address: HERE.to_owned(),
         })
+    }
+
+    async fn answer_remotely(
+        self,
+        address: String,
+        request: PdRequest,
+    ) -> Result<PdResult, TransportError> {
+        // Simulate network latency, so other requests can arrive in the meantime.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let (is_down, breaks) = {
+            let world = self.0.lock().unwrap();
+            (world.down.iter().any(|down| *down == address), world.breaks)
+        };
+        if is_down {
+            return Err(TransportError::Unreachable { why: "down".to_owned() });
+        }
+        let answer = self.answer(&address, &request);
+        if breaks {
+            return Err(TransportError::Broken { why: "scripted".to_owned() });
+        }
+        Ok(answer)
     }
 
     fn answer(&self, address: &str, request: &PdRequest) -> PdResult {
@@ -80,61 +104,6 @@ impl Fake {
 impl LocalPd for Fake {
     fn call(&self, request: PdRequest, _: Moment) -> BoxFuture<'static, PdResult> {
         std::future::ready(self.answer(HERE, &request)).boxed()
-    }
-}
-
-impl Transport for Fake {
-    fn send_raft(&self, _: StoreId, _: Vec<RaftEnvelope>, _: TraceTags) {}
-
-    fn send_snapshot(
-        &self,
-        _: StoreId,
-        _: OutgoingSnapshot,
-    ) -> BoxFuture<'static, Result<(), TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn call_region(
-        &self,
-        _: RegionRequest,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn call_pd(
-        &self,
-        address: &str,
-        request: PdRequest,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
-        let (fake, address) = (self.clone(), address.to_owned());
-        async move {
-            // Simulate network latency, so other requests can arrive in the meantime.
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            let (is_down, breaks) = {
-                let world = fake.0.lock().unwrap();
-                (world.down.iter().any(|down| *down == address), world.breaks)
-            };
-            if is_down {
-                return Err(TransportError::Unreachable { why: "down".to_owned() });
-            }
-            let answer = fake.answer(&address, &request);
-            if breaks {
-                return Err(TransportError::Broken { why: "scripted".to_owned() });
-            }
-            Ok(answer)
-        }
-        .boxed()
-    }
-
-    fn fetch_trace(
-        &self,
-        _: NodeId,
-        _: u64,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<Vec<crate::trace::WireSpan>, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
     }
 }
 

@@ -4,18 +4,15 @@ use super::core::{Input, Output, Receivers, SnapshotCore, SnapshotOptions};
 use super::folders::{self, Folder};
 use super::generate::{GenerateError, RegionData};
 use super::limiter::TokenBucket;
+use crate::testing::FaultyEngine;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
-use troupe_storage::engine::{
-    Cf, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, WriteBatch,
-};
+use troupe_storage::engine::{Cf, Durability, ExportedFile, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 use troupe_types::{
@@ -220,70 +217,6 @@ fn an_incoming_snapshot_preallocates_its_space() {
     assert!(folder.path().join("1").exists());
 }
 
-/// An in-memory engine that can inject a write between taking a view and exporting it.
-#[derive(Default)]
-struct Engine {
-    inner: MemoryEngine,
-    during_export: Mutex<Option<WriteBatch>>,
-    /// If set, reports a size larger than any disk.
-    is_huge: AtomicBool,
-}
-
-impl KvEngine for Engine {
-    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.inner.get(cf, key)
-    }
-
-    fn get_persisted(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.inner.get_persisted(cf, key)
-    }
-
-    fn snapshot(&self) -> Arc<dyn KvSnapshot> {
-        self.inner.snapshot()
-    }
-
-    fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
-        self.inner.write(batch, durability)
-    }
-
-    fn make_durable(&self) -> Result<(), StorageError> {
-        self.inner.make_durable()
-    }
-
-    fn export(
-        &self,
-        snapshot: &dyn KvSnapshot,
-        range: &KeyRange,
-        dir: &Path,
-    ) -> Result<Vec<ExportedFile>, StorageError> {
-        if let Some(batch) = self.during_export.lock().unwrap().take() {
-            self.write(batch, Durability::Buffered)?;
-        }
-        self.inner.export(snapshot, range, dir)
-    }
-
-    fn replace_range(&self, range: &KeyRange, files: &[ExportedFile]) -> Result<(), StorageError> {
-        self.inner.replace_range(range, files)
-    }
-
-    fn set_gc_safe_point(&self, safe_point: troupe_types::Timestamp) {
-        self.inner.set_gc_safe_point(safe_point);
-    }
-
-    fn collect_garbage(&self) -> Result<troupe_storage::engine::Collected, StorageError> {
-        self.inner.collect_garbage()
-    }
-
-    fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        let is_huge = self.is_huge.load(Ordering::Relaxed);
-        if is_huge { u64::MAX } else { self.inner.approximate_bytes(range) }
-    }
-
-    fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
-        self.inner.health()
-    }
-}
-
 fn region() -> Region {
     Region {
         id: RegionId(7),
@@ -294,7 +227,7 @@ fn region() -> Region {
 }
 
 fn generate(
-    engine: &Engine,
+    engine: &FaultyEngine,
     parent: &Path,
     region: RegionId,
 ) -> Result<GeneratedSnapshot, GenerateError> {
@@ -314,8 +247,8 @@ fn replica(state: &ReplicaState) -> Modify {
     put(Cf::Raft, replica_key(RegionId(7)), codec::encode(state))
 }
 
-fn engine_with(changes: Vec<Modify>) -> Engine {
-    let engine = Engine::default();
+fn engine_with(changes: Vec<Modify>) -> FaultyEngine {
+    let engine = FaultyEngine::default();
     engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
     engine
 }

@@ -3,10 +3,11 @@ use super::core::Decision;
 use super::{
     ChildHandle, ChildSpec, Policy, RestartPolicy, StartFailure, StormMeter, Verdict, supervise,
 };
-use crate::cell::tests::{Probe, Say, Seen, run, until};
+use crate::cell::tests::{Probe, Say, Seen};
 use crate::cell::{Mailbox, Refused};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId, ActorState};
+use crate::testing::{run, until};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::{Generation, Moment};

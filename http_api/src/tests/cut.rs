@@ -144,7 +144,7 @@ macro_rules! state_of {
 /// Leaves a lock from an abandoned transaction.
 fn leave_lock(fake: &Fake) {
     let command = TxnCommand::Prewrite(put_of(&txn_key(0, b"lost"), Timestamp(1 << 59)));
-    fake.txn.execute(&command).expect("the key should be unlocked");
+    fake.store.execute(&command).expect("the key should be unlocked");
 }
 
 /// Runs `operation` with the fault `cut`. Returns the initial state, the response and the final

@@ -91,7 +91,7 @@ async fn a_deletion_that_fails_in_a_later_transaction_reports_its_progress() {
         assert_eq!(send!(app, put).status, 200);
     }
     let last = txn_key(0, b"a1099");
-    *fake.txn.instead.lock().unwrap() = Some(Box::new(move |_, command| {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, command| {
         let is_last = matches!(command, TxnCommand::Prewrite(_)) && command.keys().contains(&&last);
         is_last.then_some(Err(RegionError::EntryTooLarge { actual: 9, limit: 8 }))
     }));

@@ -1,11 +1,9 @@
 //! An in-memory cluster: one node, one Store, a PD, and two Regions per space, split at key `m`.
 pub(crate) use super::client::{TestResponse, app, request, send};
-use super::txn_world::TxnWorld;
 use crate::state::{HttpParts, HttpState};
 use crate::{Sample, SampleKind};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -14,31 +12,24 @@ use troupe_actors::kv_service::{KvService, ServiceParts};
 use troupe_actors::node::{PdCaller, RegionService, SessionService, SharedDirectory};
 use troupe_actors::real_env::real_env;
 use troupe_actors::registry::ActorId;
-use troupe_actors::trace::WireSpan;
-use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
+use troupe_actors::testing::{FakeTransport, MemoryStore};
 use troupe_actors::txn_session::{self, SessionOptions, Sessions, SessionsParts};
 use troupe_config::Config;
-use troupe_storage::read::first_within;
-use troupe_types::command::{
-    Found, RawChange, RawChecksum, RawExpectation, RawRow, ReadCommand, ReadReply, WriteCommand,
-    WriteReply,
-};
+use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
-use troupe_types::key::{raw_key, txn_key, user_key};
+use troupe_types::key::{raw_key, txn_key};
 use troupe_types::pd::{
     ClusterView, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest, PdResult,
     RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
 };
-use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::raw_value::value_hash;
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
-use troupe_types::txn::TxnError;
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::txn::session::SessionReply;
+use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{
     ClusterId, Code, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, Region, RegionEpoch,
-    RegionError, RegionId, StoreId, Term, Timestamp, TraceTags, UnixMillis,
+    RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
 };
 
 mod pd;
@@ -49,7 +40,9 @@ const STORE: StoreId = StoreId(1);
 /// Returns the error, if any, to inject for a PD request.
 pub type PdFails = fn(&PdRequest) -> Option<PdError>;
 
-type Rows = BTreeMap<Key, (Bytes, Option<UnixMillis>)>;
+/// A hook that sees each transaction command first. If it returns a result, the command is not
+/// executed.
+pub type CommandHook = Box<dyn FnMut(&MemoryStore, &TxnCommand) -> Option<RegionResult> + Send>;
 
 /// A fault that disconnects an operation from the Stores and PD.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +60,7 @@ pub struct Cut {
 pub struct Fake {
     /// The armed fault, and the number of changes requested since it was armed.
     cut: Mutex<Option<(Cut, usize)>>,
-    pub rows: Mutex<Rows>,
+    pub store: MemoryStore,
     /// The error to inject for writes and quarantine releases in the second raw Region.
     pub refuse_right: Mutex<Option<RegionError>>,
     /// Latency of a Region request, in milliseconds.
@@ -80,8 +73,9 @@ pub struct Fake {
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
     pub writes: AtomicU64,
-    /// The transactional space.
-    pub txn: TxnWorld,
+    /// The error to inject for every transaction command.
+    pub refuse_txn: Mutex<Option<RegionError>>,
+    pub instead_of_txn: Mutex<Option<CommandHook>>,
     pub gc: Mutex<GcState>,
     /// Interactive transactions, if enabled.
     sessions: OnceLock<Arc<Sessions>>,
@@ -161,12 +155,15 @@ impl Fake {
                 if let Some(gone) = self.gone(command) {
                     return Ok(RegionReply::ReadRefused(Box::new(gone)));
                 }
-                let reply = self.txn.read(command).unwrap_or_else(|| self.read(command));
-                Ok(RegionReply::Read(reply))
+                Ok(RegionReply::Read(self.store.read(command, real_now())))
             }
             RegionBody::Write(command) => {
                 let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
-                refusal.map_or_else(|| Ok(RegionReply::Write(self.write(command))), Err)
+                if let Some(refusal) = refusal {
+                    return Err(refusal);
+                }
+                self.writes.fetch_add(1, Ordering::Relaxed);
+                Ok(RegionReply::Write(self.store.write(command)))
             }
             RegionBody::Status => Ok(RegionReply::Status(Box::new(status(request.target.region)))),
             RegionBody::ReadIndex => Ok(RegionReply::ReadIndex(LogIndex(9))),
@@ -176,15 +173,15 @@ impl Fake {
             }
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
-                let refusal = self.txn.refuse.lock().unwrap().clone();
+                let refusal = self.refuse_txn.lock().unwrap().clone();
                 if let Some(refusal) = refusal {
                     return Err(refusal);
                 }
-                if let Some(answer) = self.txn.instead_of(command) {
+                if let Some(answer) = self.run_hook(command) {
                     return answer;
                 }
                 self.writes.fetch_add(1, Ordering::Relaxed);
-                Ok(RegionReply::Txn(Box::new(self.txn.execute(command))))
+                Ok(RegionReply::Txn(Box::new(self.store.execute(command))))
             }
             RegionBody::Detect(DetectRequest::List) => {
                 Ok(RegionReply::Detected(DetectReply::Waits { edges: vec![], recent: vec![] }))
@@ -205,134 +202,11 @@ impl Fake {
         (ts < safe_point).then_some(TxnError::SnapshotGone { ts, safe_point })
     }
 
-    fn live(&self) -> Rows {
-        let now = real_now();
-        let rows = self.rows.lock().unwrap();
-        let live = rows.iter().filter(|(_, (_, ends))| ends.is_none_or(|at| at > now));
-        live.map(|(key, row)| (key.clone(), row.clone())).collect()
-    }
-
-    fn read(&self, command: &ReadCommand) -> ReadReply {
-        let row = |key: &Key, (value, ends): &(Bytes, Option<UnixMillis>)| RawRow {
-            key: key.clone(),
-            value: value.clone(),
-            expires_at: *ends,
-        };
-        match command {
-            ReadCommand::RawGet { keys, max_bytes } => {
-                let rows = self.live();
-                let get = |key: &Key| Ok(rows.get(key).map(|found| row(key, found)));
-                let bytes = |row: &Option<RawRow>| row.as_ref().map_or(0, |row| row.value.len());
-                first_within(*max_bytes, keys, (get, bytes), ReadReply::Values).unwrap()
-            }
-            ReadCommand::RawScan { range, limit, max_bytes, reverse, keys_only } => {
-                let rows = self.rows.lock().unwrap();
-                let end = range.end.clone();
-                let inside = rows
-                    .range(range.start.clone()..)
-                    .take_while(|(key, _)| end.is_empty() || **key < end);
-                let mut all: Vec<RawRow> = inside.map(|(k, v)| row(k, v)).collect();
-                if *reverse {
-                    all.reverse();
-                }
-                let (mut bytes, mut taken) = (0, 0);
-                while taken < all.len() && taken < *limit as usize {
-                    bytes += (all[taken].key.len() + all[taken].value.len()) as u64;
-                    taken += 1;
-                    if bytes >= *max_bytes {
-                        break;
-                    }
-                }
-                let rest = all.get(taken).map(|next| match reverse {
-                    true => {
-                        KeyRange::new(range.start.clone(), troupe_types::key::successor(&next.key))
-                    }
-                    false => KeyRange::new(next.key.clone(), range.end.clone()),
-                });
-                all.truncate(taken);
-                if *keys_only {
-                    all.iter_mut().for_each(|row| row.value = Bytes::new());
-                }
-                ReadReply::Rows { rows: all, rest }
-            }
-            ReadCommand::RawChecksum { range, .. } => {
-                let mut sum = RawChecksum::default();
-                for (key, (value, _)) in self.live().iter().filter(|(k, _)| range.contains(k)) {
-                    sum.add(&user_key(key).unwrap(), value);
-                }
-                ReadReply::Checksum { sum, rest: None }
-            }
-            ReadCommand::SystemScan { .. } => ReadReply::Rows { rows: Vec::new(), rest: None },
-            ReadCommand::TxnGet { .. }
-            | ReadCommand::TxnScan { .. }
-            | ReadCommand::TxnBufferGet { .. }
-            | ReadCommand::ScanLocks { .. }
-            | ReadCommand::MvccByKey { .. }
-            | ReadCommand::MvccByStart { .. }
-            | ReadCommand::ScanExpired { .. }
-            | ReadCommand::History { .. } => panic!("transactional reads are handled earlier"),
-        }
-    }
-
-    fn write(&self, command: &WriteCommand) -> WriteReply {
-        self.writes.fetch_add(1, Ordering::Relaxed);
-        let live = match command {
-            WriteCommand::RawCompareAndSwap { .. } => self.live(),
-            _ => Rows::new(),
-        };
-        let mut rows = self.rows.lock().unwrap();
-        match command {
-            WriteCommand::RawWrite { changes } => {
-                changes.iter().for_each(|(key, change)| apply(&mut rows, key, change));
-                WriteReply::Done
-            }
-            WriteCommand::RawCompareAndSwap { key, expect, change, max_copied, .. } => {
-                let previous = live.get(key).map(|(value, _)| value.clone());
-                let hash = previous.as_deref().map(value_hash);
-                let succeeded = match expect {
-                    RawExpectation::Absent => previous.is_none(),
-                    RawExpectation::Present => previous.is_some(),
-                    RawExpectation::Equals(value) => previous.as_ref() == Some(value),
-                    RawExpectation::Hash(wanted) => hash == Some(*wanted),
-                    RawExpectation::NotHash(other) => hash != Some(*other),
-                };
-                let is_touch = matches!(change, RawChange::Touch { .. });
-                let copies = if is_touch { succeeded } else { *max_copied > 0 };
-                let length = previous.as_ref().map_or(0, Bytes::len) as u64;
-                if copies && length > *max_copied {
-                    return WriteReply::Swapped { succeeded: false, found: Found::TooLong(length) };
-                }
-                if succeeded {
-                    apply(&mut rows, key, change);
-                }
-                let found = match previous {
-                    Some(value) if copies && !is_touch => Found::Value(value),
-                    Some(_) | None => hash.map_or(Found::Nothing, Found::Hash),
-                };
-                WriteReply::Swapped { succeeded, found }
-            }
-            WriteCommand::RawDeleteRange { range } => {
-                rows.retain(|key, _| !range.contains(key));
-                WriteReply::Done
-            }
-            WriteCommand::System { .. } | WriteCommand::Txn { .. } => WriteReply::Rejected,
-        }
-    }
-}
-
-fn apply(rows: &mut Rows, key: &Key, change: &RawChange) {
-    match change {
-        RawChange::Put { value, expires_at } => {
-            rows.insert(key.clone(), (value.clone(), *expires_at));
-        }
-        RawChange::Delete => {
-            rows.remove(key);
-        }
-        RawChange::Touch { expires_at } => {
-            if let Some(row) = rows.get_mut(key) {
-                row.1 = *expires_at;
-            }
-        }
+    fn run_hook(&self, command: &TxnCommand) -> Option<RegionResult> {
+        let mut hook = self.instead_of_txn.lock().unwrap().take()?;
+        let answer = hook(&self.store, command);
+        self.instead_of_txn.lock().unwrap().get_or_insert(hook);
+        answer
     }
 }
 
@@ -421,47 +295,6 @@ impl PdCaller for Shared {
     }
 }
 
-/// The transport of a single-node cluster.
-struct NoOthers;
-
-impl Transport for NoOthers {
-    fn send_raft(&self, _to: StoreId, _messages: Vec<RaftEnvelope>, _tags: TraceTags) {}
-
-    fn send_snapshot(
-        &self,
-        _to: StoreId,
-        _snapshot: OutgoingSnapshot,
-    ) -> BoxFuture<'static, Result<(), TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn call_region(
-        &self,
-        _request: RegionRequest,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn call_pd(
-        &self,
-        _address: &str,
-        _request: PdRequest,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn fetch_trace(
-        &self,
-        _node: NodeId,
-        _id: u64,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<WireSpan>, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-}
-
 /// Creates a gateway backed by a new fake.
 pub fn gateway(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     let (parts, fake) = parts(config);
@@ -492,7 +325,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let service = KvService::new(ServiceParts {
         env: env.clone(),
         local: Arc::new(Shared(fake.clone())),
-        transport: Arc::new(NoOthers),
+        transport: Arc::new(FakeTransport::default()),
         pd: Arc::new(Shared(fake.clone())),
         directory,
         value_bytes: config.limits.value.bytes(),

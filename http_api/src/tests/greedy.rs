@@ -19,7 +19,7 @@ const MAX_PER_CLIENT: usize = 6;
 fn wait_for_lock(server: &HttpServer, fake: &Fake, spaces: usize) -> Client {
     let prewrite = put_of(&txn_key(0, b"locked"), Timestamp(1));
     let lock = Prewrite { lock_ttl_ms: 1 << 44, try_one_pc: false, ..prewrite };
-    fake.txn.execute(&TxnCommand::Prewrite(lock)).unwrap();
+    fake.store.execute(&TxnCommand::Prewrite(lock)).unwrap();
     let steps = r#"{"lock_wait":"50s","then":[{"put":{"key":"locked","value":"1"}}]}"#;
     let body = " ".repeat(spaces) + steps;
     let mut client = Client::connect(server);
@@ -74,7 +74,7 @@ async fn lock_waiters_count_towards_the_request_limit() {
     assert!(refused.contains("503 Service Unavailable"), "{refused}");
     assert!(refused.contains("its limit of 3 requests in progress"), "{refused}");
     let keys = vec![txn_key(0, b"locked")];
-    fake.txn.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
+    fake.store.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
     assert!(waiting[0].read_until("}\n").contains("200 OK"));
     until("the waiters finish", || small().contains("200 OK")).await;
     server.stop(false).await;
@@ -157,7 +157,7 @@ async fn a_partial_import_line_is_charged() {
 #[actix_web::test]
 async fn an_import_is_one_request_and_its_rows_are_charged() {
     let (server, fake) = server_over_fake(|_| {});
-    *fake.txn.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(|_, command| match command {
         TxnCommand::Prewrite(_) => {
             let what = BusyReason::Mailbox;
             Some(Err(RegionError::ServerIsBusy { what, backoff_ms: 100 }))
@@ -233,7 +233,7 @@ async fn a_pipelined_head_does_not_affect_the_response_before_it() {
     client.send("HEAD /livez HTTP/1.1\r\n");
     until("the write retries", || fake.writes.load(Ordering::Relaxed) >= 8).await;
     let keys = vec![txn_key(0, b"locked")];
-    fake.txn.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
+    fake.store.execute(&TxnCommand::Rollback { keys, start_ts: Timestamp(1) }).unwrap();
     client.read_until("200 OK");
     assert!(client.read_until("200 OK").contains("\"succeeded\":true"));
     server.stop(false).await;

@@ -34,7 +34,7 @@ async fn small_and_large_rows() -> (Arc<HttpState>, Arc<Fake>) {
         let key = txn_key(0, format!("locked-{i}").as_bytes());
         let prewrite = put_of(&key, Timestamp(1));
         let lock = Prewrite { lock_ttl_ms: 1 << 44, try_one_pc: false, ..prewrite };
-        fake.txn.execute(&TxnCommand::Prewrite(lock)).unwrap();
+        fake.store.execute(&TxnCommand::Prewrite(lock)).unwrap();
     }
     (state, fake)
 }

@@ -336,9 +336,9 @@ async fn a_cross_origin_page_cannot_write_or_export() {
         let export = request("GET", SCAN).insert_header(("accept", "application/x-ndjson"));
         assert_eq!(send!(app, export.insert_header(page)).code(), "BAD_HOST", "{page:?}");
     }
-    assert_eq!(fake.rows.lock().unwrap().len(), 1);
+    assert_eq!(fake.store.raw_rows().len(), 1);
     assert_eq!(send!(app, delete().insert_header(simple[2])).status, 200, "as curl sends it");
-    assert_eq!(fake.rows.lock().unwrap().len(), 0);
+    assert_eq!(fake.store.raw_rows().len(), 0);
 }
 
 #[actix_web::test]

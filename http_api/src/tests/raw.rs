@@ -2,8 +2,10 @@
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
 use troupe_config::Config;
-use troupe_types::RegionError;
+use troupe_types::command::RawChange;
+use troupe_types::key::raw_key;
 use troupe_types::raw_value::value_hash;
+use troupe_types::{RegionError, UnixMillis, WriteCommand};
 
 const KEY: &str = "/v1/raw/keys/greeting";
 
@@ -127,10 +129,8 @@ async fn rows_expire_after_their_ttl() {
     send!(app, request("PUT", "/v1/raw/keys/a?ttl=1h").set_payload("x"));
     let left = send!(app, request("GET", "/v1/raw/keys/a")).json()["ttl_ms"].as_u64().unwrap();
     assert!((3_500_000..=3_600_000).contains(&left), "{left}");
-    let past = troupe_types::UnixMillis(1);
-    for (_, ends) in fake.rows.lock().unwrap().values_mut() {
-        *ends = Some(past);
-    }
+    let expired = RawChange::Put { value: "x".into(), expires_at: Some(UnixMillis(1)) };
+    fake.store.write(&WriteCommand::RawWrite { changes: vec![(raw_key(0, b"a"), expired)] });
     assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "KEY_NOT_FOUND");
 }
 
@@ -251,8 +251,7 @@ async fn compare_and_swap_returns_the_previous_value() {
 async fn filled() -> (std::sync::Arc<crate::HttpState>, std::sync::Arc<super::fake::Fake>) {
     let (state, fake) = gateway(Config::default());
     for key in ["a1", "a2", "a3", "m", "z1", "z2"] {
-        let row = (bytes::Bytes::from(key.to_uppercase()), None);
-        fake.rows.lock().unwrap().insert(troupe_types::key::raw_key(0, key.as_bytes()), row);
+        fake.store.put_raw(raw_key(0, key.as_bytes()), key.to_uppercase());
     }
     (state, fake)
 }

@@ -127,7 +127,7 @@ async fn a_failed_import_reports_the_line() {
         (&json!(1), &json!("unknown")),
         "{last}"
     );
-    assert!(fake.rows.lock().unwrap().contains_key(&raw_key(0, b"a")));
+    assert!(fake.store.raw_rows().contains_key(&raw_key(0, b"a")));
     let none = send!(app, import(""));
     assert_eq!(last_line(&none.body)["rows"], 0);
     let wrong_sum =
@@ -213,8 +213,8 @@ async fn the_later_of_two_lines_wins() {
     }
     let done = send!(app, request("POST", "/v1/raw/import").set_payload(text));
     assert_eq!(last_line(&done.body)["rows"], 10_000);
-    let rows = fake.rows.lock().unwrap();
-    assert_eq!(&rows[&raw_key(0, b"same")].0[..], b"4999");
+    let rows = fake.store.raw_rows();
+    assert_eq!(&rows[&raw_key(0, b"same")][..], b"4999");
 }
 
 #[actix_web::test]
@@ -231,7 +231,7 @@ async fn a_failed_write_ends_an_import() {
     let seen = send!(app, request("POST", "/v1/raw/import").set_payload(text));
     let last = last_line(&seen.body);
     assert_eq!((&last["error"]["code"], &last["rows"]), (&json!("TOO_LARGE"), &json!(2000)));
-    assert_eq!(fake.rows.lock().unwrap().len(), 2000);
+    assert_eq!(fake.store.raw_rows().len(), 2000);
 }
 
 /// Regression test: multi-line JSON was exported verbatim, so the file could not be imported, and a
@@ -265,7 +265,7 @@ async fn an_import_reports_the_first_line_that_was_not_written() {
     let app = app!(state);
     let too_large = || Some(Err(RegionError::EntryTooLarge { actual: 9, limit: 8 }));
     let (middle, mut has_second_failed) = (txn_key(0, b"a00512"), false);
-    *fake.txn.instead.lock().unwrap() = Some(Box::new(move |_, command| match command {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |_, command| match command {
         TxnCommand::Prewrite(prewrite) if prewrite.mutations[0].key >= middle => {
             has_second_failed = true;
             too_large()

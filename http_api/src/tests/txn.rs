@@ -177,7 +177,7 @@ async fn transaction_errors_name_their_cause() {
     assert_eq!(insert.json()["context"], json!({"key": "k"}));
     let add = send!(app, run(json!({"then": [{"add": {"key": "k", "by": 1}}]})));
     assert_eq!(add.code(), "NOT_AN_INTEGER");
-    *fake.txn.refuse.lock().unwrap() = Some(RegionError::OutcomeUnknown {
+    *fake.refuse_txn.lock().unwrap() = Some(RegionError::OutcomeUnknown {
         why: troupe_types::error::UnknownReason::ConnectionLost,
     });
     let timeout = "/v1/txn?timeout=200ms";
@@ -209,7 +209,7 @@ async fn a_conflicting_lock_is_reported_with_its_holder() {
         unchanged_since: None,
         min_commit_ts: troupe_types::Timestamp(0),
     };
-    fake.txn.execute(&TxnCommand::PessimisticLock(lock)).unwrap();
+    fake.store.execute(&TxnCommand::PessimisticLock(lock)).unwrap();
     let locks = send!(app, request("GET", "/v1/locks?prefix=he")).json();
     assert_eq!(
         (&locks["items"][0]["key"], &locks["items"][0]["kind"]),

@@ -1,11 +1,11 @@
 //! Transaction errors that need outside interference: other transactions, readers, lost replies or
 //! safe points. `tests/src/tidy/codes.rs` lists which test triggers each code.
-use super::fake::{Fake, TestResponse, app, gateway, request, send};
-use super::txn_world::{CommandHook, TxnWorld};
+use super::fake::{CommandHook, Fake, TestResponse, app, gateway, request, send};
 use futures::join;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use troupe_actors::deadlock::core::Detector;
+use troupe_actors::testing::MemoryStore;
 use troupe_config::Config;
 use troupe_types::error::BusyReason;
 use troupe_types::key::txn_key;
@@ -28,10 +28,10 @@ fn key(text: &str) -> Key {
 
 fn instead(
     fake: &Arc<Fake>,
-    what: impl FnMut(&TxnWorld, &TxnCommand) -> Option<RegionResult> + Send + 'static,
+    what: impl FnMut(&MemoryStore, &TxnCommand) -> Option<RegionResult> + Send + 'static,
 ) {
     let what: CommandHook = Box::new(what);
-    *fake.txn.instead.lock().unwrap() = Some(what);
+    *fake.instead_of_txn.lock().unwrap() = Some(what);
 }
 
 fn answer(error: TxnError) -> Option<RegionResult> {
@@ -70,7 +70,7 @@ async fn problem_of(state: &Arc<crate::state::HttpState>, body: &str) -> (String
 #[actix_web::test]
 async fn write_conflict_names_the_commit_that_came_first() {
     let (state, fake) = gateway(Config::default());
-    fake.txn.execute(&TxnCommand::Prewrite(put_of(&key("z"), FUTURE))).unwrap();
+    fake.store.execute(&TxnCommand::Prewrite(put_of(&key("z"), FUTURE))).unwrap();
     let (code, problem) = problem_of(&state, BOTH).await;
     assert_eq!(code, "WRITE_CONFLICT");
     let context = &problem["context"];
@@ -180,7 +180,7 @@ async fn idempotent_in_progress_reports_a_running_first_attempt() {
         }
         let second = send!(app, keyed("400ms"));
         // Let the first request commit.
-        *fake.txn.instead.lock().unwrap() = None;
+        *fake.instead_of_txn.lock().unwrap() = None;
         second
     };
     let (first, second): (TestResponse, TestResponse) = join!(first, second);
@@ -228,7 +228,7 @@ async fn a_retry_waits_for_the_outcome_of_the_first_attempt() {
 }
 
 fn app_has_no_lock(fake: &Fake) -> bool {
-    fake.txn.locks() == 0
+    fake.store.locks().is_empty()
 }
 
 #[actix_web::test]
@@ -281,11 +281,11 @@ async fn bad_consistency_rejects_an_unknown_level() {
 async fn deadline_exceeded_promises_that_nothing_was_done() {
     let (state, fake) = gateway(Config::default());
     // Simulate a leader change on every attempt, so that nothing is ever applied.
-    *fake.txn.refuse.lock().unwrap() = Some(RegionError::StaleCommand);
+    *fake.refuse_txn.lock().unwrap() = Some(RegionError::StaleCommand);
     let (code, problem) = problem_of(&state, BOTH).await;
     assert_eq!(code, "DEADLINE_EXCEEDED");
     assert_eq!(problem["outcome"], "not_applied");
-    *fake.txn.refuse.lock().unwrap() = None;
+    *fake.refuse_txn.lock().unwrap() = None;
     let app = app!(state);
     assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).code(), "KEY_NOT_FOUND");
 }
@@ -294,7 +294,7 @@ async fn deadline_exceeded_promises_that_nothing_was_done() {
 async fn server_busy_advises_a_retry() {
     let (state, fake) = gateway(Config::default());
     let busy = RegionError::ServerIsBusy { what: BusyReason::TxnScheduler, backoff_ms: 20 };
-    *fake.txn.refuse.lock().unwrap() = Some(busy);
+    *fake.refuse_txn.lock().unwrap() = Some(busy);
     let (code, problem) = problem_of(&state, BOTH).await;
     assert_eq!(code, "SERVER_BUSY");
     assert_eq!((&problem["outcome"], &problem["status"]), (&json!("not_applied"), &json!(503)));

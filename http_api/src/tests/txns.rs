@@ -299,10 +299,10 @@ async fn a_rejected_commit_advises_a_new_transaction() {
         let path = begin!(app, json!({"lock_wait": "20ms", "commit": "two_phase"}));
         ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
         match &what {
-            Some(key) => drop(fake.txn.execute(&lock_of_another(key)).unwrap()),
+            Some(key) => drop(fake.store.execute(&lock_of_another(key)).unwrap()),
             // Readers keep pushing up the commit timestamp.
             None => {
-                *fake.txn.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
+                *fake.instead_of_txn.lock().unwrap() = Some(Box::new(|_, command| match command {
                     TxnCommand::Commit { keys, start_ts, commit_ts } => {
                         let (start_ts, attempted, key) = (*start_ts, *commit_ts, keys[0].clone());
                         let min_commit_ts = commit_ts.next();
@@ -336,7 +336,7 @@ async fn a_commit_that_races_for_an_idempotency_key_is_a_mismatch() {
     ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
     let record = txn_key(0x00FF_FFFE, b"idempotency/pay-1");
     let mut other = Some(put_of(&record, Timestamp(1)));
-    *fake.txn.instead.lock().unwrap() = Some(Box::new(move |world, command| {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |world, command| {
         let is_prewrite = matches!(command, TxnCommand::Prewrite(_));
         if let Some(other) = other.take_if(|_| is_prewrite) {
             world.execute(&TxnCommand::Prewrite(other)).unwrap();

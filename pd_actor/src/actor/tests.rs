@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use troupe_actors::env::{CellOptions, Clock, Env};
+use troupe_actors::env::{CellOptions, Env};
 use troupe_actors::node::{LocalPd, RegionService, SharedDirectory};
 use troupe_actors::real_env::real_env;
 use troupe_actors::registry::ActorId;
+use troupe_actors::testing::{PausedClock, run};
 use troupe_types::command::RawRow;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
@@ -22,20 +23,7 @@ use troupe_types::{
 };
 
 const TICK: Duration = Duration::from_millis(100);
-const UNIX: u64 = 1_700_000_000_000;
-
-/// Both clocks follow tokio's paused time.
-struct PausedClock(tokio::time::Instant);
-
-impl Clock for PausedClock {
-    fn now(&self) -> Moment {
-        Moment(3_600_000_000_000).after(self.0.elapsed())
-    }
-
-    fn unix(&self) -> UnixMillis {
-        UnixMillis(UNIX + u64::try_from(self.0.elapsed().as_millis()).unwrap())
-    }
-}
+const UNIX: UnixMillis = UnixMillis(1_700_000_000_000);
 
 /// Region 1, with replicas on Stores 1 and 2.
 struct SystemRegion {
@@ -190,7 +178,7 @@ struct Node {
 impl Node {
     fn start(id: u64, region: &Arc<SystemRegion>) -> Self {
         let mut env = real_env(CellOptions::default(), 16);
-        env.clock = Arc::new(PausedClock(tokio::time::Instant::now()));
+        env.clock = Arc::new(PausedClock::starting_at(Moment(3_600_000_000_000), UNIX));
         let directory = SharedDirectory::default();
         let parts = PdParts {
             env: env.clone(),
@@ -234,17 +222,9 @@ fn directory_of(joined: &PdReply) -> Vec<(NodeInfo, Vec<StoreId>)> {
     }
 }
 
-fn run(test: impl Future<Output = ()> + 'static) {
-    let runtime = || {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.enable_all().start_paused(true).build().unwrap()
-    };
-    actix::System::with_tokio_rt(runtime).block_on(test);
-}
-
 #[test]
 fn leadership_follows_the_system_region() {
-    run(async {
+    run(|_| async {
         let region = SystemRegion::new();
         let (first, second) = (Node::start(1, &region), Node::start(2, &region));
         let before = first.timestamp().await;
@@ -268,7 +248,7 @@ fn leadership_follows_the_system_region() {
 
 #[test]
 fn a_crash_revokes_the_window_and_the_restarted_actor_starts_above_it() {
-    run(async {
+    run(|_| async {
         let region = SystemRegion::new();
         let node = Node::start(1, &region);
         let before = node.timestamp().await;
@@ -286,7 +266,7 @@ fn a_crash_revokes_the_window_and_the_restarted_actor_starts_above_it() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "this measures real time")]
 fn one_batched_stream_gets_a_million_timestamps_a_second() {
-    run(async {
+    run(|_| async {
         const CALLS: u32 = 2000;
         const COUNT: u32 = 1000;
         let region = SystemRegion::new();

@@ -1,20 +1,18 @@
 //! Tests of snapshot installation: crashes, damaged files, a full disk, and the progress of other
 //! Regions in the meantime.
-use super::failing::{Failing, InjectedFailure};
 use super::*;
 use crate::apply::install::{InstallError, Installation, install};
 use crate::apply::{
     AdoptRegion, Apply, ApplyCommitted, ApplyParts, DestroyData, FenceApply, InstallSnapshot,
 };
 use crate::cell::Mailbox;
-use crate::cell::tests::{run, until};
-use crate::env::{Env, Job, NoFaults, Worker};
+use crate::env::{Env, NoFaults, Worker};
 use crate::registry::ActorId;
 use crate::router::Router;
 use crate::snapshot::folders::FoldersInUse;
 use crate::store::recovery::recover;
 use crate::supervision::start_essential;
-use std::sync::Mutex;
+use crate::testing::{FaultyEngine, InjectedFailure, InlineWorker, run, until};
 use troupe_storage::engine::{Durability, Modify, WriteBatch};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::region_state::replica_key;
@@ -57,8 +55,8 @@ impl Scene {
         Self { bench, folder, task }
     }
 
-    fn failing(&self, steps: u32, then: InjectedFailure) -> Failing {
-        Failing::new(self.bench.engine.clone(), steps, then)
+    fn failing(&self, steps: u32, then: InjectedFailure) -> FaultyEngine {
+        FaultyEngine::new(self.bench.engine.clone(), steps, then)
     }
 
     /// Runs the installation with a power cut after `steps` steps.
@@ -155,42 +153,12 @@ fn a_full_disk_interrupts_an_installation_without_aborting() {
     }
 }
 
-/// Runs its jobs on the arbiter.
-struct Immediate;
-
-impl Worker for Immediate {
-    fn run(&self, job: Job) {
-        actix_rt::spawn(async move { job() });
-    }
-}
-
-/// Keeps its jobs until they are released.
-#[derive(Default)]
-struct Held(Mutex<Vec<Job>>);
-
-impl Held {
-    fn release(&self) {
-        let jobs = std::mem::take(&mut *self.0.lock().unwrap());
-        jobs.into_iter().for_each(|job| job());
-    }
-
-    fn waiting(&self) -> usize {
-        self.0.lock().unwrap().len()
-    }
-}
-
-impl Worker for Held {
-    fn run(&self, job: Job) {
-        self.0.lock().unwrap().push(job);
-    }
-}
-
 fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>) -> Mailbox<Apply> {
     let figures = Arc::new(ApplyStats::default());
     let parts = ApplyParts {
         executor: Executor::new(engine.clone(), Arc::new(NoFaults), StoreId(1), figures),
         engine,
-        thread: Arc::new(Immediate),
+        thread: Arc::new(InlineWorker::default()),
         installer,
         router: Arc::new(Router::default()),
         snapshots_in_use: FoldersInUse::default(),
@@ -219,22 +187,22 @@ fn apply_one(apply: &Mailbox<Apply>, region: u64, entry: Entry) -> Answer {
 fn an_installation_waiting_for_space_is_abandoned_when_its_replica_is_removed() {
     run(async |env| {
         let scene = Scene::new();
-        let installer = Arc::new(Held::default());
+        let installer = InlineWorker::stalled();
         // The `Applying` row is written, but the data does not fit.
         let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
-        until("the installation starts", || installer.waiting() == 1).await;
-        installer.release();
+        until("the installation starts", || installer.queued() == 1).await;
+        installer.run_queued();
         let (reply, destroyed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
         // Free enough space for a tombstone.
         *engine.steps_left.lock().unwrap() = 10;
-        until("file and data removal are queued", || installer.waiting() == 2).await;
-        installer.release();
+        until("file and data removal are queued", || installer.queued() == 2).await;
+        installer.run_queued();
         let minute = std::time::Duration::from_secs(60);
         assert_eq!(tokio::time::timeout(minute, destroyed).await, Ok(Ok(())));
         assert!(!scene.task.folder.exists());
@@ -252,7 +220,7 @@ fn an_installation_never_blocks_in_a_write_on_a_full_disk() {
         let scene = Scene::new();
         let stalled = InjectedFailure::Stall { until_gone: scene.task.folder.clone() };
         let engine = Arc::new(scene.failing(1, stalled));
-        let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
+        let apply = start_apply(&env, engine.clone(), Arc::new(InlineWorker::default()));
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
@@ -272,19 +240,19 @@ fn an_installation_never_blocks_in_a_write_on_a_full_disk() {
 fn files_are_checked_once_while_an_installation_waits_for_space() {
     run(async |env| {
         let scene = Scene::new();
-        let installer = Arc::new(Held::default());
+        let installer = InlineWorker::stalled();
         let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
-        until("the installation starts", || installer.waiting() == 1).await;
-        installer.release();
-        until("the installation is retried", || installer.waiting() == 1).await;
+        until("the installation starts", || installer.queued() == 1).await;
+        installer.run_queued();
+        until("the installation is retried", || installer.queued() == 1).await;
         // The engine accepts this file, but verification would reject it.
         std::fs::write(scene.task.folder.join("0"), "").unwrap();
         *engine.steps_left.lock().unwrap() = 10;
-        installer.release();
+        installer.run_queued();
         until("the snapshot is installed", || scene.unfinished().is_none()).await;
         assert_eq!(scene.bench.applied(7), LogIndex(50));
     });
@@ -294,14 +262,14 @@ fn files_are_checked_once_while_an_installation_waits_for_space() {
 fn other_regions_write_while_a_snapshot_is_installed() {
     run(async |env| {
         let scene = Scene::new();
-        let installer = Arc::new(Held::default());
+        let installer = InlineWorker::stalled();
         let apply = start_apply(&env, scene.bench.engine.clone(), installer.clone());
         let installation = scene.task.clone();
         let message = InstallSnapshot { generation: Generation(1), installation };
         assert!(apply.tell(message).is_ok());
         let (reply, mut fenced) = ReplyTo::channel();
         assert!(apply.tell(FenceApply { region: RegionId(7), reply }).is_ok());
-        until("the installation starts", || installer.waiting() == 1).await;
+        until("the installation starts", || installer.queued() == 1).await;
         for index in 6..10 {
             let written = apply_one(&apply, 8, entry(index, vec![put("x", "1")])).await;
             assert_eq!(written, Ok(done()));
@@ -310,7 +278,7 @@ fn other_regions_write_while_a_snapshot_is_installed() {
         let mut later = apply_one(&apply, 7, entry(51, vec![put("d", "1")]));
         assert_eq!(apply_one(&apply, 8, entry(10, vec![put("x", "1")])).await, Ok(done()));
         assert!(later.try_recv().is_err() && fenced.try_recv().is_err());
-        installer.release();
+        installer.run_queued();
         assert_eq!(later.await, Ok(done()));
         assert_eq!(fenced.await, Ok(()));
         assert!(scene.bench.has("b") && scene.bench.has("d") && !scene.bench.has("c"));
@@ -323,16 +291,16 @@ fn other_regions_write_while_a_snapshot_is_installed() {
 fn other_regions_write_while_a_replica_is_removed() {
     run(async |env| {
         let scene = Scene::new();
-        let installer = Arc::new(Held::default());
+        let installer = InlineWorker::stalled();
         let apply = start_apply(&env, scene.bench.engine.clone(), installer.clone());
         let (reply, mut removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
-        until("the removal starts", || installer.waiting() == 1).await;
+        until("the removal starts", || installer.queued() == 1).await;
         assert_eq!(apply_one(&apply, 8, entry(6, vec![put("x", "1")])).await, Ok(done()));
         let late = apply_one(&apply, 7, entry(7, vec![put("d", "1")]));
         assert!(removed.try_recv().is_err() && scene.bench.has("c"));
-        installer.release();
+        installer.run_queued();
         assert_eq!(removed.await, Ok(()));
         assert!(late.await.is_err(), "a removed replica applies nothing");
         assert!(scene.bench.has("x") && !scene.bench.has("c") && !scene.bench.has("d"));
@@ -345,7 +313,7 @@ fn a_removal_that_found_the_disk_full_still_frees_the_files() {
     run(async |env| {
         let scene = Scene::new();
         let engine = Arc::new(scene.failing(0, InjectedFailure::DiskFull));
-        let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
+        let apply = start_apply(&env, engine.clone(), Arc::new(InlineWorker::default()));
         let (reply, removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
         assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());

@@ -1,12 +1,14 @@
 //! Scripted Regions and a scripted PD for testing the service.
 use super::*;
 use crate::node::SessionService;
+use crate::testing::{FakeTransport, MemoryStore, route};
 use crate::txn_session::Sessions;
+use troupe_types::UnixMillis;
 
 /// Regions, their data, and the scripted replies that they give before serving requests normally.
 pub(super) struct World {
     pub(super) regions: Vec<(Region, Option<Peer>)>,
-    pub(super) rows: BTreeMap<Key, Bytes>,
+    pub(super) store: MemoryStore,
     /// Total size of the values returned by point reads.
     pub(super) bytes_read: usize,
     pub(super) script: VecDeque<Result<(), Scripted>>,
@@ -34,12 +36,11 @@ pub(super) struct Fake(pub(super) Arc<Mutex<World>>);
 
 impl Fake {
     pub(super) fn new(regions: Vec<(Region, Option<Peer>)>) -> Self {
-        let (rows, script) = (BTreeMap::new(), VecDeque::new());
         Self(Arc::new(Mutex::new(World {
             regions,
-            rows,
+            store: MemoryStore::default(),
             bytes_read: 0,
-            script,
+            script: VecDeque::new(),
             log: Vec::new(),
             pd_calls: 0,
             applied_by_leader: 8,
@@ -66,16 +67,31 @@ impl Fake {
     }
 
     pub(super) fn parts(&self) -> ServiceParts {
+        let fake = self.clone();
+        let remote = move |request, deadline| fake.serve_remotely(request, deadline);
         ServiceParts {
             env: real_env(CellOptions::default(), 100),
             local: Arc::new(self.clone()),
-            transport: Arc::new(self.clone()),
+            transport: Arc::new(FakeTransport::to_regions(remote)),
             pd: Arc::new(self.clone()),
             directory: SharedDirectory::default(),
             value_bytes: 6 << 20,
             read_bytes: 16 << 20,
             in_flight_bytes: 256 << 20,
         }
+    }
+
+    fn serve_remotely(
+        &self,
+        request: RegionRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
+        let owner = self.0.lock().unwrap().owner.clone();
+        if let (Some(owner), RegionBody::Session(session)) = (owner, &request.body) {
+            let served = owner.serve((**session).clone(), deadline);
+            return served.map(|end| Ok(end.map(|it| RegionReply::Session(Box::new(it))))).boxed();
+        }
+        std::future::ready(self.handle(&request)).boxed()
     }
 
     pub(super) fn handle(&self, request: &RegionRequest) -> Result<RegionResult, TransportError> {
@@ -141,7 +157,7 @@ impl World {
             }
             RegionBody::Write(command) => {
                 assert!(command.is_inside(&region.range), "misrouted command");
-                Ok(RegionReply::Write(self.write(command)))
+                Ok(RegionReply::Write(self.store.write(command)))
             }
             RegionBody::ReadIndex => {
                 self.applied_by_leader += 1;
@@ -161,87 +177,12 @@ impl World {
         }
     }
 
-    pub(super) fn read(&mut self, command: &ReadCommand) -> ReadReply {
-        let row = |key: &Key, value: &Bytes| RawRow {
-            key: key.clone(),
-            value: value.clone(),
-            expires_at: None,
-        };
-        match command {
-            ReadCommand::RawGet { keys, max_bytes } => {
-                let get = |key: &Key| Ok(self.rows.get(key).map(|value| row(key, value)));
-                let bytes = |row: &Option<RawRow>| row.as_ref().map_or(0, |row| row.value.len());
-                let reply =
-                    first_within(*max_bytes, keys, (get, bytes), ReadReply::Values).unwrap();
-                if let ReadReply::Values(found) = &reply {
-                    self.bytes_read += found.iter().map(bytes).sum::<usize>();
-                }
-                reply
-            }
-            ReadCommand::RawScan { range, limit, reverse, .. } => {
-                let inside = self.rows.iter().filter(|(key, _)| range.contains(key));
-                let mut rows: Vec<RawRow> = inside.map(|(key, value)| row(key, value)).collect();
-                if *reverse {
-                    rows.reverse();
-                }
-                let is_cut = rows.len() > *limit as usize;
-                rows.truncate(*limit as usize);
-                let last = rows.last().map(|row| row.key.clone()).filter(|_| is_cut);
-                let rest = last.map(|last| match reverse {
-                    true => KeyRange::new(range.start.clone(), last),
-                    false => KeyRange::new(troupe_types::key::successor(&last), range.end.clone()),
-                });
-                ReadReply::Rows { rows, rest }
-            }
-            ReadCommand::RawChecksum { range, .. } => {
-                let mut sum = troupe_types::command::RawChecksum::default();
-                for (key, value) in self.rows.iter().filter(|(key, _)| range.contains(key)) {
-                    sum.add(key, value);
-                }
-                ReadReply::Checksum { sum, rest: None }
-            }
-            ReadCommand::SystemScan { .. } => ReadReply::Rows { rows: Vec::new(), rest: None },
-            ReadCommand::TxnGet { .. }
-            | ReadCommand::TxnScan { .. }
-            | ReadCommand::TxnBufferGet { .. }
-            | ReadCommand::ScanLocks { .. }
-            | ReadCommand::MvccByKey { .. }
-            | ReadCommand::MvccByStart { .. }
-            | ReadCommand::ScanExpired { .. }
-            | ReadCommand::History { .. } => unreachable!("this world has raw rows only"),
+    fn read(&mut self, command: &ReadCommand) -> ReadReply {
+        let reply = self.store.read(command, UnixMillis(0));
+        if let ReadReply::Values(found) = &reply {
+            self.bytes_read += found.iter().flatten().map(|row| row.value.len()).sum::<usize>();
         }
-    }
-
-    pub(super) fn write(&mut self, command: &WriteCommand) -> WriteReply {
-        match command {
-            WriteCommand::RawWrite { changes } => {
-                for (key, change) in changes {
-                    match change {
-                        RawChange::Put { value, .. } => {
-                            self.rows.insert(key.clone(), value.clone())
-                        }
-                        RawChange::Delete => self.rows.remove(key),
-                        RawChange::Touch { .. } => None,
-                    };
-                }
-                WriteReply::Done
-            }
-            WriteCommand::RawDeleteRange { range } => {
-                self.rows.retain(|key, _| !range.contains(key));
-                WriteReply::Done
-            }
-            WriteCommand::RawCompareAndSwap { key, max_copied, .. } => {
-                let found = match self.rows.get(key) {
-                    None => Found::Nothing,
-                    Some(value) if value.len() as u64 > *max_copied => {
-                        Found::TooLong(value.len() as u64)
-                    }
-                    Some(value) => Found::Value(value.clone()),
-                };
-                WriteReply::Swapped { succeeded: !matches!(found, Found::TooLong(_)), found }
-            }
-            WriteCommand::System { .. } | WriteCommand::Txn { .. } => WriteReply::Rejected,
-        }
+        reply
     }
 }
 
@@ -257,49 +198,6 @@ impl RegionService for Fake {
     }
 }
 
-impl Transport for Fake {
-    fn send_raft(&self, _: StoreId, _: Vec<RaftEnvelope>, _: TraceTags) {}
-
-    fn send_snapshot(
-        &self,
-        _: StoreId,
-        _: OutgoingSnapshot,
-    ) -> BoxFuture<'static, Result<(), TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn call_region(
-        &self,
-        request: RegionRequest,
-        deadline: Moment,
-    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        let owner = self.0.lock().unwrap().owner.clone();
-        if let (Some(owner), RegionBody::Session(session)) = (owner, &request.body) {
-            let served = owner.serve((**session).clone(), deadline);
-            return served.map(|end| Ok(end.map(|it| RegionReply::Session(Box::new(it))))).boxed();
-        }
-        std::future::ready(self.handle(&request)).boxed()
-    }
-
-    fn call_pd(
-        &self,
-        _: &str,
-        _: PdRequest,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn fetch_trace(
-        &self,
-        _: NodeId,
-        _: u64,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<Vec<crate::trace::WireSpan>, TransportError>> {
-        std::future::ready(Ok(Vec::new())).boxed()
-    }
-}
-
 impl PdCaller for Fake {
     fn call(&self, request: PdRequest, _: Moment) -> BoxFuture<'static, PdResult> {
         let mut world = self.0.lock().unwrap();
@@ -308,15 +206,8 @@ impl PdCaller for Fake {
             return std::future::ready(Err(PdError::NotLeader { leader: None })).boxed();
         };
         let inside = world.regions.iter().filter(|(r, _)| r.range.intersect(&range).is_some());
-        let route = |(region, leader): &(Region, Option<Peer>)| RegionRoute {
-            region: region.clone(),
-            leader: *leader,
-            down: Vec::new(),
-            without_room: Vec::new(),
-            pending: Vec::new(),
-            approximate_bytes: 0,
-        };
-        let routes = inside.take(limit as usize).map(route).collect();
+        let found = inside.take(limit as usize).cloned();
+        let routes = found.map(|(region, leader)| route(region, leader)).collect();
         std::future::ready(Ok(PdReply::Routes(routes))).boxed()
     }
 }

@@ -7,7 +7,7 @@ const MIB: usize = 1 << 20;
 fn world() -> Fake {
     let world = Fake::one_region();
     for (name, bytes) in [("a", 6 * MIB), ("b", 6 * MIB), ("c", 6 * MIB), ("small", 10)] {
-        world.0.lock().unwrap().rows.insert(key(name), vec![b'x'; bytes].into());
+        world.0.lock().unwrap().store.put_raw(key(name), vec![b'x'; bytes]);
     }
     world
 }

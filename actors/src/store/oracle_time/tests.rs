@@ -1,6 +1,6 @@
 //! Tests of which timestamps PD may have issued.
 use super::*;
-use crate::cell::tests::run;
+use crate::testing::run;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -15,10 +15,9 @@ use model::with_model;
 use world::*;
 
 use super::*;
-use crate::cell::tests::{run, until};
 use crate::cell::{Message, Port, ReplyTo};
 use crate::deadlock::DetectorClient;
-use crate::env::{Env, FaultPoint, Faults, Job, Spawner, Worker};
+use crate::env::{Env, FaultPoint};
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::region_peer::core::CoreOptions;
 use crate::registry::ActorId;
@@ -27,13 +26,11 @@ use crate::store::inbox::LocalStores;
 use crate::store::recovery::create_replicas;
 use crate::store::{self, StoreDisks, StoreHandle, StoreOptions, StoreSetup, find_replicas};
 use crate::supervision::Policy;
-use crate::transport::{OutgoingSnapshot, Transport, TransportError};
+use crate::testing::{FakeTransport, InlineSpawner, InlineWorker, PlantedPanics, run, until};
 use crate::txn_scheduler::{CommandExecuted, RememberedLocksQuery, Report, SchedulerParts};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use std::future::Future;
 use std::ops::ControlFlow;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use troupe_storage::StorageError;
@@ -142,7 +139,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         let world = World::start(env).await;
         world.until_prewritten("another", 10).await;
         assert!(!world.is_blocked("a", 500).await);
-        world.inline.holds_log.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
         let in_flight = world.begin(prewrite(&["a"], 100, true));
         let published = world.store.concurrency.clone();
         until("the lock is published", || published.published() == 1).await;
@@ -153,7 +150,7 @@ fn an_asynchronous_commit_lands_above_every_read_or_blocks_it() {
         }
         assert!(world.is_blocked("a", 501).await);
         assert!(!world.is_blocked("b", 501).await);
-        world.inline.release_log();
+        world.log_worker.resume();
         let answer = in_flight.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
         assert_eq!(published.published(), 0, "the stored lock has taken over");
@@ -168,9 +165,9 @@ fn a_new_leader_chooses_no_commit_timestamp_until_max_ts_is_synced() {
         world.until_prewritten("a", 10).await;
         let view = world.store.router.get(REGION).unwrap().view;
         let term = view.delegate().unwrap().term;
-        world.outside.is_deaf.store(true, Ordering::SeqCst);
-        world.outside.clock.store(7000, Ordering::SeqCst);
-        world.crash.0.store(true, Ordering::SeqCst);
+        world.pd.is_deaf.store(true, Ordering::SeqCst);
+        world.pd.clock.store(7000, Ordering::SeqCst);
+        world.crash_at_next_tick();
         until("the replica crashes", || view.delegate().is_none()).await;
         world.until_led().await;
         assert!(world.store.router.get(REGION).unwrap().view.delegate().unwrap().term > term);
@@ -178,7 +175,7 @@ fn a_new_leader_chooses_no_commit_timestamp_until_max_ts_is_synced() {
         assert_eq!(refused, Err(RegionError::MaxTimestampNotSynced { region: REGION }));
         // Two-phase commit does not depend on `max_ts`.
         assert!(world.txn(prewrite(&["c"], 30, false)).await.starts_with("Prewritten"));
-        world.outside.is_deaf.store(false, Ordering::SeqCst);
+        world.pd.is_deaf.store(false, Ordering::SeqCst);
         until("the PD request is retried", || world.store.concurrency.max_ts().get() > 7000).await;
         let answer = world.until_prewritten("b", 20).await;
         assert!(answer.contains("min_commit_ts: 700"), "{answer}");
@@ -193,7 +190,7 @@ fn locks_in_memory_are_lost_with_the_term() {
         assert!(world.txn(lock(&["a"], 10, Some(5000))).await.starts_with("Locked"));
         assert_eq!(world.txn(lock(&["a"], 20, None)).await, "locked by 10");
         let view = world.store.router.get(REGION).unwrap().view;
-        world.crash.0.store(true, Ordering::SeqCst);
+        world.crash_at_next_tick();
         until("the replica crashes", || view.delegate().is_none()).await;
         world.until_led().await;
         assert!(world.txn(lock(&["a"], 20, None)).await.starts_with("Locked"));
@@ -206,14 +203,14 @@ fn locks_in_memory_are_lost_with_the_term() {
 fn an_unknown_outcome_holds_the_latch_until_the_term_is_over() {
     run(|env| async {
         let world = World::start(env).await;
-        world.inline.holds_log.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
         let in_flight = world.begin(prewrite(&["a"], 10, false));
-        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || world.log_worker.queued() > 0).await;
         let behind = world.begin(prewrite(&["a"], 20, false));
-        world.crash.0.store(true, Ordering::SeqCst);
+        world.crash_at_next_tick();
         let answer = in_flight.await.unwrap();
         assert!(answer.contains("unknown"), "{answer}");
-        world.inline.release_log();
+        world.log_worker.resume();
         world.until_led().await;
         let behind = behind.await.unwrap();
         // The second prewrite can only run in a later term, whose leader has applied the first.
@@ -250,7 +247,7 @@ fn the_error_for_a_crashed_replica_names_its_region() {
     run(|env| async {
         let world = World::start(env).await;
         let peer = world.store.router.get(REGION).unwrap();
-        world.crash.0.store(true, Ordering::SeqCst);
+        world.crash_at_next_tick();
         until("the replica crashes", || peer.view.delegate().is_none()).await;
         world.store.router.install(peer);
         let answer = world.serve(RegionBody::Status).await;
@@ -278,9 +275,9 @@ fn nothing_new_begins_below_the_safe_point() {
 fn a_crashed_scheduler_restarts_once_nothing_is_in_flight() {
     run(|env| async {
         let world = World::start(env).await;
-        world.inline.holds_log.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
         let in_flight = world.begin(prewrite(&["a"], 10, false));
-        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || world.log_worker.queued() > 0).await;
         let queued = world.begin(prewrite(&["a"], 20, false));
         tokio::time::sleep(Duration::from_millis(1)).await;
         // Crash the scheduler by reporting an unknown command.
@@ -289,7 +286,7 @@ fn a_crashed_scheduler_restarts_once_nothing_is_in_flight() {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let meanwhile = world.txn(prewrite(&["a"], 30, false)).await;
         assert!(meanwhile.contains("not ready"), "{meanwhile}");
-        world.inline.release_log();
+        world.log_worker.resume();
         assert!(in_flight.await.unwrap().starts_with("Prewritten"));
         let mut after = world.txn(prewrite(&["a"], 30, false)).await;
         while after.contains("not ready") {

@@ -128,8 +128,7 @@ fn refused(code: Code) -> PdError {
 
 fn route(region: Region) -> RegionRoute {
     let leader = region.peers.first().copied();
-    let (down, without_room, pending) = (Vec::new(), Vec::new(), Vec::new());
-    RegionRoute { region, leader, down, without_room, pending, approximate_bytes: 5 }
+    RegionRoute { approximate_bytes: 5, ..troupe_actors::testing::route(region, leader) }
 }
 
 fn routes(wanted: impl Fn(&Region) -> bool) -> PdReply {

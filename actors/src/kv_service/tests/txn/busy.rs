@@ -85,7 +85,7 @@ async fn turns_on_a_key_are_fifo_and_leave_no_state() {
 /// Regression: a transaction kept its turn while releasing locks in an unresponsive Region.
 #[test]
 fn a_dead_region_does_not_block_turns_on_a_healthy_key() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let conflicts = Arc::new(Mutex::new(0));
         let seen = conflicts.clone();
@@ -120,7 +120,7 @@ fn a_dead_region_does_not_block_turns_on_a_healthy_key() {
 /// its deadline.
 #[test]
 fn a_losing_transaction_releases_its_turn() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let writes = |body: &RegionBody, text: &str| {
             let RegionBody::Txn(command) = body else { return false };

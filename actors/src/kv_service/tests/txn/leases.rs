@@ -184,7 +184,7 @@ async fn an_expirer_that_dies_half_way_leaves_nothing_behind() {
 
 #[test]
 fn a_large_lease_is_revoked_in_transactions_of_bounded_size() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         let lease = grant(&service).await;
@@ -203,7 +203,7 @@ fn a_large_lease_is_revoked_in_transactions_of_bounded_size() {
 /// Regression: one lease with a key in an unavailable Region blocked deletion for all later leases.
 #[test]
 fn an_unavailable_region_does_not_block_deletion_elsewhere() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         for keys in [&["a", "y"], &["b", "z"]] {
@@ -227,7 +227,7 @@ fn an_unavailable_region_does_not_block_deletion_elsewhere() {
 /// timed out, the whole Region was treated as unavailable.
 #[test]
 fn a_contended_key_does_not_block_deletion_of_others() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env);
         let lease = grant(&service).await;

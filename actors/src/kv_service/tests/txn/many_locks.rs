@@ -87,7 +87,7 @@ async fn replies_that_list_blocking_locks_are_small() {
 /// Regression: a large commit sent all its prewrites at once, ahead of every other writer.
 #[test]
 fn a_large_commit_limits_its_concurrent_prewrites() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let mut txn = SessionClient::through(world.service_in(env), TxnSettings::default()).await;
         for part in names(40_000).chunks(1_000) {

@@ -5,7 +5,7 @@ use super::*;
 /// as expired.
 #[test]
 fn the_estimated_time_is_never_ahead_of_the_oracle() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let service = world.service_in(env.clone());
         world.engine.lock().unwrap().pd_takes = Duration::from_secs(5);

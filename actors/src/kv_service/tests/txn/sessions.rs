@@ -290,7 +290,7 @@ async fn the_locks_of_a_session_are_kept_alive_while_a_step_runs() {
 /// lock with a newer `for_update_ts`.
 #[test]
 fn a_session_whose_record_was_locked_again_commits() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let settings = TxnSettings { mode: TxnMode::Pessimistic, ..TxnSettings::default() };
         let mut talk = SessionClient::through(world.service_in(env.clone()), settings).await;

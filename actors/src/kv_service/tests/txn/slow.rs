@@ -103,7 +103,7 @@ async fn writers_and_the_client_of_a_slow_coordinator_agree() {
 /// that retried five times a second for two minutes.
 #[test]
 fn cleanup_of_failed_transactions_is_rate_limited() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let asked = Arc::new(Mutex::new(0));
         let counter = asked.clone();

@@ -282,7 +282,7 @@ async fn other_writes_of_an_optimistic_transaction_still_conflict() {
 /// Regression: only pessimistic transactions sent heartbeats while their steps ran.
 #[test]
 fn taken_rows_stay_locked_during_slow_steps() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         store_jobs(&world, 2).await;
         let service = world.service_in(env.clone());
@@ -358,7 +358,7 @@ async fn a_request_that_fails_keeps_the_locks_of_earlier_ones() {
 /// Regression: every idle worker checked the status of every busy worker.
 #[test]
 fn idle_workers_cost_little_while_others_do_long_jobs() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         let jobs = store_jobs(&world, 8).await;
         let mut busy = Vec::new();
@@ -393,7 +393,7 @@ fn idle_workers_cost_little_while_others_do_long_jobs() {
 #[test]
 fn a_worker_with_many_rows_does_not_hide_abandoned_jobs() {
     for others_are_free in [false, true] {
-        crate::cell::tests::run(|env| async move {
+        crate::testing::run(|env| async move {
             let world = World::new();
             let names: Vec<String> = (0..1_600).map(|i| format!("job/{i:04}")).collect();
             meanwhile(&world, names.iter().map(|name| store(name, name)).collect()).await;

@@ -104,7 +104,7 @@ async fn a_value_that_a_single_key_read_found_expired_stays_expired() {
 /// Regression: the old version's expiry was compared with the time at which the reply arrived.
 #[test]
 fn a_slow_read_finds_a_value_that_was_renewed_in_time() {
-    crate::cell::tests::run(|env| async move {
+    crate::testing::run(|env| async move {
         let world = World::new();
         meanwhile(&world, vec![expiring(10_000)]).await;
         world.engine.lock().unwrap().takes = |_, _| 100;

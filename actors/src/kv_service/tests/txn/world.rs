@@ -2,18 +2,14 @@
 //! Each node can be paused or killed at any of its commands.
 use super::*;
 use crate::kv_service::ServiceError;
-use troupe_storage::apply::txn_modify;
-use troupe_storage::engine::memory::MemoryEngine;
-use troupe_storage::engine::{Durability, KvEngine, WriteBatch};
-use troupe_storage::gc;
-use troupe_storage::txn::{TxnContext, execute};
+use crate::testing::{FakeTransport, MemoryStore, route};
 use troupe_types::key::successor;
 use troupe_types::pd::{ClusterView, StoreInfo, StoreState, StoreStats, StoreView};
 use troupe_types::txn::session::{
     CommitProtocol, Idempotency, OneShot, OneShotOutcome, TxnIsolation, TxnMode, TxnSettings,
 };
 use troupe_types::txn::{
-    Assertion, Mutation, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnError, TxnResult,
+    Assertion, Mutation, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnResult,
 };
 use troupe_types::{ClusterId, UnixMillis};
 
@@ -48,11 +44,8 @@ pub(super) type Instead = Box<dyn FnMut(&mut Engine, &TxnCommand) -> Option<Regi
 
 /// State shared by all Regions.
 pub(super) struct Engine {
-    engine: MemoryEngine,
+    store: MemoryStore,
     clock: u64,
-    max_ts: Timestamp,
-    /// Versions superseded below this timestamp have been garbage-collected.
-    gc_safe_point: Timestamp,
     /// Stores that PD knows.
     pub(super) members: Vec<StoreId>,
     /// Commands with these names take effect, but their replies are lost.
@@ -102,24 +95,11 @@ fn regions() -> Vec<Region> {
 impl Engine {
     /// Executes a command without waiting for locks.
     pub(super) fn execute(&mut self, command: &TxnCommand) -> TxnResult {
-        let snapshot = self.engine.snapshot();
-        let context = TxnContext {
-            snapshot: &*snapshot,
-            memory: &BTreeMap::new(),
-            max_ts: self.max_ts,
-            may_remember: false,
-            gc_safe_point: self.gc_safe_point,
-        };
-        let done = execute(command, &context).unwrap();
-        let changes = done.changes.iter().map(txn_modify).collect();
-        self.engine.write(WriteBatch { changes }, Durability::Buffered).unwrap();
-        done.result.unwrap_or_else(|| Err(TxnError::Locked(done.waits_for.unwrap())))
+        self.store.execute(command)
     }
 
     fn read(&mut self, command: &ReadCommand) -> ReadReply {
-        if let Some(view) = command.view().filter(|view| view.ts != Timestamp::MAX) {
-            self.max_ts = self.max_ts.max(view.ts);
-        }
+        let reply = self.store.read(command, UnixMillis(0));
         if let ReadCommand::TxnScan { range, .. } = command
             && self.scans_without_rows > 0
         {
@@ -127,8 +107,6 @@ impl Engine {
             let rest = KeyRange::new(successor(&range.start), range.end.clone());
             return ReadReply::TxnRows { rows: Vec::new(), rest: Some(rest), lock: None };
         }
-        let snapshot = self.engine.snapshot();
-        let reply = troupe_storage::read::read(&*snapshot, command, UnixMillis(0)).unwrap();
         if matches!(command, ReadCommand::ScanExpired { .. })
             && let Some(key) = self.after_scan.take()
         {
@@ -198,21 +176,15 @@ impl Engine {
 
     /// Returns all stored locks.
     pub(super) fn locks(&mut self) -> Vec<troupe_types::txn::LockInfo> {
-        let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
-        match self.read(&ReadCommand::ScanLocks { range, max_ts, limit: 1000 }) {
-            ReadReply::Locks { locks, .. } => locks,
-            other => panic!("{other:?}"),
-        }
+        self.store.locks()
     }
 }
 
 impl World {
     pub(super) fn new() -> Self {
         let engine = Engine {
-            engine: MemoryEngine::new(),
+            store: MemoryStore::default(),
             clock: 1 << 30,
-            max_ts: Timestamp(1),
-            gc_safe_point: Timestamp::ZERO,
             members: Vec::new(),
             lose: Vec::new(),
             log: Vec::new(),
@@ -242,7 +214,7 @@ impl World {
         KvService::new(ServiceParts {
             env,
             local: Arc::new(self.clone()),
-            transport: Arc::new(Fake::one_region()),
+            transport: Arc::new(FakeTransport::default()),
             pd: Arc::new(self.clone()),
             directory: SharedDirectory::default(),
             value_bytes: 6 << 20,
@@ -258,13 +230,8 @@ impl World {
 
     /// Garbage-collects with the current time as the safe point.
     pub(super) fn collect(&self) {
-        let mut engine = self.engine.lock().unwrap();
-        engine.gc_safe_point = Timestamp(engine.clock << 4);
-        let range = KeyRange::txn_space().data_range();
-        let snapshot = engine.engine.snapshot();
-        let found = gc::find(&*snapshot, &range, engine.gc_safe_point, usize::MAX).unwrap();
-        let changes = found.garbage.into_iter().flatten().collect();
-        engine.engine.write(WriteBatch { changes }, Durability::Buffered).unwrap();
+        let engine = self.engine.lock().unwrap();
+        engine.store.collect_garbage(Timestamp(engine.clock << 4));
     }
 
     /// Prewrites `names` with long-lived locks and abandons the transaction. The first is the primary.
@@ -497,15 +464,8 @@ impl World {
             PdRequest::Cluster => PdReply::Cluster(Box::new(cluster(&world.members))),
             _ => {
                 world.route_requests += 1;
-                let route = |region| RegionRoute {
-                    region,
-                    leader: Some(peer(1)),
-                    down: Vec::new(),
-                    without_room: Vec::new(),
-                    pending: Vec::new(),
-                    approximate_bytes: 0,
-                };
-                PdReply::Routes(regions().into_iter().map(route).collect())
+                let routes = regions().into_iter().map(|region| route(region, Some(peer(1))));
+                PdReply::Routes(routes.collect())
             }
         })
     }

@@ -3,9 +3,9 @@ use super::*;
 use crate::env::Env;
 use crate::kv_service::{CallOptions, KvService, ServiceParts};
 use crate::node::LocalPd;
+use crate::testing::route;
 use tokio::time::Instant;
 use troupe_types::UnixMillis;
-use troupe_types::pd::RegionRoute;
 
 /// Network latency of a request.
 const TRIP: Duration = Duration::from_millis(2);
@@ -36,45 +36,36 @@ impl RegionService for Distant {
     }
 }
 
-/// A PD whose timestamps follow the test clock.
-pub(super) struct Pd {
-    outside: Arc<Outside>,
+/// Adds routes to the Store's PD, and makes its timestamps follow the test clock.
+pub(super) struct RoutingPd {
+    inner: Arc<FakePd>,
     env: Env,
 }
 
-impl Pd {
+impl RoutingPd {
     pub(super) fn new(world: &World) -> Self {
-        Self { outside: world.outside.clone(), env: world.env.clone() }
+        Self { inner: world.pd.clone(), env: world.env.clone() }
     }
 
     fn answer(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult> {
         let UnixMillis(now_ms) = self.env.clock.unix();
-        self.outside.clock.fetch_max(Timestamp::compose(now_ms, 0).get(), Ordering::SeqCst);
+        self.inner.clock.fetch_max(Timestamp::compose(now_ms, 0).get(), Ordering::SeqCst);
         if matches!(request, PdRequest::Timestamps { .. }) {
-            return self.outside.call(request, deadline);
+            return self.inner.call(request, deadline);
         }
         let region = shape(REGION, KeyRange::txn_space());
         let leader = region.peers.first().copied();
-        let (down, pending) = (Vec::new(), Vec::new());
-        let route = RegionRoute {
-            region,
-            leader,
-            down,
-            pending,
-            without_room: Vec::new(),
-            approximate_bytes: 0,
-        };
-        std::future::ready(Ok(PdReply::Routes(vec![route]))).boxed()
+        std::future::ready(Ok(PdReply::Routes(vec![route(region, leader)]))).boxed()
     }
 }
 
-impl PdCaller for Pd {
+impl PdCaller for RoutingPd {
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult> {
         self.answer(request, deadline)
     }
 }
 
-impl LocalPd for Pd {
+impl LocalPd for RoutingPd {
     fn call(&self, request: PdRequest, deadline: Moment) -> BoxFuture<'static, PdResult> {
         self.answer(request, deadline)
     }
@@ -86,8 +77,8 @@ pub(super) fn service(world: &World, work: Duration) -> KvService {
     KvService::new(ServiceParts {
         env: world.env.clone(),
         local: Arc::new(Distant { stores: world.stores.clone(), work, free_at }),
-        transport: world.outside.clone(),
-        pd: Arc::new(Pd::new(world)),
+        transport: world.transport.clone(),
+        pd: Arc::new(RoutingPd::new(world)),
         directory: directory(),
         value_bytes: 6 << 20,
         read_bytes: 16 << 20,

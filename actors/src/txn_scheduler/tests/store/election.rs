@@ -1,5 +1,5 @@
 //! Application-level leader election: the leader's lease expires while candidates keep locking its key.
-use super::clients::{Pd, options, service};
+use super::clients::{RoutingPd, options, service};
 use super::*;
 use crate::env::Env;
 use crate::kv_service::KvService;
@@ -46,7 +46,7 @@ fn put(name: &str) -> TxnOp {
 async fn time_to_delete(env: Env, count: u64, candidate: Candidate) -> Duration {
     const TTL_MS: u64 = 3_000;
     let world = World::with_real_commands(env).await;
-    let (pd, service) = (Arc::new(Pd::new(&world)), service(&world, Duration::ZERO));
+    let (pd, service) = (Arc::new(RoutingPd::new(&world)), service(&world, Duration::ZERO));
     let parts = ExpirerParts { env: world.env.clone(), pd, service: service.clone() };
     let _expirer = start(parts, ActorId(0));
     let (o, granted) = (&options(&service), world.env.clock.unix());

@@ -1,10 +1,11 @@
 //! Tests that a Store with a full disk can remove a replica that is waiting for free space.
 use super::snapshots::promise;
 use super::*;
-use crate::apply::tests::failing::{Failing, InjectedFailure};
 use crate::node::RaftInbox;
 use crate::region_peer::core::members::conf_state;
 use crate::registry::ActorState;
+use crate::testing::{FaultyEngine, InjectedFailure};
+use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use troupe_storage::engine::KvEngine;
@@ -64,12 +65,12 @@ async fn expect_removal(world: &World, disk: &MemoryEngine, is_replaced_here: bo
         let newer = envelope(PeerId(201), &message(MessageType::MsgHeartbeat));
         world.stores.deliver(STORE, vec![newer], TraceTags::NONE);
     } else {
-        *world.outside.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
+        *world.pd.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
     }
     let row = || read_replica_state(disk, REGION).unwrap();
     let tombstone = Some(ReplicaState::Tombstone { peer: peer.id });
     until("the replica is removed", || row() == tombstone).await;
-    let heartbeats = world.outside.heartbeats.lock().unwrap();
+    let heartbeats = world.pd.heartbeats.lock().unwrap();
     let orphan = (REGION, Peer::learner(peer.id, STORE));
     assert!(heartbeats.first().is_none_or(|first| *first == (1, vec![orphan])));
 }
@@ -86,7 +87,7 @@ fn a_replica_waiting_for_disk_space_at_startup_can_be_removed() {
             let until_gone = folder.path().join("snap/recv-7-50-0");
             std::fs::create_dir_all(&until_gone).unwrap();
             let engine =
-                Arc::new(Failing::new(disk.clone(), 0, InjectedFailure::Stall { until_gone }));
+                Arc::new(FaultyEngine::new(disk.clone(), 0, InjectedFailure::Stall { until_gone }));
             let log = Arc::new(MemoryRaftLog::new());
             let world = World::on_disks(env, folder, engine.clone(), log);
             until("the replica waits for disk space", || engine.refusals() > 1).await;
@@ -104,7 +105,7 @@ fn a_replica_that_crashes_while_waiting_for_disk_space_can_be_removed() {
             let received = tempfile::tempdir().unwrap();
             let folder = received.path().join("recv-7-50-0");
             let stall = InjectedFailure::Stall { until_gone: folder.clone() };
-            let engine = Arc::new(Failing::new(disk.clone(), 0, stall));
+            let engine = Arc::new(FaultyEngine::new(disk.clone(), 0, stall));
             let world = following(env, engine.clone(), Arc::default()).await;
             std::fs::create_dir(&folder).unwrap();
             let (region, index, term) = (shared(), LogIndex(50), Term(6));
@@ -117,7 +118,7 @@ fn a_replica_that_crashes_while_waiting_for_disk_space_can_be_removed() {
             let snapshot = OutgoingSnapshot { envelope, manifest, folder };
             world.stores.deliver_snapshot(STORE, snapshot);
             until("the replica waits for disk space", || engine.refusals() > 1).await;
-            world.crash.0.store(true, Ordering::SeqCst);
+            world.crash_at_next_tick();
             let starts_again = || {
                 let actors = world.env.registry.list();
                 let it = actors.iter().find(|actor| actor.name == "store-1/region-7");

@@ -119,16 +119,16 @@ pub(super) fn commit_model(
 pub(super) fn with_model(
     env: &Env,
     store: &StoreHandle,
-    outside: &Arc<Outside>,
+    pd: &Arc<FakePd>,
 ) -> crate::txn_scheduler::SchedulerHandle {
-    let (transport, siblings) = (outside.clone(), store.siblings.clone());
+    let (transport, siblings) = (Arc::new(FakeTransport::default()), store.siblings.clone());
     let detector = DetectorClient::new(env.clone(), transport, directory(), siblings);
     let parts = SchedulerParts {
         env: env.clone(),
         store: STORE,
         router: store.router.clone(),
         engine: store.engine.clone(),
-        pd: outside.clone(),
+        pd: pd.clone(),
         detector: Arc::new(detector),
         concurrency: store.concurrency.clone(),
         space: store.space.clone(),

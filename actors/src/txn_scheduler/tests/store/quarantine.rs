@@ -44,8 +44,8 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
             world.stores.deliver(STORE, vec![envelope.clone()], TraceTags::NONE);
         };
         let heard = || {
-            let all = world.outside.raft.lock().unwrap();
-            all.iter().filter(|it| it.region == REGION).cloned().collect::<Vec<_>>()
+            let all = world.transport.raft_messages();
+            all.into_iter().filter(|it| it.region == REGION).collect::<Vec<_>>()
         };
         // The first disk check allocates the reserve, and later checks account for it.
         world.store.space.look(0);
@@ -86,20 +86,20 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
 fn a_quarantined_replica_that_was_replaced_elsewhere_is_removed() {
     run(|env| async {
         let (world, engine, peer, mut epoch) = with_quarantined(env);
-        let (outside, orphan) = (&world.outside, (REGION, Peer::learner(peer.id, STORE)));
+        let (pd, orphan) = (&world.pd, (REGION, Peer::learner(peer.id, STORE)));
         let expel = |epoch| {
-            *outside.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
+            *pd.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
         };
         // PD's epoch is not newer than the replica's, so the replica may have been added since.
         expel(epoch);
-        until("a few heartbeats", || outside.heartbeats.lock().unwrap().len() > 2).await;
-        assert!(outside.heartbeats.lock().unwrap().iter().all(|it| *it == (2, vec![orphan])));
+        until("a few heartbeats", || pd.heartbeats.lock().unwrap().len() > 2).await;
+        assert!(pd.heartbeats.lock().unwrap().iter().all(|it| *it == (2, vec![orphan])));
         let row = || read_replica_state(&*engine, REGION).unwrap();
         assert!(matches!(row(), Some(ReplicaState::Quarantined { .. })));
 
         epoch.conf_ver += 1;
         expel(epoch);
-        let last = || outside.heartbeats.lock().unwrap().last().cloned();
+        let last = || pd.heartbeats.lock().unwrap().last().cloned();
         until("the Store holds one replica", || last() == Some((1, Vec::new()))).await;
         assert_eq!(row(), Some(ReplicaState::Tombstone { peer: peer.id }));
     });

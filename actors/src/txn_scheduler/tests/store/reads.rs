@@ -5,16 +5,6 @@ use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
 use troupe_storage::engine::{Durability, KvEngine, Modify, WriteBatch};
 use troupe_types::error::BusyReason;
 
-/// A pool whose threads are all busy.
-#[derive(Default)]
-struct Busy(Mutex<Vec<Job>>);
-
-impl Worker for Busy {
-    fn run(&self, job: Job) {
-        self.0.lock().unwrap().push(job);
-    }
-}
-
 /// Copies all rows from `from` to an on-disk engine.
 fn copy(from: &dyn KvEngine, to: &RocksEngine) {
     let mut changes = Vec::new();
@@ -44,7 +34,7 @@ fn an_uncached_point_read_does_not_wait_for_scans() {
         let path = folder.path().join("kv");
         let open = || RocksEngine::open(&path, &RocksOptions::default()).unwrap();
         copy(&*world.store.engine, &open());
-        let scans = Arc::new(Busy::default());
+        let scans = InlineWorker::stalled();
         world.store.engine = Arc::new(open());
         world.store.read_pool = scans.clone();
         let stores = LocalStores::new([world.store.clone()]);
@@ -58,7 +48,7 @@ fn an_uncached_point_read_does_not_wait_for_scans() {
         for _ in 0..2 {
             actix_rt::spawn(stores.serve(read(scan.clone()), deadline));
         }
-        until("two scans wait", || scans.0.lock().unwrap().len() == 2).await;
+        until("two scans wait", || scans.queued() == 2).await;
         let view = world.store.engine.snapshot();
         let all = KeyRange::default();
         let in_memory = view.in_memory().unwrap();
@@ -66,10 +56,10 @@ fn an_uncached_point_read_does_not_wait_for_scans() {
         assert!(matches!(cold, Err(StorageError::NotInMemory)), "{cold:?}");
         let (keys, view) = (keys(&["a"]), ReadView::at(Timestamp(20)));
         let get = ReadCommand::TxnGet { keys, view, keys_only: false, max_bytes: u64::MAX };
-        let points = Arc::new(Busy::default());
+        let points = InlineWorker::stalled();
         let busy = StoreHandle { point_reads: points.clone(), ..world.store.clone() };
         actix_rt::spawn(LocalStores::new([busy]).serve(read(get.clone()), deadline));
-        until("the read is sent to the pool", || points.0.lock().unwrap().len() == 1).await;
+        until("the read is sent to the pool", || points.queued() == 1).await;
         let found = stores.serve(read(get), deadline).await;
         let Ok(RegionReply::Read(ReadReply::TxnValues(values))) = found else {
             panic!("{found:?}")
@@ -120,13 +110,13 @@ fn a_large_value_is_not_reread_for_its_length() {
 fn the_checksum_queue_is_bounded() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
-        let pool = Arc::new(Busy::default());
+        let pool = InlineWorker::stalled();
         world.store.read_pool = pool.clone();
         let stores = LocalStores::new([world.store.clone()]);
         let deadline = world.env.now().after(Duration::from_secs(20));
         let sum = ReadCommand::RawChecksum { range: KeyRange::txn_space(), limit: 100 };
         let ask = || actix_rt::spawn(stores.serve(read(sum.clone()), deadline));
-        let queued = || pool.0.lock().unwrap().len();
+        let queued = || pool.queued();
         let asked: Vec<_> = (0..10).map(|_| ask()).collect();
         let answered = || asked.iter().filter(|one| one.is_finished()).count();
         until("four are queued, the rest rejected", || (queued(), answered()) == (4, 6)).await;
@@ -134,7 +124,7 @@ fn the_checksum_queue_is_bounded() {
             let busy = RegionError::ServerIsBusy { what: BusyReason::ReadPool, backoff_ms: 10 };
             assert_eq!(one.await.unwrap(), Err(busy));
         }
-        pool.0.lock().unwrap().clear();
+        pool.drop_queued();
         ask();
         until("the next one is queued", || queued() == 1).await;
     });
@@ -145,7 +135,7 @@ fn the_checksum_queue_is_bounded() {
 fn the_read_queue_is_bounded_by_bytes() {
     run(|env| async {
         let mut world = World::with_real_commands(env).await;
-        let (gets, scans) = (Arc::new(Busy::default()), Arc::new(Busy::default()));
+        let (gets, scans) = (InlineWorker::stalled(), InlineWorker::stalled());
         (world.store.point_reads, world.store.read_pool) = (gets.clone(), scans.clone());
         let stores = LocalStores::new([world.store.clone()]);
         let deadline = world.env.now().after(Duration::from_secs(20));
@@ -166,12 +156,12 @@ fn the_read_queue_is_bounded_by_bytes() {
         };
         for (command, pool) in [(get, gets), (scan, scans)] {
             let ask = || actix_rt::spawn(stores.serve(read(command.clone()), deadline));
-            let queued = || pool.0.lock().unwrap().len();
+            let queued = || pool.queued();
             let asked: Vec<_> = (0..200).map(|_| ask()).collect();
             let answered = || asked.iter().filter(|one| one.is_finished()).count();
             until("each is queued or rejected", || queued() + answered() == 200).await;
             assert!((64..=128).contains(&queued()), "{} are queued", queued());
-            pool.0.lock().unwrap().clear();
+            pool.drop_queued();
             ask();
             until("the next one is queued", || queued() == 1).await;
         }

@@ -30,14 +30,14 @@ fn reads_racing_an_asynchronous_commit_see_it_or_stay_below_it() {
         let world = World::with_real_commands(env).await;
         world.until_prewritten("z", 1000).await;
         assert_eq!(world.get("a", 500).await, "nothing");
-        world.inline.holds_log.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
         let in_flight = world.begin(prewrite(&["a"], 100, true));
         let published = world.store.concurrency.clone();
         until("the lock is published", || published.published() == 1).await;
         assert_eq!(world.get("a", 500).await, "nothing");
         assert_eq!(world.get("a", 600).await, "locked by 100");
         assert_eq!(world.scan(600).await, (0, Some(100)));
-        world.inline.release_log();
+        world.log_worker.resume();
         let answer = in_flight.await.unwrap();
         assert!(answer.contains("min_commit_ts: 501"), "{answer}");
         // The stored lock behaves like the published one.
@@ -235,9 +235,9 @@ fn last_locks_includes_in_flight_locks() {
         let world = World::with_real_commands(env).await;
         let unknown = last_locks(&world, 50).await;
         assert!(matches!(unknown, Err(RegionError::NotReady { .. })), "{unknown:?}");
-        world.inline.holds_log.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
         let in_flight = world.begin(prewrite(&["a"], 10, false));
-        until("the log write is queued", || !world.inline.held.lock().unwrap().is_empty()).await;
+        until("the log write is queued", || world.log_worker.queued() > 0).await;
         world.store.safe_point.heard(Timestamp(50), world.env.now());
         let later = world.begin(prewrite(&["b"], 60, false));
         let (range, safe_point) = (KeyRange::txn_space(), Timestamp(50));
@@ -245,7 +245,7 @@ fn last_locks_includes_in_flight_locks() {
         let asked = actix_rt::spawn(asked);
         tokio::time::sleep(Duration::from_millis(200)).await;
         assert!(!asked.is_finished(), "the scan waits for in-flight commands");
-        world.inline.release_log();
+        world.log_worker.resume();
         let answer = asked.await.unwrap();
         let Ok(RegionReply::Read(ReadReply::Locks { locks, rest: None })) = answer else {
             panic!("{answer:?}")
@@ -284,7 +284,7 @@ fn a_store_runs_gc_up_to_the_safe_point_without_changing_reads() {
         let rows = || world.rows(Cf::Write);
         assert_eq!(rows(), 8);
         let before = (world.get("a", 35).await, world.get("b", 99).await);
-        *world.outside.gc.lock().unwrap() = GcState {
+        *world.pd.gc.lock().unwrap() = GcState {
             txn_safe_point: Timestamp(35),
             gc_safe_point: Timestamp(35),
             barriers: Vec::new(),
@@ -340,7 +340,7 @@ fn timestamps_that_pd_has_not_issued_are_rejected() {
         assert!(answer.contains("min_commit_ts: 41"), "{answer}");
         // Reading the latest version needs no timestamp from PD.
         assert_eq!(world.get("a", u64::MAX).await, "of 21");
-        world.outside.is_deaf.store(true, Ordering::SeqCst);
+        world.pd.is_deaf.store(true, Ordering::SeqCst);
         let unknown = world.txn(prewrite(&["c"], future.get(), false)).await;
         assert!(unknown.contains("cannot reach the Placement Driver"), "{unknown}");
     });
@@ -380,8 +380,8 @@ fn in_memory_locks_are_dropped_when_the_leader_crashes() {
         assert!(world.txn(lock(&["a"], 10, None)).await.starts_with("Locked"));
         assert_eq!(world.remembered().await, 1);
         let view = world.store.router.get(REGION).unwrap().view;
-        world.inline.holds_log.store(true, Ordering::SeqCst);
-        world.crash.0.store(true, Ordering::SeqCst);
+        world.log_worker.stall();
+        world.crash_at_next_tick();
         until("the replica crashes", || view.delegate().is_none()).await;
         // The replica cannot vote for itself while its log is stalled.
         until("the replica restarts", || {

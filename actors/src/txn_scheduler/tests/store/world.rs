@@ -14,57 +14,12 @@ thread_local! {
     pub(super) static FREE: Cell<u64> = const { Cell::new(DISK) };
 }
 
-/// Runs each job as a task on the arbiter. Log jobs can be stalled.
-#[derive(Clone, Default)]
-pub(super) struct Inline {
-    pub(super) holds_log: Arc<AtomicBool>,
-    pub(super) held: Arc<Mutex<Vec<Job>>>,
-}
-
-pub(super) struct InlineWorker {
-    inline: Inline,
-    is_log: bool,
-}
-
-impl Worker for InlineWorker {
-    fn run(&self, job: Job) {
-        if self.is_log && self.inline.holds_log.load(Ordering::SeqCst) {
-            self.inline.held.lock().unwrap().push(job);
-            return;
-        }
-        actix_rt::spawn(async move { job() });
-    }
-}
-
-impl Spawner for Inline {
-    fn worker(&self, name: &str, _: usize) -> Arc<dyn Worker> {
-        Arc::new(InlineWorker { inline: self.clone(), is_log: name.contains("log") })
-    }
-
-    fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
-        actix_rt::spawn(future);
-    }
-
-    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(tokio::time::sleep(duration))
-    }
-}
-
-impl Inline {
-    pub(super) fn release_log(&self) {
-        self.holds_log.store(false, Ordering::SeqCst);
-        for job in std::mem::take(&mut *self.held.lock().unwrap()) {
-            actix_rt::spawn(async move { job() });
-        }
-    }
-}
-
 /// A Store's replica count and its orphans.
 pub(super) type Heartbeat = (u64, Vec<(RegionId, Peer)>);
 
-/// A network with no other nodes, and a PD that issues timestamps unless `is_deaf` is set.
+/// A PD that issues timestamps unless `is_deaf` is set.
 #[derive(Default)]
-pub(super) struct Outside {
+pub(super) struct FakePd {
     pub(super) clock: AtomicU64,
     pub(super) is_deaf: AtomicBool,
     pub(super) gc: Mutex<GcState>,
@@ -72,11 +27,9 @@ pub(super) struct Outside {
     pub(super) expels: Mutex<Option<Expulsion>>,
     /// The heartbeats that PD responded to.
     pub(super) heartbeats: Mutex<Vec<Heartbeat>>,
-    /// Messages sent to other Stores.
-    pub(super) raft: Mutex<Vec<RaftEnvelope>>,
 }
 
-impl PdCaller for Outside {
+impl PdCaller for FakePd {
     fn call(&self, request: PdRequest, _: Moment) -> BoxFuture<'static, PdResult> {
         let answer = match request {
             PdRequest::Timestamps { count } if !self.is_deaf.load(Ordering::SeqCst) => {
@@ -98,65 +51,15 @@ impl PdCaller for Outside {
     }
 }
 
-impl Transport for Outside {
-    fn send_raft(&self, _: StoreId, messages: Vec<RaftEnvelope>, _: TraceTags) {
-        self.raft.lock().unwrap().extend(messages);
-    }
-
-    fn send_snapshot(
-        &self,
-        _: StoreId,
-        _: OutgoingSnapshot,
-    ) -> BoxFuture<'static, Result<(), TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn call_region(
-        &self,
-        _: RegionRequest,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn call_pd(
-        &self,
-        _: &str,
-        _: PdRequest,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-
-    fn fetch_trace(
-        &self,
-        _: NodeId,
-        _: u64,
-        _: Moment,
-    ) -> BoxFuture<'static, Result<Vec<crate::trace::WireSpan>, TransportError>> {
-        std::future::ready(Err(TransportError::UnknownAddress)).boxed()
-    }
-}
-
-/// Panics once, at the next tick of the data Region.
-#[derive(Default)]
-pub(super) struct OneCrash(pub(super) AtomicBool);
-
-impl Faults for OneCrash {
-    fn hit(&self, point: FaultPoint, region: RegionId) {
-        let is_due = point == FaultPoint::PeerTick && region == REGION;
-        assert!(!(is_due && self.0.swap(false, Ordering::SeqCst)), "planted in a tick");
-    }
-}
-
 pub(super) struct World {
     pub(super) env: Env,
     pub(super) store: StoreHandle,
     pub(super) stores: LocalStores,
     pub(super) own_stores: Option<LocalStores>,
-    pub(super) outside: Arc<Outside>,
-    pub(super) inline: Inline,
-    pub(super) crash: Arc<OneCrash>,
+    pub(super) pd: Arc<FakePd>,
+    pub(super) transport: Arc<FakeTransport>,
+    pub(super) log_worker: Arc<InlineWorker>,
+    panics: Arc<PlantedPanics>,
     _folder: tempfile::TempDir,
 }
 
@@ -220,7 +123,7 @@ impl World {
     /// Starts a Store that leads the system Region and one transactional Region.
     pub(super) async fn start(env: Env) -> Self {
         let mut world = Self::with_real_commands(env).await;
-        world.store.scheduler = with_model(&world.env, &world.store, &world.outside);
+        world.store.scheduler = with_model(&world.env, &world.store, &world.pd);
         // The Store's detector client still refers to the original `LocalStores`, so keep it alive.
         let stores = LocalStores::new([world.store.clone()]);
         world.own_stores = Some(std::mem::replace(&mut world.stores, stores));
@@ -245,10 +148,11 @@ impl World {
         engine: Arc<dyn KvEngine>,
         log: Arc<MemoryRaftLog>,
     ) -> Self {
-        let (inline, outside) = (Inline::default(), Arc::new(Outside::default()));
-        let crash = Arc::new(OneCrash::default());
-        env.spawner = Arc::new(inline.clone());
-        env.faults = crash.clone();
+        let (pd, transport) = (Arc::new(FakePd::default()), Arc::new(FakeTransport::default()));
+        let (spawner, panics) = (InlineSpawner::default(), Arc::new(PlantedPanics::default()));
+        let log_worker = spawner.log.clone();
+        env.spawner = Arc::new(spawner);
+        env.faults = panics.clone();
         let found = find_replicas(&*engine).unwrap();
         let setup = StoreSetup {
             env: env.clone(),
@@ -260,9 +164,9 @@ impl World {
                 bootstrapped: true,
             },
             disks: StoreDisks { folder: folder.path().to_owned(), engine, log },
-            transport: outside.clone(),
+            transport: transport.clone(),
             directory: directory(),
-            pd: outside.clone(),
+            pd: pd.clone(),
             generate_snapshot: nowhere(),
             send_snapshot: nowhere(),
             snapshot_folder: folder.path().join("snap"),
@@ -272,7 +176,22 @@ impl World {
         };
         let store = store::start(ActorId(0), &setup);
         let stores = LocalStores::new([store.clone()]);
-        Self { env, store, stores, own_stores: None, outside, inline, crash, _folder: folder }
+        Self {
+            env,
+            store,
+            stores,
+            own_stores: None,
+            pd,
+            transport,
+            log_worker,
+            panics,
+            _folder: folder,
+        }
+    }
+
+    /// Makes the data Region's replica panic once.
+    pub(super) fn crash_at_next_tick(&self) {
+        self.panics.plant(FaultPoint::PeerTick, REGION, 1);
     }
 
     /// Waits for the scheduler, which starts asynchronously.

@@ -1,7 +1,7 @@
-//! An engine that fails in the middle of an installation.
+//! An in-memory engine that fails partway through an installation or changes during an export.
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
@@ -12,7 +12,7 @@ use troupe_types::{KeyRange, Timestamp};
 
 /// The failure to inject into an installation.
 #[derive(Clone, PartialEq)]
-pub(crate) enum InjectedFailure {
+pub enum InjectedFailure {
     PowerCut,
     DiskFull,
     /// The disk is full until this directory is removed. RocksDB would block a write until then;
@@ -23,27 +23,46 @@ pub(crate) enum InjectedFailure {
 }
 
 /// An engine that fails after a given number of installation steps.
-pub(crate) struct Failing {
+pub struct FaultyEngine {
     inner: Arc<MemoryEngine>,
-    pub(crate) steps_left: Mutex<u32>,
+    pub steps_left: Mutex<u32>,
     then: InjectedFailure,
     refusals: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
+    /// Written at the start of the next export, after its view was taken.
+    pub during_export: Mutex<Option<WriteBatch>>,
+    /// Makes every range appear larger than any disk.
+    pub is_huge: AtomicBool,
 }
 
-impl Failing {
-    pub(crate) fn new(inner: Arc<MemoryEngine>, steps: u32, then: InjectedFailure) -> Self {
-        let (steps_left, freed) = (Mutex::new(steps), Mutex::default());
-        Self { inner, steps_left, then, refusals: AtomicU32::new(0), freed }
+impl Default for FaultyEngine {
+    /// Creates an empty engine that never fails.
+    fn default() -> Self {
+        Self::new(Arc::default(), u32::MAX, InjectedFailure::PowerCut)
+    }
+}
+
+impl FaultyEngine {
+    /// Wraps `inner`. After `steps` writes, `then` happens.
+    pub fn new(inner: Arc<MemoryEngine>, steps: u32, then: InjectedFailure) -> Self {
+        Self {
+            inner,
+            steps_left: Mutex::new(steps),
+            then,
+            refusals: AtomicU32::new(0),
+            freed: Mutex::default(),
+            during_export: Mutex::default(),
+            is_huge: AtomicBool::new(false),
+        }
     }
 
     /// Returns how many calls have failed with `DiskFull`.
-    pub(crate) fn refusals(&self) -> u32 {
+    pub fn refusals(&self) -> u32 {
         self.refusals.load(Ordering::SeqCst)
     }
 
     /// Returns the ranges whose files were removed.
-    pub(crate) fn freed(&self) -> Vec<KeyRange> {
+    pub fn freed(&self) -> Vec<KeyRange> {
         self.freed.lock().unwrap().clone()
     }
 
@@ -71,7 +90,7 @@ impl Failing {
     }
 }
 
-impl KvEngine for Failing {
+impl KvEngine for FaultyEngine {
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.inner.get(cf, key)
     }
@@ -103,6 +122,9 @@ impl KvEngine for Failing {
         range: &KeyRange,
         dir: &Path,
     ) -> Result<Vec<ExportedFile>, StorageError> {
+        if let Some(batch) = self.during_export.lock().unwrap().take() {
+            self.inner.write(batch, Durability::Buffered)?;
+        }
         self.inner.export(snapshot, range, dir)
     }
 
@@ -129,7 +151,8 @@ impl KvEngine for Failing {
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        self.inner.approximate_bytes(range)
+        let is_huge = self.is_huge.load(Ordering::SeqCst);
+        if is_huge { u64::MAX } else { self.inner.approximate_bytes(range) }
     }
 
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
