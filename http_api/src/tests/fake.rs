@@ -7,14 +7,12 @@ use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use store::FakeStore;
 use troupe_actors::env::CellOptions;
 use troupe_actors::kv_service::{KvService, ServiceParts};
 use troupe_actors::node::{PdCaller, RegionService, SessionService, SharedDirectory};
 use troupe_actors::real_env::real_env;
 use troupe_actors::registry::ActorId;
-use troupe_actors::trace::WireSpan;
-use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
+use troupe_actors::testing::{FakeTransport, MemoryStore};
 use troupe_actors::txn_session::{self, SessionOptions, Sessions, SessionsParts};
 use troupe_config::Config;
 use troupe_types::command::ReadCommand;
@@ -24,25 +22,27 @@ use troupe_types::pd::{
     ClusterView, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest, PdResult,
     RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
 };
-use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
-use troupe_types::txn::TxnError;
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::txn::session::SessionReply;
+use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{
     ClusterId, Code, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, Region, RegionEpoch,
-    RegionError, RegionId, StoreId, Term, Timestamp, TraceTags,
+    RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
 };
 
 mod pd;
-pub mod store;
 
 pub const NAME: &str = "test-cluster";
 const STORE: StoreId = StoreId(1);
 
 /// Returns the error, if any, to inject for a PD request.
 pub type PdFails = fn(&PdRequest) -> Option<PdError>;
+
+/// A hook that sees each transaction command first. If it returns a result, the command is not
+/// executed.
+pub type CommandHook = Box<dyn FnMut(&MemoryStore, &TxnCommand) -> Option<RegionResult> + Send>;
 
 /// A fault that disconnects an operation from the Stores and PD.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ pub struct Cut {
 pub struct Fake {
     /// The armed fault, and the number of changes requested since it was armed.
     cut: Mutex<Option<(Cut, usize)>>,
-    pub store: FakeStore,
+    pub store: MemoryStore,
     /// The error to inject for writes and quarantine releases in the second raw Region.
     pub refuse_right: Mutex<Option<RegionError>>,
     /// Latency of a Region request, in milliseconds.
@@ -73,6 +73,9 @@ pub struct Fake {
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
     pub writes: AtomicU64,
+    /// The error to inject for every transaction command.
+    pub refuse_txn: Mutex<Option<RegionError>>,
+    pub instead_of_txn: Mutex<Option<CommandHook>>,
     pub gc: Mutex<GcState>,
     /// Interactive transactions, if enabled.
     sessions: OnceLock<Arc<Sessions>>,
@@ -152,10 +155,11 @@ impl Fake {
                 if let Some(gone) = self.gone(command) {
                     return Ok(RegionReply::ReadRefused(Box::new(gone)));
                 }
-                Ok(RegionReply::Read(self.store.read(command)))
+                Ok(RegionReply::Read(self.store.read(command, real_now())))
             }
             RegionBody::Write(command) => {
-                if let Some(refusal) = self.refuse_right.lock().unwrap().clone().filter(|_| right) {
+                let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
+                if let Some(refusal) = refusal {
                     return Err(refusal);
                 }
                 self.writes.fetch_add(1, Ordering::Relaxed);
@@ -169,11 +173,11 @@ impl Fake {
             }
             RegionBody::Admin(_) => panic!("the gateway must change membership through PD"),
             RegionBody::Txn(command) => {
-                let refusal = self.store.refuse.lock().unwrap().clone();
+                let refusal = self.refuse_txn.lock().unwrap().clone();
                 if let Some(refusal) = refusal {
                     return Err(refusal);
                 }
-                if let Some(answer) = self.store.instead_of(command) {
+                if let Some(answer) = self.run_hook(command) {
                     return answer;
                 }
                 self.writes.fetch_add(1, Ordering::Relaxed);
@@ -196,6 +200,13 @@ impl Fake {
     fn gone(&self, command: &ReadCommand) -> Option<TxnError> {
         let (ts, safe_point) = (command.view()?.ts, self.gc.lock().unwrap().txn_safe_point);
         (ts < safe_point).then_some(TxnError::SnapshotGone { ts, safe_point })
+    }
+
+    fn run_hook(&self, command: &TxnCommand) -> Option<RegionResult> {
+        let mut hook = self.instead_of_txn.lock().unwrap().take()?;
+        let answer = hook(&self.store, command);
+        self.instead_of_txn.lock().unwrap().get_or_insert(hook);
+        answer
     }
 }
 
@@ -223,6 +234,11 @@ fn node() -> NodeInfo {
         http_address: "127.0.0.1:20180".to_owned(),
         version: "0.1.0".to_owned(),
     }
+}
+
+fn real_now() -> UnixMillis {
+    use troupe_actors::env::Clock as _;
+    troupe_actors::real_env::SystemClock.unix()
 }
 
 struct Shared(Arc<Fake>);
@@ -279,47 +295,6 @@ impl PdCaller for Shared {
     }
 }
 
-/// The transport of a single-node cluster.
-struct NoOthers;
-
-impl Transport for NoOthers {
-    fn send_raft(&self, _to: StoreId, _messages: Vec<RaftEnvelope>, _tags: TraceTags) {}
-
-    fn send_snapshot(
-        &self,
-        _to: StoreId,
-        _snapshot: OutgoingSnapshot,
-    ) -> BoxFuture<'static, Result<(), TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn call_region(
-        &self,
-        _request: RegionRequest,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<RegionResult, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn call_pd(
-        &self,
-        _address: &str,
-        _request: PdRequest,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-
-    fn fetch_trace(
-        &self,
-        _node: NodeId,
-        _id: u64,
-        _deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<WireSpan>, TransportError>> {
-        Box::pin(async { Err(TransportError::UnknownAddress) })
-    }
-}
-
 /// Creates a gateway backed by a new fake.
 pub fn gateway(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
     let (parts, fake) = parts(config);
@@ -350,7 +325,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let service = KvService::new(ServiceParts {
         env: env.clone(),
         local: Arc::new(Shared(fake.clone())),
-        transport: Arc::new(NoOthers),
+        transport: Arc::new(FakeTransport::default()),
         pd: Arc::new(Shared(fake.clone())),
         directory,
         value_bytes: config.limits.value.bytes(),

@@ -157,7 +157,7 @@ async fn a_partial_import_line_is_charged() {
 #[actix_web::test]
 async fn an_import_is_one_request_and_its_rows_are_charged() {
     let (server, fake) = server_over_fake(|_| {});
-    *fake.store.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(|_, command| match command {
         TxnCommand::Prewrite(_) => {
             let what = BusyReason::Mailbox;
             Some(Err(RegionError::ServerIsBusy { what, backoff_ms: 100 }))

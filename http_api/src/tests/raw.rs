@@ -2,8 +2,10 @@
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
 use troupe_config::Config;
-use troupe_types::RegionError;
+use troupe_types::command::RawChange;
+use troupe_types::key::raw_key;
 use troupe_types::raw_value::value_hash;
+use troupe_types::{RegionError, UnixMillis, WriteCommand};
 
 const KEY: &str = "/v1/raw/keys/greeting";
 
@@ -127,7 +129,8 @@ async fn rows_expire_after_their_ttl() {
     send!(app, request("PUT", "/v1/raw/keys/a?ttl=1h").set_payload("x"));
     let left = send!(app, request("GET", "/v1/raw/keys/a")).json()["ttl_ms"].as_u64().unwrap();
     assert!((3_500_000..=3_600_000).contains(&left), "{left}");
-    fake.store.put_raw("a", "x", Some(troupe_types::UnixMillis(1)));
+    let expired = RawChange::Put { value: "x".into(), expires_at: Some(UnixMillis(1)) };
+    fake.store.write(&WriteCommand::RawWrite { changes: vec![(raw_key(0, b"a"), expired)] });
     assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "KEY_NOT_FOUND");
 }
 
@@ -248,7 +251,7 @@ async fn compare_and_swap_returns_the_previous_value() {
 async fn filled() -> (std::sync::Arc<crate::HttpState>, std::sync::Arc<super::fake::Fake>) {
     let (state, fake) = gateway(Config::default());
     for key in ["a1", "a2", "a3", "m", "z1", "z2"] {
-        fake.store.put_raw(key, &key.to_uppercase(), None);
+        fake.store.put_raw(raw_key(0, key.as_bytes()), key.to_uppercase());
     }
     (state, fake)
 }

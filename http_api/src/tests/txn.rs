@@ -177,7 +177,7 @@ async fn transaction_errors_name_their_cause() {
     assert_eq!(insert.json()["context"], json!({"key": "k"}));
     let add = send!(app, run(json!({"then": [{"add": {"key": "k", "by": 1}}]})));
     assert_eq!(add.code(), "NOT_AN_INTEGER");
-    *fake.store.refuse.lock().unwrap() = Some(RegionError::OutcomeUnknown {
+    *fake.refuse_txn.lock().unwrap() = Some(RegionError::OutcomeUnknown {
         why: troupe_types::error::UnknownReason::ConnectionLost,
     });
     let timeout = "/v1/txn?timeout=200ms";
