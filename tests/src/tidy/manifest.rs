@@ -3,7 +3,8 @@ use super::Finding;
 use serde_json::Value;
 
 /// Crates from lowest to highest. Each may depend only on earlier ones.
-const LAYERS: [&str; 9] = [
+const LAYERS: [&str; 11] = [
+    "troupe-golden",
     "troupe-types",
     "troupe-config",
     "troupe-storage",
@@ -12,6 +13,7 @@ const LAYERS: [&str; 9] = [
     "troupe-http-api",
     "troupe-grpc-api",
     "troupe-server",
+    "troupe-bench",
     "troupe-tests",
 ];
 
