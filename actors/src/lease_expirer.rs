@@ -13,6 +13,7 @@ use crate::node::LocalPd;
 use crate::registry::ActorId;
 use crate::supervision::{ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise};
 use crate::transport::slot::MailboxSlot;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::Generation;
@@ -64,6 +65,11 @@ impl LeaseExpirer {
 
 impl Acts for LeaseExpirer {
     const KIND: &'static str = "leases";
+    type Message = Infallible;
+
+    fn on(&mut self, message: Infallible, _cx: &mut Cx<'_, Self>) {
+        match message {}
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         for list in LeaseList::ALL {

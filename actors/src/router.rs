@@ -5,8 +5,8 @@
 //! reading. A leader that stalled past its lease in between fails the second check.
 use crate::cell::Mailbox;
 use crate::env::Clock;
-use crate::region_peer::RegionPeer;
 use crate::region_peer::core::Delegate;
+use crate::region_peer::{PeerMessage, RegionPeer};
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
 use std::sync::Arc;
@@ -97,6 +97,16 @@ impl Router {
     #[must_use]
     pub fn get(&self, region: RegionId) -> Option<PeerHandle> {
         self.peers.get(&region).map(|handle| handle.value().clone())
+    }
+
+    /// Reports finished work to the incarnation that requested it. If that incarnation is gone, the
+    /// message is dropped: its successor recovers from disk and must not see it.
+    pub fn complete(&self, region: RegionId, generation: Generation, message: PeerMessage) {
+        let is_requester =
+            |peer: &PeerHandle| peer.generation == generation || planted!(FenceForgotten);
+        if let Some(peer) = self.get(region).filter(is_requester) {
+            let _ = peer.mailbox.tell(message);
+        }
     }
 
     /// Registers an incarnation, replacing any previous one.

@@ -8,13 +8,13 @@ use crate::region_one::RegionOne;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::cell::{Acts, Cx, Delivery, Message, On, ReplyTo};
+use troupe_actors::cell::{Acts, Cx, Delivery, Message, ReplyTo};
 use troupe_actors::env::Env;
 use troupe_actors::node::{RegionService, SharedDirectory};
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::{RegionEpoch, StoreId};
 
-/// [`crate::PdHandle`] → PdActor: handle a PD request. Ask; replies with an error on expiry.
+/// [`crate::PdHandle`] → PdActor: handle a PD request. Replies with an error on expiry.
 /// Retry safety depends on the request; every request that changes state may be retried.
 #[derive(Debug)]
 pub struct PdCall {
@@ -23,8 +23,9 @@ pub struct PdCall {
 }
 
 impl Message for PdCall {
-    const NAME: &'static str = "PdCall";
-    const DELIVERY: Delivery = Delivery::Ask;
+    fn label(&self) -> (&'static str, Delivery) {
+        ("PdCall", Delivery::Ask)
+    }
 
     fn expire(self) {
         let why = "the request timed out in the queue".to_owned();
@@ -147,6 +148,14 @@ impl PdActor {
 
 impl Acts for PdActor {
     const KIND: &'static str = "pd";
+    type Message = PdCall;
+
+    fn on(&mut self, call: PdCall, cx: &mut Cx<'_, Self>) {
+        let id = self.next_request;
+        self.next_request += 1;
+        self.waiting.insert(id, call.reply);
+        self.step(Input::Request { id, request: call.request }, cx);
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.ask_status(cx);
@@ -158,15 +167,6 @@ impl Acts for PdActor {
         self.waiting.retain(|_, reply| !reply.is_abandoned());
         self.step(Input::Tick, cx);
         self.ask_status(cx);
-    }
-}
-
-impl On<PdCall> for PdActor {
-    fn on(&mut self, call: PdCall, cx: &mut Cx<'_, Self>) {
-        let id = self.next_request;
-        self.next_request += 1;
-        self.waiting.insert(id, call.reply);
-        self.step(Input::Request { id, request: call.request }, cx);
     }
 }
 

@@ -21,10 +21,6 @@
 //!                    TsoOracle          RegionService: replica of Region 1 on a local Store
 //! ```
 //!
-//! | message | from → to | delivery |
-//! |---|---|---|
-//! | [`PdCall`] | [`PdHandle`] → PdActor | Ask |
-//!
 //! Not supported: label-aware placement, load balancing, hot Region scheduling and merges.
 pub mod actor;
 pub mod core;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use troupe_actors::env::FaultPoint;
 use troupe_actors::kv_service::KvService;
 use troupe_actors::node::RegionService;
-use troupe_actors::region_peer::EntriesPersisted;
+use troupe_actors::region_peer::PeerMessage;
 use troupe_actors::registry::{ActorEntry, ActorState};
 use troupe_storage::region_state::{ReplicaState, read_apply_state, read_replica_state};
 use troupe_tests::sim::node::Plan;
@@ -448,11 +448,10 @@ fn a_message_for_an_earlier_incarnation_is_ignored() {
         let is_new = || handle().is_some_and(|handle| handle.generation > old);
         cluster.until("the restart", 5 * SECOND, is_new).await;
         let tell = |generation| {
-            let told = handle()
-                .expect("the replica is running")
-                .mailbox
-                .tell(EntriesPersisted { generation, number: 1 << 40 });
-            assert!(told.is_ok());
+            let router = cluster.world.with_life(node, |life| life.store.router.clone());
+            assert!(handle().is_some(), "the replica is running");
+            let message = PeerMessage::Persisted { number: 1 << 40 };
+            router.expect("the node is up").complete(region, generation, message);
         };
         tell(old);
         cluster.put(NodeId(1), VICTIM).await;

@@ -8,6 +8,8 @@
 use super::ExpirySchedule;
 use crate::cell::ReplyTo;
 use crate::env::{FaultPoint, Faults};
+use crate::region_peer::Waiter;
+use crate::region_peer::Waiter;
 use crate::region_peer::core::members::after_entry;
 use crate::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
 use crate::supervision::life::panic_message;
@@ -36,19 +38,16 @@ use troupe_types::{
 /// Even a small entry may read a large value and write it back.
 const MAX_BATCH_BYTES: usize = 32 << 20;
 
-/// The reply channel of a pending write.
-pub type Waiter = ReplyTo<RegionResult>;
-
 /// A unit of work for the apply thread.
 #[derive(Debug)]
 pub enum Task {
-    /// A peer starts or restarts from this state.
+    /// Starting RegionPeer → Apply: resume from this state.
     Adopt(Adopted),
-    /// Apply entries, in order.
+    /// RegionPeer → Apply: apply these entries in order. The reply is `Applied`.
     Entries { region: RegionId, generation: Generation, entries: Vec<CommittedEntry<Waiter>> },
     /// The replica's data was removed; ignore any entries that arrive later.
     Forget(RegionId),
-    /// Quarantine a replica, or release it.
+    /// Store → Apply: quarantine a replica, or release it.
     SetQuarantine {
         region: RegionId,
         /// The reason for the quarantine, or `None` to release the replica.
@@ -56,6 +55,19 @@ pub enum Task {
         /// Once the change is durable, receives the replica's id and epoch, if there is a replica.
         reply: ReplyTo<Option<(PeerId, RegionEpoch)>>,
     },
+}
+
+impl Task {
+    /// Returns the Region whose other work this task is ordered with.
+    #[must_use]
+    pub fn region(&self) -> RegionId {
+        match self {
+            Self::Adopt(adopted) => adopted.region.id,
+            Self::Entries { region, .. }
+            | Self::Forget(region)
+            | Self::SetQuarantine { region, .. } => *region,
+        }
+    }
 }
 
 /// State that a peer starts from.

@@ -1,10 +1,10 @@
 //! Apply: writes the committed entries of all Regions on a Store to its engine.
 //!
 //! ```text
-//! RegionPeer ─ ApplyCommitted ──► Apply ─ queued entries ─► apply thread
+//! RegionPeer ─ Task::Entries ───► Apply ─ queued entries ─► apply thread
 //!     ▲                                       one WriteBatch with the applied indexes
 //!     │                                            │ replies directly to the writers
-//!     ├── EntriesApplied ◄─────── Apply ◄─ RoundDone
+//!     ├── Applied ◄────────────── Apply ◄─ RoundDone
 //!     │
 //! RegionPeer ─ InstallSnapshot ─► Apply ─ one by one ─► installer thread
 //!     ▲                                                    │ takes minutes; other Regions continue
@@ -18,27 +18,18 @@
 //! hit every replica. It therefore halts only the affected Region (see [`executor`]).
 //!
 //! The Store supervises Apply as an essential actor.
-//!
-//! | message | from → to | delivery |
-//! |---|---|---|
-//! | [`ApplyCommitted`], [`InstallSnapshot`], [`DestroyData`] | RegionPeer → Apply | Must |
-//! | [`DestroyData`], [`SetQuarantine`] | Store → Apply, for a replica that is not running | Must |
-//! | [`AdoptRegion`] | starting RegionPeer → Apply | Must |
-//! | [`FenceApply`] | supervisor of a RegionPeer → Apply | Must |
-//! | `RoundDone`, `InstallEnded`, `RemovalEnded` | the two threads → Apply | Must |
 mod actor;
 pub mod core;
 pub mod executor;
 pub(crate) mod expiry;
 pub mod install;
+mod messages;
 pub mod removal;
 mod traces;
 
-pub use actor::{
-    AdoptRegion, Apply, ApplyCommitted, ApplyParts, DestroyData, FenceApply, InstallSnapshot,
-    SetQuarantine,
-};
+pub use actor::{Apply, ApplyParts};
 pub use expiry::ExpirySchedule;
+pub use messages::ApplyMessage;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,5 +1,5 @@
 //! Mailboxes with admission control, and ports: typed senders that hide the receiver.
-use super::{Acts, Cell, Delivery, Message, On};
+use super::{Acts, Cell, Delivery, Message};
 use crate::registry::{ActorEntry, ActorId, ActorState};
 use crate::trace;
 use actix::Addr;
@@ -79,21 +79,20 @@ impl<A: Acts> Mailbox<A> {
     /// # Errors
     /// Returns the message if the actor is down, or if the mailbox is full and the delivery class
     /// is not [`Delivery::Must`].
-    pub fn tell<M: Message>(&self, message: M) -> Result<(), (Refused, M)>
-    where
-        A: On<M>,
-    {
+    pub fn tell(&self, message: A::Message) -> Result<(), (Refused, A::Message)> {
         self.tell_by(message, Moment::NEVER)
     }
 
     /// Like [`Mailbox::tell`], but the message is not handled after `deadline`.
-    pub fn tell_by<M: Message>(&self, message: M, deadline: Moment) -> Result<(), (Refused, M)>
-    where
-        A: On<M>,
-    {
+    pub fn tell_by(
+        &self,
+        message: A::Message,
+        deadline: Moment,
+    ) -> Result<(), (Refused, A::Message)> {
         let Inner { addr, entry, generation, env } = &*self.0;
-        let bytes = message.bytes();
-        let admitted = check_alive(entry, *generation).and_then(|()| admit::<M>(entry, env, bytes));
+        let ((_, delivery), bytes) = (message.label(), message.bytes());
+        let admitted =
+            check_alive(entry, *generation).and_then(|()| admit(entry, env, delivery, bytes));
         if let Err(refused) = admitted {
             return Err((refused, message));
         }
@@ -112,10 +111,7 @@ impl<A: Acts> Mailbox<A> {
 
     /// Returns a port that sends to this mailbox.
     #[must_use]
-    pub fn port<M: Message>(&self) -> Port<M>
-    where
-        A: On<M>,
-    {
+    pub fn port(&self) -> Port<A::Message> {
         let mailbox = self.clone();
         Port(Arc::new(move |message, deadline| mailbox.tell_by(message, deadline)))
     }
@@ -134,15 +130,16 @@ fn check_alive(entry: &ActorEntry, generation: Generation) -> Result<(), Refused
     Err(Refused::Down { kind: entry.kind })
 }
 
-fn admit<M: Message>(
+fn admit(
     entry: &ActorEntry,
     env: &crate::env::Env,
+    delivery: Delivery,
     bytes: usize,
 ) -> Result<(), Refused> {
     let depth = entry.depth.load(Ordering::Relaxed);
     let held = entry.bytes.load(Ordering::Relaxed);
     let full = depth >= env.cells.mailbox_messages || held + bytes > env.cells.mailbox_bytes;
-    match M::DELIVERY {
+    match delivery {
         Delivery::Must => Ok(()),
         Delivery::Droppable if full => {
             entry.dropped.fetch_add(1, Ordering::Relaxed);
@@ -158,7 +155,7 @@ fn admit<M: Message>(
 
 type Deliver<M> = dyn Fn(M, Moment) -> Result<(), (Refused, M)> + Send + Sync;
 
-/// A destination for `M`: a mailbox, a router that looks one up, or a test probe.
+/// A destination for `M`: a mailbox, the current incarnation of a restartable actor, or a test probe.
 pub struct Port<M>(Arc<Deliver<M>>);
 
 impl<M> Clone for Port<M> {

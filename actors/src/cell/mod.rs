@@ -1,7 +1,7 @@
 //! The cell: the generic shell around every actor.
 //!
-//! An actor implements [`Acts`], plus [`On`] for each message it accepts. actix only sees the
-//! [`Cell`] that wraps it, so everything that actors have in common is implemented here:
+//! An actor implements [`Acts`] and has one [`Message`] type. actix only sees the [`Cell`] that wraps
+//! it, so everything that actors have in common is implemented here:
 //!
 //! | file | what every actor gets |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | [`recorder`] | a record of recent inputs, for crash reports |
 //!
 //! ```text
-//! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► On::on ─┐
+//! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► Acts::on ┐
 //!                                                            ▲                   │ first of a batch
 //!                                                            └── Acts::flush ◄───┘ (after all queued)
 //! ```
@@ -23,6 +23,7 @@ pub mod shell;
 pub use mailbox::{Mailbox, Port, Refused};
 pub use shell::{Cell, Cx};
 
+use std::convert::Infallible;
 use tokio::sync::oneshot;
 
 /// How a message is delivered when the receiver is busy or down.
@@ -36,12 +37,10 @@ pub enum Delivery {
     Ask,
 }
 
-/// A message between actors.
+/// Everything that one actor accepts: usually an enum, and where possible its core's input.
 pub trait Message: Send + 'static {
-    /// Name in traces, metrics and recordings.
-    const NAME: &'static str;
-    /// Delivery class.
-    const DELIVERY: Delivery;
+    /// Returns the name in traces, metrics and recordings, and the delivery class.
+    fn label(&self) -> (&'static str, Delivery);
 
     /// Returns the size to count against the mailbox's byte limit.
     fn bytes(&self) -> usize {
@@ -66,10 +65,21 @@ pub trait Message: Send + 'static {
     }
 }
 
-/// An actor's kind and lifecycle hooks.
+/// For actors that run on timers alone.
+impl Message for Infallible {
+    fn label(&self) -> (&'static str, Delivery) {
+        match *self {}
+    }
+}
+
+/// An actor: its kind, its message handler and its lifecycle hooks.
 pub trait Acts: Sized + Unpin + 'static {
     /// Label in the registry and in metrics.
     const KIND: &'static str;
+    type Message: Message;
+
+    /// Handles a message, typically by stepping the core and performing its outputs.
+    fn on(&mut self, message: Self::Message, cx: &mut Cx<'_, Self>);
 
     /// Called once, before the first message.
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {}
@@ -79,12 +89,6 @@ pub trait Acts: Sized + Unpin + 'static {
 
     /// Called when a timer set with [`Cx::wake_after`] fires.
     fn wake(&mut self, _token: u64, _cx: &mut Cx<'_, Self>) {}
-}
-
-/// An actor that handles messages of type `M`.
-pub trait On<M: Message>: Acts {
-    /// Converts the message to an input, steps the core and performs its outputs.
-    fn on(&mut self, message: M, cx: &mut Cx<'_, Self>);
 }
 
 /// The reply slot of a request. Dropping it signals to the caller that the actor is gone.

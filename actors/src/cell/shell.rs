@@ -2,7 +2,7 @@
 //! after each batch, and yields so that a hot actor cannot starve its arbiter.
 use super::mailbox::{Header, Traced};
 use super::recorder::Recorded;
-use super::{Acts, Mailbox, Message, On};
+use super::{Acts, Mailbox, Message};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId};
 use crate::trace::{self, Current, OpenSpan, Place, SpanKind, micros};
@@ -102,10 +102,9 @@ impl<A: Acts> Cell<A> {
     }
 
     /// Opens a span for handling `message`, if it is traced.
-    fn span<M: Message>(&self, message: &M, header: &Header) -> Option<OpenSpan> {
+    fn span(&self, name: &'static str, message: &A::Message, header: &Header) -> Option<OpenSpan> {
         let Frame { env, entry, .. } = &self.frame;
-        let mut open =
-            OpenSpan::begin(env, &header.tags, SpanKind::Message, M::NAME, entry.as_ref())?;
+        let mut open = OpenSpan::begin(env, &header.tags, SpanKind::Message, name, entry.as_ref())?;
         open.span.about = message.about().into();
         open.span.from = env.registry.get(header.from).map(|from| Place::from(from.as_ref()));
         open.span.bytes = message.bytes() as u64;
@@ -123,10 +122,10 @@ impl<A: Acts> Actor for Cell<A> {
     }
 }
 
-impl<A: On<M>, M: Message> Handler<Traced<M>> for Cell<A> {
+impl<A: Acts> Handler<Traced<A::Message>> for Cell<A> {
     type Result = ();
 
-    fn handle(&mut self, traced: Traced<M>, ctx: &mut Self::Context) {
+    fn handle(&mut self, traced: Traced<A::Message>, ctx: &mut Self::Context) {
         let Traced { message, header } = traced;
         let entry = self.frame.entry.clone();
         entry.depth.fetch_sub(1, Ordering::Relaxed);
@@ -137,9 +136,10 @@ impl<A: On<M>, M: Message> Handler<Traced<M>> for Cell<A> {
             self.after_input(ctx);
             return;
         }
-        self.record(began, M::NAME, message.detail());
-        entry.set_last_message(M::NAME);
-        let span = self.span(&message, &header);
+        let (name, _) = message.label();
+        self.record(began, name, message.detail());
+        entry.set_last_message(name);
+        let span = self.span(name, &message, &header);
         let tags = trace::tags_of(span.as_ref());
         self.frame.batch_tags.merge(&tags);
         self.frame.deadline = header.deadline;

@@ -1,5 +1,6 @@
 //! Tests of the cell, on a single thread with a paused clock.
-use super::{Acts, Cx, Delivery, Mailbox, Message, On, Port, Refused, ReplyTo};
+use self::ProbeMessage::{Poke, Question, Say};
+use super::{Acts, Cx, Delivery, Mailbox, Message, Port, Refused, ReplyTo};
 use crate::env::{CellOptions, Clock, Env};
 use crate::real_env::real_env;
 use crate::registry::{ActorId, ActorState};
@@ -73,7 +74,7 @@ impl Seen {
 /// An actor that follows [`Say`] commands and logs every event.
 pub(crate) struct Probe {
     pub(crate) seen: Seen,
-    pub(crate) relay: Option<Port<Say>>,
+    pub(crate) relay: Option<Port<ProbeMessage>>,
     pub(crate) breaks_at_start: bool,
     breaks_flush: bool,
 }
@@ -90,39 +91,46 @@ impl Drop for Probe {
     }
 }
 
-pub(crate) struct Say(pub(crate) &'static str);
+pub(crate) enum ProbeMessage {
+    Say(&'static str),
+    Poke,
+    Question { reply: ReplyTo<&'static str> },
+}
 
-impl Message for Say {
-    const NAME: &'static str = "Say";
-    const DELIVERY: Delivery = Delivery::Must;
+impl Message for ProbeMessage {
+    fn label(&self) -> (&'static str, Delivery) {
+        match self {
+            Say(_) => ("Say", Delivery::Must),
+            Poke => ("Poke", Delivery::Droppable),
+            Question { .. } => ("Question", Delivery::Ask),
+        }
+    }
 
     fn bytes(&self) -> usize {
-        self.0.len()
+        if let Say(word) = self { word.len() } else { 0 }
     }
-}
-
-struct Poke;
-
-impl Message for Poke {
-    const NAME: &'static str = "Poke";
-    const DELIVERY: Delivery = Delivery::Droppable;
-}
-
-pub(crate) struct Question {
-    pub(crate) reply: ReplyTo<&'static str>,
-}
-
-impl Message for Question {
-    const NAME: &'static str = "Question";
-    const DELIVERY: Delivery = Delivery::Ask;
 
     fn expire(self) {
-        self.reply.send("expired");
+        if let Question { reply } = self {
+            reply.send("expired");
+        }
     }
 }
 
 impl Acts for Probe {
     const KIND: &'static str = "probe";
+    type Message = ProbeMessage;
+
+    fn on(&mut self, message: ProbeMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            Say(word) => self.obey(word, cx),
+            Poke => self.seen.note("poke"),
+            Question { reply } => {
+                self.seen.note("question");
+                reply.send("answer");
+            }
+        }
+    }
 
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {
         self.seen.note("started");
@@ -140,13 +148,13 @@ impl Acts for Probe {
     }
 }
 
-impl On<Say> for Probe {
-    fn on(&mut self, message: Say, cx: &mut Cx<'_, Self>) {
-        self.seen.note(message.0);
+impl Probe {
+    fn obey(&mut self, word: &'static str, cx: &mut Cx<'_, Self>) {
+        self.seen.note(word);
         for tag in trace::current().tags.tags() {
             self.seen.note(format!("trace {} with {} hops left", tag.id, tag.hops_left));
         }
-        match message.0 {
+        match word {
             "break in handler" => panic!("planted in a handler"),
             "break in flush" => self.breaks_flush = true,
             "break in wake" => cx.wake_after(Duration::from_millis(1), 13),
@@ -163,19 +171,6 @@ impl On<Say> for Probe {
     }
 }
 
-impl On<Poke> for Probe {
-    fn on(&mut self, _: Poke, _cx: &mut Cx<'_, Self>) {
-        self.seen.note("poke");
-    }
-}
-
-impl On<Question> for Probe {
-    fn on(&mut self, message: Question, _cx: &mut Cx<'_, Self>) {
-        self.seen.note("question");
-        message.reply.send("answer");
-    }
-}
-
 /// Starts a probe and waits until it is idle.
 async fn idle(env: &Env, name: &str, seen: &Seen) -> Mailbox<Probe> {
     let probe = Probe::new(seen);
@@ -185,7 +180,7 @@ async fn idle(env: &Env, name: &str, seen: &Seen) -> Mailbox<Probe> {
     mailbox
 }
 
-fn question() -> (Question, tokio::sync::oneshot::Receiver<&'static str>) {
+fn question() -> (ProbeMessage, tokio::sync::oneshot::Receiver<&'static str>) {
     let (reply, answer) = ReplyTo::channel();
     (Question { reply }, answer)
 }
@@ -267,7 +262,7 @@ fn traces_propagate_with_one_hop_fewer_and_record_spans() {
         let (seen_a, seen_b) = (Seen::default(), Seen::default());
         let b = idle(&env, "b", &seen_b).await;
         let mut probe = Probe::new(&seen_a);
-        probe.relay = Some(b.port::<Say>());
+        probe.relay = Some(b.port());
         let a = start_essential(&env, ActorId(0), "a".to_owned(), |_| probe);
         trace::with_tags(TraceTags::start(9), || assert!(a.tell(Say("relay")).is_ok()));
         until("the second message", || seen_b.has("relayed")).await;

@@ -8,6 +8,7 @@ use crate::registry::ActorId;
 use crate::supervision::{ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise};
 use crate::transport::slot::MailboxSlot;
 use arc_swap::ArcSwap;
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,6 +133,11 @@ impl GcActor {
 
 impl Acts for GcActor {
     const KIND: &'static str = "gc";
+    type Message = Infallible;
+
+    fn on(&mut self, message: Infallible, _cx: &mut Cx<'_, Self>) {
+        match message {}
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Wake, cx);

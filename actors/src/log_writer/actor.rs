@@ -1,87 +1,16 @@
-//! The LogWriter actor and its messages. See `mod.rs` for an overview and `core.rs` for the logic.
-use super::core::{Append, Input, LogWriterCore, Output, Work};
-use crate::cell::{Acts, Cx, Delivery, Mailbox, Message, On, ReplyTo};
+//! The LogWriter actor. See `mod.rs` for an overview and `core.rs` for the logic.
+use super::LogMessage;
+use super::core::{Input, LogWriterCore, Output, Work};
+use crate::cell::{Acts, Cx, Mailbox, ReplyTo};
 use crate::env::{Worker, essential};
-use crate::region_peer::EntriesPersisted;
+use crate::region_peer::PeerMessage;
 use crate::router::Router;
 use crate::store::space::DiskSpace;
 use crate::trace::{self, OpenSpan, SpanKind};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::StorageError;
-use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
-use troupe_types::{Generation, LogIndex, RegionId, Term};
-
-/// RegionPeer → LogWriter: persist this write, in order within its Region. The reply is
-/// `EntriesPersisted`.
-#[derive(Debug)]
-pub struct AppendEntries {
-    pub region: RegionId,
-    pub generation: Generation,
-    /// Sequence number of the write within `generation`.
-    pub number: u64,
-    pub write: RegionLogWrite,
-}
-
-impl Message for AppendEntries {
-    const NAME: &'static str = "AppendEntries";
-    const DELIVERY: Delivery = Delivery::Must;
-
-    fn bytes(&self) -> usize {
-        self.write.entries.iter().map(|entry| entry.data.len() + 64).sum()
-    }
-
-    fn detail(&self) -> [u64; 2] {
-        [self.region.get(), self.number]
-    }
-}
-
-/// RegionPeer → LogWriter: entries up to `through` may be discarded. Idempotent.
-#[derive(Debug)]
-pub struct CompactLog {
-    pub region: RegionId,
-    /// Index and term of the last entry to discard.
-    pub through: (LogIndex, Term),
-}
-
-impl Message for CompactLog {
-    const NAME: &'static str = "CompactLog";
-    const DELIVERY: Delivery = Delivery::Must;
-}
-
-/// Store → LogWriter: the Region was destroyed. Idempotent.
-#[derive(Debug)]
-pub struct ForgetLog {
-    pub region: RegionId,
-}
-
-impl Message for ForgetLog {
-    const NAME: &'static str = "ForgetLog";
-    const DELIVERY: Delivery = Delivery::Must;
-}
-
-/// Supervisor → LogWriter: reply once the Region has no write queued or in flight.
-#[derive(Debug)]
-pub struct FenceLog {
-    pub region: RegionId,
-    pub reply: ReplyTo<()>,
-}
-
-impl Message for FenceLog {
-    const NAME: &'static str = "FenceLog";
-    const DELIVERY: Delivery = Delivery::Must;
-}
-
-/// Log thread → LogWriter: the round has finished; returns the batch if the disk was full.
-#[derive(Debug)]
-struct BatchDone {
-    unwritten: Option<LogBatch>,
-}
-
-impl Message for BatchDone {
-    const NAME: &'static str = "BatchDone";
-    const DELIVERY: Delivery = Delivery::Must;
-}
+use troupe_storage::raft_log::{LogBatch, RaftLog};
 
 /// Delay before retrying a batch that failed because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -110,7 +39,7 @@ impl LogWriter {
         Self { core: LogWriterCore::default(), log, thread, router, space, me: me.clone() }
     }
 
-    fn step(&mut self, input: Input<ReplyTo<()>>, cx: &mut Cx<'_, Self>) {
+    fn step(&mut self, input: LogMessage, cx: &mut Cx<'_, Self>) {
         let mut out = Vec::new();
         self.core.step(input, &mut out);
         for output in out {
@@ -122,11 +51,9 @@ impl LogWriter {
         match output {
             Output::Write(work) => self.submit(work),
             Output::Persisted { region, generation, number, tags } => {
-                let Some(peer) = self.router.get(region) else { return };
-                let message = EntriesPersisted { generation, number };
+                let message = PeerMessage::Persisted { number };
                 let tags = trace::current().tags.only(&tags);
-                // If the peer is down, it recovers these entries from the log when it restarts.
-                let _ = trace::with_tags(tags, || peer.mailbox.tell(message));
+                trace::with_tags(tags, || self.router.complete(region, generation, message));
             }
             Output::Fenced(reply) => reply.send(()),
             Output::RetryLater => {
@@ -143,10 +70,10 @@ impl LogWriter {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
                 .map(|sync| sync.queued_at(queued));
-            let unwritten = run(log.as_ref(), work);
+            let outcome = run(log.as_ref(), work).map_or(Input::Done, Input::DiskFull);
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
-            let sent = trace::with_tags(tags, || me.tell(BatchDone { unwritten }));
+            let sent = trace::with_tags(tags, || me.tell(outcome));
             assert!(sent.is_ok(), "the log writer outlives its thread's work");
         }));
     }
@@ -175,6 +102,16 @@ fn run(log: &dyn RaftLog, work: Work) -> Option<LogBatch> {
 
 impl Acts for LogWriter {
     const KIND: &'static str = "log_writer";
+    type Message = LogMessage;
+
+    fn on(&mut self, mut input: LogMessage, cx: &mut Cx<'_, Self>) {
+        match &mut input {
+            Input::Append(append) => append.tags = trace::current().tags,
+            Input::Done => self.space.set_log_waits(false),
+            _ => {}
+        }
+        self.step(input, cx);
+    }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
@@ -183,43 +120,5 @@ impl Acts for LogWriter {
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
         assert!(token == RETRY_TOKEN, "unknown timer");
         self.step(Input::Retry, cx);
-    }
-}
-
-impl On<AppendEntries> for LogWriter {
-    fn on(&mut self, message: AppendEntries, cx: &mut Cx<'_, Self>) {
-        let AppendEntries { region, generation, number, write } = message;
-        let tags = trace::current().tags;
-        self.step(Input::Append(Append { region, generation, number, write, tags }), cx);
-    }
-}
-
-impl On<CompactLog> for LogWriter {
-    fn on(&mut self, message: CompactLog, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Compact(message.region, message.through), cx);
-    }
-}
-
-impl On<ForgetLog> for LogWriter {
-    fn on(&mut self, message: ForgetLog, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Forget(message.region), cx);
-    }
-}
-
-impl On<FenceLog> for LogWriter {
-    fn on(&mut self, message: FenceLog, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Fence(message.region, message.reply), cx);
-    }
-}
-
-impl On<BatchDone> for LogWriter {
-    fn on(&mut self, message: BatchDone, cx: &mut Cx<'_, Self>) {
-        match message.unwritten {
-            Some(batch) => self.step(Input::DiskFull(batch), cx),
-            None => {
-                self.space.set_log_waits(false);
-                self.step(Input::Done, cx);
-            }
-        }
     }
 }

@@ -18,29 +18,31 @@ pub struct Append {
     /// Sequence number of the write within `generation`.
     pub number: u64,
     pub write: RegionLogWrite,
-    /// Traces waiting for this write.
+    /// Traces waiting for this write. The LogWriter sets them when it receives the write.
     pub tags: TraceTags,
 }
 
 impl Append {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.write.entries.iter().map(|entry| entry.data.len() + 64).sum()
     }
 }
 
-/// An input to the core. `F` is a fence waiter.
+/// An input to the core, and the message type of a LogWriter. `F` is a fence waiter.
 #[derive(Debug)]
 pub enum Input<F> {
+    /// RegionPeer → LogWriter: persist this write, in order within its Region. The reply is
+    /// `Persisted`.
     Append(Append),
-    /// Discards a Region's entries up to and including this one.
+    /// RegionPeer → LogWriter: discard the Region's entries up to and including this one. Idempotent.
     Compact(RegionId, (LogIndex, Term)),
-    /// Deletes a Region's log and drops its queued writes.
+    /// Store → LogWriter: delete a destroyed Region's log and drop its queued writes. Idempotent.
     Forget(RegionId),
-    /// Requests `Fenced` once the Region has no write queued or in flight.
+    /// Supervisor → LogWriter: reply once the Region has no write queued or in flight.
     Fence(RegionId, F),
-    /// The in-flight batch is durable.
+    /// Log thread → LogWriter: the in-flight batch is durable.
     Done,
-    /// The disk is full; none of the in-flight batch was written.
+    /// Log thread → LogWriter: the disk is full; none of this batch was written.
     DiskFull(LogBatch),
     /// Retries the batch that hit a full disk.
     Retry,

@@ -1,19 +1,23 @@
 //! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
-//! `messages.rs` for the messages.
-use super::core::{CommittedEntry, Delegate, Input, Output, RegionCore};
-use super::messages::*;
+//! `core/io.rs` for the messages.
+use super::core::{Delegate, Input, Output, RegionCore};
+use super::{PeerMessage, Waiter};
+use crate::apply::executor::Task;
 use crate::apply::install::Installation;
-use crate::apply::{ApplyCommitted, DestroyData, InstallSnapshot};
-use crate::cell::{Acts, Cx, Mailbox, On, Port, ReplyTo};
+use crate::apply::{Apply, ApplyMessage};
+use crate::cell::{Acts, Cx, Mailbox, Port, ReplyTo};
 use crate::env::FaultPoint;
-use crate::log_writer::{AppendEntries, CompactLog};
+use crate::log_writer::{LogMessage, LogWriter};
 use crate::router::RegionView;
-use crate::snapshot::{GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, folders};
+use crate::snapshot::{
+    GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, SnapshotMessage, folders,
+};
 use crate::store::space::DiskSpace;
-use crate::store::{PeerDestroyed, RegionReported};
+use crate::store::{Store, StoreMessage};
 use crate::trace;
 use crate::transport::{OutgoingSnapshot, Transport};
-use crate::txn_scheduler::{LeadChanged, SubmitTxn};
+use crate::txn_scheduler::SchedulerMessage;
+use crate::txn_scheduler::core::Input as SchedulerInput;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb;
@@ -24,51 +28,23 @@ use traces::EntryTraces;
 use troupe_storage::failure::RegionScope;
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
-use troupe_types::request::{RegionReply, RegionResult};
+use troupe_types::request::{AdminCommand, RegionReply};
 use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, Term, TraceTags};
 
 mod hand_over;
 mod traces;
 
-/// The reply channel of a request that the core is handling.
-#[derive(Debug)]
-pub enum Waiter {
-    /// A write, a membership change or a status query.
-    Result(ReplyTo<RegionResult>),
-    /// A read.
-    Permit(ReplyTo<ReadPermit>),
-}
-
-impl Waiter {
-    fn answer(self, result: RegionResult) {
-        match self {
-            Self::Result(reply) => reply.send(result),
-            Self::Permit(reply) => match result {
-                Err(error) => reply.send(Err(error)),
-                Ok(reply) => unreachable!("a reader gets a permit, not {reply:?}"),
-            },
-        }
-    }
-}
-
 /// Dependencies of a peer. All of them live as long as its Store.
 #[derive(Clone)]
 pub struct PeerParts {
     pub cluster: ClusterId,
-    pub log_writer: Mailbox<crate::log_writer::LogWriter>,
-    pub apply: Mailbox<crate::apply::Apply>,
+    pub store: Mailbox<Store>,
+    pub log_writer: Mailbox<LogWriter>,
+    pub apply: Mailbox<Apply>,
+    pub snapshots: Port<SnapshotMessage>,
+    pub scheduler: Port<SchedulerMessage>,
     pub transport: Arc<dyn Transport>,
-    pub generate_snapshot: Port<GenerateSnapshot>,
-    pub send_snapshot: Port<SendSnapshot>,
     pub space: Arc<DiskSpace>,
-    /// Sends Region reports to the Store.
-    pub reported: Port<RegionReported>,
-    /// Notifies the Store that the peer has been destroyed.
-    pub destroyed: Port<PeerDestroyed>,
-    /// Notifies the Store's transaction scheduler of leadership changes.
-    pub lead_changed: Port<LeadChanged>,
-    /// Used to have the transaction scheduler replicate its in-memory locks.
-    pub submit_txn: Port<SubmitTxn>,
 }
 
 /// The actor that runs one replica of a Region.
@@ -115,12 +91,12 @@ impl RegionPeer {
         }
     }
 
-    /// Returns whether a message is for this incarnation. Late messages for others are dropped.
-    fn is_own(&self, generation: Generation) -> bool {
-        generation == self.generation || planted!(FenceForgotten)
-    }
-
-    fn step(&mut self, input: Input<Waiter>, point: FaultPoint, cx: &mut Cx<'_, Self>) {
+    fn step(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
+        let point = match input {
+            Input::Tick => FaultPoint::PeerTick,
+            Input::Flush => FaultPoint::PeerFlush,
+            _ => FaultPoint::PeerStep,
+        };
         let _scope = RegionScope::enter(self.region);
         cx.env().faults.hit(point, self.region);
         let mut out = std::mem::take(&mut self.out);
@@ -137,20 +113,19 @@ impl RegionPeer {
         match output {
             Output::Persist { number, write } => {
                 let tags = self.traces.of_entries(&write.entries);
-                let message = AppendEntries { region, generation, number, write };
+                let message = LogMessage::append(region, generation, number, write);
                 let log_writer = &self.parts.log_writer;
                 trace::with_tags(tags, || must(log_writer.tell(message), "the log writer"));
             }
             Output::Send(messages) => self.send(messages),
             Output::Apply(entries) => {
                 let tags = self.tags_of_committed(&entries, cx);
-                let entries = entries.into_iter().map(for_apply).collect();
-                let message = ApplyCommitted { region, generation, entries };
+                let message = ApplyMessage::Task(Task::Entries { region, generation, entries });
                 trace::with_tags(tags, || must(self.parts.apply.tell(message), "Apply"));
             }
             Output::InstallSnapshot { manifest, folder } => {
-                let installation = Installation { peer: self.me.id, manifest, folder };
-                let message = InstallSnapshot { generation, installation };
+                let installation = Box::new(Installation { peer: self.me.id, manifest, folder });
+                let message = ApplyMessage::InstallSnapshot { generation, installation };
                 must(self.parts.apply.tell(message), "Apply");
             }
             Output::GenerateSnapshot(to) => self.generate_snapshot(to, cx),
@@ -158,12 +133,9 @@ impl RegionPeer {
                 self.send_snapshot(to, &message, (manifest, folder), cx);
             }
             Output::DiscardSnapshot(folder) => folders::discard(cx.env(), folder),
-            Output::Reply(waiter, result) => waiter.answer(result),
-            Output::Permit(waiter, index) => match waiter {
-                Waiter::Permit(reply) => reply.send(Ok(index)),
-                Waiter::Result(reply) => reply.send(Ok(RegionReply::ReadIndex(index))),
-            },
-            Output::Describe(waiter, status) => waiter.answer(Ok(RegionReply::Status(status))),
+            Output::Reply(waiter, result) => waiter.send(result),
+            Output::Permit(waiter, index) => waiter.send(Ok(RegionReply::ReadIndex(index))),
+            Output::Describe(waiter, status) => waiter.send(Ok(RegionReply::Status(status))),
             Output::Publish(delegate) => {
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
@@ -172,12 +144,13 @@ impl RegionPeer {
             }
             Output::Lease(until) => self.view.set_lease(until),
             Output::Compact(through) => {
-                must(self.parts.log_writer.tell(CompactLog { region, through }), "the log writer");
+                let message = LogMessage::Compact(region, through);
+                must(self.parts.log_writer.tell(message), "the log writer");
             }
             Output::Report(report) => {
-                let message = RegionReported { report };
+                let message = StoreMessage::RegionReported(report);
                 // A report is not caused by any request, so it carries no trace.
-                let tell = || self.parts.reported.tell(message).is_err();
+                let tell = || self.parts.store.tell(message).is_err();
                 // Retry early, or a report rejected at the same point of every period never arrives.
                 if trace::with_tags(TraceTags::NONE, tell) {
                     self.core.report_again();
@@ -200,9 +173,17 @@ impl RegionPeer {
         let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
         if is_txn && serves != self.serves {
             self.serves = serves;
-            let (region, leader) = (self.region, delegate.leader);
-            self.parts.lead_changed.cast(LeadChanged { region, term: serves, leader });
+            self.tell_scheduler(delegate.leader);
         }
+    }
+
+    /// Tells the scheduler whether this replica serves as leader, and otherwise which replica does.
+    fn tell_scheduler(&self, leader: Option<Peer>) {
+        let region = self.region;
+        self.parts.scheduler.cast(SchedulerMessage::Core(match self.serves {
+            Some(term) => SchedulerInput::Led { region, term },
+            None => SchedulerInput::LeadLost { region, leader },
+        }));
     }
 
     fn envelope(&self, to: Peer, message: &eraftpb::Message) -> RaftEnvelope {
@@ -248,10 +229,10 @@ impl RegionPeer {
         let (begun, begins) = ReplyTo::channel();
         let (reply, made) = ReplyTo::channel();
         let message = GenerateSnapshot { region: self.region, to, begun, reply };
-        let asked = self.parts.generate_snapshot.tell(message);
+        let asked = self.parts.snapshots.tell(SnapshotMessage::Generate(message));
         cx.spawn(begins, |peer, index, cx| {
             if let Ok(index) = index {
-                peer.step(Input::SnapshotBegun { index }, FaultPoint::PeerStep, cx);
+                peer.step(Input::SnapshotBegun { index }, cx);
             }
         });
         cx.spawn(
@@ -262,7 +243,7 @@ impl RegionPeer {
                 let made = made.await.unwrap_or(Err(NoSnapshot::NotNow));
                 made.map(|made| (made.manifest, made.folder))
             },
-            |peer, made, cx| peer.step(Input::SnapshotGenerated(made), FaultPoint::PeerStep, cx),
+            |peer, made, cx| peer.step(Input::SnapshotGenerated(made), cx),
         );
     }
 
@@ -276,12 +257,13 @@ impl RegionPeer {
         let (envelope, index) = (self.envelope(to, message), manifest.index);
         let (reply, sent) = ReplyTo::channel();
         let snapshot = OutgoingSnapshot { envelope, manifest, folder };
-        let asked = self.parts.send_snapshot.tell(SendSnapshot { to: to.store, snapshot, reply });
+        let message = Box::new(SendSnapshot { to: to.store, snapshot, reply });
+        let asked = self.parts.snapshots.tell(SnapshotMessage::Send(message));
         cx.spawn(
             async move { asked.is_ok() && sent.await.unwrap_or(false) },
             move |peer, ok, cx| {
                 let sent = Input::SnapshotSent { to: to.id, index, ok };
-                peer.step(sent, FaultPoint::PeerStep, cx);
+                peer.step(sent, cx);
             },
         );
     }
@@ -289,22 +271,13 @@ impl RegionPeer {
     fn destroy(&mut self, cx: &mut Cx<'_, Self>) {
         self.view.close();
         let (reply, removed) = ReplyTo::channel();
-        let message = DestroyData { region: self.region, peer: self.me.id, reply };
+        let region = self.region;
+        let message = ApplyMessage::DestroyData { region, peer: self.me.id, reply };
         must(self.parts.apply.tell(message), "Apply");
-        let destroyed = self.parts.destroyed.clone();
-        let message = PeerDestroyed { region: self.region, generation: self.generation };
-        cx.spawn(removed, move |_, _, _| {
-            must(destroyed.tell(message), "the Store");
+        cx.spawn(removed, move |peer, _, _| {
+            must(peer.parts.store.tell(StoreMessage::PeerDestroyed(region)), "the Store");
         });
     }
-}
-
-fn for_apply(entry: CommittedEntry<Waiter>) -> CommittedEntry<crate::apply::executor::Waiter> {
-    let waiters = entry.waiters.into_iter().map(|waiter| match waiter {
-        Waiter::Result(reply) => reply,
-        Waiter::Permit(_) => unreachable!("only writes wait for entries"),
-    });
-    CommittedEntry { waiters: waiters.collect(), entry: entry.entry }
 }
 
 /// Panics if a *Must* message was rejected. The recipient has to outlive the sender.
@@ -316,136 +289,36 @@ fn must<M>(told: Result<(), (crate::cell::Refused, M)>, who: &str) {
 
 impl Acts for RegionPeer {
     const KIND: &'static str = "region_peer";
+    type Message = PeerMessage;
+
+    fn on(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
+        match &input {
+            Input::Propose { waiter, .. } if waiter.is_abandoned() => return,
+            Input::Propose { .. } => self.traces.add_write(),
+            Input::ReadIndex { .. } => self.traces.add_read(),
+            Input::Raft { message, .. } => self.traces.add_received(message),
+            Input::Admin { command: AdminCommand::TransferLeader { .. }, .. } => {
+                return self.hand_over(input, cx);
+            }
+            Input::StepAside { require_free_space } => {
+                return self.step_aside(*require_free_space, cx);
+            }
+            // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
+            // acknowledged. The next incarnation starts as if the snapshot had never arrived.
+            Input::SnapshotUnusable => return cx.stop(),
+            _ => {}
+        }
+        self.step(input, cx);
+    }
 
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {
         // A previous incarnation may have crashed while leader and left locks in memory.
-        let region = self.region;
-        self.parts.lead_changed.cast(LeadChanged { region, term: None, leader: None });
+        self.tell_scheduler(None);
         self.core.campaign_if_alone();
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Flush, FaultPoint::PeerFlush, cx);
+        self.step(Input::Flush, cx);
         self.traces.end_flush();
-    }
-}
-
-impl On<ProposeWrite> for RegionPeer {
-    fn on(&mut self, message: ProposeWrite, cx: &mut Cx<'_, Self>) {
-        let ProposeWrite { epoch, term, command, reply } = message;
-        if reply.is_abandoned() {
-            return;
-        }
-        self.traces.add_write();
-        let input = Input::Propose { epoch, term, command, waiter: Waiter::Result(reply) };
-        self.step(input, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<ReadIndexQuery> for RegionPeer {
-    fn on(&mut self, message: ReadIndexQuery, cx: &mut Cx<'_, Self>) {
-        self.traces.add_read();
-        let (deadline, waiter) = (cx.deadline(), Waiter::Permit(message.reply));
-        self.step(Input::ReadIndex { deadline, waiter }, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<AppliedQuery> for RegionPeer {
-    fn on(&mut self, message: AppliedQuery, cx: &mut Cx<'_, Self>) {
-        let AppliedQuery { index, reply } = message;
-        let (deadline, waiter) = (cx.deadline(), Waiter::Permit(reply));
-        let input = Input::AwaitApplied { index, deadline, waiter };
-        self.step(input, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<StatusQuery> for RegionPeer {
-    fn on(&mut self, message: StatusQuery, cx: &mut Cx<'_, Self>) {
-        let waiter = Waiter::Result(message.reply);
-        self.step(Input::Status { waiter }, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<RaftReceived> for RegionPeer {
-    fn on(&mut self, message: RaftReceived, cx: &mut Cx<'_, Self>) {
-        let RaftReceived { from, epoch, is_halted, room, message } = message;
-        self.traces.add_received(&message);
-        let input = Input::Raft { from, epoch, is_halted, room, message };
-        self.step(input, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<SnapshotReceived> for RegionPeer {
-    fn on(&mut self, message: SnapshotReceived, cx: &mut Cx<'_, Self>) {
-        let SnapshotReceived { from, message, manifest, folder } = message;
-        let input = Input::SnapshotReceived { from, message, manifest, folder };
-        self.step(input, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<EntriesPersisted> for RegionPeer {
-    fn on(&mut self, message: EntriesPersisted, cx: &mut Cx<'_, Self>) {
-        if self.is_own(message.generation) {
-            let input = Input::Persisted { number: message.number };
-            self.step(input, FaultPoint::PeerStep, cx);
-        }
-    }
-}
-
-impl On<EntriesApplied> for RegionPeer {
-    fn on(&mut self, message: EntriesApplied, cx: &mut Cx<'_, Self>) {
-        if self.is_own(message.generation) {
-            self.step(Input::Applied(message.outcome), FaultPoint::PeerStep, cx);
-        }
-    }
-}
-
-impl On<SnapshotInstalled> for RegionPeer {
-    fn on(&mut self, message: SnapshotInstalled, cx: &mut Cx<'_, Self>) {
-        let SnapshotInstalled { generation, index, term } = message;
-        if self.is_own(generation) {
-            self.step(Input::SnapshotInstalled { index, term }, FaultPoint::PeerStep, cx);
-        }
-    }
-}
-
-impl On<SnapshotUnusable> for RegionPeer {
-    fn on(&mut self, message: SnapshotUnusable, cx: &mut Cx<'_, Self>) {
-        // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
-        // acknowledged. The next incarnation starts as if the snapshot had never arrived.
-        if self.is_own(message.generation) {
-            cx.stop();
-        }
-    }
-}
-
-impl On<PeerTick> for RegionPeer {
-    fn on(&mut self, _: PeerTick, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Tick, FaultPoint::PeerTick, cx);
-    }
-}
-
-impl On<LogMayBeCut> for RegionPeer {
-    fn on(&mut self, message: LogMayBeCut, cx: &mut Cx<'_, Self>) {
-        let LogMayBeCut { durable, is_nearly_full } = message;
-        self.step(Input::CutLog { durable, is_nearly_full }, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<LogIsLarge> for RegionPeer {
-    fn on(&mut self, _: LogIsLarge, cx: &mut Cx<'_, Self>) {
-        self.step(Input::LogIsLarge, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<StoreUnreachable> for RegionPeer {
-    fn on(&mut self, message: StoreUnreachable, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Unreachable { store: message.store }, FaultPoint::PeerStep, cx);
-    }
-}
-
-impl On<Expelled> for RegionPeer {
-    fn on(&mut self, message: Expelled, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Expelled { epoch: message.epoch }, FaultPoint::PeerStep, cx);
     }
 }

@@ -1,14 +1,14 @@
 //! RegionPeer: one replica of one Region.
 //!
 //! Supervision path: node → store → region_peer. The Store builds the peer from disk, supervises it
-//! and restarts it independently of its other actors. The Raft logic is in [`core`]; this actor
-//! translates messages into inputs and outputs into messages.
+//! and restarts it independently of its other actors. The Raft logic is in [`core`]; its inputs
+//! are this actor's messages, and the actor turns its outputs into messages to others.
 //!
 //! ```text
-//!  gateway ─ ProposeWrite, ReadIndexQuery, AdminRequest ─►┐              ┌─► LogWriter (AppendEntries)
-//!  transport ─ RaftReceived, SnapshotReceived ───────────►│  RegionPeer  ├─► Apply (ApplyCommitted, InstallSnapshot)
-//!  store ─ PeerTick, LogMayBeCut, StepAside ─────────────►│              ├─► transport (messages, snapshots)
-//!  LogWriter, Apply ─ EntriesPersisted, EntriesApplied ──►┘              └─► store (reports, PeerDestroyed)
+//!  gateway ─ Propose, ReadIndex, Admin ─►┐              ┌─► LogWriter (entries to persist)
+//!  transport ─ Raft, SnapshotReceived ──►│  RegionPeer  ├─► Apply (committed entries, snapshots)
+//!  store ─ Tick, CutLog, StepAside ─────►│              ├─► transport (messages, snapshots)
+//!  LogWriter, Apply ─ Persisted, Applied►┘              └─► store (reports, PeerDestroyed)
 //! ```
 //! States are raft-rs's (follower, pre-candidate, candidate, leader) plus *halted* (an entry cannot be
 //! applied) and *destroyed* (removed from the group).
@@ -23,12 +23,8 @@ pub mod core;
 mod messages;
 mod spec;
 
-pub use actor::{PeerParts, RegionPeer, Waiter};
-pub use messages::{
-    AdminRequest, AppliedQuery, EntriesApplied, EntriesPersisted, Expelled, LogIsLarge,
-    LogMayBeCut, PeerTick, ProposeWrite, RaftReceived, ReadIndexQuery, SnapshotInstalled,
-    SnapshotReceived, SnapshotUnusable, StatusQuery, StepAside, StoreUnreachable,
-};
+pub use actor::{PeerParts, RegionPeer};
+pub use messages::{PeerMessage, Waiter};
 pub use spec::PeerSpec;
 
 #[cfg(test)]

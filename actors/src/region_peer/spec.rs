@@ -3,14 +3,14 @@ use super::core::memory::EntryMemory;
 use super::core::storage::DurableState;
 use super::core::{CoreOptions, RegionCore};
 use super::{PeerParts, RegionPeer};
-use crate::apply::executor::Adopted;
+use crate::apply::executor::{Adopted, Task};
 use crate::apply::install::Installation;
-use crate::apply::{AdoptRegion, Apply, FenceApply, InstallSnapshot};
-use crate::cell::{Mailbox, Port, ReplyTo};
+use crate::apply::{Apply, ApplyMessage};
+use crate::cell::{Mailbox, ReplyTo};
 use crate::env::Env;
-use crate::log_writer::{AppendEntries, FenceLog};
+use crate::log_writer::LogMessage;
 use crate::router::{PeerHandle, RegionView, Router};
-use crate::store::{PeerEnded, PeerStarting, recovery};
+use crate::store::{StoreMessage, recovery};
 use crate::supervision::{ChildSpec, Policy, StartFailure, StormMeter, Verdict};
 use std::future::Future;
 use std::path::PathBuf;
@@ -40,10 +40,6 @@ pub struct PeerSpec {
     pub memory: Arc<EntryMemory>,
     pub router: Arc<Router>,
     pub parts: PeerParts,
-    /// Notifies the Store that the next incarnation may be slow to start.
-    pub starting: Port<PeerStarting>,
-    /// Notifies the Store when supervision ends.
-    pub ended: Port<PeerEnded>,
     /// Whether there was a previous incarnation.
     pub has_started: bool,
     /// The running incarnation.
@@ -68,7 +64,7 @@ impl PeerSpec {
     fn adopt(&self, generation: Generation, found: &recovery::Recovered) {
         let DurableState { region, applied, applied_term, .. } = found.state.clone();
         let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        let told = self.parts.apply.tell(AdoptRegion(adopted));
+        let told = self.parts.apply.tell(ApplyMessage::Task(Task::Adopt(adopted)));
         assert!(told.is_ok(), "Apply outlives the peers");
     }
 
@@ -80,15 +76,15 @@ impl PeerSpec {
         let row = read_replica_state(&*self.engine, self.region).ok().flatten();
         let row = row.filter(|row| has_started || matches!(row, ReplicaState::Applying { .. }));
         if let Some(replica) = row.and_then(|row| row.member()) {
-            self.starting.cast(PeerStarting { region: self.region, replica });
+            let _ =
+                self.parts.store.tell(StoreMessage::PeerStarting { region: self.region, replica });
         }
     }
 
     /// Resets the log. There is no need to wait: all the replica's own writes queue after this one.
     fn begin_log(&self, write: Option<RegionLogWrite>) {
         let Some(write) = write else { return };
-        let (region, generation) = (self.region, Generation::default());
-        let message = AppendEntries { region, generation, number: 0, write };
+        let message = LogMessage::append(self.region, Generation::default(), 0, write);
         let told = self.parts.log_writer.tell(message);
         assert!(told.is_ok(), "the log writer outlives the peers");
     }
@@ -97,7 +93,7 @@ impl PeerSpec {
 /// Completes when Apply has no work queued or in progress for `region`.
 fn fence(apply: &Mailbox<Apply>, region: RegionId) -> oneshot::Receiver<()> {
     let (reply, fenced) = ReplyTo::channel();
-    let _ = apply.tell(FenceApply { region, reply });
+    let _ = apply.tell(ApplyMessage::Fence { region, reply });
     fenced
 }
 
@@ -118,7 +114,7 @@ impl ChildSpec for PeerSpec {
         self.announce_wait();
         let fences = (!planted!(FenceForgotten)).then(|| {
             let (reply, log) = ReplyTo::channel();
-            let _ = self.parts.log_writer.tell(FenceLog { region, reply });
+            let _ = self.parts.log_writer.tell(LogMessage::Fence(region, reply));
             (log, fence(&apply, region))
         });
         Box::pin(async move {
@@ -130,8 +126,8 @@ impl ChildSpec for PeerSpec {
             let Ok(Some(installation)) = Installation::unfinished(&*engine, region, &folder) else {
                 return;
             };
-            let generation = Generation::default();
-            let _ = apply.tell(InstallSnapshot { generation, installation });
+            let (generation, installation) = (Generation::default(), Box::new(installation));
+            let _ = apply.tell(ApplyMessage::InstallSnapshot { generation, installation });
             let _ = fence(&apply, region).await;
         })
     }
@@ -191,6 +187,7 @@ impl ChildSpec for PeerSpec {
     }
 
     fn ended(&mut self, verdict: &Verdict) {
-        self.ended.cast(PeerEnded { region: self.region, verdict: verdict.clone() });
+        let (region, verdict) = (self.region, verdict.clone());
+        let _ = self.parts.store.tell(StoreMessage::PeerEnded { region, verdict });
     }
 }

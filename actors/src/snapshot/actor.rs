@@ -1,108 +1,22 @@
-//! A Store's snapshot actor and its messages. See `mod.rs` for an overview and `core.rs` for the
-//! logic.
-use super::core::{Input, Output, Receivers, SnapshotCore, SnapshotOptions, Ticket};
+//! A Store's snapshot actor. See `mod.rs` for an overview and `core.rs` for the logic.
+use super::core::{Input, Output, SnapshotCore, SnapshotOptions, Ticket};
 use super::folders;
 use super::folders::FoldersInUse;
 use super::generate::{GenerateError, RegionData};
-use crate::cell::{Acts, Cx, Delivery, Mailbox, Message, On, Port, Refused, ReplyTo};
+use super::messages::{GenerateSnapshot, NoSnapshot, SendSnapshot, SnapshotMessage};
+use crate::cell::{Acts, Cx, Mailbox, Port};
 use crate::env::{Env, Worker};
 use crate::registry::ActorId;
 use crate::supervision::{ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise};
+use crate::transport::Transport;
 use crate::transport::slot::MailboxSlot;
-use crate::transport::{OutgoingSnapshot, Transport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_storage::error::with_causes;
-use troupe_types::raft_message::SnapshotManifest;
-use troupe_types::{Generation, LogIndex, RegionId, StoreId};
-
-/// A generated snapshot: its manifest and the directory holding its files `0`, `1`, ….
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GeneratedSnapshot {
-    /// Sent as the payload of the Raft snapshot message.
-    pub manifest: SnapshotManifest,
-    /// Removed after the snapshot is sent, or after some minutes if it never is.
-    pub folder: PathBuf,
-}
-
-/// Why no snapshot was generated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoSnapshot {
-    /// No receiver has enough free space for the snapshot.
-    TooLarge {
-        /// Approximate size.
-        bytes: u64,
-    },
-    /// The local disk has too little space for a copy of the data.
-    NoRoom,
-    /// Any other reason. Retry later.
-    NotNow,
-}
-
-/// RegionPeer → snapshot actor: generate a snapshot of the applied state. Its index may be higher
-/// than at the time of the request. If generation cannot start now, both reply channels are closed
-/// without a reply; retry later.
-#[derive(Debug)]
-pub struct GenerateSnapshot {
-    pub region: RegionId,
-    pub to: Receivers,
-    /// Receives the snapshot's index when generation starts.
-    pub begun: ReplyTo<LogIndex>,
-    pub reply: ReplyTo<Result<GeneratedSnapshot, NoSnapshot>>,
-}
-
-impl Message for GenerateSnapshot {
-    const NAME: &'static str = "GenerateSnapshot";
-    const DELIVERY: Delivery = Delivery::Ask;
-
-    fn detail(&self) -> [u64; 2] {
-        [self.region.get(), 0]
-    }
-}
-
-/// RegionPeer → snapshot actor: send a snapshot, retrying for up to `keep_generated`. Its directory
-/// is removed when the last transfer that uses it finishes.
-#[derive(Debug)]
-pub struct SendSnapshot {
-    pub to: StoreId,
-    /// Its directory comes from [`GeneratedSnapshot`].
-    pub snapshot: OutgoingSnapshot,
-    /// Whether the whole snapshot arrived, for raft-rs's `report_snapshot`.
-    pub reply: ReplyTo<bool>,
-}
-
-impl Message for SendSnapshot {
-    const NAME: &'static str = "SendSnapshot";
-    const DELIVERY: Delivery = Delivery::Ask;
-
-    fn detail(&self) -> [u64; 2] {
-        [self.snapshot.envelope.region.get(), self.to.get()]
-    }
-}
-
-/// Worker → snapshot actor: generation has finished, freeing a slot.
-struct SnapshotGenerated {
-    ticket: Ticket,
-}
-
-impl Message for SnapshotGenerated {
-    const NAME: &'static str = "SnapshotGenerated";
-    const DELIVERY: Delivery = Delivery::Must;
-}
-
-/// Worker → snapshot actor: the directory scan has finished; schedule the next one.
-struct FoldersListed {
-    folders: Vec<(String, u64)>,
-    needed: BTreeSet<String>,
-}
-
-impl Message for FoldersListed {
-    const NAME: &'static str = "FoldersListed";
-    const DELIVERY: Delivery = Delivery::Must;
-}
+use troupe_types::{Generation, RegionId, StoreId};
 
 /// Dependencies of a Store's snapshot actor.
 #[derive(Clone)]
@@ -118,11 +32,10 @@ pub struct SnapshotParts {
     pub options: SnapshotOptions,
 }
 
-/// Ports for messaging the snapshot actor. They remain valid across restarts.
+/// A handle to a Store's snapshot actor. It remains valid across restarts.
 #[derive(Clone, Debug)]
-pub struct SnapshotPorts {
-    pub generate: Port<GenerateSnapshot>,
-    pub send: Port<SendSnapshot>,
+pub struct SnapshotHandle {
+    pub port: Port<SnapshotMessage>,
     /// Received snapshots that cleanup must not remove.
     pub in_use: FoldersInUse,
 }
@@ -130,23 +43,12 @@ pub struct SnapshotPorts {
 /// Starts a Store's snapshot actor under `parent`, on the caller's arbiter. The Store removes
 /// [`folders::left_over`] first.
 #[must_use]
-pub fn start(parts: SnapshotParts, parent: ActorId) -> (SnapshotPorts, ChildHandle) {
+pub fn start(parts: SnapshotParts, parent: ActorId) -> (SnapshotHandle, ChildHandle) {
     let slot = MailboxSlot::empty();
     let in_use = FoldersInUse::default();
-    let ports = SnapshotPorts { generate: port(&slot), send: port(&slot), in_use: in_use.clone() };
+    let handle = SnapshotHandle { port: slot.port(), in_use: in_use.clone() };
     let env = parts.env.clone();
-    (ports, supervise(&env, parent, Spec { parts, in_use, slot }))
-}
-
-fn port<M: Message>(slot: &MailboxSlot<SnapshotActor>) -> Port<M>
-where
-    SnapshotActor: On<M>,
-{
-    let slot = slot.clone();
-    Port::from_fn(move |message, deadline| match slot.get() {
-        Some(mailbox) => mailbox.tell_by(message, deadline),
-        None => Err((Refused::Down { kind: SnapshotActor::KIND }, message)),
-    })
+    (handle, supervise(&env, parent, Spec { parts, in_use, slot }))
 }
 
 /// Generates, sends and cleans up a Store's snapshots.
@@ -258,7 +160,7 @@ struct CompletionGuard {
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
         // This fails only if this incarnation of the actor has stopped.
-        let _ = self.mailbox.tell(SnapshotGenerated { ticket: self.ticket });
+        let _ = self.mailbox.tell(SnapshotMessage::Core(Input::Generated(self.ticket)));
     }
 }
 
@@ -267,6 +169,29 @@ const CLEAN: u64 = 0;
 
 impl Acts for SnapshotActor {
     const KIND: &'static str = "snapshot";
+    type Message = SnapshotMessage;
+
+    fn on(&mut self, message: SnapshotMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            SnapshotMessage::Generate(request) => {
+                let (ticket, to) = (self.ticket(), request.to.clone());
+                self.generates.insert(ticket, request);
+                self.step(Input::Generate { ticket, to }, cx);
+            }
+            SnapshotMessage::Send(request) => {
+                let (ticket, to) = (self.ticket(), request.to);
+                let name = request.snapshot.folder.file_name().unwrap_or_default();
+                let folder = name.to_string_lossy().into_owned();
+                self.sends.insert(ticket, *request);
+                self.step(Input::Send { ticket, to, folder }, cx);
+            }
+            SnapshotMessage::Core(listed @ Input::Listed { .. }) => {
+                self.step(listed, cx);
+                cx.wake_after(self.parts.options.cleanup_interval, CLEAN);
+            }
+            SnapshotMessage::Core(input) => self.step(input, cx),
+        }
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         cx.wake_after(self.parts.options.cleanup_interval, CLEAN);
@@ -279,9 +204,9 @@ impl Acts for SnapshotActor {
             let listed =
                 scan_directories(engine.as_ref(), &folder, &in_use).unwrap_or_else(|error| {
                     tracing::warn!(error, "cannot scan the snapshot directory");
-                    FoldersListed { folders: Vec::new(), needed: BTreeSet::new() }
+                    Input::Listed { folders: Vec::new(), needed: BTreeSet::new() }
                 });
-            let _ = mailbox.tell(listed);
+            let _ = mailbox.tell(SnapshotMessage::Core(listed));
         }));
     }
 }
@@ -290,7 +215,7 @@ fn scan_directories(
     engine: &dyn KvEngine,
     parent: &Path,
     in_use: &FoldersInUse,
-) -> Result<FoldersListed, String> {
+) -> Result<Input, String> {
     // List the names first, so that a directory created in the meantime is never removed.
     let names = folders::list(parent).map_err(|error| error.to_string())?;
     let with_bytes = |name: String| {
@@ -301,39 +226,7 @@ fn scan_directories(
     // Order matters: a directory is released only after no row refers to it.
     let mut needed = in_use.list();
     needed.extend(folders::needed(engine).map_err(|error| with_causes(&error))?);
-    Ok(FoldersListed { folders, needed })
-}
-
-impl On<GenerateSnapshot> for SnapshotActor {
-    fn on(&mut self, message: GenerateSnapshot, cx: &mut Cx<'_, Self>) {
-        let (ticket, to) = (self.ticket(), message.to.clone());
-        self.generates.insert(ticket, message);
-        self.step(Input::Generate { ticket, to }, cx);
-    }
-}
-
-impl On<SendSnapshot> for SnapshotActor {
-    fn on(&mut self, message: SendSnapshot, cx: &mut Cx<'_, Self>) {
-        let (ticket, to) = (self.ticket(), message.to);
-        let name = message.snapshot.folder.file_name();
-        let folder = name.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        self.sends.insert(ticket, message);
-        self.step(Input::Send { ticket, to, folder }, cx);
-    }
-}
-
-impl On<SnapshotGenerated> for SnapshotActor {
-    fn on(&mut self, message: SnapshotGenerated, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Generated(message.ticket), cx);
-    }
-}
-
-impl On<FoldersListed> for SnapshotActor {
-    fn on(&mut self, message: FoldersListed, cx: &mut Cx<'_, Self>) {
-        let FoldersListed { folders, needed } = message;
-        self.step(Input::Listed { folders, needed }, cx);
-        cx.wake_after(self.parts.options.cleanup_interval, CLEAN);
-    }
+    Ok(Input::Listed { folders, needed })
 }
 
 struct Spec {

@@ -53,7 +53,7 @@ pub struct Receivers {
 pub enum Input {
     /// A peer requests a snapshot.
     Generate { ticket: Ticket, to: Receivers },
-    /// Generation succeeded or failed.
+    /// Worker → snapshot actor: generation succeeded or failed, freeing a slot.
     Generated(Ticket),
     /// A peer requests that the snapshot in `folder` be sent.
     Send {
@@ -68,7 +68,7 @@ pub enum Input {
         /// Whether the whole snapshot arrived.
         arrived: bool,
     },
-    /// The result of a cleanup scan.
+    /// Worker → snapshot actor: the cleanup scan has finished; schedule the next one.
     Listed {
         /// Name and size in bytes of every snapshot directory.
         folders: Vec<(String, u64)>,

@@ -1,5 +1,5 @@
 //! Generates a snapshot from one consistent view of the engine. Blocking; runs on a worker thread.
-use super::actor::GeneratedSnapshot;
+use super::GeneratedSnapshot;
 use super::core::GENERATED;
 use super::folders::{Folder, has_room};
 use std::path::Path;

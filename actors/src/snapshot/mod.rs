@@ -6,11 +6,6 @@
 //!                                       └──► Transport::send_snapshot ═══► remote node
 //! remote node ═══► transport::receive_snapshot → snap/recv-…/0, 1, … ─► RaftInbox::deliver_snapshot
 //! ```
-//! | message | from | class |
-//! |---|---|---|
-//! | [`GenerateSnapshot`] | a RegionPeer whose follower needs truncated entries | Ask |
-//! | [`SendSnapshot`] | that peer, once Raft has produced the snapshot message | Ask |
-//!
 //! A snapshot's descriptor, index, term and data come from *one* view of the engine, so they are
 //! consistent despite concurrent applies. No snapshot is generated for a Store while `sending`
 //! others are in flight to it. A failed transfer is retried with backoff before Raft is notified,
@@ -24,7 +19,7 @@
 //! |---|---|
 //! | [`core`] | pure: what to generate and send, and when directories expire |
 //! | [`limiter`] | pure: bandwidth limit |
-//! | [`actor`] | messages and the actor shell |
+//! | `messages.rs`, [`actor`] | messages and the actor shell |
 //! | [`generate`] | the blocking part: exports files from one view of the engine |
 //! | [`folders`] | directory names, disk space, usage tracking and cleanup |
 pub mod actor;
@@ -32,12 +27,13 @@ pub mod core;
 pub mod folders;
 pub mod generate;
 pub mod limiter;
+mod messages;
 
-pub use actor::{
-    GenerateSnapshot, GeneratedSnapshot, NoSnapshot, SendSnapshot, SnapshotParts, SnapshotPorts,
-    start,
-};
+pub use actor::{SnapshotHandle, SnapshotParts, start};
 pub use core::{Receivers, SnapshotOptions};
+pub use messages::{
+    GenerateSnapshot, GeneratedSnapshot, NoSnapshot, SendSnapshot, SnapshotMessage,
+};
 
 #[cfg(test)]
 mod tests;

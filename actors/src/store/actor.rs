@@ -8,19 +8,14 @@ mod quarantine;
 use super::chores;
 use super::collector::Collector;
 use super::core::{Addressee, Chore, LeaderTransfers, Timetable, Unrouted, addressee};
-use super::messages::{
-    BirthDecided, Bootstrapped, LogsDurable, Measured, PeerDestroyed, PeerEnded, PeerStarting,
-    RegionReported, SnapshotArrived, StopStore, UnroutedRaft,
-};
+use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
-use crate::cell::{Acts, Cx, Mailbox, Message, On, ReplyTo};
+use crate::cell::{Acts, Cx, Mailbox, ReplyTo};
 use crate::env::{Worker, essential};
-use crate::log_writer::ForgetLog;
+use crate::log_writer::LogMessage;
 use crate::region_peer::core::memory::EntryMemory;
-use crate::region_peer::{
-    LogIsLarge, LogMayBeCut, PeerParts, PeerSpec, PeerTick, SnapshotReceived, StepAside,
-};
+use crate::region_peer::{PeerMessage, PeerParts, PeerSpec};
 use crate::router::{PeerHandle, Router};
 use crate::snapshot::folders;
 use crate::supervision::{ChildHandle, StormMeter, Verdict, supervise};
@@ -31,7 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::pd::RegionReport;
-use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::{LogIndex, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
 
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
@@ -117,8 +113,6 @@ impl Store {
 
     fn start_peer(&mut self, region: RegionId, cx: &Cx<'_, Self>) {
         let p = &self.parts;
-        let reported = self.me.port::<RegionReported>();
-        let destroyed = self.me.port::<PeerDestroyed>();
         let spec = PeerSpec {
             region,
             store: p.ident.store,
@@ -133,19 +127,14 @@ impl Store {
             router: p.router.clone(),
             parts: PeerParts {
                 cluster: p.ident.cluster,
+                store: self.me.clone(),
                 log_writer: p.log_writer.clone(),
                 apply: p.apply.clone(),
+                snapshots: p.snapshots.clone(),
+                scheduler: p.scheduler.clone(),
                 transport: p.transport.clone(),
-                generate_snapshot: p.generate_snapshot.clone(),
-                send_snapshot: p.send_snapshot.clone(),
                 space: p.space.clone(),
-                reported,
-                destroyed,
-                lead_changed: p.lead_changed.clone(),
-                submit_txn: p.submit_txn.clone(),
             },
-            starting: self.me.port::<PeerStarting>(),
-            ended: self.me.port::<PeerEnded>(),
             has_started: false,
             life: None,
             led: None,
@@ -172,7 +161,7 @@ impl Store {
     fn tick(&mut self, cx: &mut Cx<'_, Self>) {
         let now = cx.now();
         for (region, handle) in self.parts.router.list() {
-            let _ = handle.mailbox.tell(PeerTick);
+            let _ = handle.mailbox.tell(PeerMessage::Tick);
             if handle.view.delegate().is_some_and(|delegate| delegate.leader.is_some()) {
                 self.led.insert(region, now);
             }
@@ -196,7 +185,7 @@ impl Store {
         let me = self.me.clone();
         self.space_checker.run(essential("the disk space check", move || {
             let space = space.look(chores::or_fatal(engine.adapt_to_disk()));
-            tell(&me, Measured { space, reports: Vec::new() });
+            tell(&me, StoreMessage::DiskMeasured { space });
         }));
     }
 
@@ -209,7 +198,7 @@ impl Store {
                 report.approximate_bytes =
                     engine.approximate_bytes(&report.region.range.data_range());
             }
-            tell(&me, Measured { space: (0, 0), reports });
+            tell(&me, StoreMessage::RegionsMeasured { reports });
         });
     }
 
@@ -222,7 +211,7 @@ impl Store {
         let regions: Vec<_> = self.parts.router.list().into_iter().map(|(id, _)| id).collect();
         self.on_disk("the Store's chores", move || {
             let indexes = chores::durable_indexes(engine.as_ref(), &regions).unwrap_or_default();
-            tell(&me, LogsDurable { indexes });
+            tell(&me, StoreMessage::LogsDurable { indexes });
         });
     }
 
@@ -232,7 +221,7 @@ impl Store {
             for (region, _) in chores::unless_full(log.purge()).unwrap_or_default() {
                 tracing::debug!(%region, "old entries are pinning Raft log files");
                 if let Some(handle) = router.get(region) {
-                    let _ = handle.mailbox.tell(LogIsLarge);
+                    let _ = handle.mailbox.tell(PeerMessage::LogIsLarge);
                 }
             }
         });
@@ -247,6 +236,124 @@ impl Store {
         self.on_disk("the Store's chores", move || {
             health.store(Arc::new(chores::or_fatal(engine.health())));
         });
+    }
+
+    fn on_unrouted(&mut self, envelope: RaftEnvelope) {
+        let region = envelope.region;
+        let here = self.starting.get(&region);
+        if here.is_some_and(|(peer, _)| addressee(*peer, &envelope) == Addressee::Successor) {
+            self.stop_starting(region);
+        }
+        if self.reply_for_quarantined(&envelope) {
+            return;
+        }
+        let is_taken = self.children.contains_key(&region) || self.changing.contains(&region);
+        if is_taken || self.stopping.is_some() {
+            return;
+        }
+        self.changing.insert(region);
+        let (engine, me) = (self.parts.engine.clone(), self.me.clone());
+        self.on_disk("the Store's chores", move || {
+            let decision = chores::decide_creation(engine.as_ref(), &envelope);
+            tell(&me, StoreMessage::BirthDecided { region, decision });
+        });
+    }
+
+    fn on_decided(&mut self, region: RegionId, decision: Unrouted, cx: &mut Cx<'_, Self>) {
+        self.changing.remove(&region);
+        if self.stopping.is_some() {
+            self.check_stopped();
+            return;
+        }
+        match decision {
+            Unrouted::Drop => {}
+            Unrouted::Replace(peer) => self.remove_quarantined(region, peer, cx),
+            Unrouted::Create(_) => self.start_peer(region, cx),
+        }
+    }
+
+    fn on_snapshot(&self, snapshot: OutgoingSnapshot, cx: &Cx<'_, Self>) {
+        let OutgoingSnapshot { envelope, manifest, folder } = snapshot;
+        let handle = self.parts.router.get(envelope.region);
+        let Some(handle) = handle.filter(|handle| handle.peer.id == envelope.to.id) else {
+            folders::discard(cx.env(), folder);
+            return;
+        };
+        let mut raft_message = eraftpb::Message::default();
+        if raft_message.merge_from_bytes(&envelope.message).is_err() {
+            folders::discard(cx.env(), folder);
+            return;
+        }
+        let from = envelope.from;
+        let message =
+            PeerMessage::SnapshotReceived { from, message: raft_message, manifest, folder };
+        if let Err((_, PeerMessage::SnapshotReceived { folder, .. })) = handle.mailbox.tell(message)
+        {
+            folders::discard(cx.env(), folder);
+        }
+    }
+
+    fn on_peer_destroyed(&mut self, region: RegionId) {
+        let _ = self.parts.log_writer.tell(LogMessage::Forget(region));
+        if let Some(child) = self.children.get(&region) {
+            child.stop();
+        }
+        self.reports.remove(&region);
+        self.led.remove(&region);
+        self.starting.remove(&region);
+    }
+
+    fn on_peer_ended(&mut self, region: RegionId, verdict: Verdict, cx: &mut Cx<'_, Self>) {
+        self.children.remove(&region);
+        let starting = self.starting.remove(&region).filter(|_| self.stopping.is_none());
+        match (verdict, starting) {
+            (Verdict::Stopped, Some((peer, _))) => self.remove_expelled(region, peer, cx),
+            (Verdict::Stopped, None) => self.check_stopped(),
+            (Verdict::Quarantined { reason }, _) => self.quarantine(region, reason, cx),
+        }
+    }
+
+    fn on_bootstrapped(&mut self, created: Vec<RegionId>, cx: &mut Cx<'_, Self>) {
+        self.bootstrapped = true;
+        self.bootstrapping = false;
+        self.parts.ident.bootstrapped = true;
+        for region in created {
+            if !self.children.contains_key(&region) {
+                self.start_peer(region, cx);
+            }
+        }
+        if let Some(timetable) = &mut self.timetable {
+            timetable.hurry(Chore::Heartbeat, cx.now());
+        }
+    }
+
+    fn on_logs_durable(&mut self, indexes: Vec<(RegionId, LogIndex)>) {
+        self.truncating = false;
+        let is_nearly_full = self.parts.space.is_nearly_full();
+        for (region, durable) in indexes {
+            if let Some(handle) = self.parts.router.get(region) {
+                let _ = handle.mailbox.tell(PeerMessage::CutLog { durable, is_nearly_full });
+            }
+        }
+    }
+
+    fn on_disk_measured(&mut self, space: (u64, u64), cx: &mut Cx<'_, Self>) {
+        self.space = space;
+        // Once values are rejected the normal interval is enough, and each extra flush adds
+        // files that a full disk has no space to compact.
+        if self.parts.space.is_nearly_full() && self.parts.space.room() == Room::Enough {
+            self.cut_logs();
+        }
+        self.heartbeat(cx);
+        self.refresh_safe_points(cx);
+        self.refresh_oracle_time(cx);
+    }
+
+    fn stop(&mut self, within: Duration, reply: ReplyTo<()>, cx: &mut Cx<'_, Self>) {
+        let until = cx.now().after(within);
+        let (reply, hand_overs) = (Some(reply), LeaderTransfers::default());
+        self.stopping = Some(Stopping { until, reply, hand_overs });
+        self.hand_over(cx);
     }
 
     fn hand_over(&mut self, cx: &mut Cx<'_, Self>) {
@@ -272,7 +379,8 @@ impl Store {
             // If leadership has come back, transfer it again only to a replica with free space.
             for (region, _, handle) in leaders(&self.parts.router) {
                 if !asked.contains(&region) && (log_waits || region != SYSTEM_REGION) {
-                    let _ = handle.mailbox.tell(StepAside { require_free_space: true });
+                    let _ =
+                        handle.mailbox.tell(PeerMessage::StepAside { require_free_space: true });
                 }
             }
         }
@@ -310,7 +418,7 @@ fn step_aside(
     let led: Vec<_> = leaders.iter().map(|(region, term, _)| (*region, *term)).collect();
     let chosen = hand_overs.choose(&led, with_system_region);
     for (_, _, handle) in leaders.iter().filter(|led| chosen.contains(&led.0)) {
-        let _ = handle.mailbox.tell(StepAside { require_free_space: false });
+        let _ = handle.mailbox.tell(PeerMessage::StepAside { require_free_space: false });
     }
     chosen
 }
@@ -326,16 +434,39 @@ fn leaders(router: &Router) -> Vec<(RegionId, Term, PeerHandle)> {
 }
 
 /// Sends a worker's result to the Store, which outlives its worker's jobs.
-fn tell<M: Message>(store: &Mailbox<Store>, message: M)
-where
-    Store: On<M>,
-{
+fn tell(store: &Mailbox<Store>, message: StoreMessage) {
     let told = store.tell(message);
     assert!(told.is_ok(), "the Store outlives its worker's jobs");
 }
 
 impl Acts for Store {
     const KIND: &'static str = "store";
+    type Message = StoreMessage;
+
+    fn on(&mut self, message: StoreMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            StoreMessage::UnroutedRaft(envelope) => self.on_unrouted(envelope),
+            StoreMessage::SnapshotArrived(snapshot) => self.on_snapshot(*snapshot, cx),
+            StoreMessage::RegionReported(report) => {
+                self.reports.insert(report.region.id, report);
+            }
+            StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),
+            StoreMessage::PeerStarting { region, replica } => {
+                self.starting.insert(region, replica);
+            }
+            StoreMessage::PeerEnded { region, verdict } => self.on_peer_ended(region, verdict, cx),
+            StoreMessage::ReleaseReplica { region, reply } => self.release(region, reply, cx),
+            StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
+            StoreMessage::BirthDecided { region, decision } => {
+                self.on_decided(region, decision, cx)
+            }
+            StoreMessage::Bootstrapped { created } => self.on_bootstrapped(created, cx),
+            StoreMessage::LogsDurable { indexes } => self.on_logs_durable(indexes),
+            StoreMessage::DiskMeasured { space } => self.on_disk_measured(space, cx),
+            StoreMessage::RegionsMeasured { reports } => self.send_reports(reports, cx),
+            StoreMessage::GarbageCollected(collected) => self.on_collected(collected, cx.now()),
+        }
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.timetable = Some(Timetable::new(self.parts.options.times, cx.now()));
@@ -357,159 +488,5 @@ impl Acts for Store {
         }
         let wait = self.timetable.as_ref().map_or(STOP_POLL_INTERVAL, |table| table.wait(cx.now()));
         cx.wake_after(wait, TIMETABLE);
-    }
-}
-
-impl On<UnroutedRaft> for Store {
-    fn on(&mut self, message: UnroutedRaft, _cx: &mut Cx<'_, Self>) {
-        let envelope = message.envelope;
-        let region = envelope.region;
-        let here = self.starting.get(&region);
-        if here.is_some_and(|(peer, _)| addressee(*peer, &envelope) == Addressee::Successor) {
-            self.stop_starting(region);
-        }
-        if self.reply_for_quarantined(&envelope) {
-            return;
-        }
-        let is_taken = self.children.contains_key(&region) || self.changing.contains(&region);
-        if is_taken || self.stopping.is_some() {
-            return;
-        }
-        self.changing.insert(region);
-        let (engine, me) = (self.parts.engine.clone(), self.me.clone());
-        self.on_disk("the Store's chores", move || {
-            let decision = chores::decide_creation(engine.as_ref(), &envelope);
-            tell(&me, BirthDecided { region, decision });
-        });
-    }
-}
-
-impl On<BirthDecided> for Store {
-    fn on(&mut self, message: BirthDecided, cx: &mut Cx<'_, Self>) {
-        let BirthDecided { region, decision } = message;
-        self.changing.remove(&region);
-        if self.stopping.is_some() {
-            self.check_stopped();
-            return;
-        }
-        match decision {
-            Unrouted::Drop => {}
-            Unrouted::Replace(peer) => self.remove_quarantined(region, peer, cx),
-            Unrouted::Create(_) => self.start_peer(region, cx),
-        }
-    }
-}
-
-impl On<SnapshotArrived> for Store {
-    fn on(&mut self, message: SnapshotArrived, cx: &mut Cx<'_, Self>) {
-        let OutgoingSnapshot { envelope, manifest, folder } = message.snapshot;
-        let handle = self.parts.router.get(envelope.region);
-        let Some(handle) = handle.filter(|handle| handle.peer.id == envelope.to.id) else {
-            folders::discard(cx.env(), folder);
-            return;
-        };
-        let mut raft_message = eraftpb::Message::default();
-        if raft_message.merge_from_bytes(&envelope.message).is_err() {
-            folders::discard(cx.env(), folder);
-            return;
-        }
-        let from = envelope.from;
-        let message = SnapshotReceived { from, message: raft_message, manifest, folder };
-        if let Err((_, refused)) = handle.mailbox.tell(message) {
-            folders::discard(cx.env(), refused.folder);
-        }
-    }
-}
-
-impl On<RegionReported> for Store {
-    fn on(&mut self, message: RegionReported, _cx: &mut Cx<'_, Self>) {
-        self.reports.insert(message.report.region.id, message.report);
-    }
-}
-
-impl On<PeerDestroyed> for Store {
-    fn on(&mut self, message: PeerDestroyed, _cx: &mut Cx<'_, Self>) {
-        let region = message.region;
-        let _ = self.parts.log_writer.tell(ForgetLog { region });
-        if let Some(child) = self.children.get(&region) {
-            child.stop();
-        }
-        self.reports.remove(&region);
-        self.led.remove(&region);
-        self.starting.remove(&region);
-    }
-}
-
-impl On<PeerStarting> for Store {
-    fn on(&mut self, message: PeerStarting, _cx: &mut Cx<'_, Self>) {
-        self.starting.insert(message.region, message.replica);
-    }
-}
-
-impl On<PeerEnded> for Store {
-    fn on(&mut self, message: PeerEnded, cx: &mut Cx<'_, Self>) {
-        let PeerEnded { region, verdict } = message;
-        self.children.remove(&region);
-        let starting = self.starting.remove(&region).filter(|_| self.stopping.is_none());
-        match (verdict, starting) {
-            (Verdict::Stopped, Some((peer, _))) => self.remove_expelled(region, peer, cx),
-            (Verdict::Stopped, None) => self.check_stopped(),
-            (Verdict::Quarantined { reason }, _) => self.quarantine(region, reason, cx),
-        }
-    }
-}
-
-impl On<Bootstrapped> for Store {
-    fn on(&mut self, message: Bootstrapped, cx: &mut Cx<'_, Self>) {
-        self.bootstrapped = true;
-        self.bootstrapping = false;
-        self.parts.ident.bootstrapped = true;
-        for region in message.created {
-            if !self.children.contains_key(&region) {
-                self.start_peer(region, cx);
-            }
-        }
-        if let Some(timetable) = &mut self.timetable {
-            timetable.hurry(Chore::Heartbeat, cx.now());
-        }
-    }
-}
-
-impl On<LogsDurable> for Store {
-    fn on(&mut self, message: LogsDurable, _cx: &mut Cx<'_, Self>) {
-        self.truncating = false;
-        let is_nearly_full = self.parts.space.is_nearly_full();
-        for (region, durable) in message.indexes {
-            if let Some(handle) = self.parts.router.get(region) {
-                let _ = handle.mailbox.tell(LogMayBeCut { durable, is_nearly_full });
-            }
-        }
-    }
-}
-
-impl On<Measured> for Store {
-    fn on(&mut self, message: Measured, cx: &mut Cx<'_, Self>) {
-        if message.reports.is_empty() {
-            self.space = message.space;
-            // Once values are rejected the normal interval is enough, and each extra flush adds
-            // files that a full disk has no space to compact.
-            if self.parts.space.is_nearly_full() && self.parts.space.room() == Room::Enough {
-                self.cut_logs();
-            }
-            self.heartbeat(cx);
-            self.refresh_safe_points(cx);
-            self.refresh_oracle_time(cx);
-        } else {
-            self.send_reports(message.reports, cx);
-        }
-    }
-}
-
-impl On<StopStore> for Store {
-    fn on(&mut self, message: StopStore, cx: &mut Cx<'_, Self>) {
-        let until = cx.now().after(message.within);
-        let (reply, hand_overs) = (Some(message.reply), LeaderTransfers::default());
-        self.stopping = Some(Stopping { until, reply, hand_overs });
-        self.hand_over(cx);
     }
 }

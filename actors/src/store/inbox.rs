@@ -1,8 +1,8 @@
 //! Routes incoming messages to the replicas on this node's Stores. Runs on the network threads.
 use super::core::{Addressee, addressee};
-use super::{SnapshotArrived, StoreHandle, UnroutedRaft};
+use super::{StoreHandle, StoreMessage};
 use crate::node::{RaftInbox, SessionService};
-use crate::region_peer::{Expelled, RaftReceived, StoreUnreachable};
+use crate::region_peer::PeerMessage;
 use crate::trace;
 use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
@@ -86,13 +86,13 @@ impl LocalStores {
             return;
         }
         let Some(handle) = store.router.get(envelope.region) else {
-            let _ = store.mailbox.tell(UnroutedRaft { envelope });
+            let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(envelope));
             return;
         };
         match addressee(handle.peer.id, &envelope) {
             Addressee::Here => {}
             Addressee::Successor => {
-                let _ = handle.mailbox.tell(Expelled { epoch: envelope.epoch });
+                let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: envelope.epoch });
                 return;
             }
             Addressee::Nobody => {
@@ -102,12 +102,13 @@ impl LocalStores {
         }
         let RaftEnvelope { from, epoch, is_halted, room, .. } = envelope;
         if envelope.is_tombstone {
-            let _ = handle.mailbox.tell(Expelled { epoch });
+            let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch });
             return;
         }
         match parse(&envelope) {
             Some(message) => {
-                let _ = handle.mailbox.tell(RaftReceived { from, epoch, is_halted, room, message });
+                let raft = PeerMessage::Raft { from, epoch, is_halted, room, message };
+                let _ = handle.mailbox.tell(raft);
             }
             None => {
                 self.0.misdirected.fetch_add(1, Ordering::Relaxed);
@@ -140,7 +141,7 @@ impl RaftInbox for LocalStores {
     fn deliver_snapshot(&self, to: StoreId, snapshot: OutgoingSnapshot) {
         if let Some(store) = self.0.stores.get(&to) {
             // If the message is dropped, the periodic cleanup removes the snapshot's files.
-            let _ = store.mailbox.tell(SnapshotArrived { snapshot });
+            let _ = store.mailbox.tell(StoreMessage::SnapshotArrived(Box::new(snapshot)));
         }
     }
 
@@ -156,7 +157,7 @@ impl RaftInbox for LocalStores {
                     .delegate()
                     .is_some_and(|d| d.may_serve && d.region.peer_on(to).is_some());
                 if talks_to_it {
-                    let _ = handle.mailbox.tell(StoreUnreachable { store: to });
+                    let _ = handle.mailbox.tell(PeerMessage::Unreachable { store: to });
                 }
             }
         }

@@ -37,10 +37,7 @@ pub mod space;
 pub mod start;
 
 pub use actor::Store;
-pub use messages::{
-    PeerDestroyed, PeerEnded, PeerStarting, RegionReported, ReleaseReplica, SnapshotArrived,
-    StopStore, UnroutedRaft,
-};
+pub use messages::StoreMessage;
 pub use oracle_time::OracleTime;
 pub use safe_point::{SafePointRefusal, TxnSafePoint};
 pub use start::{

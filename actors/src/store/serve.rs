@@ -5,12 +5,10 @@
 //! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
 //! disk have their own pool, so they never wait for a scan. The caller's thread never blocks on disk.
 use super::inbox::LocalStores;
-use super::{ReleaseReplica, StoreHandle};
-use crate::cell::{Message, On, Refused, ReplyTo};
+use super::{StoreHandle, StoreMessage};
+use crate::cell::{Refused, ReplyTo};
 use crate::node::RegionService;
-use crate::region_peer::{
-    AdminRequest, AppliedQuery, ProposeWrite, ReadIndexQuery, RegionPeer, StatusQuery,
-};
+use crate::region_peer::{PeerMessage, Waiter};
 use crate::router::PeerHandle;
 use crate::trace::{self, OpenSpan, SpanKind};
 use futures::future::BoxFuture;
@@ -64,9 +62,8 @@ impl RegionService for LocalStores {
                 RegionBody::Admin(command) => store.admin(target, command, deadline).await,
                 RegionBody::Status => {
                     let handle = store.peer(target)?;
-                    store
-                        .ask(&handle, deadline, Outcome::NoEffect, |reply| StatusQuery { reply })
-                        .await
+                    let query = |waiter| PeerMessage::Status { waiter };
+                    store.ask(&handle, deadline, Outcome::NoEffect, query).await
                 }
                 RegionBody::ReadIndex => {
                     let handle = store.peer(target)?;
@@ -123,16 +120,13 @@ impl StoreHandle {
     }
 
     /// Sends a request to the replica and waits for the reply until `deadline`.
-    async fn ask<T, M: Message>(
+    async fn ask(
         &self,
         handle: &PeerHandle,
         deadline: Moment,
         outcome: Outcome,
-        message: impl FnOnce(ReplyTo<Result<T, RegionError>>) -> M,
-    ) -> Result<T, RegionError>
-    where
-        RegionPeer: On<M>,
-    {
+        message: impl FnOnce(Waiter) -> PeerMessage,
+    ) -> RegionResult {
         let (reply, answer) = ReplyTo::channel();
         let told = handle.mailbox.tell_by(message(reply), deadline);
         told.map_err(|(refused, _)| refused_by(refused, handle.region))?;
@@ -176,13 +170,8 @@ impl StoreHandle {
             return Err(RegionError::DiskFull { store: self.id });
         }
         let epoch = target.epoch;
-        self.ask(&handle, deadline, Outcome::Unknown, |reply| ProposeWrite {
-            epoch,
-            term: None,
-            command,
-            reply,
-        })
-        .await
+        let request = |waiter| PeerMessage::Propose { epoch, term: None, command, waiter };
+        self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
     async fn admin(
@@ -192,13 +181,13 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        let request = |reply| AdminRequest { command, planned_for: None, reply };
+        let request = |waiter| PeerMessage::Admin { command, planned_for: None, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
     async fn release(&self, target: RegionTarget, deadline: Moment) -> RegionResult {
         let (reply, answer) = ReplyTo::channel();
-        let message = ReleaseReplica { region: target.region, reply };
+        let message = StoreMessage::ReleaseReplica { region: target.region, reply };
         let told = self.mailbox.tell_by(message, deadline);
         told.map_err(|_| busy(BusyReason::Mailbox))?;
         self.await_reply(answer, deadline, Outcome::Unknown, target.region).await
@@ -242,7 +231,11 @@ impl StoreHandle {
         handle: &PeerHandle,
         deadline: Moment,
     ) -> Result<LogIndex, RegionError> {
-        self.ask(handle, deadline, Outcome::NoEffect, |reply| ReadIndexQuery { reply }).await
+        let query = |waiter| PeerMessage::ReadIndex { deadline, waiter };
+        match self.ask(handle, deadline, Outcome::NoEffect, query).await? {
+            RegionReply::ReadIndex(index) => Ok(index),
+            other => unreachable!("a reader gets an index, not {other:?}"),
+        }
     }
 
     /// Waits briefly for the replica to apply `index`. One that is low on space or needs a snapshot
@@ -252,11 +245,11 @@ impl StoreHandle {
         handle: &PeerHandle,
         index: LogIndex,
         deadline: Moment,
-    ) -> Result<LogIndex, RegionError> {
+    ) -> RegionResult {
         const MAX_WAIT: Duration = Duration::from_millis(200);
         let now = self.env.now();
         let until = now.after(MAX_WAIT.min(deadline.since(now) / 2));
-        let query = |reply| AppliedQuery { index, reply };
+        let query = |waiter| PeerMessage::AwaitApplied { index, deadline: until, waiter };
         match self.ask(handle, until, Outcome::NoEffect, query).await {
             Err(RegionError::DeadlineExceeded) if self.env.now() < deadline => {
                 Err(RegionError::NotReady { region: handle.region, why: NotReadyReason::Lagging })

@@ -11,18 +11,18 @@ use crate::apply::{Apply, ApplyParts};
 use crate::cell::{Acts, Mailbox, Port};
 use crate::deadlock::{DetectorClient, DetectorHost};
 use crate::env::{Env, Worker};
-use crate::log_writer::{ForgetLog, LogWriter};
+use crate::log_writer::{LogMessage, LogWriter};
 use crate::node::{PdCaller, SharedDirectory};
 use crate::region_peer::core::CoreOptions;
 use crate::registry::ActorId;
 use crate::router::Router;
+use crate::snapshot::SnapshotMessage;
 use crate::snapshot::folders::FoldersInUse;
-use crate::snapshot::{GenerateSnapshot, SendSnapshot};
 use crate::supervision::{Policy, start_essential, start_essential_as};
 use crate::transport::Transport;
 use crate::txn_scheduler;
 use crate::txn_scheduler::{
-    ConcurrencyManager, LeadChanged, SchedulerHandle, SchedulerOptions, SchedulerParts, SubmitTxn,
+    ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
 };
 use arc_swap::ArcSwap;
 use std::ops::ControlFlow;
@@ -105,8 +105,7 @@ pub struct StoreSetup {
     /// The cluster's nodes.
     pub directory: SharedDirectory,
     pub pd: Arc<dyn PdCaller>,
-    pub generate_snapshot: Port<GenerateSnapshot>,
-    pub send_snapshot: Port<SendSnapshot>,
+    pub snapshots: Port<SnapshotMessage>,
     pub snapshot_folder: PathBuf,
     /// Received snapshots that cleanup must not remove.
     pub snapshots_in_use: FoldersInUse,
@@ -125,13 +124,11 @@ pub struct StoreParts {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: SharedDirectory,
     pub(super) pd: Arc<dyn PdCaller>,
-    pub(super) generate_snapshot: Port<GenerateSnapshot>,
-    pub(super) send_snapshot: Port<SendSnapshot>,
+    pub(super) snapshots: Port<SnapshotMessage>,
     pub(super) snapshot_folder: PathBuf,
     pub(super) log_writer: Mailbox<LogWriter>,
     pub(super) apply: Mailbox<Apply>,
-    pub(super) lead_changed: Port<LeadChanged>,
-    pub(super) submit_txn: Port<SubmitTxn>,
+    pub(super) scheduler: Port<SchedulerMessage>,
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
@@ -243,7 +240,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
     for region in chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log)) {
-        let told = log_writer.tell(ForgetLog { region });
+        let told = log_writer.tell(LogMessage::Forget(region));
         assert!(told.is_ok(), "the log writer has just been started");
     }
     let faults = env.faults.clone();
@@ -291,13 +288,11 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         transport: setup.transport.clone(),
         directory: setup.directory.clone(),
         pd: setup.pd.clone(),
-        generate_snapshot: setup.generate_snapshot.clone(),
-        send_snapshot: setup.send_snapshot.clone(),
+        snapshots: setup.snapshots.clone(),
         snapshot_folder: setup.snapshot_folder.clone(),
         log_writer,
         apply,
-        lead_changed: scheduler.lead_changed.clone(),
-        submit_txn: scheduler.submit.clone(),
+        scheduler: scheduler.port.clone(),
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
         router: router.clone(),

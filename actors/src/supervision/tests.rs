@@ -3,7 +3,8 @@ use super::core::Decision;
 use super::{
     ChildHandle, ChildSpec, Policy, RestartPolicy, StartFailure, StormMeter, Verdict, supervise,
 };
-use crate::cell::tests::{Probe, Say, Seen, run, until};
+use crate::cell::tests::ProbeMessage::Say;
+use crate::cell::tests::{Probe, Seen, run, until};
 use crate::cell::{Mailbox, Refused};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId, ActorState};

@@ -1,7 +1,10 @@
 //! The production [`Transport`], built on gRPC.
 use super::channels::Channels;
-use super::link::actor::{Abandon, Forward, LinkParts, LinkSpec, PeerLink, SendRaft};
+use super::link::actor::{LinkParts, LinkSpec, PeerLink};
 use super::link::calls::{Calls, PendingCall};
+use super::link::core::{Input, QueuedCall};
+use super::link::messages::LinkMessage;
+use super::link::stream::request_bytes;
 use super::port::{OutgoingSnapshot, Transport, TransportError};
 use super::send_snapshot::{self, SnapshotSender};
 use super::slot::MailboxSlot;
@@ -42,7 +45,7 @@ impl Drop for Forwarded<'_> {
             && let Some(mailbox) = self.link.slot.get()
         {
             // Best effort: the request has a deadline.
-            let _ = mailbox.tell(Abandon { id: self.call.id });
+            let _ = mailbox.tell(LinkMessage::Core(Input::Abandon(self.call.id)));
         }
     }
 }
@@ -144,9 +147,10 @@ impl Transport for GrpcTransport {
             super::counters::add(&counters.raft_messages_dropped, messages.len());
             return;
         };
-        let sent = trace::with_tags(tags, || mailbox.tell(SendRaft { to, messages }));
-        if let Err((_, lost)) = sent {
-            super::counters::add(&counters.raft_messages_dropped, lost.messages.len());
+        let count = messages.len();
+        let raft = LinkMessage::Core(Input::Raft { to, messages, tags: TraceTags::NONE });
+        if trace::with_tags(tags, || mailbox.tell(raft).is_err()) {
+            super::counters::add(&counters.raft_messages_dropped, count);
         }
     }
 
@@ -179,7 +183,9 @@ impl Transport for GrpcTransport {
                 return Err(unreachable("the link to the node is down"));
             };
             let mut forwarded = Forwarded { link: &link, call: link.calls.open() };
-            let forward = Forward { id: forwarded.call.id, deadline, request };
+            let (id, bytes) = (forwarded.call.id, request_bytes(&request));
+            let call = QueuedCall { id, deadline, bytes, request, tags: TraceTags::NONE };
+            let forward = LinkMessage::Core(Input::Call(call));
             let tell = || mailbox.tell_by(forward, deadline).map_err(|(refused, _)| refused);
             if let Err(refused) = trace::with_tags(tags, tell) {
                 return Err(unreachable(&refused.to_string()));

@@ -1,7 +1,8 @@
 //! A stable reference to the mailbox of a restartable actor.
-use crate::cell::{Acts, Mailbox};
+use crate::cell::{Acts, Mailbox, Port, Refused};
 use std::time::Duration;
 use tokio::sync::watch;
+use troupe_types::Moment;
 
 /// Holds the current incarnation's mailbox, if any. Cheap to clone.
 pub(crate) struct MailboxSlot<A: Acts>(watch::Sender<Option<Mailbox<A>>>);
@@ -27,6 +28,24 @@ impl<A: Acts> MailboxSlot<A> {
 
     pub(crate) fn get(&self) -> Option<Mailbox<A>> {
         self.0.borrow().clone()
+    }
+
+    /// Like [`Mailbox::tell_by`], for the current incarnation.
+    pub(crate) fn tell_by(
+        &self,
+        message: A::Message,
+        deadline: Moment,
+    ) -> Result<(), (Refused, A::Message)> {
+        match self.get() {
+            Some(mailbox) => mailbox.tell_by(message, deadline),
+            None => Err((Refused::Down { kind: A::KIND }, message)),
+        }
+    }
+
+    /// Returns a port that sends to the current incarnation, and so remains valid across restarts.
+    pub(crate) fn port(&self) -> Port<A::Message> {
+        let slot = self.clone();
+        Port::from_fn(move |message, deadline| slot.tell_by(message, deadline))
     }
 
     /// Returns the mailbox, waiting briefly if the actor is starting or restarting.

@@ -1,14 +1,11 @@
 //! The actor that drives [`super::core::SchedulerCore`]. See `mod.rs` for an overview, `messages.rs`
 //! for its messages and `execute.rs` for command execution.
-use super::core::{Input, Output, SchedulerCore, SchedulerOptions, Task};
+use super::core::{Input, Output, SchedulerCore, SchedulerOptions};
 use super::execute::{Execute, Executor, Job};
 use super::flights::Flights;
-use super::messages::{
-    CommandExecuted, DeadlockFound, LeadChanged, LockWaitsQuery, RememberedLocksQuery, Report,
-    SubmitTxn, Waiter,
-};
+use super::messages::{SchedulerMessage, Waiter};
 use super::{ConcurrencyManager, SchedulerHandle};
-use crate::cell::{Acts, Cx, Mailbox, Message, On, Port, Refused};
+use crate::cell::{Acts, Cx, Mailbox};
 use crate::deadlock::DetectorCaller;
 use crate::env::{Env, Worker};
 use crate::node::PdCaller;
@@ -68,14 +65,7 @@ pub struct SchedulerParts {
 pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
     let slot = MailboxSlot::empty();
     let flights = Arc::new(Flights::default());
-    let handle = SchedulerHandle {
-        submit: port(&slot),
-        lead_changed: port(&slot),
-        lock_waits: port(&slot),
-        remembered: port(&slot),
-        executed: port(&slot),
-        flights: flights.clone(),
-    };
+    let handle = SchedulerHandle { port: slot.port(), flights: flights.clone() };
     let env = parts.env.clone();
     let executor = Arc::new(Executor {
         store: parts.store,
@@ -87,22 +77,11 @@ pub fn start(parts: SchedulerParts, parent: ActorId) -> SchedulerHandle {
         space: parts.space.clone(),
         safe_point: parts.safe_point.clone(),
         execute: parts.execute,
-        executed: handle.executed.clone(),
+        scheduler: slot.port(),
     });
     // The scheduler runs as long as its Store, so no stop handle is needed.
     let _ = supervise(&env, parent, Spec { parts, executor, slot });
     handle
-}
-
-fn port<M: Message>(slot: &MailboxSlot<TxnScheduler>) -> Port<M>
-where
-    TxnScheduler: On<M>,
-{
-    let slot = slot.clone();
-    Port::from_fn(move |message, deadline| match slot.get() {
-        Some(mailbox) => mailbox.tell_by(message, deadline),
-        None => Err((Refused::Down { kind: TxnScheduler::KIND }, message)),
-    })
 }
 
 /// The actor that orders and dispatches a Store's transaction commands.
@@ -110,7 +89,6 @@ pub struct TxnScheduler {
     core: SchedulerCore<Waiter>,
     parts: SchedulerParts,
     executor: Arc<Executor>,
-    slot: MailboxSlot<Self>,
     out: Vec<Output<Waiter>>,
     /// Commands to execute at the end of this batch.
     jobs: Vec<Job>,
@@ -179,10 +157,12 @@ impl TxnScheduler {
         let report = WaitReport { changes, store: self.parts.store, number: self.reports_sent };
         let deadline = cx.now().after(DETECT_TIMEOUT);
         let asked = self.parts.detector.detect(DetectRequest::Report(report), deadline);
-        let found = port::<DeadlockFound>(&self.slot);
+        let scheduler = self.executor.scheduler.clone();
         cx.env().spawner.spawn_local(Box::pin(async move {
             if let Some(DetectReply::Deadlocks(cycles)) = asked.await {
-                cycles.into_iter().for_each(|cycle| found.cast(DeadlockFound { cycle }));
+                for cycle in cycles {
+                    scheduler.cast(SchedulerMessage::Core(Input::Deadlock(cycle)));
+                }
             }
         }));
     }
@@ -242,6 +222,29 @@ fn is_over(router: &Router, region: RegionId, term: Term) -> bool {
 
 impl Acts for TxnScheduler {
     const KIND: &'static str = "txn_scheduler";
+    type Message = SchedulerMessage;
+
+    fn on(&mut self, message: SchedulerMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            SchedulerMessage::Core(Input::Submit(mut task)) => {
+                if !task.waiter.reply.is_abandoned() {
+                    task.waiter.current = trace::current();
+                    self.step(Input::Submit(task), cx);
+                }
+            }
+            SchedulerMessage::Core(input) => self.step(input, cx),
+            SchedulerMessage::Premature { id, region, term } => {
+                self.step(Input::NoEffect(id), cx);
+                self.step(Input::NotSynced { region, term }, cx);
+            }
+            SchedulerMessage::InDoubt(_) if self.doubt_check_scheduled => {}
+            SchedulerMessage::InDoubt(_) => self.check_doubts(cx),
+            SchedulerMessage::RememberedLocksQuery { region, range, max_ts, limit, reply } => {
+                reply.send(self.core.remembered().in_range(region, &range, (max_ts, limit)));
+            }
+            SchedulerMessage::LockWaitsQuery { reply } => reply.send(self.waits(cx.now())),
+        }
+    }
 
     /// Picks up replicas that became leader before this incarnation started.
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
@@ -272,64 +275,6 @@ impl Acts for TxnScheduler {
         }
         self.wake_at = None;
         self.step(Input::Wake, cx);
-    }
-}
-
-impl On<SubmitTxn> for TxnScheduler {
-    fn on(&mut self, message: SubmitTxn, cx: &mut Cx<'_, Self>) {
-        let SubmitTxn { command, target, deadline, reply } = message;
-        if reply.is_abandoned() {
-            return;
-        }
-        let waiter = Waiter { reply, current: trace::current() };
-        self.step(Input::Submit(Task { command, target, deadline, wait_until: None, waiter }), cx);
-    }
-}
-
-impl On<CommandExecuted> for TxnScheduler {
-    fn on(&mut self, message: CommandExecuted, cx: &mut Cx<'_, Self>) {
-        let CommandExecuted { id, report } = message;
-        match report {
-            Report::Done(effects) => self.step(Input::Done(id, effects), cx),
-            Report::NoEffect => self.step(Input::NoEffect(id), cx),
-            Report::NotSynced { region, term } => {
-                self.step(Input::NoEffect(id), cx);
-                self.step(Input::NotSynced { region, term }, cx);
-            }
-            Report::Blocked(task, lock) => self.step(Input::Blocked(id, task, lock), cx),
-            Report::InDoubt if self.doubt_check_scheduled => {}
-            Report::InDoubt => self.check_doubts(cx),
-        }
-    }
-}
-
-impl On<LeadChanged> for TxnScheduler {
-    fn on(&mut self, message: LeadChanged, cx: &mut Cx<'_, Self>) {
-        let LeadChanged { region, term, leader } = message;
-        let input = match term {
-            Some(term) => Input::Led { region, term },
-            None => Input::LeadLost { region, leader },
-        };
-        self.step(input, cx);
-    }
-}
-
-impl On<DeadlockFound> for TxnScheduler {
-    fn on(&mut self, message: DeadlockFound, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Deadlock(message.cycle), cx);
-    }
-}
-
-impl On<RememberedLocksQuery> for TxnScheduler {
-    fn on(&mut self, message: RememberedLocksQuery, _: &mut Cx<'_, Self>) {
-        let RememberedLocksQuery { region, range, max_ts, limit, reply } = message;
-        reply.send(self.core.remembered().in_range(region, &range, (max_ts, limit)));
-    }
-}
-
-impl On<LockWaitsQuery> for TxnScheduler {
-    fn on(&mut self, message: LockWaitsQuery, cx: &mut Cx<'_, Self>) {
-        message.reply.send(self.waits(cx.now()));
     }
 }
 
@@ -371,7 +316,6 @@ impl ChildSpec for Spec {
             core: SchedulerCore::new(self.parts.options, first_id),
             parts: self.parts.clone(),
             executor: self.executor.clone(),
-            slot: self.slot.clone(),
             out: Vec::new(),
             jobs: Vec::new(),
             wait_changes: Vec::new(),

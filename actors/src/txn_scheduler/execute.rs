@@ -10,12 +10,13 @@
 use super::concurrency::ConcurrencyManager;
 use super::core::max_ts::may_choose_commit_ts;
 use super::core::waiting::locked;
-use super::core::{CommandId, Effects, GivenUp, MemoryView, Task};
+use super::core::{CommandId, Effects, GivenUp, Input, MemoryView, Task};
 use super::flights::{Doubt, Flight, Flights};
-use super::messages::{CommandExecuted, Report, Waiter};
+use super::messages::SchedulerMessage::{self, Core, InDoubt, Premature};
+use super::messages::Waiter;
 use crate::cell::{Port, Refused, ReplyTo};
 use crate::env::Env;
-use crate::region_peer::{ProposeWrite, ReadIndexQuery};
+use crate::region_peer::PeerMessage;
 use crate::router::{PeerHandle, Router};
 use crate::store::space::DiskSpace;
 use crate::store::{SafePointRefusal, TxnSafePoint};
@@ -51,8 +52,7 @@ pub struct Executor {
     /// Commands below this timestamp are rejected.
     pub safe_point: TxnSafePoint,
     pub execute: Execute,
-    /// Reports results to the scheduler.
-    pub executed: Port<CommandExecuted>,
+    pub scheduler: Port<SchedulerMessage>,
 }
 
 /// A command to execute.
@@ -129,7 +129,7 @@ impl Executor {
             matches!(**command, TxnCommand::PessimisticLock(_) | TxnCommand::LockFirst { .. });
         if takes_locks && waiter.reply.is_abandoned() {
             // The caller is gone, perhaps after a long wait, and would never release the locks.
-            return self.executed.cast(CommandExecuted { id: job.id, report: Report::NoEffect });
+            return self.scheduler.cast(Core(Input::NoEffect(job.id)));
         }
         let region = target.region;
         let _scope = failure::RegionScope::enter(region);
@@ -137,15 +137,15 @@ impl Executor {
         match attempt {
             Ok(Ok(attempt)) => self.conclude(job, attempt),
             Ok(Err(Refusal::Region(error))) => {
-                self.end(job.id, job.task.waiter, Report::NoEffect, Err(error));
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
             Ok(Err(Refusal::Txn(error))) => {
                 let answer = Ok(RegionReply::Txn(Box::new(Err(error))));
-                self.end(job.id, job.task.waiter, Report::NoEffect, answer);
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), answer);
             }
             Ok(Err(Refusal::NotSynced(term))) => {
                 let error = RegionError::MaxTimestampNotSynced { region };
-                self.end(job.id, job.task.waiter, Report::NotSynced { region, term }, Err(error));
+                self.end(job.task.waiter, Premature { id: job.id, region, term }, Err(error));
             }
             Err(panic) => {
                 // Nothing was proposed, so only this command fails. Do not log its keys.
@@ -153,15 +153,15 @@ impl Executor {
                 let panic = failure::redact(&panic_message(panic.as_ref()));
                 tracing::error!(%region, command = name, %panic, "a command panicked");
                 let error = RegionError::Malformed { what: format!("{name} panicked") };
-                self.end(job.id, job.task.waiter, Report::NoEffect, Err(error));
+                self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
         }
     }
 
     /// Reports to the scheduler before replying, so the report precedes the caller's next command.
-    fn end(&self, id: CommandId, waiter: Waiter, report: Report, answer: RegionResult) {
+    fn end(&self, waiter: Waiter, report: SchedulerMessage, answer: RegionResult) {
         let Waiter { reply, current } = waiter;
-        trace::with(current, || self.executed.cast(CommandExecuted { id, report }));
+        trace::with(current, || self.scheduler.cast(report));
         reply.send(answer);
     }
 
@@ -287,11 +287,11 @@ impl Executor {
             (Some(result), _) => result,
             (None, Some(lock)) if task.command.lock_wait().is_some() => {
                 drop(publication);
-                self.executed.cast(CommandExecuted { id, report: Report::Blocked(task, lock) });
+                self.scheduler.cast(Core(Input::Blocked(id, task, lock)));
                 return;
             }
             (None, Some(lock)) => {
-                return self.end(id, task.waiter, Report::NoEffect, locked(lock));
+                return self.end(task.waiter, Core(Input::NoEffect(id)), locked(lock));
             }
             (None, None) => unreachable!("a command either finishes or waits"),
         };
@@ -317,13 +317,10 @@ impl Executor {
         }
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
         let (epoch, term) = (task.target.epoch, Some(place.term));
-        let reply = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
-        let told = place
-            .handle
-            .mailbox
-            .tell_by(ProposeWrite { epoch, term, command, reply }, task.deadline);
-        if let Err((refused, message)) = told {
-            message.reply.send(Err(self.refused(refused, task.target.region)));
+        let waiter = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
+        let proposal = PeerMessage::Propose { epoch, term, command, waiter };
+        if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
+            proposal.reject(self.refused(refused, task.target.region));
         }
     }
 
@@ -353,12 +350,12 @@ impl Landing {
     /// Completes the command. Its changes are in the engine, so its published locks are withdrawn.
     fn with_effect(self, answer: RegionResult) {
         drop(self.publication);
-        self.executor.end(self.id, self.waiter, Report::Done(self.effects), answer);
+        self.executor.end(self.waiter, Core(Input::Done(self.id, self.effects)), answer);
     }
 
     fn without_effect(self, error: RegionError) {
         drop(self.publication);
-        self.executor.end(self.id, self.waiter, Report::NoEffect, Err(error));
+        self.executor.end(self.waiter, Core(Input::NoEffect(self.id)), Err(error));
     }
 
     fn on_outcome(self, outcome: Option<RegionResult>, answer: RegionResult) {
@@ -375,7 +372,7 @@ impl Landing {
         let published = self.publication.keep();
         self.executor.flights.doubt(Doubt { id: self.id, region, term, published });
         let answer = Err(RegionError::OutcomeUnknown { why });
-        self.executor.end(self.id, self.waiter, Report::InDoubt, answer);
+        self.executor.end(self.waiter, InDoubt(self.id), answer);
     }
 
     fn without_changes(self, place: Place, answer: RegionResult, deadline: troupe_types::Moment) {
@@ -388,7 +385,7 @@ impl Landing {
         let region = self.effects.region;
         let executor = self.executor.clone();
         let view = handle.view.clone();
-        let reply = ReplyTo::calling(move |permit| match permit {
+        let waiter = ReplyTo::calling(move |permit| match permit {
             Some(Ok(_)) => {
                 let delegate = view.delegate();
                 if delegate.is_some_and(|d| d.may_serve && d.term == term) {
@@ -403,9 +400,9 @@ impl Landing {
                 self.without_effect(RegionError::NotReady { region, why });
             }
         });
-        if let Err((refused, message)) = handle.mailbox.tell_by(ReadIndexQuery { reply }, deadline)
-        {
-            message.reply.send(Err(executor.refused(refused, region)));
+        let query = PeerMessage::ReadIndex { deadline, waiter };
+        if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
+            query.reject(executor.refused(refused, region));
         }
     }
 }

@@ -5,13 +5,13 @@
 //! `flights.rs`). More than three crashes in ten minutes terminate the process.
 //!
 //! ```text
-//!  gateway ─ SubmitTxn ─► TxnScheduler ─ job ─► worker: snapshot, pure command
-//!                          ▲   latches            │
-//!                          │                      ├─ ProposeWrite, in this term only ─► RegionPeer
-//!                          ├─ CommandExecuted ────┤                                        │
-//!                          │                      └─ ReadIndex, if nothing changes and     │
-//!                          │                         there is no lease                     ▼
-//!  gateway ◄── reply ──────┴──────────────── CommandExecuted ◄───────────── Apply: written to the engine
+//!  gateway ─ Submit ─► TxnScheduler ─ job ─► worker: snapshot, pure command
+//!                       ▲   latches            │
+//!                       │                      ├─ Propose, in this term only ─► RegionPeer
+//!                       ├─ Done, NoEffect ─────┤                                   │
+//!                       │                      └─ ReadIndex, if nothing changes    │
+//!                       │                         and there is no lease            ▼
+//!  gateway ◄── reply ───┴──────────────────── Done ◄───────────────── Apply: written to the engine
 //! ```
 //! A command costs one message in, one job, one proposal and one message back. The component that
 //! learns the outcome replies directly to the gateway.
@@ -44,29 +44,17 @@ mod messages;
 pub use actor::{SchedulerParts, TxnScheduler, start};
 pub use concurrency::ConcurrencyManager;
 pub use core::SchedulerOptions;
-pub use messages::{
-    CommandExecuted, DeadlockFound, LeadChanged, LockWaitsQuery, RememberedLocksQuery, Report,
-    SubmitTxn, Waiter,
-};
+pub use messages::{SchedulerMessage, Waiter};
 
 use crate::cell::Port;
 use crate::env::Env;
 use std::sync::Arc;
 use troupe_types::RegionId;
 
-/// The scheduler's ports. They remain valid across restarts.
+/// A handle to a Store's scheduler. It remains valid across restarts.
 #[derive(Clone, Debug)]
 pub struct SchedulerHandle {
-    /// Executes a command.
-    pub submit: Port<SubmitTxn>,
-    /// Reports leadership changes.
-    pub lead_changed: Port<LeadChanged>,
-    /// Lists lock waits.
-    pub lock_waits: Port<LockWaitsQuery>,
-    /// Lists locks that are not replicated.
-    pub remembered: Port<RememberedLocksQuery>,
-    /// Reports execution results.
-    executed: Port<CommandExecuted>,
+    pub port: Port<SchedulerMessage>,
     flights: Arc<flights::Flights>,
 }
 

@@ -1,7 +1,7 @@
 //! The actor that runs one interactive transaction.
 use super::core::{CommitEnd, Input, Output, SessionCore, SessionStats, Ticket};
-use super::{GiveWay, SessionCall, SessionOver};
-use crate::cell::{Acts, Cx, Mailbox, On, Port, ReplyTo};
+use super::{SessionCall, SessionsMessage, TxnMessage};
+use crate::cell::{Acts, Cx, Mailbox, Port, ReplyTo};
 use crate::kv_service::txn::{Committed, Ended, Transaction};
 use crate::kv_service::{CallOptions, KvService, ServiceError};
 use crate::memory::{MemoryShare, Waiting};
@@ -44,7 +44,7 @@ pub struct TxnActor {
     core: SessionCore,
     id: TxnId,
     service: KvService,
-    over: Port<SessionOver>,
+    sessions: Port<SessionsMessage>,
     /// `None` while a running task owns the transaction.
     txn: Option<Transaction>,
     pending: BTreeMap<Ticket, Pending>,
@@ -60,6 +60,26 @@ impl TxnActor {
         for output in outputs {
             self.perform(output, cx);
         }
+    }
+
+    fn on_call(&mut self, call: SessionCall, cx: &mut Cx<'_, Self>) {
+        let SessionCall { mut request, deadline, reply, memory, waiting } = call;
+        self.next += 1;
+        let ticket = self.next;
+        let (ops, answer_bytes) = match &mut *request {
+            SessionRequest::Ops { ops, .. } => (std::mem::take(ops), u64::MAX),
+            SessionRequest::OpsWithin { ops, max_bytes, .. } => (std::mem::take(ops), *max_bytes),
+            _ => Default::default(),
+        };
+        let idempotency = match &*request {
+            SessionRequest::Commit { idempotency, .. } => idempotency.clone(),
+            _ => None,
+        };
+        self.pending.insert(
+            ticket,
+            Pending { deadline, reply, ops, answer_bytes, memory, waiting, idempotency },
+        );
+        self.step(Input::Call(ticket, &request), cx);
     }
 
     /// Performs an output of the core. All side effects happen here.
@@ -85,7 +105,7 @@ impl TxnActor {
                     let (id, reason) = (self.id, &why.detail);
                     tracing::info!(start_ts = %id.start_ts, code = why.code.as_str(), reason, "an interactive transaction was rolled back");
                 }
-                self.over.cast(SessionOver { id: self.id, ended: Some(ended) });
+                self.sessions.cast(SessionsMessage::Over { id: self.id, ended: Some(ended) });
                 cx.wake_after(LINGER, LEAVE);
             }
         }
@@ -171,7 +191,7 @@ impl TxnActor {
     fn settled(&mut self, commit_ts: Option<Timestamp>, cx: &mut Cx<'_, Self>) {
         let Some(commit_ts) = commit_ts else {
             // The outcome can no longer be determined. Later requests fall back to the record.
-            self.over.cast(SessionOver { id: self.id, ended: None });
+            self.sessions.cast(SessionsMessage::Over { id: self.id, ended: None });
             cx.stop();
             return;
         };
@@ -233,6 +253,18 @@ pub(super) fn told(error: ServiceError) -> SessionError {
 
 impl Acts for TxnActor {
     const KIND: &'static str = "txn";
+    type Message = TxnMessage;
+
+    fn on(&mut self, message: TxnMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            TxnMessage::Call(call) => self.on_call(call, cx),
+            TxnMessage::GiveWay { idle, reply } => {
+                let was_open = !self.core.is_over();
+                self.step(Input::GiveWay(idle), cx);
+                reply.send(was_open && self.core.is_over());
+            }
+        }
+    }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Woken, cx);
@@ -247,43 +279,13 @@ impl Acts for TxnActor {
     }
 }
 
-impl On<SessionCall> for TxnActor {
-    fn on(&mut self, message: SessionCall, cx: &mut Cx<'_, Self>) {
-        let SessionCall { mut request, deadline, reply, memory, waiting } = message;
-        self.next += 1;
-        let ticket = self.next;
-        let (ops, answer_bytes) = match &mut *request {
-            SessionRequest::Ops { ops, .. } => (std::mem::take(ops), u64::MAX),
-            SessionRequest::OpsWithin { ops, max_bytes, .. } => (std::mem::take(ops), *max_bytes),
-            _ => Default::default(),
-        };
-        let idempotency = match &*request {
-            SessionRequest::Commit { idempotency, .. } => idempotency.clone(),
-            _ => None,
-        };
-        self.pending.insert(
-            ticket,
-            Pending { deadline, reply, ops, answer_bytes, memory, waiting, idempotency },
-        );
-        self.step(Input::Call(ticket, &request), cx);
-    }
-}
-
-impl On<GiveWay> for TxnActor {
-    fn on(&mut self, message: GiveWay, cx: &mut Cx<'_, Self>) {
-        let was_open = !self.core.is_over();
-        self.step(Input::GiveWay(message.idle), cx);
-        message.reply.send(was_open && self.core.is_over());
-    }
-}
-
 /// Builds the actor for a new transaction and replies to the request that began it.
 pub(super) struct Spec {
     pub(super) core: Option<SessionCore>,
     pub(super) txn: Option<Transaction>,
     pub(super) id: TxnId,
     pub(super) service: KvService,
-    pub(super) over: Port<SessionOver>,
+    pub(super) sessions: Port<SessionsMessage>,
     pub(super) slot: MailboxSlot<TxnActor>,
     pub(super) begun: Option<(ReplyTo<SessionResult>, SessionState)>,
 }
@@ -309,7 +311,7 @@ impl ChildSpec for Spec {
             core,
             id: self.id,
             service: self.service.clone(),
-            over: self.over.clone(),
+            sessions: self.sessions.clone(),
             txn: Some(txn),
             pending: BTreeMap::new(),
             next: 0,
@@ -332,7 +334,7 @@ impl ChildSpec for Spec {
         match verdict {
             Verdict::Stopped => {}
             Verdict::Quarantined { .. } => {
-                self.over.cast(SessionOver { id: self.id, ended: None });
+                self.sessions.cast(SessionsMessage::Over { id: self.id, ended: None });
             }
         }
     }

@@ -2,8 +2,8 @@
 use super::actor::{Spec, TxnActor, told};
 use super::core::SessionCore;
 use super::ended::EndedLog;
-use super::{GiveWay, SessionCall, SessionOver};
-use crate::cell::{Acts, Cx, Mailbox, Message, On, Refused, ReplyTo};
+use super::{SessionCall, SessionsMessage, TxnMessage};
+use crate::cell::{Acts, Cx, Mailbox, Refused, ReplyTo};
 use crate::env::Rng;
 use crate::kv_service::txn::{Transaction, session_key};
 use crate::kv_service::{KvService, ServiceError};
@@ -91,7 +91,8 @@ impl SessionService for Sessions {
                 }
             }
             let Some(mailbox) = slot.wait(&env).await else { return Err(starting) };
-            let told = trace::with(current, || mailbox.tell_by(call, deadline));
+            let told =
+                trace::with(current, || mailbox.tell_by(SessionsMessage::Call(call), deadline));
             match told {
                 Ok(()) => {}
                 Err((Refused::Full { .. }, _)) => {
@@ -173,9 +174,7 @@ impl TxnSessions {
         longest.asked = now;
         let (reply, answer) = ReplyTo::channel();
         // If the actor is gone, the reply channel closes.
-        if let Some(mailbox) = longest.slot.get() {
-            let _ = mailbox.tell_by(GiveWay { idle, reply }, deadline);
-        }
+        let _ = longest.slot.tell_by(TxnMessage::GiveWay { idle, reply }, deadline);
         Some(answer)
     }
 
@@ -218,7 +217,7 @@ impl TxnSessions {
             txn: Some(txn),
             id,
             service: self.parts.service.clone(),
-            over: cx.mailbox().port(),
+            sessions: cx.mailbox().port(),
             slot: slot.clone(),
             begun: Some((reply, state)),
         };
@@ -235,17 +234,14 @@ impl TxnSessions {
         if !matches!(*call.request, SessionRequest::Status { .. }) {
             open.asked = cx.now();
         }
-        let refused = match open.slot.get() {
-            Some(mailbox) => mailbox.tell_by(call, deadline),
-            None => Err((Refused::Down { kind: TxnActor::KIND }, call)),
-        };
-        let Err((refused, call)) = refused else { return };
+        let told = open.slot.tell_by(TxnMessage::Call(call), deadline);
+        let Err((refused, TxnMessage::Call(call))) = told else { return };
         match refused {
             Refused::Full { .. } => {
                 let detail = refused.to_string();
                 call.reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
             }
-            // The transaction's actor has crashed; `SessionOver` will follow.
+            // The transaction's actor has crashed; `Over` will follow.
             Refused::Down { .. } => self.ask_record(id, call, cx),
         }
     }
@@ -273,7 +269,7 @@ impl TxnSessions {
                 let request = Box::new(SessionRequest::Status { id: *id });
                 let memory = self.parts.service.memory().share();
                 let call = SessionCall { request, deadline, reply, memory, waiting: None };
-                open.slot.get()?.tell_by(call, deadline).ok()?;
+                open.slot.tell_by(TxnMessage::Call(call), deadline).ok()?;
                 Some(answer)
             })
             .collect();
@@ -302,29 +298,24 @@ impl Drop for TxnSessions {
 
 impl Acts for TxnSessions {
     const KIND: &'static str = "txn_sessions";
-}
+    type Message = SessionsMessage;
 
-impl On<SessionCall> for TxnSessions {
-    fn on(&mut self, message: SessionCall, cx: &mut Cx<'_, Self>) {
-        match (message.request.id(), &*message.request) {
-            (Some(id), _) => self.pass_on(id, message, cx),
-            (None, SessionRequest::Begin { settings, idle_ms }) => {
-                let how = (*settings, Duration::from_millis(*idle_ms));
-                self.begin(how, (message.reply, message.deadline), cx);
+    fn on(&mut self, message: SessionsMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            SessionsMessage::Call(call) => match (call.request.id(), &*call.request) {
+                (Some(id), _) => self.pass_on(id, call, cx),
+                (None, SessionRequest::Begin { settings, idle_ms }) => {
+                    let how = (*settings, Duration::from_millis(*idle_ms));
+                    self.begin(how, (call.reply, call.deadline), cx);
+                }
+                (None, _) => self.list(call.deadline, call.reply, cx),
+            },
+            SessionsMessage::Over { id, ended } => {
+                if let (Some(_), Some(ended)) = (self.open.remove(&id), ended) {
+                    self.ended.push(*ended);
+                }
             }
-            (None, _) => self.list(message.deadline, message.reply, cx),
         }
-    }
-}
-
-impl On<SessionOver> for TxnSessions {
-    fn on(&mut self, message: SessionOver, _: &mut Cx<'_, Self>) {
-        let SessionOver { id, ended } = message;
-        let Some(open) = self.open.remove(&id) else { return };
-        if let Some(ended) = ended {
-            self.ended.push(*ended);
-        }
-        drop(open.handle);
     }
 }
 

@@ -17,7 +17,7 @@ use troupe_actors::pd_client::{PdClient, PdClientParts};
 use troupe_actors::registry::ActorId;
 use troupe_actors::snapshot::{self, SnapshotParts};
 use troupe_actors::store::inbox::LocalStores;
-use troupe_actors::store::{StopStore, StoreHandle, StoreSetup, find_replicas};
+use troupe_actors::store::{StoreHandle, StoreMessage, StoreSetup, find_replicas};
 use troupe_actors::supervision::ChildHandle;
 use troupe_actors::transport::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts,
@@ -146,7 +146,7 @@ impl Wiring {
             folder: folder.clone(),
             options: options::snapshots(&self.config),
         };
-        let (ports, snapshots) = snapshot::start(parts, ActorId(0));
+        let (snapshots, snapshots) = snapshot::start(parts, ActorId(0));
         let setup = StoreSetup {
             env: self.env.clone(),
             ident: ident.clone(),
@@ -154,10 +154,9 @@ impl Wiring {
             transport,
             directory: self.directory.clone(),
             pd: pd.clone(),
-            generate_snapshot: ports.generate,
-            send_snapshot: ports.send,
+            snapshots: snapshots.port,
             snapshot_folder: folder,
-            snapshots_in_use: ports.in_use,
+            snapshots_in_use: snapshots.in_use,
             found,
             options: options::store(&self.config),
         };
@@ -318,7 +317,7 @@ impl Node {
             .filter_map(|store| {
                 let (reply, stopped) = ReplyTo::channel();
                 let within = timeout / 2;
-                store.mailbox.tell(StopStore { within, reply }).ok()?;
+                store.mailbox.tell(StoreMessage::StopStore { within, reply }).ok()?;
                 Some(stopped)
             })
             .collect();

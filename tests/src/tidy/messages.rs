@@ -1,15 +1,18 @@
 //! Generates `docs/MESSAGES.md`, the list of all actor messages, from the sources.
 //!
-//! A message is a type that implements the cell's `Message` trait, and its receivers implement `On`
-//! for it. Its doc comment, which starts with `From → To`, gives the sender and the meaning.
+//! Each actor names its `type Message`, whose `label` method gives a name and a delivery class for
+//! each variant. The variant's doc comment, which starts with `From → To`, gives the sender and the
+//! meaning.
 use super::Finding;
 use super::source::Source;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// A message, as the sources describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageDoc {
+    /// The variant that carries the message, or the type if it is a struct.
+    pub variant: String,
     /// Name in traces, metrics and recordings.
     pub name: String,
     /// `Must`, `Droppable` or `Ask`.
@@ -18,7 +21,7 @@ pub struct MessageDoc {
     pub from: String,
     /// The description, or empty if undocumented.
     pub what: String,
-    /// The file that defines the type.
+    /// The file of the `impl Message`.
     pub path: String,
     /// One-based line number of the `impl Message`.
     pub line: usize,
@@ -33,29 +36,22 @@ pub struct ActorDoc {
     /// The file that defines the actor.
     pub path: String,
     pub messages: Vec<MessageDoc>,
+    message_type: String,
 }
 
 const BEGIN_MESSAGE: &str = "impl Message for ";
 const BEGIN_ACTOR: &str = "impl Acts for ";
-const BEGIN_ON: &str = "impl On<";
 
 /// Returns all actors by name, and any messages that no actor handles.
 #[must_use]
 pub fn actors(sources: &[Source]) -> (BTreeMap<String, ActorDoc>, Vec<MessageDoc>) {
     let rust: Vec<&Source> = sources.iter().filter(|source| is_product(source)).collect();
     let mut actors: BTreeMap<String, ActorDoc> = rust.iter().flat_map(|s| actors_of(s)).collect();
-    let taken: BTreeSet<(String, String)> = rust.iter().flat_map(|s| takers_of(s)).collect();
     let mut untaken = Vec::new();
-    for message in rust.iter().flat_map(|source| messages_of(source)) {
-        let mut is_taken = false;
-        for (name, actor) in &mut actors {
-            if taken.contains(&(message.type_name.clone(), name.clone())) {
-                actor.messages.push(message.clone());
-                is_taken = true;
-            }
-        }
-        if !is_taken {
-            untaken.push(message);
+    for message in rust.iter().flat_map(|source| messages_of(source, &rust)) {
+        match actors.values_mut().find(|actor| actor.message_type == message.type_name) {
+            Some(actor) => actor.messages.push(message),
+            None => untaken.push(message),
         }
     }
     (actors, untaken)
@@ -89,21 +85,26 @@ pub fn markdown(sources: &[Source]) -> String {
     let mut text = String::from(
         "# Messages\n\n\
          <!-- Generated from the sources. To regenerate: make golden-update -->\n\n\
-         All actor messages, grouped by receiver. *Must*: always queued.\n\
+         All actor messages, grouped by receiver. The *name* appears in traces, metrics and\n\
+         recordings. *Must*: always queued.\n\
          *Droppable*: dropped and counted when the mailbox is full; the sender retries.\n\
          *Ask*: a request, rejected when the mailbox is full and skipped once its deadline has\n\
          passed. See [SEMANTICS.md](SEMANTICS.md) for the full contract.\n",
     );
     for (name, actor) in actors(sources).0 {
-        let ActorDoc { kind, path, messages } = actor;
+        let ActorDoc { kind, path, messages, message_type } = actor;
+        let _ = write!(text, "\n## {name}\n\nKind `{kind}`, in `{path}`.");
+        if messages.is_empty() {
+            text.push_str(" Accepts no messages.\n");
+            continue;
+        }
         let _ = write!(
             text,
-            "\n## {name}\n\nKind `{kind}`, in `{path}`.\n\n\
-             | message | from | delivery | meaning |\n|---|---|---|---|\n"
+            " Accepts `{message_type}`.\n\n\
+             | message | name | from | delivery | meaning |\n|---|---|---|---|---|\n"
         );
-        for message in messages {
-            let MessageDoc { name, from, delivery, what, .. } = message;
-            let _ = writeln!(text, "| `{name}` | {from} | {delivery} | {what} |");
+        for MessageDoc { variant, name, from, delivery, what, .. } in messages {
+            let _ = writeln!(text, "| `{variant}` | `{name}` | {from} | {delivery} | {what} |");
         }
     }
     text
@@ -126,65 +127,91 @@ fn ident(text: &str) -> String {
     text.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
 }
 
+/// Returns the identifier that follows the first `prefix` in `text`.
+fn ident_after(text: &str, prefix: &str) -> Option<String> {
+    text.split_once(prefix).map(|(_, rest)| ident(rest))
+}
+
 fn actors_of(source: &Source) -> Vec<(String, ActorDoc)> {
     let actor = |(line, rest): (usize, String)| {
-        let kind = quoted(&block(source, line), "const KIND");
-        (ident(&rest), ActorDoc { kind, path: source.path.clone(), messages: Vec::new() })
+        let body = block(source, line);
+        let kind = ident_after(&body, "const KIND: &'static str = \"").unwrap_or_default();
+        let message_type = ident_after(&body, "type Message = ").unwrap_or_default();
+        let path = source.path.clone();
+        (ident(&rest), ActorDoc { kind, path, messages: Vec::new(), message_type })
     };
     lines_with(source, BEGIN_ACTOR).into_iter().map(actor).collect()
 }
 
-/// Returns a (message, actor) pair for each `impl On<Message> for Actor`.
-fn takers_of(source: &Source) -> Vec<(String, String)> {
-    let pair = |(_, rest): (usize, String)| {
-        let (message, actor) = rest.split_once("> for ")?;
-        Some((ident(message), ident(actor)))
-    };
-    lines_with(source, BEGIN_ON).into_iter().filter_map(pair).collect()
+/// Returns a message for each `pattern => ("Name", Class)` in the `impl Message` blocks of `source`.
+fn messages_of(source: &Source, all: &[&Source]) -> Vec<MessageDoc> {
+    // Every core calls its enum `Input`, so look for definitions only in the same module.
+    let folder = source.path.strip_suffix(source.name()).unwrap_or_default();
+    let module: String = all
+        .iter()
+        .filter(|other| other.path.starts_with(folder))
+        .map(|s| s.text.as_str())
+        .collect();
+    let mut messages = Vec::new();
+    for (line, rest) in lines_with(source, BEGIN_MESSAGE) {
+        let type_name = ident(&rest);
+        let aliased = ident_after(&module, &format!("type {type_name} = "));
+        let own = aliased.as_ref().unwrap_or(&type_name);
+        for (pattern, name, delivery) in block(source, line).lines().filter_map(label) {
+            // The innermost variant, e.g. `Input::Done` in `Self::Core(Input::Done(..))`.
+            let (owner, variant) = match pattern.rsplit_once("::") {
+                Some((before, after)) => (before.rsplit(['(', ' ']).next(), Some(ident(after))),
+                None => (None, None),
+            };
+            let owner = owner.filter(|owner| *owner != "Self").unwrap_or(own);
+            let (from, what) = described(&doc_of(&module, owner, variant.as_deref()));
+            let variant = match variant {
+                Some(variant) if owner == own => variant,
+                Some(variant) => format!("{owner}::{variant}"),
+                None => type_name.clone(),
+            };
+            let (path, type_name) = (source.path.clone(), type_name.clone());
+            messages.push(MessageDoc {
+                variant,
+                name,
+                delivery,
+                from,
+                what,
+                path,
+                line,
+                type_name,
+            });
+        }
+    }
+    messages
 }
 
-fn messages_of(source: &Source) -> Vec<MessageDoc> {
-    let message = |(line, rest): (usize, String)| {
-        let type_name = ident(&rest);
-        let body = block(source, line);
-        let delivery = body.iter().find_map(|line| line.split_once("= Delivery::"));
-        let (from, what) = described(&doc_of(source, &type_name));
-        MessageDoc {
-            name: quoted(&body, "const NAME"),
-            delivery: delivery.map(|(_, after)| ident(after)).unwrap_or_default(),
-            from,
-            what,
-            path: source.path.clone(),
-            line,
-            type_name,
-        }
-    };
-    lines_with(source, BEGIN_MESSAGE).into_iter().map(message).collect()
+/// Splits `pattern => ("Name", Class)` into its three parts. A struct's label has no pattern.
+fn label(line: &str) -> Option<(&str, String, String)> {
+    let (pattern, rest) = line.split_once("(\"")?;
+    let (name, class) = rest.split_once("\", ")?;
+    Some((pattern, name.to_owned(), ident(class.trim_start_matches("Delivery::"))))
 }
 
 /// Returns the block that starts at `line`, up to its closing brace.
-fn block(source: &Source, line: usize) -> Vec<String> {
+fn block(source: &Source, line: usize) -> String {
     let lines = source.text.lines().skip(line - 1);
-    lines.take_while(|line| !line.starts_with('}')).map(str::to_owned).collect()
+    lines.take_while(|line| !line.starts_with('}')).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the string literal on the line that contains `constant`.
-fn quoted(lines: &[String], constant: &str) -> String {
-    let line = lines.iter().find(|line| line.contains(constant));
-    line.and_then(|line| line.split('"').nth(1)).unwrap_or_default().to_owned()
-}
-
-/// Returns a type's doc comment as a single line.
-fn doc_of(source: &Source, type_name: &str) -> String {
-    let is_it = |line: &str| {
-        let visible = line.strip_prefix("pub(super) ").or_else(|| line.strip_prefix("pub "));
-        let item = visible.unwrap_or(line);
-        let item = item.strip_prefix("struct ").or_else(|| item.strip_prefix("enum "));
+/// Returns the doc comment of a type in `text`, or of one of its variants, as a single line.
+fn doc_of(text: &str, type_name: &str, variant: Option<&str>) -> String {
+    let defines_type = |line: &&str| {
+        let item = line.strip_prefix("pub struct ").or_else(|| line.strip_prefix("pub enum "));
         item.is_some_and(|item| ident(item) == type_name)
     };
-    let lines: Vec<&str> = source.text.lines().collect();
-    let Some(at) = lines.iter().position(|line| is_it(line)) else { return String::new() };
-    let above = lines[..at].iter().rev().take_while(|line| line.starts_with(['/', '#']));
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    let at = lines.iter().position(defines_type).and_then(|start| match variant {
+        Some(variant) => (start..lines.len()).find(|at| ident(lines[*at]) == variant),
+        None => Some(start),
+    });
+    let above =
+        lines[..at.unwrap_or(0)].iter().rev().take_while(|line| line.starts_with(['/', '#']));
     let mut doc: Vec<&str> =
         above.filter_map(|line| line.strip_prefix("///")).map(str::trim).collect();
     doc.reverse();

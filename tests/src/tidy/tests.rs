@@ -166,10 +166,9 @@ fn functions_are_measured_from_signature_to_brace() {
 /// Returns the source of an actor that handles `Go`, a message documented by `doc`.
 fn messenger(doc: &str) -> Vec<Source> {
     let text = format!(
-        "//! `impl Message for` in prose.\n{doc}\n#[derive(Debug)]\npub struct Go {{\n    /// A field.\n    a: u8,\n}}\n\n\
-         impl Message for Go {{\n    const NAME: &'static str = \"Gone\";\n    const DELIVERY: Delivery = Delivery::Must;\n}}\n\
-         impl Acts for Walker {{\n    const KIND: &'static str = \"walker\";\n}}\n\
-         impl On<Go> for Walker {{\n}}\n"
+        "//! `impl Message for` in prose.\n#[derive(Debug)]\npub enum Order {{\n    Rest,\n    {doc}\n    Go {{ a: u8 }},\n}}\n\n\
+         impl Message for Order {{\n    Self::Go {{ .. }} => (\"Gone\", Must),\n    Self::Rest => unreachable!(\"not sent\"),\n}}\n\
+         impl Acts for Walker {{\n    const KIND: &'static str = \"walker\";\n    type Message = Order;\n}}\n"
     );
     vec![Source::new("a/src/walker.rs", &text)]
 }
@@ -180,7 +179,7 @@ fn a_message_is_read_from_its_sources() {
     assert_eq!(messages::problems(&sources), []);
     let markdown = messages::markdown(&sources);
     assert!(markdown.contains("## Walker\n\nKind `walker`, in `a/src/walker.rs`."), "{markdown}");
-    let row = "| `Gone` | `Boss` | Must | Walk a \\| b. Idempotent. |";
+    let row = "| `Go` | `Gone` | `Boss` | Must | Walk a \\| b. Idempotent. |";
     assert!(markdown.contains(row), "{markdown}");
 }
 
@@ -193,7 +192,7 @@ fn a_message_without_sender_meaning_or_receiver_is_found() {
     assert_eq!(problems("/// Boss → Walker. Must."), 1);
     assert_eq!(problems(""), 2);
     let mut deaf = messenger("/// Boss → Walker: go.");
-    deaf[0].text = deaf[0].text.replace("impl On<Go>", "impl On<Come>");
+    deaf[0].text = deaf[0].text.replace("Message = Order", "Message = Plea");
     let found = messages::problems(&deaf);
     assert_eq!(lines(&found), [9]);
     assert!(found[0].problem.contains("no actor handles it"), "{}", found[0]);

@@ -3,9 +3,7 @@
 use super::failing::{Failing, InjectedFailure};
 use super::*;
 use crate::apply::install::{InstallError, Installation, install};
-use crate::apply::{
-    AdoptRegion, Apply, ApplyCommitted, ApplyParts, DestroyData, FenceApply, InstallSnapshot,
-};
+use crate::apply::{Apply, ApplyMessage, ApplyParts};
 use crate::cell::Mailbox;
 use crate::cell::tests::{run, until};
 use crate::env::{Env, Job, NoFaults, Worker};
@@ -200,15 +198,25 @@ fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>)
         let (applied, applied_term) = (LogIndex(5), Term(5));
         let generation = Generation(1);
         let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        assert!(apply.tell(AdoptRegion(adopted)).is_ok());
+        assert!(apply.tell(ApplyMessage::Task(Task::Adopt(adopted))).is_ok());
     }
     apply
 }
 
+fn install_message(installation: Installation) -> ApplyMessage {
+    ApplyMessage::InstallSnapshot {
+        generation: Generation(1),
+        installation: Box::new(installation),
+    }
+}
+
 fn apply_one(apply: &Mailbox<Apply>, region: u64, entry: Entry) -> Answer {
     let (one, mut answers) = waited(entry, 1);
-    let message =
-        ApplyCommitted { region: RegionId(region), generation: Generation(1), entries: vec![one] };
+    let message = ApplyMessage::Task(Task::Entries {
+        region: RegionId(region),
+        generation: Generation(1),
+        entries: vec![one],
+    });
     assert!(apply.tell(message).is_ok());
     answers.remove(0)
 }
@@ -224,13 +232,13 @@ fn an_installation_waiting_for_space_is_abandoned_when_its_replica_is_removed() 
         let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
-        let message = InstallSnapshot { generation: Generation(1), installation };
+        let message = install_message(installation);
         assert!(apply.tell(message).is_ok());
         until("the installation starts", || installer.waiting() == 1).await;
         installer.release();
         let (reply, destroyed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
-        assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::DestroyData { region, peer, reply }).is_ok());
         // Free enough space for a tombstone.
         *engine.steps_left.lock().unwrap() = 10;
         until("file and data removal are queued", || installer.waiting() == 2).await;
@@ -254,12 +262,12 @@ fn an_installation_never_blocks_in_a_write_on_a_full_disk() {
         let engine = Arc::new(scene.failing(1, stalled));
         let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
         let installation = scene.task.clone();
-        let message = InstallSnapshot { generation: Generation(1), installation };
+        let message = install_message(installation);
         assert!(apply.tell(message).is_ok());
         until("the installation is retried", || engine.refusals() > 1).await;
         let (reply, destroyed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
-        assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::DestroyData { region, peer, reply }).is_ok());
         let minute = std::time::Duration::from_secs(60);
         assert_eq!(tokio::time::timeout(minute, destroyed).await, Ok(Ok(())));
         let row = read_replica_state(&*scene.bench.engine, region).unwrap();
@@ -276,7 +284,7 @@ fn files_are_checked_once_while_an_installation_waits_for_space() {
         let engine = Arc::new(scene.failing(1, InjectedFailure::DiskFull));
         let apply = start_apply(&env, engine.clone(), installer.clone());
         let installation = scene.task.clone();
-        let message = InstallSnapshot { generation: Generation(1), installation };
+        let message = install_message(installation);
         assert!(apply.tell(message).is_ok());
         until("the installation starts", || installer.waiting() == 1).await;
         installer.release();
@@ -297,10 +305,10 @@ fn other_regions_write_while_a_snapshot_is_installed() {
         let installer = Arc::new(Held::default());
         let apply = start_apply(&env, scene.bench.engine.clone(), installer.clone());
         let installation = scene.task.clone();
-        let message = InstallSnapshot { generation: Generation(1), installation };
+        let message = install_message(installation);
         assert!(apply.tell(message).is_ok());
         let (reply, mut fenced) = ReplyTo::channel();
-        assert!(apply.tell(FenceApply { region: RegionId(7), reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::Fence { region: RegionId(7), reply }).is_ok());
         until("the installation starts", || installer.waiting() == 1).await;
         for index in 6..10 {
             let written = apply_one(&apply, 8, entry(index, vec![put("x", "1")])).await;
@@ -327,7 +335,7 @@ fn other_regions_write_while_a_replica_is_removed() {
         let apply = start_apply(&env, scene.bench.engine.clone(), installer.clone());
         let (reply, mut removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
-        assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::DestroyData { region, peer, reply }).is_ok());
         until("the removal starts", || installer.waiting() == 1).await;
         assert_eq!(apply_one(&apply, 8, entry(6, vec![put("x", "1")])).await, Ok(done()));
         let late = apply_one(&apply, 7, entry(7, vec![put("d", "1")]));
@@ -348,7 +356,7 @@ fn a_removal_that_found_the_disk_full_still_frees_the_files() {
         let apply = start_apply(&env, engine.clone(), Arc::new(Immediate));
         let (reply, removed) = ReplyTo::channel();
         let (region, peer) = (RegionId(7), PeerId(101));
-        assert!(apply.tell(DestroyData { region, peer, reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::DestroyData { region, peer, reply }).is_ok());
         until("the removal is retried", || engine.refusals() > 1).await;
         *engine.steps_left.lock().unwrap() = 10;
         assert_eq!(removed.await, Ok(()));

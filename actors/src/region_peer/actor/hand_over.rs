@@ -30,36 +30,40 @@
 //! | the leader dies after it commits | the next leader has the locks |
 //! | T ends before step 3 | its locks are already gone; nothing is proposed |
 //! | the scheduler crashes | the in-memory locks are lost; the transfer proceeds by the timeout |
-use super::{RegionPeer, Waiter};
-use crate::cell::{Cx, On, ReplyTo};
-use crate::env::FaultPoint;
-use crate::region_peer::core::Input;
-use crate::region_peer::{AdminRequest, StepAside};
-use crate::txn_scheduler::{LeadChanged, SubmitTxn};
+use super::RegionPeer;
+use crate::cell::{Cx, ReplyTo};
+use crate::region_peer::PeerMessage;
+use crate::txn_scheduler::SchedulerMessage;
 use std::time::Duration;
 use troupe_types::Term;
-use troupe_types::request::{AdminCommand, RegionTarget};
+use troupe_types::request::RegionTarget;
 use troupe_types::txn::TxnCommand;
 
 /// How long a leader transfer waits for the locks to be replicated.
 const PERSIST_LOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RegionPeer {
+    /// The Store repeats this request until it succeeds, so seal the Region only if another replica
+    /// can take over.
+    pub(super) fn step_aside(&mut self, require_free_space: bool, cx: &mut Cx<'_, Self>) {
+        if self.pending_transfers == 0 && self.core.may_step_aside(require_free_space) {
+            self.hand_over(PeerMessage::StepAside { require_free_space }, cx);
+        }
+    }
+
     /// Replicates the in-memory locks, then executes `order`, which gives up leadership.
-    fn hand_over(&mut self, order: Input<Waiter>, cx: &mut Cx<'_, Self>) {
+    pub(super) fn hand_over(&mut self, order: PeerMessage, cx: &mut Cx<'_, Self>) {
         let Some(term) = self.serves.filter(|_| !self.core.is_giving_up_leadership()) else {
-            self.step(order, FaultPoint::PeerStep, cx);
+            self.step(order, cx);
             return;
         };
         self.pending_transfers += 1;
         let (reply, persisted) = ReplyTo::channel();
-        let message = SubmitTxn {
-            command: Box::new(TxnCommand::PersistLocks { term }),
-            target: RegionTarget { region: self.region, epoch: self.epoch },
-            deadline: cx.now().after(PERSIST_LOCKS_TIMEOUT),
-            reply,
-        };
-        let asked = self.parts.submit_txn.tell(message);
+        let command = TxnCommand::PersistLocks { term };
+        let target = RegionTarget { region: self.region, epoch: self.epoch };
+        let deadline = cx.now().after(PERSIST_LOCKS_TIMEOUT);
+        let message = SchedulerMessage::submit(command, target, deadline, reply);
+        let asked = self.parts.scheduler.tell(message);
         let timeout = cx.env().spawner.sleep(PERSIST_LOCKS_TIMEOUT);
         let settled = async move {
             if asked.is_ok() {
@@ -72,7 +76,7 @@ impl RegionPeer {
         };
         cx.spawn(settled, move |peer, (), cx| {
             peer.pending_transfers -= 1;
-            peer.step(order, FaultPoint::PeerStep, cx);
+            peer.step(order, cx);
             peer.unseal(term);
         });
     }
@@ -81,32 +85,7 @@ impl RegionPeer {
     fn unseal(&self, term: Term) {
         let still_leads = self.serves == Some(term) && !self.core.is_giving_up_leadership();
         if still_leads && self.pending_transfers == 0 {
-            let (region, leader) = (self.region, Some(self.me));
-            self.parts.lead_changed.cast(LeadChanged { region, term: self.serves, leader });
-        }
-    }
-}
-
-impl On<AdminRequest> for RegionPeer {
-    fn on(&mut self, message: AdminRequest, cx: &mut Cx<'_, Self>) {
-        let AdminRequest { command, planned_for, reply } = message;
-        let hands_over = matches!(command, AdminCommand::TransferLeader { .. });
-        let order = Input::Admin { command, planned_for, waiter: Waiter::Result(reply) };
-        if hands_over {
-            self.hand_over(order, cx);
-        } else {
-            self.step(order, FaultPoint::PeerStep, cx);
-        }
-    }
-}
-
-impl On<StepAside> for RegionPeer {
-    /// The Store repeats this request until it succeeds, so seal the Region only if another replica
-    /// can take over.
-    fn on(&mut self, order: StepAside, cx: &mut Cx<'_, Self>) {
-        let StepAside { require_free_space } = order;
-        if self.pending_transfers == 0 && self.core.may_step_aside(require_free_space) {
-            self.hand_over(Input::StepAside { require_free_space }, cx);
+            self.tell_scheduler(Some(self.me));
         }
     }
 }

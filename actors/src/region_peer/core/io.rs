@@ -29,12 +29,13 @@ pub struct AppliedConfChange {
     pub region: Region,
 }
 
-/// An input to the core. `W` is an opaque handle for replying to a request.
+/// An input to the core, and the message type of a RegionPeer. `W` is an opaque handle for replying
+/// to a request.
 #[derive(Debug)]
 pub enum Input<W> {
-    /// A tick of the Raft clock.
+    /// Store → RegionPeer: advance the Raft clock. Best effort; the next tick follows soon.
     Tick,
-    /// A Raft message from another replica.
+    /// Transport → RegionPeer: a Raft message. Raft retries if it is dropped.
     Raft {
         from: Peer,
         /// The Region epoch as known to the sender.
@@ -45,7 +46,7 @@ pub enum Input<W> {
         room: DiskRoom,
         message: Message,
     },
-    /// A snapshot has arrived; its files are in `folder`.
+    /// Store → RegionPeer: a snapshot's files have arrived. Raft retries if it is dropped.
     SnapshotReceived {
         from: Peer,
         /// The `MsgSnapshot`.
@@ -53,26 +54,37 @@ pub enum Input<W> {
         manifest: SnapshotManifest,
         folder: PathBuf,
     },
-    /// Replicate a write.
+    /// Gateway → RegionPeer: replicate and apply a write. Not idempotent by itself. A rejected or
+    /// expired message has no effect.
     Propose {
         /// The Region epoch that the sender routed by.
         epoch: RegionEpoch,
-        /// If set, the write may be proposed only in this term.
+        /// If set, the write may be proposed only in this term, because it was derived from the
+        /// leader's snapshot in that term.
         term: Option<Term>,
         command: WriteCommand,
+        /// Apply sends the reply, unless the peer rejects the write.
         waiter: W,
     },
-    /// Determine the index for a linearizable read, and reply once it is applied locally.
+    /// Gateway → RegionPeer: determine the index for a linearizable read, and reply once it is
+    /// applied locally. Idempotent.
     ReadIndex { deadline: Moment, waiter: W },
-    /// Reply once `index` is applied locally.
+    /// Gateway → RegionPeer: reply once `index` is applied locally. Idempotent.
     AwaitApplied { index: LogIndex, deadline: Moment, waiter: W },
-    /// Change the membership or transfer leadership.
-    Admin { command: AdminCommand, planned_for: Option<RegionEpoch>, waiter: W },
-    /// Report the replica's status.
+    /// PD operator or administrator → RegionPeer: change the membership or transfer leadership. A
+    /// duplicate is rejected or harmless.
+    Admin {
+        command: AdminCommand,
+        /// If set, the command is rejected unless the Region still has this epoch.
+        planned_for: Option<RegionEpoch>,
+        /// Gets its reply once a membership change is applied, or a leader transfer has started.
+        waiter: W,
+    },
+    /// Gateway → RegionPeer: report the replica's status. Idempotent.
     Status { waiter: W },
-    /// Everything up to the `Persist` with this number is durable.
+    /// LogWriter → RegionPeer: writes up to `number` are durable. In order.
     Persisted { number: u64 },
-    /// Entries were applied.
+    /// Apply → RegionPeer: entries were applied. In order.
     Applied(ApplyOutcome),
     /// Generation of the requested snapshot has started.
     SnapshotBegun {
@@ -81,8 +93,10 @@ pub enum Input<W> {
     },
     /// Snapshot generation succeeded or failed.
     SnapshotGenerated(Result<(SnapshotManifest, PathBuf), NoSnapshot>),
-    /// The accepted snapshot is installed.
+    /// Apply → RegionPeer: the accepted snapshot is installed.
     SnapshotInstalled { index: LogIndex, term: Term },
+    /// Apply → RegionPeer: the accepted snapshot will never be installed, so the replica restarts.
+    SnapshotUnusable,
     /// A snapshot transfer succeeded or failed.
     SnapshotSent {
         to: PeerId,
@@ -91,27 +105,63 @@ pub enum Input<W> {
         /// Whether the snapshot arrived.
         ok: bool,
     },
-    /// Messages to a Store could not be delivered.
+    /// Transport → RegionPeer: messages to a Store could not be delivered. Best effort; repeated by
+    /// the sender.
     Unreachable { store: StoreId },
-    /// The log may be truncated up to `durable`.
+    /// Store → RegionPeer: the log may be truncated up to `durable`. Best effort; repeated by the
+    /// sender.
     CutLog {
         /// Last entry whose effect is durable in the engine.
         durable: LogIndex,
         /// The disk is nearly full: keep no extra entries for replicas that were sent a snapshot.
         is_nearly_full: bool,
     },
-    /// This Region's old entries are pinning disk space: the next `CutLog` keeps only a few.
+    /// Store → RegionPeer: this Region's old entries are pinning disk space, so the next `CutLog`
+    /// keeps only a few. Sent with every purge.
     LogIsLarge,
-    /// Transfer leadership to another voter, because the node is stopping or low on disk space.
+    /// Store → RegionPeer: transfer leadership to another voter, because the node is stopping or low
+    /// on disk space. Best effort; repeated by the sender.
     StepAside {
         /// Remain leader unless a follower has free disk space.
         require_free_space: bool,
     },
-    /// Another replica or PD reports that this replica is not a member as of `epoch`. An epoch
-    /// older than the replica's own predates its addition and is ignored.
-    Expelled { epoch: RegionEpoch },
+    /// Inbox, Store → RegionPeer: according to another replica or PD, this replica is not a member
+    /// as of `epoch`. Best effort; repeated by the sender.
+    Expelled {
+        /// An epoch older than the replica's own predates its addition and is ignored.
+        epoch: RegionEpoch,
+    },
     /// End of a batch.
     Flush,
+}
+
+impl<W> Input<W> {
+    /// Returns the waiter, if this input is a request.
+    pub fn into_waiter(self) -> Option<W> {
+        match self {
+            Self::Propose { waiter, .. }
+            | Self::ReadIndex { waiter, .. }
+            | Self::AwaitApplied { waiter, .. }
+            | Self::Admin { waiter, .. }
+            | Self::Status { waiter } => Some(waiter),
+            Self::Tick
+            | Self::Raft { .. }
+            | Self::SnapshotReceived { .. }
+            | Self::Persisted { .. }
+            | Self::Applied(_)
+            | Self::SnapshotBegun { .. }
+            | Self::SnapshotGenerated(_)
+            | Self::SnapshotInstalled { .. }
+            | Self::SnapshotUnusable
+            | Self::SnapshotSent { .. }
+            | Self::Unreachable { .. }
+            | Self::CutLog { .. }
+            | Self::LogIsLarge
+            | Self::StepAside { .. }
+            | Self::Expelled { .. }
+            | Self::Flush => None,
+        }
+    }
 }
 
 /// An entry to apply.

@@ -307,6 +307,8 @@ impl<W> RegionCore<W> {
             Input::SnapshotInstalled { index, term } => {
                 self.on_snapshot_installed(index, term, out)
             }
+            // raft-rs cannot undo accepting a snapshot, so the actor replaces this core instead.
+            Input::SnapshotUnusable => {}
             Input::SnapshotSent { to, index, ok } => self.on_snapshot_sent(to, index, ok),
             Input::Unreachable { store } => self.on_unreachable(store),
             Input::CutLog { durable, is_nearly_full } => {

@@ -238,28 +238,7 @@ impl<W> RegionCore<W> {
 
     /// Rejects input after destruction. It has no effect, so the sender may retry elsewhere.
     pub(super) fn refuse(&self, input: Input<W>, out: &mut Vec<Output<W>>) {
-        let waiter = match input {
-            Input::Propose { waiter, .. }
-            | Input::ReadIndex { waiter, .. }
-            | Input::AwaitApplied { waiter, .. }
-            | Input::Admin { waiter, .. }
-            | Input::Status { waiter } => waiter,
-            Input::Tick
-            | Input::Raft { .. }
-            | Input::SnapshotReceived { .. }
-            | Input::Persisted { .. }
-            | Input::Applied(_)
-            | Input::SnapshotBegun { .. }
-            | Input::SnapshotGenerated(_)
-            | Input::SnapshotInstalled { .. }
-            | Input::SnapshotSent { .. }
-            | Input::Unreachable { .. }
-            | Input::CutLog { .. }
-            | Input::LogIsLarge
-            | Input::StepAside { .. }
-            | Input::Expelled { .. }
-            | Input::Flush => return,
-        };
+        let Some(waiter) = input.into_waiter() else { return };
         let error = RegionError::RegionNotFound { region: self.region().id, store: self.me.store };
         out.push(Output::Reply(waiter, Err(error)));
     }

@@ -11,7 +11,7 @@ use super::Store;
 use crate::apply::expiry::{ExpiryScanResult, GRACE, later};
 use crate::cell::{Cx, ReplyTo};
 use crate::env::{Env, Worker, essential};
-use crate::region_peer::ProposeWrite;
+use crate::region_peer::PeerMessage;
 use crate::router::PeerHandle;
 use crate::store::chores;
 use std::sync::Arc;
@@ -134,8 +134,8 @@ impl Walk {
             let (expect, change) = (RawExpectation::Absent, RawChange::Delete);
             let (now, max_copied) = (expired_by, 0);
             let command = WriteCommand::RawCompareAndSwap { key, expect, change, now, max_copied };
-            let (reply, answer) = ReplyTo::channel();
-            let message = ProposeWrite { epoch: self.epoch, term: None, command, reply };
+            let (waiter, answer) = ReplyTo::channel();
+            let message = PeerMessage::Propose { epoch: self.epoch, term: None, command, waiter };
             self.peer.mailbox.tell_by(message, deadline).ok()?;
             answers.push(answer);
         }

@@ -1,9 +1,10 @@
 //! Garbage collection of old versions: fetches the safe points from PD and drives the engine.
 use super::{Store, tell};
-use crate::cell::{Cx, On};
+use crate::cell::Cx;
 use crate::env::essential;
-use crate::store::chores;
-use crate::store::messages::GarbageCollected;
+use crate::store::{StoreMessage, chores};
+use std::sync::atomic::Ordering::Relaxed;
+use troupe_storage::engine::Collected;
 use troupe_types::Moment;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::gc::GcState;
@@ -43,16 +44,12 @@ impl Store {
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.parts.gc_worker.run(essential("the Store's garbage collection", move || {
             let collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
-            tell(&me, GarbageCollected { collected });
+            tell(&me, StoreMessage::GarbageCollected(collected));
         }));
     }
-}
 
-impl On<GarbageCollected> for Store {
-    fn on(&mut self, message: GarbageCollected, cx: &mut Cx<'_, Self>) {
-        use std::sync::atomic::Ordering::Relaxed;
-        let GarbageCollected { collected } = message;
-        self.collector.ended(cx.now(), collected.has_more);
+    pub(super) fn on_collected(&mut self, collected: Collected, now: Moment) {
+        self.collector.ended(now, collected.has_more);
         self.parts.garbage.runs.fetch_add(1, Relaxed);
         self.parts.garbage.records.fetch_add(collected.records, Relaxed);
         if collected.records > 0 {

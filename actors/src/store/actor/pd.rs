@@ -1,9 +1,8 @@
 //! Sends a Store's reports to PD and carries out PD's instructions.
 use super::{Store, tell};
 use crate::cell::{Cx, ReplyTo};
-use crate::region_peer::{AdminRequest, Expelled};
-use crate::store::chores;
-use crate::store::messages::Bootstrapped;
+use crate::region_peer::PeerMessage;
+use crate::store::{StoreMessage, chores};
 use std::time::Duration;
 use troupe_types::pd::{
     Expulsion, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport, StoreInstructions,
@@ -101,7 +100,7 @@ impl Store {
         let (engine, ident, me) = (p.engine.clone(), p.ident.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
             let created = chores::bootstrap(engine.as_ref(), &ident, &regions);
-            tell(&me, Bootstrapped { created });
+            tell(&me, StoreMessage::Bootstrapped { created });
         });
     }
 
@@ -110,7 +109,7 @@ impl Store {
     fn expel(&mut self, Expulsion { region, peer, epoch }: &Expulsion, cx: &mut Cx<'_, Self>) {
         if let Some(handle) = self.parts.router.get(*region) {
             if handle.peer.id == peer.id {
-                let _ = handle.mailbox.tell(Expelled { epoch: *epoch });
+                let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: *epoch });
             }
             return;
         }
@@ -151,9 +150,9 @@ impl Store {
             let Some(handle) = self.parts.router.get(region) else { continue };
             let Some(report) = reports.iter().find(|it| it.region.id == region) else { continue };
             let planned_for = Some(report.region.epoch);
-            let (reply, done) = ReplyTo::channel();
+            let (waiter, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
-            let told = handle.mailbox.tell(AdminRequest { command, planned_for, reply });
+            let told = handle.mailbox.tell(PeerMessage::Admin { command, planned_for, waiter });
             if told.is_ok() {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {

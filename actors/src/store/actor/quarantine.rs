@@ -4,14 +4,14 @@
 //! membership change for the crashed replica. Until Apply replies, the Region stays in `changing`,
 //! and this Store does not create, release or remove a replica of it.
 use super::Store;
-use crate::apply::{DestroyData, SetQuarantine};
-use crate::cell::{Cx, On, ReplyTo};
-use crate::log_writer::ForgetLog;
-use crate::store::ReleaseReplica;
+use crate::apply::ApplyMessage;
+use crate::apply::executor::Task;
+use crate::cell::{Cx, ReplyTo};
+use crate::log_writer::LogMessage;
 use crate::trace;
 use bytes::Bytes;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::request::RegionReply;
+use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
 
 impl Store {
@@ -57,7 +57,7 @@ impl Store {
         tracing::info!(%region, %peer, "removing a stopped replica that has left its group");
         self.changing.insert(region);
         let (reply, removed) = ReplyTo::channel();
-        let told = self.parts.apply.tell(DestroyData { region, peer, reply });
+        let told = self.parts.apply.tell(ApplyMessage::DestroyData { region, peer, reply });
         assert!(told.is_ok(), "Apply outlives the Store's work");
         cx.spawn(removed, move |store, _, _| {
             store.forget_replica(region);
@@ -98,7 +98,8 @@ impl Store {
     ) {
         self.changing.insert(region);
         let (reply, written) = ReplyTo::channel();
-        let told = self.parts.apply.tell(SetQuarantine { region, reason, reply });
+        let task = Task::SetQuarantine { region, reason, reply };
+        let told = self.parts.apply.tell(ApplyMessage::Task(task));
         assert!(told.is_ok(), "Apply outlives the Store's work");
         cx.spawn(written, move |store, replica, cx| {
             then(store, replica.ok().flatten(), cx);
@@ -113,7 +114,7 @@ impl Store {
 
     /// Deletes a replica's log and actor registry entry once its data is durably gone.
     fn forget_replica(&self, region: RegionId) {
-        let _ = self.parts.log_writer.tell(ForgetLog { region });
+        let _ = self.parts.log_writer.tell(LogMessage::Forget(region));
         self.forget_quarantined(region);
     }
 
@@ -121,11 +122,14 @@ impl Store {
         let name = format!("store-{}/region-{region}", self.parts.ident.store);
         self.parts.env.registry.forget_quarantined(&name);
     }
-}
 
-impl On<ReleaseReplica> for Store {
-    fn on(&mut self, message: ReleaseReplica, cx: &mut Cx<'_, Self>) {
-        let ReleaseReplica { region, reply } = message;
+    /// Returns a quarantined replica to service.
+    pub(super) fn release(
+        &mut self,
+        region: RegionId,
+        reply: ReplyTo<RegionResult>,
+        cx: &mut Cx<'_, Self>,
+    ) {
         if self.quarantined.remove(&region).is_none() {
             let why = "the replica is not in quarantine".to_owned();
             reply.send(Err(RegionError::ChangeRefused { why }));

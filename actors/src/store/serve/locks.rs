@@ -2,7 +2,7 @@
 use super::{Outcome, refused_by};
 use crate::cell::ReplyTo;
 use crate::store::StoreHandle;
-use crate::txn_scheduler::RememberedLocksQuery;
+use crate::txn_scheduler::SchedulerMessage;
 use std::collections::BTreeMap;
 use troupe_types::key::successor;
 use troupe_types::request::{Consistency, RegionReply, RegionResult, RegionTarget};
@@ -46,8 +46,8 @@ impl StoreHandle {
         deadline: Moment,
     ) -> Result<Vec<LockInfo>, RegionError> {
         let (reply, answer) = ReplyTo::channel();
-        let ask = RememberedLocksQuery { region, range, max_ts, limit, reply };
-        let told = self.scheduler.remembered.tell_by(ask, deadline);
+        let ask = SchedulerMessage::RememberedLocksQuery { region, range, max_ts, limit, reply };
+        let told = self.scheduler.port.tell_by(ask, deadline);
         told.map_err(|(refused, _)| refused_by(refused, region))?;
         match self.within(deadline, answer).await {
             Some(Ok(remembered)) => Ok(remembered),

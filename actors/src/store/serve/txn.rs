@@ -5,7 +5,7 @@ use crate::cell::ReplyTo;
 use crate::store::inbox::LocalStores;
 use crate::store::oracle_time::Issued;
 use crate::store::{SafePointRefusal, StoreHandle};
-use crate::txn_scheduler::{LockWaitsQuery, SubmitTxn};
+use crate::txn_scheduler::SchedulerMessage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::read::txn_values;
@@ -138,8 +138,8 @@ impl StoreHandle {
             return Ok(RegionReply::Txn(Box::new(Err(refusal))));
         }
         let (reply, answer) = ReplyTo::channel();
-        let message = SubmitTxn { command: Box::new(command), target, deadline, reply };
-        let told = self.scheduler.submit.tell_by(message, deadline);
+        let message = SchedulerMessage::submit(command, target, deadline, reply);
+        let told = self.scheduler.port.tell_by(message, deadline);
         told.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let patience = deadline.after(GRACE);
         self.await_reply(answer, patience, Outcome::Unknown, target.region).await
@@ -255,7 +255,8 @@ impl StoreHandle {
 
     pub(super) async fn lock_waits(&self, target: RegionTarget, deadline: Moment) -> RegionResult {
         let (reply, answer) = ReplyTo::channel();
-        let told = self.scheduler.lock_waits.tell_by(LockWaitsQuery { reply }, deadline);
+        let told =
+            self.scheduler.port.tell_by(SchedulerMessage::LockWaitsQuery { reply }, deadline);
         told.map_err(|(refused, _)| refused_by(refused, target.region))?;
         let waits = match self.within(deadline, answer).await {
             Some(Ok(waits)) => waits,

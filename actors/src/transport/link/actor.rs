@@ -1,8 +1,9 @@
 //! The link actor: connects [`super::core`] to the streams. See `mod.rs` for an overview.
 use super::calls::Calls;
 use super::core::{Attempt, Input, LinkCore, Output, QueuedCall};
-use super::stream::{self, Connection, Plan};
-use crate::cell::{Acts, Cx, Delivery, Mailbox, Message, On};
+use super::messages::{LinkEvent, LinkMessage};
+use super::stream::{Connection, Plan};
+use crate::cell::{Acts, Cx, Mailbox};
 use crate::env::{Env, Rng};
 use crate::node::{RaftInbox, SharedDirectory};
 use crate::supervision::{ChildSpec, Policy, StartFailure, Verdict};
@@ -14,90 +15,7 @@ use crate::transport::slot::MailboxSlot;
 use crate::transport::wire::{self, MAX_CALL_BYTES, proto};
 use std::sync::Arc;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::request::RegionRequest;
 use troupe_types::{Generation, Moment, NodeId, RegionError, StoreId, TraceTags};
-
-/// `GrpcTransport` → link: send Raft messages to a Store, in order. Raft re-sends any that are lost.
-pub struct SendRaft {
-    pub to: StoreId,
-    pub messages: Vec<RaftEnvelope>,
-}
-
-impl Message for SendRaft {
-    const NAME: &'static str = "SendRaft";
-    const DELIVERY: Delivery = Delivery::Droppable;
-
-    fn bytes(&self) -> usize {
-        self.messages.iter().map(|envelope| envelope.message.len()).sum()
-    }
-
-    fn detail(&self) -> [u64; 2] {
-        [self.to.get(), self.messages.len() as u64]
-    }
-}
-
-/// `GrpcTransport` → link: forward a request. The response is delivered through the in-flight table.
-pub struct Forward {
-    /// Key in the in-flight table.
-    pub id: u64,
-    pub deadline: Moment,
-    pub request: RegionRequest,
-}
-
-impl Message for Forward {
-    const NAME: &'static str = "Forward";
-    const DELIVERY: Delivery = Delivery::Ask;
-
-    fn bytes(&self) -> usize {
-        stream::request_bytes(&self.request)
-    }
-
-    fn detail(&self) -> [u64; 2] {
-        [self.request.target.region.get(), self.id]
-    }
-}
-
-/// `GrpcTransport` → link: the caller has stopped waiting. If lost, the deadline still applies.
-pub struct Abandon {
-    /// Key in the in-flight table.
-    pub id: u64,
-}
-
-impl Message for Abandon {
-    const NAME: &'static str = "Abandon";
-    const DELIVERY: Delivery = Delivery::Droppable;
-
-    fn detail(&self) -> [u64; 2] {
-        [self.id, 0]
-    }
-}
-
-/// A link's streams → link: a connection event. Events from older connections are ignored.
-pub struct LinkEvent {
-    pub attempt: Attempt,
-    pub kind: LinkEventKind,
-}
-
-/// What happened to a connection.
-#[derive(Debug)]
-pub enum LinkEventKind {
-    Connected,
-    /// The connection attempt failed, or the connection broke.
-    Lost {
-        why: String,
-    },
-    /// A stream consumed a frame while the core was waiting for capacity.
-    Room,
-}
-
-impl Message for LinkEvent {
-    const NAME: &'static str = "LinkEvent";
-    const DELIVERY: Delivery = Delivery::Must;
-
-    fn detail(&self) -> [u64; 2] {
-        [self.attempt, 0]
-    }
-}
 
 /// Dependencies shared by all links.
 #[derive(Clone)]
@@ -159,13 +77,13 @@ impl PeerLink {
 
     fn connect(&mut self, attempt: Attempt, cx: &mut Cx<'_, Self>) {
         let mailbox = cx.mailbox();
-        let events = move |kind| {
+        let events = move |event| {
             // Fails only if the link has stopped, in which case the event is irrelevant.
-            let _ = mailbox.tell(LinkEvent { attempt, kind });
+            let _ = mailbox.tell(LinkMessage::Event(attempt, event));
         };
         let directory = self.parts.directory.load();
         let Some(info) = directory.nodes.get(&self.node) else {
-            return events(LinkEventKind::Lost { why: "no address is known".to_owned() });
+            return events(LinkEvent::Lost { why: "no address is known".to_owned() });
         };
         let plan = Plan {
             address: info.grpc_address.clone(),
@@ -237,63 +155,48 @@ impl PeerLink {
         }
     }
 
-    fn flush_now(&mut self, cx: &mut Cx<'_, Self>) {
-        let room = self.connection.as_ref().map_or((0, 0), Connection::room);
-        self.step(Input::Flush { raft_room: room.0, call_room: room.1 }, cx);
-    }
-}
-
-impl Acts for PeerLink {
-    const KIND: &'static str = "peer_link";
-
-    fn flush(&mut self, cx: &mut Cx<'_, Self>) {
-        self.flush_now(cx);
-    }
-
-    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Woken(token), cx);
-    }
-}
-
-impl On<SendRaft> for PeerLink {
-    fn on(&mut self, message: SendRaft, cx: &mut Cx<'_, Self>) {
-        let SendRaft { to, messages } = message;
-        self.step(Input::Raft { to, messages, tags: trace::current().tags }, cx);
-    }
-}
-
-impl On<Forward> for PeerLink {
-    fn on(&mut self, message: Forward, cx: &mut Cx<'_, Self>) {
-        let bytes = message.bytes();
-        let Forward { id, deadline, request } = message;
-        let tags = trace::current().tags;
-        self.step(Input::Call(QueuedCall { id, deadline, bytes, request, tags }), cx);
-    }
-}
-
-impl On<Abandon> for PeerLink {
-    fn on(&mut self, message: Abandon, cx: &mut Cx<'_, Self>) {
-        self.step(Input::Abandon(message.id), cx);
-    }
-}
-
-impl On<LinkEvent> for PeerLink {
-    fn on(&mut self, message: LinkEvent, cx: &mut Cx<'_, Self>) {
-        let LinkEvent { attempt, kind } = message;
-        match kind {
-            LinkEventKind::Connected => {
+    fn on_event(&mut self, attempt: Attempt, event: LinkEvent, cx: &mut Cx<'_, Self>) {
+        match event {
+            LinkEvent::Connected => {
                 count(&self.parts.counters.connections_made);
                 tracing::info!(node = %self.node, "connected");
                 self.step(Input::Connected(attempt), cx);
             }
-            LinkEventKind::Lost { why } => {
+            LinkEvent::Lost { why } => {
                 tracing::info!(node = %self.node, why, "no connection");
                 let jitter = self.jitter.next_u64();
                 self.step(Input::Lost { attempt, jitter }, cx);
             }
             // The flush that follows this message does the work.
-            LinkEventKind::Room => {}
+            LinkEvent::Room => {}
         }
+    }
+}
+
+impl Acts for PeerLink {
+    const KIND: &'static str = "peer_link";
+    type Message = LinkMessage;
+
+    fn on(&mut self, message: LinkMessage, cx: &mut Cx<'_, Self>) {
+        match message {
+            LinkMessage::Core(mut input) => {
+                if let Input::Raft { tags, .. } | Input::Call(QueuedCall { tags, .. }) = &mut input
+                {
+                    *tags = trace::current().tags;
+                }
+                self.step(input, cx);
+            }
+            LinkMessage::Event(attempt, event) => self.on_event(attempt, event, cx),
+        }
+    }
+
+    fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        let (raft_room, call_room) = self.connection.as_ref().map_or((0, 0), Connection::room);
+        self.step(Input::Flush { raft_room, call_room }, cx);
+    }
+
+    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        self.step(Input::Woken(token), cx);
     }
 }
 

@@ -24,11 +24,14 @@ pub struct QueuedCall {
 /// An input to [`LinkCore`].
 #[derive(Debug)]
 pub enum Input {
-    /// Raft messages for a Store on the remote node, in order.
+    /// `GrpcTransport` → link: send Raft messages to a Store, in order. Raft re-sends any that are
+    /// lost.
     Raft { to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags },
-    /// A request for a Store on the remote node.
+    /// `GrpcTransport` → link: forward a request. The response is delivered through the in-flight
+    /// table.
     Call(QueuedCall),
-    /// The caller has stopped waiting for a request that was already sent.
+    /// `GrpcTransport` → link: the caller has stopped waiting for a request that was already sent.
+    /// If this is lost, the deadline still applies.
     Abandon(u64),
     /// The mailbox batch ended, or a stream consumed a frame.
     Flush {

@@ -1,8 +1,8 @@
 //! The link to one remote node. All Raft messages and forwarded requests go through this actor.
 //!
 //! ```text
-//! Transport::send_raft ──SendRaft──►┐                     ┌► Raft stream ────►
-//! Transport::call_region ─Forward──►│ PeerLink (core) ──frames──► Regions stream ─► remote node
+//! Transport::send_raft ────Raft────►┐                     ┌► Raft stream ────►
+//! Transport::call_region ──Call────►│ PeerLink (core) ──frames──► Regions stream ─► remote node
 //!         ▲                         └─────▲───────────────┘        │
 //!         └───────── Calls (in-flight table) ◄──── responses ◄─────┘
 //! ```
@@ -10,18 +10,12 @@
 //! streams run on the network runtime. A stream buffers only a few frames, so messages that arrive
 //! while it is busy make the next frame larger: batch size follows load, with no timer.
 //!
-//! | message | from | class |
-//! |---|---|---|
-//! | [`actor::SendRaft`] | `GrpcTransport` | Droppable |
-//! | [`actor::Forward`] | `GrpcTransport` | Ask |
-//! | [`actor::Abandon`] | `GrpcTransport` | Droppable |
-//! | [`actor::LinkEvent`] | the link's own streams | Must |
-//!
 //! A request that never reached a stream fails as `Unreachable`. One that did fails as `Broken`,
 //! meaning that a write may have taken effect.
 pub mod actor;
 pub mod calls;
 pub mod core;
+pub mod messages;
 pub(super) mod stream;
 
 #[cfg(test)]

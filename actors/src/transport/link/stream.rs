@@ -1,7 +1,7 @@
 //! A connection to a remote node, carrying the Raft stream and the Regions stream.
-use super::actor::LinkEventKind;
 use super::calls::Calls;
 use super::core::Attempt;
+use super::messages::LinkEvent;
 use crate::env::Env;
 use crate::transport::counters::{NetCounters, count};
 use crate::transport::options::TransportOptions;
@@ -115,19 +115,19 @@ impl Connection {
         runtime: &NetRuntime,
         plan: Plan,
         attempt: Attempt,
-        events: impl Fn(LinkEventKind) + Send + Sync + 'static,
+        events: impl Fn(LinkEvent) + Send + Sync + 'static,
     ) -> Self {
         let events = Arc::new(events);
         let on_room: Arc<dyn Fn() + Send + Sync> = {
             let events = events.clone();
-            Arc::new(move || events(LinkEventKind::Room))
+            Arc::new(move || events(LinkEvent::Room))
         };
         let limit = plan.options.link.frames_ahead;
         let (raft, raft_frames) = lane(limit, &on_room);
         let (calls, call_frames) = lane(limit, &on_room);
         let task = runtime.handle().spawn(async move {
             let why = run(plan, raft_frames, call_frames, events.as_ref()).await;
-            events(LinkEventKind::Lost { why });
+            events(LinkEvent::Lost { why });
         });
         Self { attempt, raft, calls, task }
     }
@@ -174,7 +174,7 @@ async fn run(
     plan: Plan,
     raft: Frames<proto::RaftFrame>,
     calls: Frames<proto::RegionCalls>,
-    events: &(dyn Fn(LinkEventKind) + Send + Sync),
+    events: &(dyn Fn(LinkEvent) + Send + Sync),
 ) -> String {
     let channel = match connect(&plan.address, &plan.options).await {
         Ok(channel) => channel,
@@ -186,7 +186,7 @@ async fn run(
         Ok(answers) => answers.into_inner(),
         Err(status) => return describe(&status),
     };
-    events(LinkEventKind::Connected);
+    events(LinkEvent::Connected);
     let raft = async move {
         match raft_client.raft(wire::request(cluster, raft)).await {
             Ok(_) => "the remote node closed the Raft stream".to_owned(),

@@ -12,6 +12,7 @@ pub type CommandId = u64;
 /// A command and the caller waiting for its result.
 #[derive(Debug)]
 pub struct Task<W> {
+    /// [`TxnCommand::ResolveLocks`] is split into other commands before submission.
     pub command: Box<TxnCommand>,
     /// The Region, and the epoch the command was routed with.
     pub target: RegionTarget,
@@ -67,21 +68,27 @@ pub struct GivenUp {
 /// An input to the scheduler core.
 #[derive(Debug)]
 pub enum Input<W> {
-    /// A new command arrived.
+    /// Gateway, RegionPeer → TxnScheduler: execute a transaction command. All commands are
+    /// idempotent. A rejected or expired command has no effect.
     Submit(Task<W>),
-    /// A command took effect or had nothing to write, and its reply was sent.
+    /// Worker, Apply → TxnScheduler: a command took effect or had nothing to write. The sender
+    /// replies to the caller.
     Done(CommandId, Box<Effects>),
-    /// A command had no effect and never will, and its reply was sent.
+    /// Worker, Apply → TxnScheduler: a command had no effect and never will. The sender replies to
+    /// the caller.
     NoEffect(CommandId),
-    /// A command must wait for this lock and run again.
+    /// Worker → TxnScheduler: a command must wait for this lock and run again.
     Blocked(CommandId, Task<W>, Box<LockInfo>),
-    /// The detector found a deadlock. The first edge is the one that closes the cycle.
+    /// Deadlock detector → TxnScheduler: the first of these waits closes a cycle. If this is lost,
+    /// it is sent again the next time the wait is reported.
     Deadlock(Vec<WaitEdge>),
-    /// A local replica is leader, may serve, and is not about to give up leadership.
+    /// RegionPeer → TxnScheduler: the replica is leader, may serve, and is not about to give up
+    /// leadership. If this is lost, the scheduler detects the change when it needs to.
     Led { region: RegionId, term: Term },
     /// A command was rejected because commit timestamps cannot be chosen in this term yet.
     NotSynced { region: RegionId, term: Term },
-    /// The local replica is no longer serving as leader.
+    /// RegionPeer → TxnScheduler: the replica no longer serves as leader. If this is lost, the
+    /// scheduler detects the change when it needs to.
     LeadLost {
         region: RegionId,
         /// The new leader, if known.

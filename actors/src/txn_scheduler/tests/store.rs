@@ -28,7 +28,8 @@ use crate::store::recovery::create_replicas;
 use crate::store::{self, StoreDisks, StoreHandle, StoreOptions, StoreSetup, find_replicas};
 use crate::supervision::Policy;
 use crate::transport::{OutgoingSnapshot, Transport, TransportError};
-use crate::txn_scheduler::{CommandExecuted, RememberedLocksQuery, Report, SchedulerParts};
+use crate::txn_scheduler::core::Input;
+use crate::txn_scheduler::{SchedulerMessage, SchedulerParts};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::future::Future;
@@ -284,7 +285,7 @@ fn a_crashed_scheduler_restarts_once_nothing_is_in_flight() {
         let queued = world.begin(prewrite(&["a"], 20, false));
         tokio::time::sleep(Duration::from_millis(1)).await;
         // Crash the scheduler by reporting an unknown command.
-        world.store.scheduler.executed.cast(CommandExecuted { id: 1, report: Report::NoEffect });
+        world.store.scheduler.port.cast(SchedulerMessage::Core(Input::NoEffect(1)));
         assert!(queued.await.unwrap().contains("unknown"));
         tokio::time::sleep(Duration::from_secs(3)).await;
         let meanwhile = world.txn(prewrite(&["a"], 30, false)).await;

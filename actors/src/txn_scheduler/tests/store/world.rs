@@ -263,8 +263,7 @@ impl World {
             transport: outside.clone(),
             directory: directory(),
             pd: outside.clone(),
-            generate_snapshot: nowhere(),
-            send_snapshot: nowhere(),
+            snapshots: nowhere(),
             snapshot_folder: folder.path().join("snap"),
             snapshots_in_use: crate::snapshot::folders::FoldersInUse::default(),
             found,
@@ -376,8 +375,14 @@ impl World {
     pub(super) async fn remembered(&self) -> usize {
         let (reply, answer) = ReplyTo::channel();
         let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
-        let ask = RememberedLocksQuery { region: REGION, range, max_ts, limit: 100, reply };
-        self.store.scheduler.remembered.cast(ask);
+        let ask = SchedulerMessage::RememberedLocksQuery {
+            region: REGION,
+            range,
+            max_ts,
+            limit: 100,
+            reply,
+        };
+        self.store.scheduler.port.cast(ask);
         answer.await.unwrap().len()
     }
 
