@@ -168,8 +168,8 @@ impl Apply {
             };
             let tags = trace::tags_of(write.as_ref());
             drop(write);
-            let sent = trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(done)));
-            assert!(sent.is_ok(), "Apply outlives its thread's work");
+            let is_sent = trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(done)).is_ok());
+            assert!(is_sent, "Apply outlives its thread's work");
         }));
     }
 

@@ -9,7 +9,6 @@ use super::ExpirySchedule;
 use crate::cell::ReplyTo;
 use crate::env::{FaultPoint, Faults};
 use crate::region_peer::Waiter;
-use crate::region_peer::Waiter;
 use crate::region_peer::core::members::after_entry;
 use crate::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
 use crate::supervision::life::panic_message;

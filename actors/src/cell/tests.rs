@@ -351,3 +351,23 @@ fn the_recorder_keeps_the_last_inputs() {
         }
     });
 }
+
+/// Every message is allocated at the size of its type's largest variant, so box rare large ones.
+#[test]
+fn message_types_stay_small() {
+    use crate::transport::link::messages::LinkMessage;
+    use crate::{apply, log_writer, region_peer, snapshot, store, txn_scheduler, txn_session};
+    let sizes = [
+        size_of::<region_peer::PeerMessage>(),
+        size_of::<log_writer::LogMessage>(),
+        size_of::<apply::ApplyMessage>(),
+        size_of::<txn_scheduler::SchedulerMessage>(),
+        size_of::<LinkMessage>(),
+        size_of::<store::StoreMessage>(),
+        size_of::<snapshot::SnapshotMessage>(),
+        size_of::<txn_session::TxnMessage>(),
+        size_of::<raft::eraftpb::Message>(),
+        size_of::<troupe_types::WriteCommand>(),
+    ];
+    assert!(sizes.iter().all(|size| *size <= 1), "{sizes:?}");
+}

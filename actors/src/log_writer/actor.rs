@@ -73,8 +73,8 @@ impl LogWriter {
             let outcome = run(log.as_ref(), work).map_or(Input::Done, Input::DiskFull);
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
-            let sent = trace::with_tags(tags, || me.tell(outcome));
-            assert!(sent.is_ok(), "the log writer outlives its thread's work");
+            let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());
+            assert!(is_sent, "the log writer outlives its thread's work");
         }));
     }
 }

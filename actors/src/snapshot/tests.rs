@@ -1,5 +1,5 @@
 //! Tests of concurrency limits, directory cleanup, rate limiting and snapshot consistency.
-use super::actor::GeneratedSnapshot;
+use super::GeneratedSnapshot;
 use super::core::{Input, Output, Receivers, SnapshotCore, SnapshotOptions};
 use super::folders::{self, Folder};
 use super::generate::{GenerateError, RegionData};

@@ -146,7 +146,7 @@ impl Wiring {
             folder: folder.clone(),
             options: options::snapshots(&self.config),
         };
-        let (snapshots, snapshots) = snapshot::start(parts, ActorId(0));
+        let (handle, snapshots) = snapshot::start(parts, ActorId(0));
         let setup = StoreSetup {
             env: self.env.clone(),
             ident: ident.clone(),
@@ -154,9 +154,9 @@ impl Wiring {
             transport,
             directory: self.directory.clone(),
             pd: pd.clone(),
-            snapshots: snapshots.port,
+            snapshots: handle.port,
             snapshot_folder: folder,
-            snapshots_in_use: snapshots.in_use,
+            snapshots_in_use: handle.in_use,
             found,
             options: options::store(&self.config),
         };

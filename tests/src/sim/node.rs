@@ -381,7 +381,7 @@ impl SimNode {
             folder: folder.clone(),
             options: self.plan.snapshots(),
         };
-        let (snapshots, snapshots) = snapshot::start(parts, ActorId(0));
+        let (handle, snapshots) = snapshot::start(parts, ActorId(0));
         let setup = StoreSetup {
             env: env.clone(),
             ident: ident.clone(),
@@ -389,9 +389,9 @@ impl SimNode {
             transport: Arc::new(self.transport(env)),
             directory: directory.clone(),
             pd: pd.clone(),
-            snapshots: snapshots.port,
+            snapshots: handle.port,
             snapshot_folder: folder,
-            snapshots_in_use: snapshots.in_use,
+            snapshots_in_use: handle.in_use,
             found,
             options: self.plan.store_options(),
         };

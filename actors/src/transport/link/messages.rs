@@ -5,6 +5,7 @@ use crate::cell::Message;
 
 /// The message type of a link.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the common one")]
 pub enum LinkMessage {
     /// The link replaces any trace tags in the input with those of its own span.
     Core(Input),
