@@ -279,16 +279,15 @@ impl Store {
             folders::discard(cx.env(), folder);
             return;
         };
-        let mut raft_message = eraftpb::Message::default();
-        if raft_message.merge_from_bytes(&envelope.message).is_err() {
+        let mut message = eraftpb::Message::default();
+        if message.merge_from_bytes(&envelope.message).is_err() {
             folders::discard(cx.env(), folder);
             return;
         }
-        let from = envelope.from;
-        let message =
-            PeerMessage::SnapshotReceived { from, message: raft_message, manifest, folder };
-        if let Err((_, PeerMessage::SnapshotReceived { folder, .. })) = handle.mailbox.tell(message)
-        {
+        let (from, manifest) = (envelope.from, Box::new(manifest));
+        let told =
+            handle.mailbox.tell(PeerMessage::SnapshotReceived { from, message, manifest, folder });
+        if let Err((_, PeerMessage::SnapshotReceived { folder, .. })) = told {
             folders::discard(cx.env(), folder);
         }
     }

@@ -54,7 +54,12 @@ fn snapshot() -> Input<u64> {
     (metadata.index, metadata.term) = SNAPSHOT;
     *metadata.mut_conf_state() = conf_state(&manifest.region);
     let folder = PathBuf::from("received");
-    Input::SnapshotReceived { from: voter(2), message: snapshot, manifest, folder }
+    Input::SnapshotReceived {
+        from: voter(2),
+        message: snapshot,
+        manifest: Box::new(manifest),
+        folder,
+    }
 }
 
 fn installs_at(out: &[Output<u64>]) -> Option<usize> {

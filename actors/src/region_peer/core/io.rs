@@ -51,7 +51,7 @@ pub enum Input<W> {
         from: Peer,
         /// The `MsgSnapshot`.
         message: Message,
-        manifest: SnapshotManifest,
+        manifest: Box<SnapshotManifest>,
         folder: PathBuf,
     },
     /// Gateway → RegionPeer: replicate and apply a write. Not idempotent by itself. A rejected or

@@ -285,7 +285,7 @@ impl<W> RegionCore<W> {
                 self.note_progress(from.id);
             }
             Input::SnapshotReceived { from, message, manifest, folder } => {
-                self.on_snapshot_received(from, message, (manifest, folder), out);
+                self.on_snapshot_received(from, message, (*manifest, folder), out);
             }
             Input::Propose { epoch, term, command, waiter } => {
                 self.on_propose((epoch, term), command, waiter, out);

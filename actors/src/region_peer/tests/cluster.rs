@@ -99,7 +99,9 @@ impl Packet {
     pub(super) fn input(self) -> Input<u64> {
         let Self { from, epoch, is_halted, room, message, .. } = self;
         match self.snapshot {
-            Some((manifest, folder)) => Input::SnapshotReceived { from, message, manifest, folder },
+            Some((manifest, folder)) => {
+                Input::SnapshotReceived { from, message, manifest: Box::new(manifest), folder }
+            }
             None => Input::Raft { from, epoch, is_halted, room, message },
         }
     }
