@@ -4,10 +4,11 @@ use super::{
     ChildHandle, ChildSpec, Policy, RestartPolicy, StartFailure, StormMeter, Verdict, supervise,
 };
 use crate::cell::tests::ProbeMessage::Say;
-use crate::cell::tests::{Probe, Seen, run, until};
+use crate::cell::tests::{Probe, Seen};
 use crate::cell::{Mailbox, Refused};
 use crate::env::Env;
 use crate::registry::{ActorEntry, ActorId, ActorState};
+use crate::testing::{run, until};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::{Generation, Moment};

@@ -21,11 +21,7 @@ const SERVICE: Param = path(
     "Name of the service. Each service has one barrier.",
 );
 const MAX_NAME_LEN: usize = 64;
-const STATE: &[Reply] = &[Reply {
-    status: 200,
-    about: "Safe points and barriers.",
-    content: Content::Json(schema::<GcOut>),
-}];
+const STATE: &[Reply] = &[Reply::json::<GcOut>(200, "Safe points and barriers.")];
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {
@@ -48,7 +44,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "gc",
         summary: "Advance the safe point",
         about: "Allows versions replaced before this time to be garbage-collected, unless a barrier protects \
-                them. The safe point never moves back. Collection begins once every Store has the new safe \
+                them. The safe point never moves backwards. Collection begins once every Store has the new safe \
                 point and no older locks remain.",
         body: BodyKind::Json,
         takes: Content::Json(schema::<GcBody>),

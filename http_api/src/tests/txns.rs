@@ -299,10 +299,10 @@ async fn a_rejected_commit_advises_a_new_transaction() {
         let path = begin!(app, json!({"lock_wait": "20ms", "commit": "two_phase"}));
         ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
         match &what {
-            Some(key) => drop(fake.txn.execute(&lock_of_another(key)).unwrap()),
+            Some(key) => drop(fake.store.execute(&lock_of_another(key)).unwrap()),
             // Readers keep pushing up the commit timestamp.
             None => {
-                *fake.txn.instead.lock().unwrap() = Some(Box::new(|_, command| match command {
+                *fake.instead_of_txn.lock().unwrap() = Some(Box::new(|_, command| match command {
                     TxnCommand::Commit { keys, start_ts, commit_ts } => {
                         let (start_ts, attempted, key) = (*start_ts, *commit_ts, keys[0].clone());
                         let min_commit_ts = commit_ts.next();
@@ -336,7 +336,7 @@ async fn a_commit_that_races_for_an_idempotency_key_is_a_mismatch() {
     ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
     let record = txn_key(0x00FF_FFFE, b"idempotency/pay-1");
     let mut other = Some(put_of(&record, Timestamp(1)));
-    *fake.txn.instead.lock().unwrap() = Some(Box::new(move |world, command| {
+    *fake.instead_of_txn.lock().unwrap() = Some(Box::new(move |world, command| {
         let is_prewrite = matches!(command, TxnCommand::Prewrite(_));
         if let Some(other) = other.take_if(|_| is_prewrite) {
             world.execute(&TxnCommand::Prewrite(other)).unwrap();
@@ -347,4 +347,39 @@ async fn a_commit_that_races_for_an_idempotency_key_is_a_mismatch() {
     let refused = send!(app, commit.insert_header(("idempotency-key", "pay-1")));
     assert_eq!(refused.code(), "IDEMPOTENCY_MISMATCH");
     assert_eq!(refused.json()["retryable"], false);
+}
+
+/// Regression test: steps in the body of a commit were dropped, and the rest committed.
+#[actix_web::test]
+async fn a_write_rejects_a_body_that_it_would_ignore() {
+    let (state, _fake) = gateway_with_sessions(Config::default());
+    let app = app!(state);
+    let path = begin!(app, json!({}));
+    ops!(app, path, json!([{"put": {"key": "a", "value": "1"}}]));
+    let with_body = |method, uri: &str, body: &'static str| {
+        request(method, uri).insert_header(("content-length", body.len())).set_payload(body)
+    };
+    let commit = format!("{path}/commit");
+    let steps = r#"{"ops":[{"put":{"key":"b","value":"2"}}]}"#;
+    assert_eq!(send!(app, with_body("POST", &commit, steps)).code(), "BAD_PARAMETER");
+    assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).status, 404);
+    assert_eq!(send!(app, with_body("POST", &commit, "{}")).status, 200);
+    let touch = with_body("PATCH", "/v1/kv/keys/a?ttl=1h", "new");
+    assert_eq!(send!(app, touch).code(), "BAD_PARAMETER");
+}
+
+/// Regression test: a batch with `If-None-Match: *` overwrote existing keys.
+#[actix_web::test]
+async fn a_write_rejects_a_condition_that_it_would_ignore() {
+    let (state, _fake) = gateway_with_sessions(Config::default());
+    let app = app!(state);
+    let items = r#"{"items":[{"key":"a","value":"1"}]}"#;
+    let steps = r#"{"then":[{"put":{"key":"a","value":"1"}}]}"#;
+    for (uri, body) in [("/v1/kv/put", items), ("/v1/raw/put", items), ("/v1/txn", steps)] {
+        for name in ["if-match", "if-none-match"] {
+            let put = request("POST", uri).insert_header((name, "*")).set_payload(body);
+            assert_eq!(send!(app, put).code(), "BAD_PARAMETER", "{uri} {name}");
+        }
+    }
+    assert_eq!(send!(app, request("GET", "/v1/kv/keys/a")).status, 404);
 }

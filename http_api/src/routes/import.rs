@@ -1,0 +1,141 @@
+//! `/v1/{kv,raw}/import`: streams rows in and progress lines out.
+use super::HandlerResult;
+use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
+use crate::error::Effect;
+use crate::export::{error_line, ndjson};
+use crate::gate::body::{BodyKind, BodyStream};
+use crate::gate::call::Call;
+use crate::import::{Finished, Import, Stopped};
+use crate::json::lines::ImportLine;
+use crate::json::reply::{Hex64, ImportEnd, Progress, to_json};
+use crate::json::request::ImportRow;
+use crate::space::Space;
+use actix_web::web;
+use bytes::Bytes;
+use futures::stream;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use troupe_types::Code;
+use troupe_types::command::RawChecksum;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+const VERIFY: Param = query(
+    "verify",
+    ParamType::Switch,
+    "Fail unless the body ends with the closing line of an export.",
+);
+
+const IMPORT: Operation = Operation {
+    verb: Verb::Post,
+    summary: "Import rows",
+    params: &[VERIFY],
+    body: BodyKind::Lines,
+    takes: Content::Lines(schema::<ImportRow>),
+    replies: &[Reply {
+        status: 200,
+        about: "Progress lines, followed by the result.",
+        content: Content::Lines(schema::<ImportLine>),
+    }],
+    writes: true,
+    data: true,
+    route: || web::to(import),
+    ..READ
+};
+
+pub const OPERATIONS: &[Operation] = &[
+    Operation {
+        path: "/v1/kv/import",
+        name: "kv_import",
+        tag: "kv",
+        about: "Works like the raw import, and accepts exports from either key space. Rows are written \
+                in transactions of up to 512 rows; the import as a whole is not atomic.",
+        errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge, Code::PdUnavailable],
+        curl: "curl -T rows.ndjson -X POST localhost:20180/v1/kv/import",
+        ..IMPORT
+    },
+    Operation {
+        path: "/v1/raw/import",
+        name: "raw_import",
+        tag: "raw",
+        about: "The body has one row per line, as written by an export (`GET /v1/raw/scan` with `Accept: \
+                application/x-ndjson`), and may be of any length. The response has a progress line about every \
+                second; the last line is `{\"done\":true,…}` with the checksum of the imported rows, or \
+                `{\"error\":{…},\"rows\":…,\"line\":…}`. An import is not atomic: rows before a bad line are \
+                written, and `rows` counts them. If a key appears more than once, its last row wins. Expired rows \
+                are skipped and counted as `expired`. The rows are checked against the closing line of an export; \
+                if there is no such line, `verified` is false, and the import fails if `verify` is set.",
+        errors: &[Code::BadJson, Code::BadEncoding, Code::TooLarge],
+        curl: "curl -T rows.ndjson -X POST localhost:20180/v1/raw/import",
+        ..IMPORT
+    },
+];
+
+/// Fails if the first line does. Later errors are reported in the last line of the response.
+async fn import(space: Space, call: Call, body: BodyStream) -> HandlerResult {
+    let request = call.context.id;
+    let import = Import::start(call, space, body.0).await?;
+    // Run in a separate task: most clients do not read the response until they finish sending.
+    let (lines, receiver) = mpsc::channel(4);
+    actix_web::rt::spawn(run(import, lines, request));
+    let lines = stream::unfold(receiver, |mut receiver| async move {
+        receiver.recv().await.map(|line: Bytes| (Ok(line), receiver))
+    });
+    Ok(ndjson(lines))
+}
+
+/// Runs the import, reporting progress periodically.
+async fn run(mut import: Import, lines: mpsc::Sender<Bytes>, request: u64) {
+    let done = import.done.clone();
+    let work = async {
+        let ended = import.run().await;
+        last_line(done.get(), ended, request)
+    };
+    tokio::pin!(work);
+    let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+    ticks.tick().await;
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {
+                let RawChecksum { rows, bytes, .. } = done.get();
+                // If the client is not reading, drop the line rather than stall the import.
+                let _ = lines.try_send(line(&Progress { rows, bytes }));
+            }
+            () = lines.closed() => return,
+            last = &mut work => {
+                // This fails only if the client has disconnected.
+                let _ = lines.send(last).await;
+                return;
+            }
+        }
+    }
+}
+
+fn last_line(done: RawChecksum, ended: Result<Finished, Stopped>, request: u64) -> Bytes {
+    match ended {
+        Ok(Finished { expired, verified }) => line(&ImportEnd {
+            done: true,
+            rows: done.rows,
+            bytes: done.bytes,
+            checksum: Hex64(done.xor),
+            expired,
+            verified,
+        }),
+        Err(stopped) => broken(&stopped, request, done.rows),
+    }
+}
+
+fn broken(stopped: &Stopped, request: u64, rows: u64) -> Bytes {
+    let effect = if stopped.has_written { Effect::PartOfWrite } else { Effect::Write };
+    let (mut text, line) = (error_line(&stopped.problem, request, effect).to_vec(), stopped.line);
+    // Append the counters after the error: `{"error":{…}` + `,"rows":…,"line":…}`.
+    text.truncate(text.len() - b"}\n".len());
+    text.extend_from_slice(format!(",\"rows\":{rows},\"line\":{line}}}\n").as_bytes());
+    text.into()
+}
+
+fn line<T: serde::Serialize>(content: &T) -> Bytes {
+    let mut text = to_json(content).unwrap_or_default();
+    text.push(b'\n');
+    text.into()
+}
