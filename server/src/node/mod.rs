@@ -27,7 +27,7 @@ use troupe_actors::pd_client::{PdClient, PdClientParts};
 use troupe_actors::registry::ActorId;
 use troupe_actors::snapshot::{self, SnapshotParts};
 use troupe_actors::store::inbox::LocalStores;
-use troupe_actors::store::{self, StopStore, StoreHandle, StoreSetup, find_replicas};
+use troupe_actors::store::{self, StoreHandle, StoreMessage, StoreSetup, find_replicas};
 use troupe_actors::supervision::ChildHandle;
 use troupe_actors::txn_session::{self, SessionsParts};
 use troupe_pd_actor::core::bootstrap::Registration;
@@ -130,7 +130,7 @@ impl Node {
     ) {
         let stop_store = |store: &StoreHandle| {
             let (reply, stopped) = ReplyTo::channel();
-            store.mailbox.tell(StopStore { within: timeout / 2, reply }).ok()?;
+            store.mailbox.tell(StoreMessage::StopStore { within: timeout / 2, reply }).ok()?;
             Some(stopped)
         };
         let stopping: Vec<_> = self.stores.iter().filter_map(stop_store).collect();
@@ -173,7 +173,7 @@ fn start_store(
         folder: data.snapshot_folder.clone(),
         options: parts.options.snapshots,
     };
-    let (ports, snapshots) = snapshot::start(snapshots, ROOT);
+    let (snapshots, child) = snapshot::start(snapshots, ROOT);
     let setup = StoreSetup {
         env: env.clone(),
         ident: data.ident.clone(),
@@ -181,14 +181,13 @@ fn start_store(
         transport: parts.transport.clone(),
         directory: parts.directory.clone(),
         pd: pd.clone(),
-        generate_snapshot: ports.generate,
-        send_snapshot: ports.send,
+        snapshots: snapshots.port,
         snapshot_folder: data.snapshot_folder.clone(),
-        snapshots_in_use: ports.in_use,
+        snapshots_in_use: snapshots.in_use,
         found,
         options: parts.options.store,
     };
-    Ok((store::start(ROOT, &setup), snapshots))
+    Ok((store::start(ROOT, &setup), child))
 }
 
 fn start_pd(parts: &NodeParts, stores: &LocalStores) -> PdHandle {
