@@ -450,7 +450,7 @@ fn a_message_for_an_earlier_incarnation_is_ignored() {
         let tell = |generation| {
             let router = cluster.world.with_life(node, |life| life.store.router.clone());
             assert!(handle().is_some(), "the replica is running");
-            let message = PeerMessage::Persisted { number: 1 << 40 };
+            let message = PeerMessage::EntriesPersisted { number: 1 << 40 };
             router.expect("the node is up").complete(region, generation, message);
         };
         tell(old);

@@ -177,7 +177,7 @@ impl Apply {
         self.step(Input::Done);
         for Done { region, generation, outcome } in round {
             let tags = self.traces.next_reply_tags(region);
-            let message = PeerMessage::Applied(outcome);
+            let message = PeerMessage::EntriesApplied(outcome);
             trace::with_tags(tags, || self.router.complete(region, generation, message));
         }
     }
@@ -188,7 +188,7 @@ impl Apply {
         let (index, term) = (adopted.applied, adopted.applied_term);
         tracing::info!(%region, %index, "a snapshot is installed");
         // Runs before any entry that the peer sends once it knows that the snapshot is installed.
-        self.step(Input::JobDone(region, Some(Task::Adopt(adopted))));
+        self.step(Input::JobDone(region, Some(Task::AdoptRegion(adopted))));
         self.router.complete(region, generation, PeerMessage::SnapshotInstalled { index, term });
     }
 
@@ -207,7 +207,7 @@ impl Acts for Apply {
     fn on(&mut self, message: ApplyMessage, cx: &mut Cx<'_, Self>) {
         match message {
             ApplyMessage::Task(task) => {
-                if let Task::Entries { region, .. } = task {
+                if let Task::ApplyCommitted { region, .. } = task {
                     self.traces.add(region);
                 }
                 self.step(Input::Task(task.region(), task));
@@ -222,7 +222,7 @@ impl Acts for Apply {
                 let job = Removal { region, peer, reply, range: None };
                 self.step(Input::Job(region, Job::Remove(job)));
             }
-            ApplyMessage::Fence { region, reply } => self.step(Input::Fence(region, reply)),
+            ApplyMessage::FenceApply { region, reply } => self.step(Input::Fence(region, reply)),
             ApplyMessage::RoundDone(round) => self.on_round_done(round),
             ApplyMessage::InstallEnded { job, result } => match result {
                 Ok(()) => self.on_installed(job),

@@ -41,9 +41,9 @@ const MAX_BATCH_BYTES: usize = 32 << 20;
 #[derive(Debug)]
 pub enum Task {
     /// Starting RegionPeer → Apply: resume from this state.
-    Adopt(Adopted),
+    AdoptRegion(Adopted),
     /// RegionPeer → Apply: apply these entries in order. The reply is `Applied`.
-    Entries { region: RegionId, generation: Generation, entries: Vec<CommittedEntry<Waiter>> },
+    ApplyCommitted { region: RegionId, generation: Generation, entries: Vec<CommittedEntry<Waiter>> },
     /// The replica's data was removed; ignore any entries that arrive later.
     Forget(RegionId),
     /// Store → Apply: quarantine a replica, or release it.
@@ -144,10 +144,10 @@ impl Executor {
         let mut together = Vec::new();
         for task in tasks {
             match task {
-                Task::Entries { region, generation, entries } => {
+                Task::ApplyCommitted { region, generation, entries } => {
                     together.push((region, generation, entries));
                 }
-                Task::Adopt(adopted) => {
+                Task::AdoptRegion(adopted) => {
                     self.entries(std::mem::take(&mut together), &mut done);
                     self.adopt(adopted);
                 }

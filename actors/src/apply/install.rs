@@ -19,7 +19,7 @@
 //! | concurrent event | why it is safe |
 //! |---|---|
 //! | the Region receives entries | none commit until the log is reset, which waits for step 4 |
-//! | the replica crashes | it restarts only when [`super::ApplyMessage::Fence`] completes, after step 4 |
+//! | the replica crashes | it restarts only when [`super::ApplyMessage::FenceApply`] completes, after step 4 |
 //! | the replica is removed | `DestroyData` is queued and runs after step 4, or once the disk is full |
 //! | the replica serves a read | rejected if its view has the `Applying` row; older views keep their rows |
 //! | the node stops | shutdown does not wait, so this is equivalent to a crash |

@@ -18,7 +18,7 @@ pub enum ApplyMessage {
     /// removal is durable.
     DestroyData { region: RegionId, peer: PeerId, reply: ReplyTo<()> },
     /// Supervisor → Apply: reply once the Region has no work queued or in progress.
-    Fence { region: RegionId, reply: ReplyTo<()> },
+    FenceApply { region: RegionId, reply: ReplyTo<()> },
     /// Apply thread → Apply: the round has finished.
     RoundDone(Vec<Done>),
     /// Installer thread → Apply: the installation finished, or the disk is full.
@@ -30,12 +30,12 @@ pub enum ApplyMessage {
 impl Message for ApplyMessage {
     fn label(&self) -> (&'static str, Delivery) {
         match self {
-            Self::Task(Task::Entries { .. }) => ("ApplyCommitted", Must),
+            Self::Task(Task::ApplyCommitted { .. }) => ("ApplyCommitted", Must),
             Self::Task(Task::SetQuarantine { .. }) => ("SetQuarantine", Must),
-            Self::Task(Task::Adopt(_)) => ("AdoptRegion", Must),
+            Self::Task(Task::AdoptRegion(_)) => ("AdoptRegion", Must),
             Self::InstallSnapshot { .. } => ("InstallSnapshot", Must),
             Self::DestroyData { .. } => ("DestroyData", Must),
-            Self::Fence { .. } => ("FenceApply", Must),
+            Self::FenceApply { .. } => ("FenceApply", Must),
             Self::RoundDone(_) => ("RoundDone", Must),
             Self::InstallEnded { .. } => ("InstallEnded", Must),
             Self::RemovalEnded { .. } => ("RemovalEnded", Must),
@@ -45,7 +45,7 @@ impl Message for ApplyMessage {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Task(Task::Entries { entries, .. }) => {
+            Self::Task(Task::ApplyCommitted { entries, .. }) => {
                 entries.iter().map(|one| one.entry.data.len() + 64).sum()
             }
             _ => 0,
@@ -54,7 +54,7 @@ impl Message for ApplyMessage {
 
     fn detail(&self) -> [u64; 2] {
         match self {
-            Self::Task(Task::Entries { region, entries, .. }) => {
+            Self::Task(Task::ApplyCommitted { region, entries, .. }) => {
                 [region.get(), entries.last().map_or(0, |last| last.entry.index)]
             }
             _ => [0, 0],

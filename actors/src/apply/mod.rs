@@ -1,7 +1,7 @@
 //! Apply: writes the committed entries of all Regions on a Store to its engine.
 //!
 //! ```text
-//! RegionPeer ─ Task::Entries ───► Apply ─ queued entries ─► apply thread
+//! RegionPeer ─ Task::ApplyCommitted ───► Apply ─ queued entries ─► apply thread
 //!     ▲                                       one WriteBatch with the applied indexes
 //!     │                                            │ replies directly to the writers
 //!     ├── Applied ◄────────────── Apply ◄─ RoundDone

@@ -87,7 +87,7 @@ fn member_change(index: u64, change: PeerChange) -> Entry {
 }
 
 fn task(region: u64, entries: Vec<CommittedEntry<ReplyTo<RegionResult>>>) -> Task {
-    Task::Entries { region: RegionId(region), generation: Generation(1), entries }
+    Task::ApplyCommitted { region: RegionId(region), generation: Generation(1), entries }
 }
 
 impl Bench {
@@ -115,7 +115,7 @@ impl Bench {
             applied_term: Term(5),
             halted: None,
         };
-        assert!(self.executor.run(vec![Task::Adopt(adopted)]).is_empty());
+        assert!(self.executor.run(vec![Task::AdoptRegion(adopted)]).is_empty());
     }
 
     /// Writes the replica state row of Region 7.

@@ -51,7 +51,7 @@ impl LogWriter {
         match output {
             Output::Write(work) => self.submit(work),
             Output::Persisted { region, generation, number, tags } => {
-                let message = PeerMessage::Persisted { number };
+                let message = PeerMessage::EntriesPersisted { number };
                 let tags = trace::current().tags.only(&tags);
                 trace::with_tags(tags, || self.router.complete(region, generation, message));
             }
@@ -70,7 +70,7 @@ impl LogWriter {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
                 .map(|sync| sync.queued_at(queued));
-            let outcome = run(log.as_ref(), work).map_or(Input::Done, Input::DiskFull);
+            let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
             let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());
@@ -106,8 +106,8 @@ impl Acts for LogWriter {
 
     fn on(&mut self, mut input: LogMessage, cx: &mut Cx<'_, Self>) {
         match &mut input {
-            Input::Append(append) => append.tags = trace::current().tags,
-            Input::Done => self.space.set_log_waits(false),
+            Input::AppendEntries(append) => append.tags = trace::current().tags,
+            Input::BatchDone => self.space.set_log_waits(false),
             _ => {}
         }
         self.step(input, cx);

@@ -33,15 +33,15 @@ impl Append {
 pub enum Input<F> {
     /// RegionPeer → LogWriter: persist this write, in order within its Region. The reply is
     /// `Persisted`.
-    Append(Append),
+    AppendEntries(Append),
     /// RegionPeer → LogWriter: discard the Region's entries up to and including this one. Idempotent.
-    Compact(RegionId, (LogIndex, Term)),
+    CompactLog(RegionId, (LogIndex, Term)),
     /// Store → LogWriter: delete a destroyed Region's log and drop its queued writes. Idempotent.
-    Forget(RegionId),
+    ForgetLog(RegionId),
     /// Supervisor → LogWriter: reply once the Region has no write queued or in flight.
-    Fence(RegionId, F),
+    FenceLog(RegionId, F),
     /// Log thread → LogWriter: the in-flight batch is durable.
-    Done,
+    BatchDone,
     /// Log thread → LogWriter: the disk is full; none of this batch was written.
     DiskFull(LogBatch),
     /// Retries the batch that hit a full disk.
@@ -110,19 +110,19 @@ impl<F> LogWriterCore<F> {
     /// Processes `input` and appends the resulting actions to `out`.
     pub fn step(&mut self, input: Input<F>, out: &mut Vec<Output<F>>) {
         match input {
-            Input::Append(append) => self.queued.push_back(append),
-            Input::Compact(region, through) => {
+            Input::AppendEntries(append) => self.queued.push_back(append),
+            Input::CompactLog(region, through) => {
                 let furthest = self.compact.entry(region).or_default();
                 *furthest = through.max(*furthest);
             }
-            Input::Forget(region) => {
+            Input::ForgetLog(region) => {
                 // Deletions run first in a round, so a queued write would recreate the log.
                 self.queued.retain(|append| append.region != region);
                 self.compact.remove(&region);
                 self.forget.push(region);
             }
-            Input::Fence(region, waiter) => self.fences.push((region, waiter)),
-            Input::Done => self.on_done(out),
+            Input::FenceLog(region, waiter) => self.fences.push((region, waiter)),
+            Input::BatchDone => self.on_done(out),
             Input::DiskFull(batch) => {
                 assert!(self.in_flight.is_some(), "disk full reported with no batch in flight");
                 self.stalled = Some(batch);

@@ -17,18 +17,18 @@ impl LogMessage {
         number: u64,
         write: RegionLogWrite,
     ) -> Self {
-        Self::Append(Append { region, generation, number, write, tags: TraceTags::NONE })
+        Self::AppendEntries(Append { region, generation, number, write, tags: TraceTags::NONE })
     }
 }
 
 impl Message for LogMessage {
     fn label(&self) -> (&'static str, Delivery) {
         match self {
-            Self::Append(_) => ("AppendEntries", Must),
-            Self::Compact(..) => ("CompactLog", Must),
-            Self::Forget(_) => ("ForgetLog", Must),
-            Self::Fence(..) => ("FenceLog", Must),
-            Self::Done => ("BatchDone", Must),
+            Self::AppendEntries(_) => ("AppendEntries", Must),
+            Self::CompactLog(..) => ("CompactLog", Must),
+            Self::ForgetLog(_) => ("ForgetLog", Must),
+            Self::FenceLog(..) => ("FenceLog", Must),
+            Self::BatchDone => ("BatchDone", Must),
             Self::DiskFull(_) => ("BatchDone", Must),
             Self::Retry | Self::Flush => unreachable!("only the actor itself produces this input"),
         }
@@ -36,14 +36,14 @@ impl Message for LogMessage {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Append(append) => append.bytes(),
+            Self::AppendEntries(append) => append.bytes(),
             _ => 0,
         }
     }
 
     fn detail(&self) -> [u64; 2] {
         match self {
-            Self::Append(append) => [append.region.get(), append.number],
+            Self::AppendEntries(append) => [append.region.get(), append.number],
             _ => [0, 0],
         }
     }

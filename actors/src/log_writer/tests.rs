@@ -21,7 +21,7 @@ fn hard_state(term: u64) -> Option<HardState> {
 
 fn append(region: RegionId, number: u64, write: RegionLogWrite) -> Input<u64> {
     let generation = Generation(3);
-    Input::Append(Append { region, generation, number, write, tags: TraceTags::NONE })
+    Input::AppendEntries(Append { region, generation, number, write, tags: TraceTags::NONE })
 }
 
 fn acked(region: RegionId, number: u64) -> Output<u64> {
@@ -55,10 +55,10 @@ fn writes_of_all_regions_that_arrive_together_share_a_batch() {
     // A write that arrives during a sync waits for the next one.
     let during = vec![append(A, 5, write(entries(10..=10, 7))), Input::Flush];
     assert_eq!(steps(&mut core, during), []);
-    assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 4), acked(B, 2)]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]), [acked(A, 4), acked(B, 2)]);
     let expected = batch(vec![(A, write(entries(10..=10, 7)))]);
     assert_eq!(steps(&mut core, vec![Input::Flush]), [expected]);
-    assert_eq!(steps(&mut core, vec![Input::Done, Input::Flush]), [acked(A, 5)]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone, Input::Flush]), [acked(A, 5)]);
 }
 
 /// Regression: after a stall the whole queue became one batch, which raft-engine rejects at 2 GiB.
@@ -75,7 +75,7 @@ fn a_round_respects_its_byte_limit_and_preserves_order() {
         large(B, 1, 6),
         large(A, 2, 7),
         append(B, 2, write(entries(7..=7, 6))),
-        Input::Fence(B, 9),
+        Input::FenceLog(B, 9),
         Input::Flush,
     ];
     let rounds = |out: &[Output<u64>]| match out {
@@ -86,14 +86,14 @@ fn a_round_respects_its_byte_limit_and_preserves_order() {
         other => panic!("no round: {other:?}"),
     };
     assert_eq!(rounds(&steps(&mut core, inputs)), [(A, 6), (B, 6)]);
-    let out = steps(&mut core, vec![Input::Done]);
+    let out = steps(&mut core, vec![Input::BatchDone]);
     assert_eq!(out, [acked(A, 1), acked(B, 1)], "the fence waits for queued writes");
     // A destroyed replica's log is deleted before a later round can write to it again.
-    let out = steps(&mut core, vec![Input::Forget(A), large(A, 3, 51), Input::Flush]);
+    let out = steps(&mut core, vec![Input::ForgetLog(A), large(A, 3, 51), Input::Flush]);
     assert_eq!(rounds(&out), [(A, 51), (B, 7)]);
     let Some(Output::Write(work)) = out.last() else { panic!("{out:?}") };
     assert_eq!(work.forget, [A]);
-    assert_eq!(steps(&mut core, vec![Input::Done]).last(), Some(&Output::Fenced(9)));
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]).last(), Some(&Output::Fenced(9)));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn an_oversized_write_gets_its_own_round() {
         append(A, 1, write(vec![entry])),
         append(B, 1, write(entries(6..=6, 6))),
         Input::Flush,
-        Input::Done,
+        Input::BatchDone,
     ];
     assert_eq!(steps(&mut core, inputs).last(), Some(&acked(A, 1)));
     assert_eq!(steps(&mut core, vec![Input::Flush]), [batch(vec![(B, write(entries(6..=6, 6)))])]);
@@ -147,7 +147,7 @@ fn writes_of_one_region_merge_as_if_written_in_turn() {
         let mut core = LogWriterCore::default();
         let inputs = vec![append(A, 1, earlier), append(A, 2, later), Input::Flush];
         assert_eq!(steps(&mut core, inputs), [batch(vec![(A, expected)])]);
-        assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 2)], "the highest number");
+        assert_eq!(steps(&mut core, vec![Input::BatchDone]), [acked(A, 2)], "the highest number");
     }
 }
 
@@ -155,11 +155,11 @@ fn writes_of_one_region_merge_as_if_written_in_turn() {
 fn an_acknowledgement_carries_the_traces_of_all_merged_writes() {
     let mut core = LogWriterCore::default();
     for (number, trace) in [(1, 11), (2, 22)] {
-        let Input::Append(one) = append(A, number, write(entries(6..=6, 6))) else { return };
+        let Input::AppendEntries(one) = append(A, number, write(entries(6..=6, 6))) else { return };
         let one = Append { tags: TraceTags::start(trace), ..one };
-        steps(&mut core, vec![Input::Append(one)]);
+        steps(&mut core, vec![Input::AppendEntries(one)]);
     }
-    let out = steps(&mut core, vec![Input::Flush, Input::Done]);
+    let out = steps(&mut core, vec![Input::Flush, Input::BatchDone]);
     let Some(Output::Persisted { tags, .. }) = out.last() else { panic!("{out:?}") };
     let mut traces: Vec<u64> = tags.tags().iter().map(|tag| tag.id).collect();
     traces.sort_unstable();
@@ -169,12 +169,12 @@ fn an_acknowledgement_carries_the_traces_of_all_merged_writes() {
 #[test]
 fn a_fence_waits_only_for_its_region() {
     let mut core = LogWriterCore::default();
-    assert_eq!(steps(&mut core, vec![Input::Fence(A, 1)]), [Output::Fenced(1)]);
+    assert_eq!(steps(&mut core, vec![Input::FenceLog(A, 1)]), [Output::Fenced(1)]);
     steps(&mut core, vec![append(A, 1, write(entries(6..=6, 6)))]);
-    let fences = vec![Input::Fence(A, 2), Input::Fence(B, 3)];
+    let fences = vec![Input::FenceLog(A, 2), Input::FenceLog(B, 3)];
     assert_eq!(steps(&mut core, fences), [Output::Fenced(3)], "A is queued");
     assert_eq!(steps(&mut core, vec![Input::Flush]).len(), 1, "A is in flight");
-    assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 1), Output::Fenced(2)]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]), [acked(A, 1), Output::Fenced(2)]);
 }
 
 #[test]
@@ -187,29 +187,29 @@ fn a_full_disk_keeps_the_batch_and_the_order() {
     assert_eq!(out, [Output::RetryLater]);
     // Later writes do not overtake the stalled batch, and the fence keeps waiting.
     let second = append(A, 2, write(entries(7..=7, 6)));
-    assert_eq!(steps(&mut core, vec![second, Input::Flush, Input::Fence(A, 9)]), []);
+    assert_eq!(steps(&mut core, vec![second, Input::Flush, Input::FenceLog(A, 9)]), []);
     assert_eq!(steps(&mut core, vec![Input::Retry]), [batch(vec![(A, first)])]);
     assert_eq!(steps(&mut core, vec![Input::DiskFull(stalled)]), [Output::RetryLater]);
     assert_eq!(steps(&mut core, vec![Input::Retry]).len(), 1);
     assert_eq!(steps(&mut core, vec![Input::Retry]), [], "one retry per failure");
-    assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 1)]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]), [acked(A, 1)]);
     let expected = batch(vec![(A, write(entries(7..=7, 6)))]);
     assert_eq!(steps(&mut core, vec![Input::Flush]), [expected]);
-    assert_eq!(steps(&mut core, vec![Input::Done]), [acked(A, 2), Output::Fenced(9)]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]), [acked(A, 2), Output::Fenced(9)]);
 }
 
 #[test]
 fn the_furthest_compaction_wins() {
     let mut core = LogWriterCore::default();
     let inputs = vec![
-        Input::Compact(A, (LogIndex(9), Term(6))),
-        Input::Compact(A, (LogIndex(7), Term(6))),
-        Input::Compact(B, (LogIndex(5), Term(6))),
+        Input::CompactLog(A, (LogIndex(9), Term(6))),
+        Input::CompactLog(A, (LogIndex(7), Term(6))),
+        Input::CompactLog(B, (LogIndex(5), Term(6))),
         Input::Flush,
     ];
     let compact = vec![(A, (LogIndex(9), Term(6))), (B, (LogIndex(5), Term(6)))];
     assert_eq!(steps(&mut core, inputs), [Output::Write(Work { compact, ..Work::default() })]);
-    assert_eq!(steps(&mut core, vec![Input::Done, Input::Flush]), []);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone, Input::Flush]), []);
 }
 
 /// Regression: deletions run first in a round, so a write queued by a destroyed replica ran after
@@ -220,8 +220,8 @@ fn a_forgotten_region_is_not_written_again() {
     let inputs = vec![
         append(A, 1, write(entries(6..=6, 6))),
         append(B, 1, write(entries(6..=6, 6))),
-        Input::Compact(A, (LogIndex(5), Term(6))),
-        Input::Forget(A),
+        Input::CompactLog(A, (LogIndex(5), Term(6))),
+        Input::ForgetLog(A),
         // A later replica of the same Region.
         append(A, 2, write(entries(51..=51, 9))),
         Input::Flush,

@@ -93,7 +93,7 @@ impl RegionPeer {
 
     fn step(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
         let point = match input {
-            Input::Tick => FaultPoint::PeerTick,
+            Input::PeerTick => FaultPoint::PeerTick,
             Input::Flush => FaultPoint::PeerFlush,
             _ => FaultPoint::PeerStep,
         };
@@ -120,7 +120,7 @@ impl RegionPeer {
             Output::Send(messages) => self.send(messages),
             Output::Apply(entries) => {
                 let tags = self.tags_of_committed(&entries, cx);
-                let message = ApplyMessage::Task(Task::Entries { region, generation, entries });
+                let message = ApplyMessage::Task(Task::ApplyCommitted { region, generation, entries });
                 trace::with_tags(tags, || must(self.parts.apply.tell(message), "Apply"));
             }
             Output::InstallSnapshot { manifest, folder } => {
@@ -144,7 +144,7 @@ impl RegionPeer {
             }
             Output::Lease(until) => self.view.set_lease(until),
             Output::Compact(through) => {
-                let message = LogMessage::Compact(region, through);
+                let message = LogMessage::CompactLog(region, through);
                 must(self.parts.log_writer.tell(message), "the log writer");
             }
             Output::Report(report) => {
@@ -229,7 +229,7 @@ impl RegionPeer {
         let (begun, begins) = ReplyTo::channel();
         let (reply, made) = ReplyTo::channel();
         let message = GenerateSnapshot { region: self.region, to, begun, reply };
-        let asked = self.parts.snapshots.tell(SnapshotMessage::Generate(message));
+        let asked = self.parts.snapshots.tell(SnapshotMessage::GenerateSnapshot(message));
         cx.spawn(begins, |peer, index, cx| {
             if let Ok(index) = index {
                 peer.step(Input::SnapshotBegun { index }, cx);
@@ -258,7 +258,7 @@ impl RegionPeer {
         let (reply, sent) = ReplyTo::channel();
         let snapshot = OutgoingSnapshot { envelope, manifest, folder };
         let message = Box::new(SendSnapshot { to: to.store, snapshot, reply });
-        let asked = self.parts.snapshots.tell(SnapshotMessage::Send(message));
+        let asked = self.parts.snapshots.tell(SnapshotMessage::SendSnapshot(message));
         cx.spawn(
             async move { asked.is_ok() && sent.await.unwrap_or(false) },
             move |peer, ok, cx| {
@@ -293,11 +293,11 @@ impl Acts for RegionPeer {
 
     fn on(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
         match &input {
-            Input::Propose { waiter, .. } if waiter.is_abandoned() => return,
-            Input::Propose { .. } => self.traces.add_write(),
-            Input::ReadIndex { .. } => self.traces.add_read(),
-            Input::Raft { message, .. } => self.traces.add_received(message),
-            Input::Admin { command: AdminCommand::TransferLeader { .. }, .. } => {
+            Input::ProposeWrite { waiter, .. } if waiter.is_abandoned() => return,
+            Input::ProposeWrite { .. } => self.traces.add_write(),
+            Input::ReadIndexQuery { .. } => self.traces.add_read(),
+            Input::RaftReceived { message, .. } => self.traces.add_received(message),
+            Input::AdminRequest { command: AdminCommand::TransferLeader { .. }, .. } => {
                 return self.hand_over(input, cx);
             }
             Input::StepAside { require_free_space } => {

@@ -24,21 +24,21 @@ impl PeerMessage {
 impl Message for PeerMessage {
     fn label(&self) -> (&'static str, Delivery) {
         match self {
-            Self::Propose { .. } => ("ProposeWrite", Ask),
-            Self::ReadIndex { .. } => ("ReadIndexQuery", Ask),
-            Self::AwaitApplied { .. } => ("AppliedQuery", Ask),
-            Self::Admin { .. } => ("AdminRequest", Ask),
-            Self::Status { .. } => ("StatusQuery", Ask),
-            Self::Raft { .. } => ("RaftReceived", Droppable),
+            Self::ProposeWrite { .. } => ("ProposeWrite", Ask),
+            Self::ReadIndexQuery { .. } => ("ReadIndexQuery", Ask),
+            Self::AppliedQuery { .. } => ("AppliedQuery", Ask),
+            Self::AdminRequest { .. } => ("AdminRequest", Ask),
+            Self::StatusQuery { .. } => ("StatusQuery", Ask),
+            Self::RaftReceived { .. } => ("RaftReceived", Droppable),
             Self::SnapshotReceived { .. } => ("SnapshotReceived", Droppable),
-            Self::Persisted { .. } => ("EntriesPersisted", Must),
-            Self::Applied(_) => ("EntriesApplied", Must),
+            Self::EntriesPersisted { .. } => ("EntriesPersisted", Must),
+            Self::EntriesApplied(_) => ("EntriesApplied", Must),
             Self::SnapshotInstalled { .. } => ("SnapshotInstalled", Must),
             Self::SnapshotUnusable => ("SnapshotUnusable", Must),
-            Self::Tick => ("PeerTick", Droppable),
-            Self::CutLog { .. } => ("LogMayBeCut", Droppable),
+            Self::PeerTick => ("PeerTick", Droppable),
+            Self::LogMayBeCut { .. } => ("LogMayBeCut", Droppable),
             Self::LogIsLarge => ("LogIsLarge", Droppable),
-            Self::Unreachable { .. } => ("StoreUnreachable", Droppable),
+            Self::StoreUnreachable { .. } => ("StoreUnreachable", Droppable),
             Self::StepAside { .. } => ("StepAside", Droppable),
             Self::Expelled { .. } => ("Expelled", Droppable),
             Self::SnapshotBegun { .. }
@@ -50,8 +50,8 @@ impl Message for PeerMessage {
 
     fn bytes(&self) -> usize {
         match self {
-            Self::Propose { command, .. } => command.approximate_bytes(),
-            Self::Raft { message, .. } => {
+            Self::ProposeWrite { command, .. } => command.approximate_bytes(),
+            Self::RaftReceived { message, .. } => {
                 message.entries.iter().map(|entry| entry.data.len() + 64).sum::<usize>() + 64
             }
             _ => 0,
@@ -60,16 +60,16 @@ impl Message for PeerMessage {
 
     fn about(&self) -> &'static str {
         match self {
-            Self::Raft { message, .. } => raft_type(message),
+            Self::RaftReceived { message, .. } => raft_type(message),
             _ => "",
         }
     }
 
     fn detail(&self) -> [u64; 2] {
         match self {
-            Self::Raft { message, .. } => [message.get_msg_type() as u64, message.index],
-            Self::Persisted { number } => [*number, 0],
-            Self::Applied(outcome) => [outcome.applied.get(), outcome.applied_term.get()],
+            Self::RaftReceived { message, .. } => [message.get_msg_type() as u64, message.index],
+            Self::EntriesPersisted { number } => [*number, 0],
+            Self::EntriesApplied(outcome) => [outcome.applied.get(), outcome.applied_term.get()],
             _ => [0, 0],
         }
     }

@@ -64,7 +64,7 @@ impl PeerSpec {
     fn adopt(&self, generation: Generation, found: &recovery::Recovered) {
         let DurableState { region, applied, applied_term, .. } = found.state.clone();
         let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        let told = self.parts.apply.tell(ApplyMessage::Task(Task::Adopt(adopted)));
+        let told = self.parts.apply.tell(ApplyMessage::Task(Task::AdoptRegion(adopted)));
         assert!(told.is_ok(), "Apply outlives the peers");
     }
 
@@ -93,7 +93,7 @@ impl PeerSpec {
 /// Completes when Apply has no work queued or in progress for `region`.
 fn fence(apply: &Mailbox<Apply>, region: RegionId) -> oneshot::Receiver<()> {
     let (reply, fenced) = ReplyTo::channel();
-    let _ = apply.tell(ApplyMessage::Fence { region, reply });
+    let _ = apply.tell(ApplyMessage::FenceApply { region, reply });
     fenced
 }
 
@@ -114,7 +114,7 @@ impl ChildSpec for PeerSpec {
         self.announce_wait();
         let fences = (!planted!(FenceForgotten)).then(|| {
             let (reply, log) = ReplyTo::channel();
-            let _ = self.parts.log_writer.tell(LogMessage::Fence(region, reply));
+            let _ = self.parts.log_writer.tell(LogMessage::FenceLog(region, reply));
             (log, fence(&apply, region))
         });
         Box::pin(async move {

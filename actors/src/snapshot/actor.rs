@@ -173,12 +173,12 @@ impl Acts for SnapshotActor {
 
     fn on(&mut self, message: SnapshotMessage, cx: &mut Cx<'_, Self>) {
         match message {
-            SnapshotMessage::Generate(request) => {
+            SnapshotMessage::GenerateSnapshot(request) => {
                 let (ticket, to) = (self.ticket(), request.to.clone());
                 self.generates.insert(ticket, request);
                 self.step(Input::Generate { ticket, to }, cx);
             }
-            SnapshotMessage::Send(request) => {
+            SnapshotMessage::SendSnapshot(request) => {
                 let (ticket, to) = (self.ticket(), request.to);
                 let name = request.snapshot.folder.file_name().unwrap_or_default();
                 let folder = name.to_string_lossy().into_owned();

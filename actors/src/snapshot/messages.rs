@@ -14,17 +14,17 @@ pub enum SnapshotMessage {
     /// RegionPeer → snapshot actor: generate a snapshot of the applied state. Its index may be higher
     /// than at the time of the request. If generation cannot start now, both reply channels are
     /// closed without a reply; retry later.
-    Generate(GenerateSnapshot),
+    GenerateSnapshot(GenerateSnapshot),
     /// RegionPeer → snapshot actor: send a snapshot, retrying for up to `keep_generated`. Its
     /// directory is removed when the last transfer that uses it finishes.
-    Send(Box<SendSnapshot>),
+    SendSnapshot(Box<SendSnapshot>),
 }
 
 impl Message for SnapshotMessage {
     fn label(&self) -> (&'static str, Delivery) {
         match self {
-            Self::Generate(_) => ("GenerateSnapshot", Ask),
-            Self::Send(_) => ("SendSnapshot", Ask),
+            Self::GenerateSnapshot(_) => ("GenerateSnapshot", Ask),
+            Self::SendSnapshot(_) => ("SendSnapshot", Ask),
             Self::Core(Input::Generated(_)) => ("SnapshotGenerated", Must),
             Self::Core(Input::Listed { .. }) => ("FoldersListed", Must),
             Self::Core(Input::Generate { .. } | Input::Send { .. } | Input::Sent { .. }) => {
@@ -35,8 +35,8 @@ impl Message for SnapshotMessage {
 
     fn detail(&self) -> [u64; 2] {
         match self {
-            Self::Generate(request) => [request.region.get(), 0],
-            Self::Send(request) => [request.snapshot.envelope.region.get(), request.to.get()],
+            Self::GenerateSnapshot(request) => [request.region.get(), 0],
+            Self::SendSnapshot(request) => [request.snapshot.envelope.region.get(), request.to.get()],
             Self::Core(_) => [0, 0],
         }
     }

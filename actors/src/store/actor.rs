@@ -161,7 +161,7 @@ impl Store {
     fn tick(&mut self, cx: &mut Cx<'_, Self>) {
         let now = cx.now();
         for (region, handle) in self.parts.router.list() {
-            let _ = handle.mailbox.tell(PeerMessage::Tick);
+            let _ = handle.mailbox.tell(PeerMessage::PeerTick);
             if handle.view.delegate().is_some_and(|delegate| delegate.leader.is_some()) {
                 self.led.insert(region, now);
             }
@@ -293,7 +293,7 @@ impl Store {
     }
 
     fn on_peer_destroyed(&mut self, region: RegionId) {
-        let _ = self.parts.log_writer.tell(LogMessage::Forget(region));
+        let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
         if let Some(child) = self.children.get(&region) {
             child.stop();
         }
@@ -331,7 +331,7 @@ impl Store {
         let is_nearly_full = self.parts.space.is_nearly_full();
         for (region, durable) in indexes {
             if let Some(handle) = self.parts.router.get(region) {
-                let _ = handle.mailbox.tell(PeerMessage::CutLog { durable, is_nearly_full });
+                let _ = handle.mailbox.tell(PeerMessage::LogMayBeCut { durable, is_nearly_full });
             }
         }
     }

@@ -107,7 +107,7 @@ impl LocalStores {
         }
         match parse(&envelope) {
             Some(message) => {
-                let raft = PeerMessage::Raft { from, epoch, is_halted, room, message };
+                let raft = PeerMessage::RaftReceived { from, epoch, is_halted, room, message };
                 let _ = handle.mailbox.tell(raft);
             }
             None => {
@@ -157,7 +157,7 @@ impl RaftInbox for LocalStores {
                     .delegate()
                     .is_some_and(|d| d.may_serve && d.region.peer_on(to).is_some());
                 if talks_to_it {
-                    let _ = handle.mailbox.tell(PeerMessage::Unreachable { store: to });
+                    let _ = handle.mailbox.tell(PeerMessage::StoreUnreachable { store: to });
                 }
             }
         }

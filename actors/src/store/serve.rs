@@ -62,7 +62,7 @@ impl RegionService for LocalStores {
                 RegionBody::Admin(command) => store.admin(target, command, deadline).await,
                 RegionBody::Status => {
                     let handle = store.peer(target)?;
-                    let query = |waiter| PeerMessage::Status { waiter };
+                    let query = |waiter| PeerMessage::StatusQuery { waiter };
                     store.ask(&handle, deadline, Outcome::NoEffect, query).await
                 }
                 RegionBody::ReadIndex => {
@@ -170,7 +170,7 @@ impl StoreHandle {
             return Err(RegionError::DiskFull { store: self.id });
         }
         let epoch = target.epoch;
-        let request = |waiter| PeerMessage::Propose { epoch, term: None, command, waiter };
+        let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
@@ -181,7 +181,7 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        let request = |waiter| PeerMessage::Admin { command, planned_for: None, waiter };
+        let request = |waiter| PeerMessage::AdminRequest { command, planned_for: None, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
@@ -231,7 +231,7 @@ impl StoreHandle {
         handle: &PeerHandle,
         deadline: Moment,
     ) -> Result<LogIndex, RegionError> {
-        let query = |waiter| PeerMessage::ReadIndex { deadline, waiter };
+        let query = |waiter| PeerMessage::ReadIndexQuery { deadline, waiter };
         match self.ask(handle, deadline, Outcome::NoEffect, query).await? {
             RegionReply::ReadIndex(index) => Ok(index),
             other => unreachable!("a reader gets an index, not {other:?}"),
@@ -249,7 +249,7 @@ impl StoreHandle {
         const MAX_WAIT: Duration = Duration::from_millis(200);
         let now = self.env.now();
         let until = now.after(MAX_WAIT.min(deadline.since(now) / 2));
-        let query = |waiter| PeerMessage::AwaitApplied { index, deadline: until, waiter };
+        let query = |waiter| PeerMessage::AppliedQuery { index, deadline: until, waiter };
         match self.ask(handle, until, Outcome::NoEffect, query).await {
             Err(RegionError::DeadlineExceeded) if self.env.now() < deadline => {
                 Err(RegionError::NotReady { region: handle.region, why: NotReadyReason::Lagging })

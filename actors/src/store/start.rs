@@ -240,7 +240,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
     for region in chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log)) {
-        let told = log_writer.tell(LogMessage::Forget(region));
+        let told = log_writer.tell(LogMessage::ForgetLog(region));
         assert!(told.is_ok(), "the log writer has just been started");
     }
     let faults = env.faults.clone();

@@ -318,7 +318,7 @@ impl Executor {
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
         let (epoch, term) = (task.target.epoch, Some(place.term));
         let waiter = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
-        let proposal = PeerMessage::Propose { epoch, term, command, waiter };
+        let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
         if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
             proposal.reject(self.refused(refused, task.target.region));
         }
@@ -400,7 +400,7 @@ impl Landing {
                 self.without_effect(RegionError::NotReady { region, why });
             }
         });
-        let query = PeerMessage::ReadIndex { deadline, waiter };
+        let query = PeerMessage::ReadIndexQuery { deadline, waiter };
         if let Err((refused, query)) = handle.mailbox.tell_by(query, deadline) {
             query.reject(executor.refused(refused, region));
         }

@@ -37,7 +37,7 @@ fn append(indexes: std::ops::RangeInclusive<u64>, commit: u64) -> Message {
 }
 
 fn raft(message: Message) -> Input<u64> {
-    Input::Raft {
+    Input::RaftReceived {
         from: voter(2),
         epoch: RegionEpoch::INITIAL,
         is_halted: false,
@@ -119,7 +119,7 @@ fn a_late_apply_result_does_not_disturb_snapshot_installation() {
     let out = one.batch(vec![raft(append(6..=9, 9))]);
     assert_eq!(applies(&one.persist(out)), [6, 7, 8, 9]);
     let mut out = one.batch(vec![snapshot(), raft(append(51..=52, 52))]);
-    out.extend(one.batch(vec![Input::Applied(ApplyOutcome {
+    out.extend(one.batch(vec![Input::EntriesApplied(ApplyOutcome {
         applied: LogIndex(9),
         applied_term: Term(6),
         conf_changes: Vec::new(),

@@ -27,7 +27,7 @@ use troupe_types::{LogIndex, Moment, NodeId, RegionEpoch, WriteCommand};
 fn propose(waiter: u64) -> Input<u64> {
     let change = super::cluster::change(waiter);
     let command = WriteCommand::RawWrite { changes: vec![(raw_key(0, b"a"), change)] };
-    Input::Propose { epoch: RegionEpoch::INITIAL, term: None, command, waiter }
+    Input::ProposeWrite { epoch: RegionEpoch::INITIAL, term: None, command, waiter }
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_single_voter_neither_applies_nor_replies_before_its_own_sync() {
     for waiter in 1..=3 {
         waiting.extend(one.batch(vec![
             propose(waiter),
-            Input::ReadIndex { deadline: Moment(u64::MAX), waiter: 10 + waiter },
+            Input::ReadIndexQuery { deadline: Moment(u64::MAX), waiter: 10 + waiter },
         ]));
         waiting.extend(one.ticks(2));
     }

@@ -262,12 +262,12 @@ fn write(waiter: u64) -> Input<u64> {
     let key = troupe_types::key::raw_key(0, b"a");
     let changes = vec![(key, super::cluster::change(waiter))];
     let command = WriteCommand::RawWrite { changes };
-    Input::Propose { epoch: RegionEpoch::INITIAL, term: None, command, waiter }
+    Input::ProposeWrite { epoch: RegionEpoch::INITIAL, term: None, command, waiter }
 }
 
 fn add_voter(store: u64, waiter: u64) -> Input<u64> {
     let changes = vec![PeerChange::AddVoter(voter(store))];
-    Input::Admin { command: AdminCommand::ChangePeers { changes }, planned_for: None, waiter }
+    Input::AdminRequest { command: AdminCommand::ChangePeers { changes }, planned_for: None, waiter }
 }
 
 /// Returns the input that reports the entries in `out` as applied, and the resulting descriptor.
@@ -290,7 +290,7 @@ fn applied(shape: &Region, out: &[Output<u64>]) -> (Input<u64>, Region) {
     }
     let (applied, applied_term) = last;
     let outcome = ApplyOutcome { applied, applied_term, conf_changes, halted: false };
-    (Input::Applied(outcome), shape)
+    (Input::EntriesApplied(outcome), shape)
 }
 
 #[test]

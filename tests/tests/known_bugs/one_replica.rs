@@ -109,7 +109,7 @@ impl TestReplica {
 
     pub fn receive(&mut self, message: Message, from: u64) -> Vec<Output<u64>> {
         let epoch = RegionEpoch::INITIAL;
-        self.step(Input::Raft {
+        self.step(Input::RaftReceived {
             from: voter(from),
             epoch,
             is_halted: false,
@@ -133,7 +133,7 @@ impl TestReplica {
         let mut out = Vec::new();
         for _ in 0..count {
             self.now = self.now.after(TICK);
-            out.extend(self.batch(vec![Input::Tick]));
+            out.extend(self.batch(vec![Input::PeerTick]));
         }
         out
     }
@@ -144,7 +144,7 @@ impl TestReplica {
         for output in out {
             if let Output::Persist { number, write } = output {
                 self.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
-                then.extend(self.batch(vec![Input::Persisted { number }]));
+                then.extend(self.batch(vec![Input::EntriesPersisted { number }]));
             }
         }
         then

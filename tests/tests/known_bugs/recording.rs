@@ -107,7 +107,7 @@ pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)])
     let figures = Arc::new(ApplyStats::default());
     let mut executor = Executor::new(engine, Arc::new(NoFaults), StoreId(1), figures);
     let adopt = regions.iter().map(|(region, applied, applied_term)| {
-        Task::Adopt(Adopted {
+        Task::AdoptRegion(Adopted {
             generation: Generation(1),
             region: region.clone(),
             applied: *applied,
@@ -123,7 +123,7 @@ pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)])
 pub fn task(region: troupe_types::RegionId, entries: Vec<Entry>) -> Task {
     let entries = entries.into_iter();
     let entries = entries.map(|entry| CommittedEntry { entry, waiters: Vec::new() }).collect();
-    Task::Entries { region, generation: Generation(1), entries }
+    Task::ApplyCommitted { region, generation: Generation(1), entries }
 }
 
 /// Keys and values, in order.

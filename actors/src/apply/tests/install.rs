@@ -166,7 +166,7 @@ fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>)
         let (applied, applied_term) = (LogIndex(5), Term(5));
         let generation = Generation(1);
         let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        assert!(apply.tell(ApplyMessage::Task(Task::Adopt(adopted))).is_ok());
+        assert!(apply.tell(ApplyMessage::Task(Task::AdoptRegion(adopted))).is_ok());
     }
     apply
 }
@@ -180,7 +180,7 @@ fn install_message(installation: Installation) -> ApplyMessage {
 
 fn apply_one(apply: &Mailbox<Apply>, region: u64, entry: Entry) -> Answer {
     let (one, mut answers) = waited(entry, 1);
-    let message = ApplyMessage::Task(Task::Entries {
+    let message = ApplyMessage::Task(Task::ApplyCommitted {
         region: RegionId(region),
         generation: Generation(1),
         entries: vec![one],
@@ -276,7 +276,7 @@ fn other_regions_write_while_a_snapshot_is_installed() {
         let message = install_message(installation);
         assert!(apply.tell(message).is_ok());
         let (reply, mut fenced) = ReplyTo::channel();
-        assert!(apply.tell(ApplyMessage::Fence { region: RegionId(7), reply }).is_ok());
+        assert!(apply.tell(ApplyMessage::FenceApply { region: RegionId(7), reply }).is_ok());
         until("the installation starts", || installer.queued() == 1).await;
         for index in 6..10 {
             let written = apply_one(&apply, 8, entry(index, vec![put("x", "1")])).await;

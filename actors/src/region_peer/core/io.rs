@@ -34,9 +34,9 @@ pub struct AppliedConfChange {
 #[derive(Debug)]
 pub enum Input<W> {
     /// Store → RegionPeer: advance the Raft clock. Best effort; the next tick follows soon.
-    Tick,
+    PeerTick,
     /// Transport → RegionPeer: a Raft message. Raft retries if it is dropped.
-    Raft {
+    RaftReceived {
         from: Peer,
         /// The Region epoch as known to the sender.
         epoch: RegionEpoch,
@@ -56,7 +56,7 @@ pub enum Input<W> {
     },
     /// Gateway → RegionPeer: replicate and apply a write. Not idempotent by itself. A rejected or
     /// expired message has no effect.
-    Propose {
+    ProposeWrite {
         /// The Region epoch that the sender routed by.
         epoch: RegionEpoch,
         /// If set, the write may be proposed only in this term, because it was derived from the
@@ -68,12 +68,12 @@ pub enum Input<W> {
     },
     /// Gateway → RegionPeer: determine the index for a linearizable read, and reply once it is
     /// applied locally. Idempotent.
-    ReadIndex { deadline: Moment, waiter: W },
+    ReadIndexQuery { deadline: Moment, waiter: W },
     /// Gateway → RegionPeer: reply once `index` is applied locally. Idempotent.
-    AwaitApplied { index: LogIndex, deadline: Moment, waiter: W },
+    AppliedQuery { index: LogIndex, deadline: Moment, waiter: W },
     /// PD operator or administrator → RegionPeer: change the membership or transfer leadership. A
     /// duplicate is rejected or harmless.
-    Admin {
+    AdminRequest {
         command: AdminCommand,
         /// If set, the command is rejected unless the Region still has this epoch.
         planned_for: Option<RegionEpoch>,
@@ -81,11 +81,11 @@ pub enum Input<W> {
         waiter: W,
     },
     /// Gateway → RegionPeer: report the replica's status. Idempotent.
-    Status { waiter: W },
+    StatusQuery { waiter: W },
     /// LogWriter → RegionPeer: writes up to `number` are durable. In order.
-    Persisted { number: u64 },
+    EntriesPersisted { number: u64 },
     /// Apply → RegionPeer: entries were applied. In order.
-    Applied(ApplyOutcome),
+    EntriesApplied(ApplyOutcome),
     /// Generation of the requested snapshot has started.
     SnapshotBegun {
         /// Last entry that the snapshot will hold.
@@ -107,10 +107,10 @@ pub enum Input<W> {
     },
     /// Transport → RegionPeer: messages to a Store could not be delivered. Best effort; repeated by
     /// the sender.
-    Unreachable { store: StoreId },
+    StoreUnreachable { store: StoreId },
     /// Store → RegionPeer: the log may be truncated up to `durable`. Best effort; repeated by the
     /// sender.
-    CutLog {
+    LogMayBeCut {
         /// Last entry whose effect is durable in the engine.
         durable: LogIndex,
         /// The disk is nearly full: keep no extra entries for replicas that were sent a snapshot.
@@ -139,23 +139,23 @@ impl<W> Input<W> {
     /// Returns the waiter, if this input is a request.
     pub fn into_waiter(self) -> Option<W> {
         match self {
-            Self::Propose { waiter, .. }
-            | Self::ReadIndex { waiter, .. }
-            | Self::AwaitApplied { waiter, .. }
-            | Self::Admin { waiter, .. }
-            | Self::Status { waiter } => Some(waiter),
-            Self::Tick
-            | Self::Raft { .. }
+            Self::ProposeWrite { waiter, .. }
+            | Self::ReadIndexQuery { waiter, .. }
+            | Self::AppliedQuery { waiter, .. }
+            | Self::AdminRequest { waiter, .. }
+            | Self::StatusQuery { waiter } => Some(waiter),
+            Self::PeerTick
+            | Self::RaftReceived { .. }
             | Self::SnapshotReceived { .. }
-            | Self::Persisted { .. }
-            | Self::Applied(_)
+            | Self::EntriesPersisted { .. }
+            | Self::EntriesApplied(_)
             | Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)
             | Self::SnapshotInstalled { .. }
             | Self::SnapshotUnusable
             | Self::SnapshotSent { .. }
-            | Self::Unreachable { .. }
-            | Self::CutLog { .. }
+            | Self::StoreUnreachable { .. }
+            | Self::LogMayBeCut { .. }
             | Self::LogIsLarge
             | Self::StepAside { .. }
             | Self::Expelled { .. }

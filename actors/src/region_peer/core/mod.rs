@@ -271,8 +271,8 @@ impl<W> RegionCore<W> {
             return self.refuse(input, out);
         }
         match input {
-            Input::Tick => self.on_tick(out),
-            Input::Raft { from, epoch, is_halted, room, message } => {
+            Input::PeerTick => self.on_tick(out),
+            Input::RaftReceived { from, epoch, is_halted, room, message } => {
                 if let Some(why) = self.invalid_reason(from.id, &message) {
                     return out.push(Output::Refuse { from: from.id, why });
                 }
@@ -287,21 +287,21 @@ impl<W> RegionCore<W> {
             Input::SnapshotReceived { from, message, manifest, folder } => {
                 self.on_snapshot_received(from, message, (*manifest, folder), out);
             }
-            Input::Propose { epoch, term, command, waiter } => {
+            Input::ProposeWrite { epoch, term, command, waiter } => {
                 self.on_propose((epoch, term), command, waiter, out);
             }
-            Input::ReadIndex { deadline, waiter } => {
+            Input::ReadIndexQuery { deadline, waiter } => {
                 self.on_read_index(Reader { deadline, waiter }, out);
             }
-            Input::AwaitApplied { index, deadline, waiter } => {
+            Input::AppliedQuery { index, deadline, waiter } => {
                 self.on_await_applied(index, Reader { deadline, waiter }, out);
             }
-            Input::Admin { command, planned_for, waiter } => {
+            Input::AdminRequest { command, planned_for, waiter } => {
                 self.on_admin(command, planned_for, waiter, out)
             }
-            Input::Status { waiter } => out.push(Output::Describe(waiter, Box::new(self.status()))),
-            Input::Persisted { number } => self.on_persisted(number, out),
-            Input::Applied(outcome) => self.on_applied(outcome, out),
+            Input::StatusQuery { waiter } => out.push(Output::Describe(waiter, Box::new(self.status()))),
+            Input::EntriesPersisted { number } => self.on_persisted(number, out),
+            Input::EntriesApplied(outcome) => self.on_applied(outcome, out),
             Input::SnapshotBegun { index } => self.on_snapshot_begun(index),
             Input::SnapshotGenerated(made) => self.on_snapshot_generated(made, out),
             Input::SnapshotInstalled { index, term } => {
@@ -310,8 +310,8 @@ impl<W> RegionCore<W> {
             // raft-rs cannot undo accepting a snapshot, so the actor replaces this core instead.
             Input::SnapshotUnusable => {}
             Input::SnapshotSent { to, index, ok } => self.on_snapshot_sent(to, index, ok),
-            Input::Unreachable { store } => self.on_unreachable(store),
-            Input::CutLog { durable, is_nearly_full } => {
+            Input::StoreUnreachable { store } => self.on_unreachable(store),
+            Input::LogMayBeCut { durable, is_nearly_full } => {
                 self.on_cut_log(durable, is_nearly_full, out);
             }
             Input::LogIsLarge => self.node.mut_store().keep_less(),

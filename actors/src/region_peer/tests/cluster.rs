@@ -105,7 +105,7 @@ impl Packet {
             Some((manifest, folder)) => {
                 Input::SnapshotReceived { from, message, manifest: Box::new(manifest), folder }
             }
-            None => Input::Raft { from, epoch, is_halted, room, message },
+            None => Input::RaftReceived { from, epoch, is_halted, room, message },
         }
     }
 }
@@ -443,7 +443,7 @@ impl Cluster {
         }
         let Some((number, write)) = node.persists.pop_front() else { return false };
         node.log.append(LogBatch { regions: vec![(node.region.id, write)] }).unwrap();
-        self.give(store, Input::Persisted { number });
+        self.give(store, Input::EntriesPersisted { number });
         true
     }
 
@@ -456,7 +456,7 @@ impl Cluster {
             None => return false,
             Some(Work::Entries(entries)) => {
                 self.record(|cluster| transcript::applied(&cluster.nodes[&store], &entries));
-                Input::Applied(self.node(store).apply(entries))
+                Input::EntriesApplied(self.node(store).apply(entries))
             }
             Some(Work::Install(manifest)) => {
                 node.is_halted = false;
@@ -536,7 +536,7 @@ impl Cluster {
         for _ in 0..ticks {
             self.now = self.now.after(TICK);
             for store in stores {
-                self.give(*store, Input::Tick);
+                self.give(*store, Input::PeerTick);
             }
             self.settle();
         }
@@ -571,7 +571,7 @@ impl Cluster {
     pub(super) fn propose(&mut self, store: u64, command: WriteCommand) -> u64 {
         let waiter = self.waiter();
         let epoch = self.node(store).region.epoch;
-        self.step(store, Input::Propose { epoch, term: None, command, waiter });
+        self.step(store, Input::ProposeWrite { epoch, term: None, command, waiter });
         waiter
     }
 
@@ -585,13 +585,13 @@ impl Cluster {
 
     pub(super) fn read(&mut self, store: u64) -> u64 {
         let waiter = self.waiter();
-        self.step(store, Input::ReadIndex { deadline: FOREVER, waiter });
+        self.step(store, Input::ReadIndexQuery { deadline: FOREVER, waiter });
         waiter
     }
 
     pub(super) fn admin(&mut self, store: u64, command: AdminCommand) -> u64 {
         let waiter = self.waiter();
-        self.give(store, Input::Admin { command, planned_for: None, waiter });
+        self.give(store, Input::AdminRequest { command, planned_for: None, waiter });
         self.settle();
         waiter
     }
@@ -605,7 +605,7 @@ impl Cluster {
     }
 
     pub(super) fn status(&mut self, store: u64) -> PeerStatus {
-        self.give(store, Input::Status { waiter: 0 });
+        self.give(store, Input::StatusQuery { waiter: 0 });
         self.node(store).status.clone().unwrap()
     }
 

@@ -51,7 +51,7 @@ fn ask_for_vote(cluster: &mut Cluster) {
     cluster.wire.clear();
     cluster.give(
         2,
-        Input::Raft {
+        Input::RaftReceived {
             from: voter(3),
             epoch: RegionEpoch::INITIAL,
             is_halted: false,

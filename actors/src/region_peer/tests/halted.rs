@@ -13,7 +13,7 @@ pub(super) fn halt(cluster: &mut Cluster, store: u64) {
     let conf_changes = Vec::new();
     let outcome = ApplyOutcome { applied, applied_term, conf_changes, halted: true };
     cluster.node(store).is_halted = true;
-    cluster.give(store, Input::Applied(outcome));
+    cluster.give(store, Input::EntriesApplied(outcome));
     cluster.settle();
 }
 
@@ -118,7 +118,7 @@ fn a_quarantined_replica_is_reported_as_down_immediately() {
     cluster.isolate(2);
     let (from, epoch) = (voter(2), cluster.status(1).region.epoch);
     let message = Message::default();
-    cluster.give(1, Input::Raft { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message });
+    cluster.give(1, Input::RaftReceived { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message });
     cluster.tick(&[1], 1);
     assert_eq!(cluster.node(1).reports.last().unwrap().down, [from.id]);
 }
@@ -240,7 +240,7 @@ fn a_replica_is_not_halted_by_an_entry_that_a_snapshot_replaces() {
         cluster.write(1, put("b", "2"));
     }
     let durable = cluster.node(1).applied.0;
-    cluster.give(1, Input::CutLog { durable, is_nearly_full: false });
+    cluster.give(1, Input::LogMayBeCut { durable, is_nearly_full: false });
     cluster.heal();
     cluster.tick(&[1], 4);
     let last = cluster.node(3).applies.back();

@@ -129,7 +129,7 @@ fn a_late_response_does_not_let_a_follower_vote_within_the_lease() {
         let (from, epoch) = (voter(3), RegionEpoch::INITIAL);
         cluster.give(
             2,
-            Input::Raft { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message: answer },
+            Input::RaftReceived { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message: answer },
         );
         assert_eq!(cluster.status(2).term, status.term, "{kind:?}");
         assert_eq!(cluster.status(2).leader, Some(voter(1)), "{kind:?}");

@@ -6,7 +6,7 @@ use troupe_types::LogIndex;
 /// Truncates the log of the replica on `store` and returns its new first index.
 pub(super) fn cut(cluster: &mut Cluster, store: u64) -> LogIndex {
     let durable = cluster.node(store).applied.0;
-    cluster.give(store, Input::CutLog { durable, is_nearly_full: false });
+    cluster.give(store, Input::LogMayBeCut { durable, is_nearly_full: false });
     cluster.status(store).first_index
 }
 
@@ -46,9 +46,9 @@ fn a_slightly_lagging_replica_delays_truncation() {
 fn unapplied_entries_are_never_truncated() {
     let mut cluster = Cluster::led();
     let before = cluster.status(1).first_index;
-    cluster.give(1, Input::CutLog { durable: LogIndex(0), is_nearly_full: false });
+    cluster.give(1, Input::LogMayBeCut { durable: LogIndex(0), is_nearly_full: false });
     assert_eq!(cluster.status(1).first_index, before);
-    cluster.give(1, Input::CutLog { durable: LogIndex(1000), is_nearly_full: false });
+    cluster.give(1, Input::LogMayBeCut { durable: LogIndex(1000), is_nearly_full: false });
     let status = cluster.status(1);
     assert!(status.first_index <= status.applied.next());
 }

@@ -106,7 +106,7 @@ fn an_unresponsive_learner_is_not_promoted() {
     assert!(matches!(promote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
     // A Store's response on behalf of a quarantined replica does not count as contact.
     let (from, epoch, message) = (learner(4), cluster.status(1).region.epoch, Message::default());
-    cluster.give(1, Input::Raft { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message });
+    cluster.give(1, Input::RaftReceived { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message });
     assert!(matches!(promote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
     cluster.heal();
     cluster.tick(&[1], 6);
@@ -243,7 +243,7 @@ fn a_replica_is_destroyed_when_expelled_with_a_newer_epoch() {
     cluster.give(4, Input::Expelled { epoch: newer });
     assert_eq!(cluster.node(4).kinds, ["lease", "destroy"]);
     cluster.node(4).kinds.clear();
-    cluster.give(4, Input::Tick);
+    cluster.give(4, Input::PeerTick);
     assert!(cluster.node(4).kinds.is_empty(), "a destroyed replica has no output");
 }
 
@@ -295,7 +295,7 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
     let term = cluster.status(1).term;
     cluster.give(
         1,
-        Input::Raft {
+        Input::RaftReceived {
             from: learner(4),
             epoch,
             is_halted: false,
@@ -310,7 +310,7 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
     message.from = learner(5).id.get();
     cluster.give(
         1,
-        Input::Raft { from: learner(5), epoch, is_halted: false, room: DiskRoom::PLENTY, message },
+        Input::RaftReceived { from: learner(5), epoch, is_halted: false, room: DiskRoom::PLENTY, message },
     );
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);
 }
@@ -399,7 +399,7 @@ fn an_order_planned_for_an_older_membership_is_rejected() {
     cluster.change(1, vec![PeerChange::Remove(learner(3))]);
     let command = AdminCommand::ChangePeers { changes: vec![PeerChange::AddVoter(voter(3))] };
     let waiter = cluster.waiter();
-    cluster.give(1, Input::Admin { command, planned_for, waiter });
+    cluster.give(1, Input::AdminRequest { command, planned_for, waiter });
     cluster.settle();
     assert_eq!(cluster.status(1).region.peers, [voter(1), voter(2)]);
     assert!(matches!(cluster.reply(1, waiter), Some(Err(RegionError::ChangeRefused { .. }))));

@@ -207,7 +207,7 @@ fn a_snapshot_replaces_the_apply_backlog() {
         cluster.write(1, large(n));
     }
     let durable = cluster.node(1).applied.0;
-    cluster.give(1, crate::region_peer::core::Input::CutLog { durable, is_nearly_full: false });
+    cluster.give(1, crate::region_peer::core::Input::LogMayBeCut { durable, is_nearly_full: false });
     cluster.heal();
     cluster.tick(&[1], 6);
     cluster.node(2).hold_apply = false;

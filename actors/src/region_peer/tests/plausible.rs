@@ -25,7 +25,7 @@ fn send(
     edit(&mut message);
     let (from, epoch) = (voter(from), RegionEpoch::INITIAL);
     cluster
-        .give(to, Input::Raft { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message });
+        .give(to, Input::RaftReceived { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message });
 }
 
 /// Like [`send`], but expects a rejection.

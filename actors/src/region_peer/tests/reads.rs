@@ -117,8 +117,8 @@ fn readers_that_gave_up_are_dropped_while_a_replica_lags() {
     cluster.isolate(2);
     let index = LogIndex(1000);
     let deadline = cluster.now.after(TICK * 3);
-    cluster.step(2, Input::AwaitApplied { index, deadline, waiter: 700 });
-    cluster.step(2, Input::AwaitApplied { index, deadline: FOREVER, waiter: 701 });
+    cluster.step(2, Input::AppliedQuery { index, deadline, waiter: 700 });
+    cluster.step(2, Input::AppliedQuery { index, deadline: FOREVER, waiter: 701 });
     cluster.tick(&[2], 2);
     assert_eq!(cluster.reply(2, 700), None);
     cluster.tick(&[2], 1);
@@ -134,7 +134,7 @@ fn readers_that_gave_up_are_dropped_while_a_leader_cannot_commit() {
     cluster.tick(&[1], 25);
     assert!(cluster.node(1).leads());
     let deadline = cluster.now.after(TICK * 3);
-    cluster.give(1, Input::ReadIndex { deadline, waiter: 700 });
+    cluster.give(1, Input::ReadIndexQuery { deadline, waiter: 700 });
     let patient = cluster.read(1);
     cluster.tick(&[1], 3);
     assert_eq!(cluster.reply(1, 700), Some(Err(RegionError::DeadlineExceeded)));

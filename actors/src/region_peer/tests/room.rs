@@ -138,7 +138,7 @@ fn a_full_disk_gets_no_values_after_a_reconnect() {
     }
     cluster.node(2).room = Room::Short;
     for _ in 0..3 {
-        cluster.give(1, Input::Unreachable { store: StoreId(2) });
+        cluster.give(1, Input::StoreUnreachable { store: StoreId(2) });
         cluster.heal();
         cluster.tick(&[1], 4);
     }
@@ -361,7 +361,7 @@ fn probes_carry_no_values_to_a_full_disk() {
     set_room(&mut cluster, 3, Room::Exhausted);
     for i in 0..20 {
         cluster.write(1, put("b", &i.to_string()));
-        cluster.give(1, Input::Unreachable { store: StoreId(3) });
+        cluster.give(1, Input::StoreUnreachable { store: StoreId(3) });
         cluster.tick(&[1], 4);
     }
     cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
@@ -585,7 +585,7 @@ fn a_replica_without_space_to_install_its_snapshot_is_reported() {
         cluster.write(1, put("b", &i.to_string()));
         cluster.tick(&[1, 2, 3], 10);
         let durable = cluster.nodes[&1].applied.0;
-        cluster.give(1, Input::CutLog { durable, is_nearly_full: false });
+        cluster.give(1, Input::LogMayBeCut { durable, is_nearly_full: false });
     }
     let report = cluster.node(1).reports.last().unwrap().clone();
     assert_eq!((report.down, report.without_room), (vec![voter(3).id], vec![voter(3).id]));

@@ -126,7 +126,7 @@ fn read(cluster: &mut Cluster, command: &mut Command) {
     let store = store(command);
     if let Some(index) = command.option("index").map(LogIndex) {
         let waiter = cluster.waiter();
-        return cluster.give(store, Input::AwaitApplied { index, deadline: FOREVER, waiter });
+        return cluster.give(store, Input::AppliedQuery { index, deadline: FOREVER, waiter });
     }
     for _ in 0..command.option("readers").unwrap_or(1) {
         cluster.read(store);

@@ -215,7 +215,7 @@ fn a_log_is_kept_for_a_snapshot_only_while_the_disk_has_space() {
     }
     let applied = cluster.status(1).applied.get();
     assert!(cut(&mut cluster, 1).get() < applied - kept);
-    cluster.give(1, Input::CutLog { durable: LogIndex(applied), is_nearly_full: true });
+    cluster.give(1, Input::LogMayBeCut { durable: LogIndex(applied), is_nearly_full: true });
     assert_eq!(cluster.status(1).first_index, LogIndex(applied - kept + 1));
 }
 
@@ -355,7 +355,7 @@ fn two_snapshots_of_one_batch_do_not_mix_up_their_files() {
     cluster.give(1, older.sent(false));
     cluster.write(1, put("c", "more"));
     let applied = cluster.node(1).applied.0;
-    cluster.give(1, Input::CutLog { durable: applied, is_nearly_full: false });
+    cluster.give(1, Input::LogMayBeCut { durable: applied, is_nearly_full: false });
     for i in 0..options().log_keep_entries {
         cluster.write(1, put("c", &i.to_string()));
     }

@@ -17,7 +17,7 @@ fn the_lease_is_withdrawn_before_timeout_now_is_sent() {
     cluster.tick(&[1], 9);
     cluster.node(1).kinds.clear();
     cluster.now = cluster.now.after(super::cluster::TICK);
-    cluster.give(1, Input::Tick);
+    cluster.give(1, Input::PeerTick);
     let kinds = cluster.node(1).kinds.clone();
     let at = |kind| kinds.iter().position(|other| *other == kind);
     assert!(at("lease").is_some() && at("lease") < at("send"), "{kinds:?}");

@@ -35,18 +35,18 @@ pub(super) fn input(me: Peer, input: &Input<u64>) -> Option<String> {
     let me = name(me);
     let request = |waiter: &u64, what: &str| format!("client → {me}  #{waiter} {what}");
     Some(match input {
-        Input::Propose { command, waiter, .. } => {
+        Input::ProposeWrite { command, waiter, .. } => {
             request(waiter, &format!("put {}", write(command)))
         }
-        Input::ReadIndex { waiter, .. } => request(waiter, "read"),
-        Input::AwaitApplied { index, waiter, .. } => request(waiter, &format!("read at {index}")),
-        Input::Admin { command: AdminCommand::TransferLeader { to }, waiter, .. } => {
+        Input::ReadIndexQuery { waiter, .. } => request(waiter, "read"),
+        Input::AppliedQuery { index, waiter, .. } => request(waiter, &format!("read at {index}")),
+        Input::AdminRequest { command: AdminCommand::TransferLeader { to }, waiter, .. } => {
             request(waiter, &format!("transfer to {}", name(*to)))
         }
-        Input::Admin { command: AdminCommand::ChangePeers { changes }, waiter, .. } => {
+        Input::AdminRequest { command: AdminCommand::ChangePeers { changes }, waiter, .. } => {
             request(waiter, &join(changes.iter().map(change), ", "))
         }
-        Input::Persisted { .. } => format!("{me}  synced"),
+        Input::EntriesPersisted { .. } => format!("{me}  synced"),
         Input::SnapshotInstalled { index, term } => format!("{me}  installed {index}@{term}"),
         _ => return None,
     })

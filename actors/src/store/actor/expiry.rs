@@ -135,7 +135,7 @@ impl Walk {
             let (now, max_copied) = (expired_by, 0);
             let command = WriteCommand::RawCompareAndSwap { key, expect, change, now, max_copied };
             let (waiter, answer) = ReplyTo::channel();
-            let message = PeerMessage::Propose { epoch: self.epoch, term: None, command, waiter };
+            let message = PeerMessage::ProposeWrite { epoch: self.epoch, term: None, command, waiter };
             self.peer.mailbox.tell_by(message, deadline).ok()?;
             answers.push(answer);
         }

@@ -152,7 +152,7 @@ impl Store {
             let planned_for = Some(report.region.epoch);
             let (waiter, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
-            let told = handle.mailbox.tell(PeerMessage::Admin { command, planned_for, waiter });
+            let told = handle.mailbox.tell(PeerMessage::AdminRequest { command, planned_for, waiter });
             if told.is_ok() {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {

@@ -114,7 +114,7 @@ impl Store {
 
     /// Deletes a replica's log and actor registry entry once its data is durably gone.
     fn forget_replica(&self, region: RegionId) {
-        let _ = self.parts.log_writer.tell(LogMessage::Forget(region));
+        let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
         self.forget_quarantined(region);
     }
 
