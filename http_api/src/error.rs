@@ -11,7 +11,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt;
-use troupe_actors::kv_service::ServiceError;
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::{Class, Code, Key};
 
 pub mod retry;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use troupe_actors::registry::ActorEntry;
+use troupe_actors::runtime::registry::ActorEntry;
 
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
 const BUCKETS: [f64; 12] =

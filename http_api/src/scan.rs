@@ -8,7 +8,7 @@ use crate::json::txn::when::When;
 use crate::range::Bounds;
 use crate::space::{Page, Space};
 use crate::txn::moment;
-use troupe_actors::kv_service::ScanOptions;
+use troupe_actors::client::kv_service::ScanOptions;
 use troupe_types::{Code, Timestamp};
 
 /// Scan parameters other than the range.

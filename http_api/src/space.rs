@@ -24,7 +24,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use troupe_actors::kv_service::{CallOptions, ScanOptions, ServedBy, StoppedBy};
+use troupe_actors::client::kv_service::{CallOptions, ScanOptions, ServedBy, StoppedBy};
 use troupe_types::command::RawRow;
 use troupe_types::key::{raw_key, raw_range, txn_key, txn_range};
 use troupe_types::raw_value::value_hash;

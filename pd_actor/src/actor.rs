@@ -8,9 +8,9 @@ use crate::region_one::RegionOne;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::cell::{Acts, Cx, Delivery, Message, ReplyTo};
-use troupe_actors::env::Env;
 use troupe_actors::node::{RegionService, SharedDirectory};
+use troupe_actors::runtime::cell::{Acts, Cx, Delivery, Message, ReplyTo};
+use troupe_actors::runtime::env::Env;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::{RegionEpoch, StoreId};
 

@@ -5,11 +5,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use troupe_actors::cell::{Mailbox, ReplyTo};
-use troupe_actors::env::Env;
 use troupe_actors::node::LocalPd;
-use troupe_actors::registry::ActorId;
-use troupe_actors::supervision::{
+use troupe_actors::runtime::cell::{Mailbox, ReplyTo};
+use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::registry::ActorId;
+use troupe_actors::runtime::supervision::{
     ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
 };
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};

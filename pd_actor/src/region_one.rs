@@ -4,8 +4,8 @@ use crate::core::rows::RowChange;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::env::Env;
 use troupe_actors::node::RegionService;
+use troupe_actors::runtime::env::Env;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::request::{
     Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
-use troupe_actors::env::Clock;
-use troupe_actors::real_env::SystemClock;
+use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::real_env::SystemClock;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

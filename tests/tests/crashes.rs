@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_tests::nemesis::api::Freshness;
 use troupe_tests::nemesis::cluster::{Cluster, Plan, built_troupe};
 use troupe_tests::nemesis::event::Kind;

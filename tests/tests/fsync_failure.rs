@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
-use troupe_actors::env::Clock;
-use troupe_actors::real_env::SystemClock;
+use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::real_env::SystemClock;
 use troupe_tests::nemesis::cluster::built_troupe;
 use troupe_tests::nemesis::disk::{FaultyDisk, build_library};
 

@@ -1,6 +1,6 @@
 //! Deliberate bugs that the simulator must catch: `make mutants`. A mutant that survives all its
 //! seeds means that a fault, workload or checker is missing.
-use troupe_actors::supervision::life::panic_message;
+use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
 use troupe_tests::sim::older_shape;

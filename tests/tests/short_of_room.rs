@@ -8,7 +8,7 @@ use cluster::{Cluster, KEY, SECOND, in_cluster, plan, sleep};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
-use troupe_actors::kv_service::CallOptions;
+use troupe_actors::client::kv_service::CallOptions;
 use troupe_tests::sim::node::Plan;
 use troupe_tests::sim::world::World;
 use troupe_types::command::RawChange;

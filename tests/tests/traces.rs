@@ -6,8 +6,8 @@ mod cluster;
 
 use cluster::{Cluster, KEY, SECOND, change, in_cluster, plan, sleep};
 use raft::eraftpb::MessageType;
-use troupe_actors::kv_service::CallOptions;
-use troupe_actors::trace::Trace;
+use troupe_actors::client::kv_service::CallOptions;
+use troupe_actors::runtime::trace::Trace;
 use troupe_http_api::trace_view::text::to_text;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::world::World;

@@ -1,6 +1,6 @@
 //! Virtual time: it stands still while any task can run, then jumps to the next timer.
-use crate::env::{CellOptions, Clock, Env};
-use crate::real_env::real_env;
+use crate::runtime::env::{CellOptions, Clock, Env};
+use crate::runtime::real_env::real_env;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Panics at the fault points that a test chooses.
-use crate::env::{FaultPoint, Faults};
+use crate::runtime::env::{FaultPoint, Faults};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use troupe_types::RegionId;

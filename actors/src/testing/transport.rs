@@ -1,5 +1,5 @@
 //! A network whose other nodes are closures.
-use crate::trace::WireSpan;
+use crate::runtime::trace::WireSpan;
 use crate::transport::{OutgoingSnapshot, Transport, TransportError};
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -1,5 +1,5 @@
 //! Workers without threads, so that blocking jobs run on virtual time and a test can hold them back.
-use crate::env::{Job, Spawner, Worker};
+use crate::runtime::env::{Job, Spawner, Worker};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -10,9 +10,9 @@ use super::send_snapshot::{self, SnapshotSender};
 use super::slot::MailboxSlot;
 use super::stream_pd::TimestampStreams;
 use super::wire::{self, proto};
-use crate::registry::ActorId;
-use crate::supervision::{ChildHandle, supervise};
-use crate::trace;
+use crate::runtime::registry::ActorId;
+use crate::runtime::supervision::{ChildHandle, supervise};
+use crate::runtime::trace;
 use dashmap::DashMap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -211,7 +211,7 @@ impl Transport for GrpcTransport {
     ) -> BoxFuture<'static, Result<PdResult, TransportError>> {
         let call = proto::PdCall {
             cluster: self.parts.identity.cluster().get(),
-            timeout_us: crate::trace::micros(self.left(deadline)),
+            timeout_us: crate::runtime::trace::micros(self.left(deadline)),
             request: wire::to_bytes(&request),
         };
         if matches!(request, PdRequest::Timestamps { .. }) {

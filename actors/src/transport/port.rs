@@ -72,5 +72,5 @@ pub trait Transport: Send + Sync + 'static {
         node: NodeId,
         id: u64,
         deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<crate::trace::WireSpan>, TransportError>>;
+    ) -> BoxFuture<'static, Result<Vec<crate::runtime::trace::WireSpan>, TransportError>>;
 }

@@ -3,8 +3,8 @@
 use super::port::OutgoingSnapshot;
 use super::server::ServerParts;
 use super::wire::{self, proto};
-use crate::snapshot::core::RECEIVED;
-use crate::snapshot::folders::{Folder, has_room};
+use crate::replica::snapshot::core::RECEIVED;
+use crate::replica::snapshot::folders::{Folder, has_room};
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;

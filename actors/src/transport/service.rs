@@ -4,7 +4,7 @@ use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
 use super::server::{Phase, ServerParts, reached};
 use super::wire::{self, proto};
-use crate::trace::{self, OpenSpan, Postmark};
+use crate::runtime::trace::{self, OpenSpan, Postmark};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};

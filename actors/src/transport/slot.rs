@@ -1,5 +1,5 @@
 //! A stable reference to the mailbox of a restartable actor.
-use crate::cell::{Acts, Mailbox, Port, Refused};
+use crate::runtime::cell::{Acts, Mailbox, Port, Refused};
 use std::time::Duration;
 use tokio::sync::watch;
 use troupe_types::Moment;
@@ -49,7 +49,7 @@ impl<A: Acts> MailboxSlot<A> {
     }
 
     /// Returns the mailbox, waiting briefly if the actor is starting or restarting.
-    pub(crate) async fn wait(&self, env: &crate::env::Env) -> Option<Mailbox<A>> {
+    pub(crate) async fn wait(&self, env: &crate::runtime::env::Env) -> Option<Mailbox<A>> {
         if let Some(mailbox) = self.get() {
             return Some(mailbox);
         }

@@ -5,10 +5,10 @@ use super::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, OutgoingSnapshot, ServerHandle,
     ServerOptions, ServerParts, Transport, TransportError, TransportOptions, serve,
 };
-use crate::env::{CellOptions, Env};
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
-use crate::real_env::real_env;
-use crate::registry::ActorId;
+use crate::runtime::env::{CellOptions, Env};
+use crate::runtime::real_env::real_env;
+use crate::runtime::registry::ActorId;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;

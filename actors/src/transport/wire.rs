@@ -1,5 +1,5 @@
 //! Conversions between our types and the frames of `proto/node.proto`.
-use crate::trace::Postmark;
+use crate::runtime::trace::Postmark;
 use bytes::Bytes;
 use troupe_types::codec::{self, CodecError};
 use troupe_types::error::{RegionError, UnknownReason};

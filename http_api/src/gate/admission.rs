@@ -8,8 +8,8 @@ use crate::error::Problem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
-use troupe_actors::env::Env;
-use troupe_actors::memory::{MemoryLimit, MemoryShare};
+use troupe_actors::client::memory::{MemoryLimit, MemoryShare};
+use troupe_actors::runtime::env::Env;
 use troupe_config::LimitsConfig;
 use troupe_types::Code;
 

@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
-use troupe_actors::memory::MemoryShare;
+use troupe_actors::client::memory::MemoryShare;
 use troupe_types::{Footprint, Moment};
 
 /// Larger responses are sent in chunks of this size. It is also the most that an HTTP worker

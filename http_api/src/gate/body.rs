@@ -18,7 +18,7 @@ use futures::StreamExt;
 use futures::future::LocalBoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::memory::{MemoryShare, SMALL};
+use troupe_actors::client::memory::{MemoryShare, SMALL};
 use troupe_config::LimitsConfig;
 use troupe_types::{Code, Moment};
 

@@ -15,7 +15,7 @@ use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use troupe_actors::env::Env;
+use troupe_actors::runtime::env::Env;
 use troupe_config::HttpConfig;
 use troupe_types::Moment;
 

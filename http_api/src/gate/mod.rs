@@ -43,8 +43,8 @@ use std::io::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
-use troupe_actors::memory::MemoryShare;
-use troupe_actors::trace::{OpenSpan, micros};
+use troupe_actors::client::memory::MemoryShare;
+use troupe_actors::runtime::trace::{OpenSpan, micros};
 use troupe_types::Moment;
 
 /// Set on every response.

@@ -4,7 +4,7 @@ use super::connection::Connection;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use troupe_actors::memory::MemoryShare;
+use troupe_actors::client::memory::MemoryShare;
 use troupe_types::Moment;
 
 /// A client must have stalled for at least this long before it can be evicted.

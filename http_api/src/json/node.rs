@@ -2,7 +2,7 @@
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use troupe_actors::registry::{ActorEntry, RestartRecord};
+use troupe_actors::runtime::registry::{ActorEntry, RestartRecord};
 use utoipa::ToSchema;
 
 /// An actor.

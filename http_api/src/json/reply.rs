@@ -5,7 +5,7 @@ use crate::json::txn::row::RowStyle;
 use crate::json::txn::when::WallTime;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
-use troupe_actors::kv_service::ServiceError;
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_types::command::{RawChecksum, RawRow};
 use troupe_types::key::user_key;
 use troupe_types::raw_value::value_hash;

@@ -1,8 +1,8 @@
 //! Response bodies for traces.
 use crate::json::reply::Hex64;
 use serde::Serialize;
-use troupe_actors::trace::assemble::{Missing, Party, TraceSpan};
-use troupe_actors::trace::{SpanKind, Trace};
+use troupe_actors::runtime::trace::assemble::{Missing, Party, TraceSpan};
+use troupe_actors::runtime::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 use utoipa::ToSchema;
 

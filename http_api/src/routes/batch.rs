@@ -24,7 +24,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use troupe_actors::kv_service::WriteOutcome;
+use troupe_actors::client::kv_service::WriteOutcome;
 use troupe_types::command::RawChange;
 use troupe_types::txn::session::{Idempotency, OneShot, OneShotOutcome, TxnOp, TxnOpResult};
 use troupe_types::{Code, Key, Timestamp};

@@ -20,7 +20,7 @@ use crate::txn::steps::leased;
 use crate::txn::{idempotency, moment};
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
-use troupe_actors::kv_service::ServedBy;
+use troupe_actors::client::kv_service::ServedBy;
 use troupe_types::command::{RawChange, RawExpectation};
 use troupe_types::raw_value::value_hash;
 use troupe_types::txn::session::{

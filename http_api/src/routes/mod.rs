@@ -56,7 +56,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, guard, web};
 use bytes::Bytes;
 use serde::Serialize;
-use troupe_actors::kv_service::ServedBy;
+use troupe_actors::client::kv_service::ServedBy;
 use troupe_types::{Code, Footprint, Timestamp};
 
 /// Identifies the replica that served the request.

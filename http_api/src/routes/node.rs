@@ -7,7 +7,7 @@ use crate::json::node::{ActorDetail, ActorOut, ActorsOut, RestartOut, RestartsOu
 use actix_web::{HttpRequest, web};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
-use troupe_actors::registry::{ActorEntry, ActorId};
+use troupe_actors::runtime::registry::{ActorEntry, ActorId};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 200;

@@ -12,7 +12,7 @@ use crate::pd;
 use crate::range::{Bounds, BoundsIn};
 use crate::space::Space;
 use actix_web::web;
-use troupe_actors::kv_service::ScanOptions;
+use troupe_actors::client::kv_service::ScanOptions;
 use troupe_types::{Code, KeyRange};
 
 /// Rows counted at a time.

@@ -18,7 +18,7 @@ use crate::range::{Bounds, BoundsIn};
 use crate::scan::{Scan, ScanParams};
 use crate::space::{Row, Space};
 use actix_web::{HttpRequest, HttpResponse, web};
-use troupe_actors::kv_service::StoppedBy;
+use troupe_actors::client::kv_service::StoppedBy;
 use troupe_types::Code;
 
 const LIMIT: Param = query("limit", ParamType::Number, "Maximum number of rows.");

@@ -12,8 +12,8 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use troupe_actors::env::Clock;
-use troupe_actors::trace::{Span, Trace, micros};
+use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::trace::{Span, Trace, micros};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 100;

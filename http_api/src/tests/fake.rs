@@ -7,13 +7,13 @@ use futures::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use troupe_actors::env::CellOptions;
-use troupe_actors::kv_service::{KvService, ServiceParts};
+use troupe_actors::client::kv_service::{KvService, ServiceParts};
+use troupe_actors::client::txn_session::{self, SessionOptions, Sessions, SessionsParts};
 use troupe_actors::node::{PdCaller, RegionService, SessionService, SharedDirectory};
-use troupe_actors::real_env::real_env;
-use troupe_actors::registry::ActorId;
+use troupe_actors::runtime::env::CellOptions;
+use troupe_actors::runtime::real_env::real_env;
+use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, MemoryStore};
-use troupe_actors::txn_session::{self, SessionOptions, Sessions, SessionsParts};
 use troupe_config::Config;
 use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
@@ -237,8 +237,8 @@ fn node() -> NodeInfo {
 }
 
 fn real_now() -> UnixMillis {
-    use troupe_actors::env::Clock as _;
-    troupe_actors::real_env::SystemClock.unix()
+    use troupe_actors::runtime::env::Clock as _;
+    troupe_actors::runtime::real_env::SystemClock.unix()
 }
 
 struct Shared(Arc<Fake>);
@@ -328,7 +328,6 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         transport: Arc::new(FakeTransport::default()),
         pd: Arc::new(Shared(fake.clone())),
         directory,
-        value_bytes: config.limits.value.bytes(),
         read_bytes: config.limits.read_bytes.bytes(),
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
     });

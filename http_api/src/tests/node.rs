@@ -4,7 +4,7 @@ use crate::state::HttpState;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use troupe_actors::registry::{ActorId, RestartRecord};
+use troupe_actors::runtime::registry::{ActorId, RestartRecord};
 use troupe_config::{ByteSize, Config};
 use troupe_types::{Generation, UnixMillis};
 

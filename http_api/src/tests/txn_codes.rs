@@ -4,7 +4,7 @@ use super::fake::{CommandHook, Fake, TestResponse, app, gateway, request, send};
 use futures::join;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use troupe_actors::deadlock::core::Detector;
+use troupe_actors::replica::deadlock::core::Detector;
 use troupe_actors::testing::MemoryStore;
 use troupe_config::Config;
 use troupe_types::error::BusyReason;

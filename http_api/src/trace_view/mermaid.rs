@@ -6,8 +6,8 @@ use super::outline::{Line, outline};
 use super::text::millis;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use troupe_actors::trace::assemble::Party;
-use troupe_actors::trace::{SpanKind, Trace};
+use troupe_actors::runtime::trace::assemble::Party;
+use troupe_actors::runtime::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 
 /// Renders `trace` as a diagram. With `all`, includes messages that only forward others.

@@ -1,6 +1,6 @@
 //! Selects the spans of a trace that are worth showing.
-use troupe_actors::trace::assemble::{Party, TraceSpan};
-use troupe_actors::trace::{SpanKind, Trace};
+use troupe_actors::runtime::trace::assemble::{Party, TraceSpan};
+use troupe_actors::runtime::trace::{SpanKind, Trace};
 
 /// Messages that only relay what another span shows: a network hop, a disk sync or a write.
 const RELAY_MESSAGES: &[&str] = &[

@@ -1,8 +1,8 @@
 //! Renders the trace of a two-replica write as a tree and as a diagram.
 use super::mermaid::to_mermaid;
 use super::text::to_text;
-use troupe_actors::trace::assemble::{Missing, Party, TraceSpan};
-use troupe_actors::trace::{Place, SpanKind, Trace};
+use troupe_actors::runtime::trace::assemble::{Missing, Party, TraceSpan};
+use troupe_actors::runtime::trace::{Place, SpanKind, Trace};
 use troupe_types::NodeId;
 
 /// Node, kind and name.

@@ -5,7 +5,7 @@
 use super::outline::{Line, outline};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use troupe_actors::trace::{SpanKind, Trace};
+use troupe_actors::runtime::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 
 /// Renders `trace` as a tree. With `all`, includes messages that only forward others.

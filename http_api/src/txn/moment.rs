@@ -2,7 +2,7 @@
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::txn::when::When;
-use troupe_actors::kv_service::CallOptions;
+use troupe_actors::client::kv_service::CallOptions;
 use troupe_types::{Timestamp, UnixMillis};
 
 /// Returns whether `ts` matches `when`. An age always does, as it resolves differently each time.

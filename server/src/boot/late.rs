@@ -2,7 +2,7 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use troupe_actors::node::RaftInbox;
-use troupe_actors::store::inbox::LocalStores;
+use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::transport::OutgoingSnapshot;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{StoreId, TraceTags};

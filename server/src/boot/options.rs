@@ -1,16 +1,16 @@
 //! Translates the configuration into each component's options.
 use crate::node::{NewCluster, NodeOptions};
 use std::time::Duration;
-use troupe_actors::env::CellOptions;
-use troupe_actors::gc::{GcOptions, SWEEP_ROWS};
-use troupe_actors::region_peer::core::CoreOptions;
-use troupe_actors::snapshot::SnapshotOptions;
-use troupe_actors::store::StoreOptions;
-use troupe_actors::store::collector::CollectOptions;
-use troupe_actors::store::core::ChoreTimes;
-use troupe_actors::supervision::Policy;
+use troupe_actors::client::txn_session::SessionOptions;
+use troupe_actors::jobs::gc::{GcOptions, SWEEP_ROWS};
+use troupe_actors::replica::region_peer::core::CoreOptions;
+use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::store::StoreOptions;
+use troupe_actors::replica::store::collector::CollectOptions;
+use troupe_actors::replica::store::core::ChoreTimes;
+use troupe_actors::runtime::env::CellOptions;
+use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
-use troupe_actors::txn_session::SessionOptions;
 use troupe_config::Config;
 use troupe_pd_actor::PdOptions;
 use troupe_storage::engine::rocks::RocksOptions;
@@ -33,7 +33,6 @@ pub(super) fn node(config: &Config) -> NodeOptions {
         pd: pd(config),
         sessions: sessions(config),
         gc: gc(config),
-        value_bytes: config.limits.value.bytes(),
         read_bytes: config.limits.read_bytes.bytes(),
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
         register_retry: Duration::from_millis(100),

@@ -8,8 +8,8 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use troupe_actors::env::Env;
 use troupe_actors::node::SharedDirectory;
+use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, serve,
 };

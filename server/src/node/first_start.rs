@@ -2,10 +2,10 @@
 //! `boot/identity.rs` explains the order in which a server takes them.
 use super::late_pd::LatePd;
 use std::sync::Arc;
-use troupe_actors::env::Env;
+use troupe_actors::client::pd_client::{PdClient, PdClientParts};
 use troupe_actors::node::SharedDirectory;
-use troupe_actors::pd_client::{PdClient, PdClientParts};
-use troupe_actors::store::{self, StoreDisks};
+use troupe_actors::replica::store::{self, StoreDisks};
+use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};

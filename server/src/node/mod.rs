@@ -17,19 +17,19 @@ use late_pd::LatePd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use troupe_actors::cell::ReplyTo;
-use troupe_actors::env::Env;
-use troupe_actors::gc::{self, GcHandle, GcParts};
-use troupe_actors::kv_service::{KvService, ServiceParts};
-use troupe_actors::lease_expirer::{self, ExpirerParts};
+use troupe_actors::client::kv_service::{KvService, ServiceParts};
+use troupe_actors::client::pd_client::{PdClient, PdClientParts};
+use troupe_actors::client::txn_session::{self, SessionsParts};
+use troupe_actors::jobs::gc::{self, GcHandle, GcParts};
+use troupe_actors::jobs::lease_expirer::{self, ExpirerParts};
 use troupe_actors::node::{PdCaller, SessionService};
-use troupe_actors::pd_client::{PdClient, PdClientParts};
-use troupe_actors::registry::ActorId;
-use troupe_actors::snapshot::{self, SnapshotParts};
-use troupe_actors::store::inbox::LocalStores;
-use troupe_actors::store::{self, StoreHandle, StoreMessage, StoreSetup, find_replicas};
-use troupe_actors::supervision::ChildHandle;
-use troupe_actors::txn_session::{self, SessionsParts};
+use troupe_actors::replica::snapshot::{self, SnapshotParts};
+use troupe_actors::replica::store::inbox::LocalStores;
+use troupe_actors::replica::store::{self, StoreHandle, StoreMessage, StoreSetup, find_replicas};
+use troupe_actors::runtime::cell::ReplyTo;
+use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::registry::ActorId;
+use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_pd_actor::core::bootstrap::Registration;
 use troupe_pd_actor::{BootstrapPlan, PdHandle, PdParts};
 use troupe_storage::StorageError;
@@ -89,7 +89,6 @@ impl Node {
             transport: transport.clone(),
             pd: pd_client.clone(),
             directory: directory.clone(),
-            value_bytes: options.value_bytes,
             read_bytes: options.read_bytes,
             in_flight_bytes: options.in_flight_bytes,
         });

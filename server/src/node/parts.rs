@@ -2,13 +2,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::env::Env;
-use troupe_actors::gc::GcOptions;
+use troupe_actors::client::txn_session::SessionOptions;
+use troupe_actors::jobs::gc::GcOptions;
 use troupe_actors::node::SharedDirectory;
-use troupe_actors::snapshot::SnapshotOptions;
-use troupe_actors::store::{StoreDisks, StoreOptions};
+use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::store::{StoreDisks, StoreOptions};
+use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
-use troupe_actors::txn_session::SessionOptions;
 use troupe_pd_actor::PdOptions;
 use troupe_storage::region_state::StoreIdent;
 use troupe_types::pd::NodeInfo;
@@ -41,8 +41,6 @@ pub struct NodeOptions {
     pub pd: PdOptions,
     pub sessions: SessionOptions,
     pub gc: GcOptions,
-    /// Maximum size of a value.
-    pub value_bytes: u64,
     /// Maximum bytes that one request may read.
     pub read_bytes: u64,
     /// Memory budget shared by all requests.

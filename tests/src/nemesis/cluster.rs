@@ -10,8 +10,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::snapshot::core::RECEIVED;
-use troupe_actors::snapshot::folders;
+use troupe_actors::replica::snapshot::core::RECEIVED;
+use troupe_actors::replica::snapshot::folders;
 use troupe_config::{ByteSize, Config};
 
 /// Polling interval.

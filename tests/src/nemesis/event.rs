@@ -2,7 +2,7 @@
 use super::moment::Moment;
 use std::fmt;
 use std::time::Duration;
-use troupe_actors::env::Rng;
+use troupe_actors::runtime::env::Rng;
 
 /// A kind of event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

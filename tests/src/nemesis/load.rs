@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use troupe_actors::env::{Rng, Rngs};
+use troupe_actors::runtime::env::{Rng, Rngs};
 
 /// Number of client keys per window.
 pub const KEYS: u32 = 24;

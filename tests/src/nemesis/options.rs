@@ -6,8 +6,8 @@ use super::run::{RunOptions, run};
 use clap::Parser;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use troupe_actors::env::Rngs;
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::Rngs;
+use troupe_actors::runtime::real_env::SeededRngs;
 
 /// Run three nodes under load, inject kills, pauses, partitions and disk faults, and check that no
 /// data is lost.

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::env::Rngs;
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::Rngs;
+use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_config::Config;
 
 const NODES: usize = 3;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use troupe_actors::env::{Rng, Rngs};
+use troupe_actors::runtime::env::{Rng, Rngs};
 
 /// Lists in use at a time.
 const LISTS: u32 = 6;

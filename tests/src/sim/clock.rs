@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::env::Clock;
+use troupe_actors::runtime::env::Clock;
 use troupe_types::{Moment, UnixMillis};
 
 /// Initial monotonic time, large enough that subtracting a few seconds never underflows.

@@ -5,7 +5,7 @@ use raft::eraftpb::Entry;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use troupe_actors::env::Power;
+use troupe_actors::runtime::env::Power;
 use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{

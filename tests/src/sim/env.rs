@@ -12,10 +12,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::env::{CellOptions, Env, Faults, Job, Rng, Rngs, Spawner, Worker};
-use troupe_actors::real_env::SeededRngs;
-use troupe_actors::registry::Registry;
-use troupe_actors::trace::TraceRing;
+use troupe_actors::runtime::env::{CellOptions, Env, Faults, Job, Rng, Rngs, Spawner, Worker};
+use troupe_actors::runtime::real_env::SeededRngs;
+use troupe_actors::runtime::registry::Registry;
+use troupe_actors::runtime::trace::TraceRing;
 
 /// Spans kept by a simulated node.
 const TRACE_SPANS: usize = 4096;

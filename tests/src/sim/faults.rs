@@ -6,7 +6,7 @@ use super::plan::{FREEZE_MS, leases};
 use super::world::World;
 use std::fmt;
 use std::time::Duration;
-use troupe_actors::env::{FaultPoint, Rng};
+use troupe_actors::runtime::env::{FaultPoint, Rng};
 use troupe_types::pd::OperatorRequest;
 use troupe_types::{NodeId, Peer, PeerRole, Region, RegionId, StoreId};
 

@@ -9,7 +9,7 @@ use super::net::Link;
 use raft::eraftpb::{Message, MessageType};
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use troupe_actors::trace::Postmark;
+use troupe_actors::runtime::trace::Postmark;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
 

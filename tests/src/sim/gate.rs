@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::mpsc::UnboundedSender;
-use troupe_actors::env::Power;
+use troupe_actors::runtime::env::Power;
 use troupe_types::NodeId;
 
 /// A node that aborted, and the reason.

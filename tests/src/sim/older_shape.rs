@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
-use troupe_actors::env::Rngs;
+use troupe_actors::runtime::env::Rngs;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::region_state::{ReplicaState, read_replica_state, replica_key};

@@ -2,17 +2,17 @@
 use super::net::millis;
 use super::space::space_of;
 use std::time::Duration;
-use troupe_actors::env::{CellOptions, Rng, Rngs};
-use troupe_actors::gc::GcOptions;
-use troupe_actors::real_env::SeededRngs;
-use troupe_actors::region_peer::core::CoreOptions;
-use troupe_actors::snapshot::SnapshotOptions;
-use troupe_actors::store::StoreOptions;
-use troupe_actors::store::collector::CollectOptions;
-use troupe_actors::store::core::ChoreTimes;
-use troupe_actors::store::space::SpaceOf;
-use troupe_actors::supervision::Policy;
-use troupe_actors::txn_session::SessionOptions;
+use troupe_actors::client::txn_session::SessionOptions;
+use troupe_actors::jobs::gc::GcOptions;
+use troupe_actors::replica::region_peer::core::CoreOptions;
+use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::store::StoreOptions;
+use troupe_actors::replica::store::collector::CollectOptions;
+use troupe_actors::replica::store::core::ChoreTimes;
+use troupe_actors::replica::store::space::SpaceOf;
+use troupe_actors::runtime::env::{CellOptions, Rng, Rngs};
+use troupe_actors::runtime::real_env::SeededRngs;
+use troupe_actors::runtime::supervision::Policy;
 use troupe_pd_actor::PdOptions;
 use troupe_server::node::{NewCluster, NodeOptions};
 use troupe_types::NodeId;
@@ -213,7 +213,6 @@ impl Plan {
                 open_bytes: OPEN_TXNS << 20,
             },
             gc: self.gc(),
-            value_bytes: 6 << 20,
             read_bytes: READ_BYTES,
             in_flight_bytes: self.memory_bytes,
             register_retry: millis(500),

@@ -1,6 +1,6 @@
 //! Injects panics into a node on demand.
 use std::sync::Mutex;
-use troupe_actors::env::{FaultPoint, Faults};
+use troupe_actors::runtime::env::{FaultPoint, Faults};
 use troupe_types::RegionId;
 
 /// The panics scheduled for one node. Initially empty.

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::env::{FaultPoint, Rngs};
-use troupe_actors::kv_service::ServiceError;
+use troupe_actors::client::kv_service::ServiceError;
+use troupe_actors::runtime::env::{FaultPoint, Rngs};
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
 use troupe_types::{KeyRange, NodeId, Peer, Region, RegionId, StoreId};
 

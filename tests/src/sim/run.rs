@@ -21,7 +21,7 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::supervision::life::panic_message;
+use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_types::request::Consistency;
 use troupe_types::{NodeId, RegionId};
 

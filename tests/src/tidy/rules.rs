@@ -168,7 +168,7 @@ fn is_public_item(code: &str) -> bool {
 /// Reports `do_send` outside the cell, because it ignores the mailbox limit.
 #[must_use]
 pub fn bare_do_send(source: &Source) -> Vec<Finding> {
-    if !source.has_extension("rs") || source.path == "actors/src/cell/mailbox.rs" {
+    if !source.has_extension("rs") || source.path == "actors/src/runtime/cell/mailbox.rs" {
         return Vec::new();
     }
     code_with(source, ".do_send(", "send through the cell's mailbox: `do_send` ignores its limit")
@@ -177,7 +177,7 @@ pub fn bare_do_send(source: &Source) -> Vec<Finding> {
 /// Reports actix actors other than the cell, which must wrap all actors.
 #[must_use]
 pub fn second_actor_shell(source: &Source) -> Vec<Finding> {
-    if !source.has_extension("rs") || source.path.starts_with("actors/src/cell/") {
+    if !source.has_extension("rs") || source.path.starts_with("actors/src/runtime/cell/") {
         return Vec::new();
     }
     let problem = "implement `Acts` and let the cell be the actix actor";

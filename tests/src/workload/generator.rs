@@ -1,7 +1,7 @@
 //! Generates random operations for one client.
 use super::history::{Op, Outcome, Value};
 use std::collections::BTreeMap;
-use troupe_actors::env::Rng;
+use troupe_actors::runtime::env::Rng;
 
 /// Generates operations with values unique to one client.
 pub struct Generator {

@@ -11,9 +11,9 @@ use super::cluster::{Cluster, KEY, LEASE, SECOND, in_cluster, millis, plan, slee
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::Instant;
-use troupe_actors::env::Clock;
-use troupe_actors::region_peer::core::Delegate;
-use troupe_actors::router::RegionView;
+use troupe_actors::replica::region_peer::core::Delegate;
+use troupe_actors::replica::router::RegionView;
+use troupe_actors::runtime::env::Clock;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_types::request::Consistency;
 use troupe_types::{

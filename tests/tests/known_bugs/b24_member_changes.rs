@@ -13,9 +13,9 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, EntryType, MessageType};
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use troupe_actors::env::{Rng, Rngs};
-use troupe_actors::region_peer::core::members::after_entry;
-use troupe_actors::region_peer::core::{AppliedConfChange, ApplyOutcome, Input, Output};
+use troupe_actors::replica::region_peer::core::members::after_entry;
+use troupe_actors::replica::region_peer::core::{AppliedConfChange, ApplyOutcome, Input, Output};
+use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_pd_actor::core::plan::{self as planner, Burden, Step};
 use troupe_tests::sim::checkers::linear;
 use troupe_tests::sim::checkers::order::LeaderWatch;
@@ -267,7 +267,11 @@ fn write(waiter: u64) -> Input<u64> {
 
 fn add_voter(store: u64, waiter: u64) -> Input<u64> {
     let changes = vec![PeerChange::AddVoter(voter(store))];
-    Input::AdminRequest { command: AdminCommand::ChangePeers { changes }, planned_for: None, waiter }
+    Input::AdminRequest {
+        command: AdminCommand::ChangePeers { changes },
+        planned_for: None,
+        waiter,
+    }
 }
 
 /// Returns the input that reports the entries in `out` as applied, and the resulting descriptor.
@@ -332,7 +336,7 @@ fn a_replica_with_an_unapplied_membership_change_does_not_campaign() {
     let mut entry = raft::eraftpb::Entry { index: 6, term: 6, ..Default::default() };
     entry.set_entry_type(EntryType::EntryConfChangeV2);
     let changes = [PeerChange::AddVoter(voter(4))];
-    let change = troupe_actors::region_peer::core::members::conf_change(&changes);
+    let change = troupe_actors::replica::region_peer::core::members::conf_change(&changes);
     entry.data = change.write_to_bytes().unwrap().into();
     let mut append = message(MessageType::MsgAppend, 2, 6);
     (append.index, append.log_term, append.commit) = (5, 5, 6);

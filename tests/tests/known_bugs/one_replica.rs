@@ -2,8 +2,8 @@
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_actors::region_peer::core::storage::DurableState;
-use troupe_actors::region_peer::core::{CoreOptions, Input, Output, RegionCore};
+use troupe_actors::replica::region_peer::core::storage::DurableState;
+use troupe_actors::replica::region_peer::core::{CoreOptions, Input, Output, RegionCore};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::command::EntryPayload;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
-use troupe_actors::kv_service::ServiceError;
+use troupe_actors::client::kv_service::ServiceError;
 use troupe_tests::sim::checkers::txn::book::Verdict;
 use troupe_tests::sim::txn::TxnClients;
 use troupe_types::key::txn_key;

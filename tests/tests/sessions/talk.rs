@@ -1,7 +1,7 @@
 //! Client helpers for interactive transactions.
 use super::cluster::{Cluster, SECOND, millis, sleep};
 use std::time::Duration;
-use troupe_actors::kv_service::{CallOptions, KvService, ServiceError};
+use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_tests::sim::node::Plan;
 use troupe_types::key::txn_key;
 use troupe_types::pd::{PdReply, PdRequest};

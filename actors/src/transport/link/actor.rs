@@ -3,11 +3,11 @@ use super::calls::Calls;
 use super::core::{Attempt, Input, LinkCore, Output, QueuedCall};
 use super::messages::{LinkEvent, LinkMessage};
 use super::stream::{Connection, Plan};
-use crate::cell::{Acts, Cx, Mailbox};
-use crate::env::{Env, Rng};
 use crate::node::{RaftInbox, SharedDirectory};
-use crate::supervision::{ChildSpec, Policy, StartFailure, Verdict};
-use crate::trace::{self, Postmark};
+use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::env::{Env, Rng};
+use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict};
+use crate::runtime::trace::{self, Postmark};
 use crate::transport::counters::{NetCounters, add, count};
 use crate::transport::options::TransportOptions;
 use crate::transport::runtime::{Identity, NetRuntime};
@@ -132,7 +132,7 @@ impl PeerLink {
                 self.calls.complete(call.id, Err(RegionError::EntryTooLarge { actual, limit }));
                 continue;
             }
-            let timeout_us = crate::trace::micros(call.deadline.since(now));
+            let timeout_us = crate::runtime::trace::micros(call.deadline.since(now));
             let trace = wire::postmark_to_wire(&self.postmark(call.tags));
             frame.push(proto::RegionCall { id: call.id, timeout_us, request, trace });
         }

@@ -1,7 +1,7 @@
 //! The messages that a link accepts: its core's inputs, and the events of its streams.
 use super::core::{Attempt, Input};
-use crate::cell::Delivery::{self, Ask, Droppable, Must};
-use crate::cell::Message;
+use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
+use crate::runtime::cell::Message;
 
 /// The message type of a link.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 use super::calls::Calls;
 use super::core::Attempt;
 use super::messages::LinkEvent;
-use crate::env::Env;
+use crate::runtime::env::Env;
 use crate::transport::counters::{NetCounters, count};
 use crate::transport::options::TransportOptions;
 use crate::transport::runtime::NetRuntime;

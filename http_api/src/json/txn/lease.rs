@@ -4,7 +4,7 @@ use crate::error::Problem;
 use crate::json::bytes::BytesOut;
 use crate::json::reply::Decimal;
 use serde::Serialize;
-use troupe_actors::kv_service::Lease;
+use troupe_actors::client::kv_service::Lease;
 use troupe_types::Timestamp;
 use utoipa::ToSchema;
 

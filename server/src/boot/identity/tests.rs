@@ -2,9 +2,9 @@
 use super::*;
 use std::sync::Arc;
 use tempfile::TempDir;
-use troupe_actors::env::CellOptions;
-use troupe_actors::real_env::real_env;
-use troupe_actors::store::StoreDisks;
+use troupe_actors::replica::store::StoreDisks;
+use troupe_actors::runtime::env::CellOptions;
+use troupe_actors::runtime::real_env::real_env;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};

@@ -2,8 +2,8 @@
 use super::{Event, Events, Kind};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use troupe_actors::env::Rngs;
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::Rngs;
+use troupe_actors::runtime::real_env::SeededRngs;
 
 const LEASE: Duration = Duration::from_millis(800);
 

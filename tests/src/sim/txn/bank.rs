@@ -7,7 +7,7 @@ use crate::sim::net::millis;
 use crate::workload::txn::Fate;
 use bytes::Bytes;
 use std::time::Duration;
-use troupe_actors::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::request::Consistency;
 use troupe_types::txn::session::{
     Comparison, Condition, Idempotency, OneShot, TxnCompare, TxnMode, TxnOp,

@@ -1,8 +1,8 @@
 //! A client's random choices, all drawn from one RNG.
 use crate::sim::net::millis;
 use std::time::Duration;
-use troupe_actors::env::{Rng, Rngs};
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::{Rng, Rngs};
+use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_types::txn::session::{CommitProtocol, TxnIsolation, TxnMode, TxnSettings};
 
 /// A source of choices.

@@ -8,7 +8,7 @@ use crate::workload::txn::{Fate, Level, ListStep};
 use std::future::ready;
 use std::ops::ControlFlow;
 use std::time::Duration;
-use troupe_actors::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_storage::engine::{Cf, KvEngine};
 use troupe_types::request::Consistency;
 use troupe_types::txn::session::{Comparison, Condition, OneShot, TxnCompare, TxnOp};
@@ -73,7 +73,7 @@ impl TxnClients {
 
     pub(super) async fn final_call<
         T,
-        F: Future<Output = Result<T, troupe_actors::kv_service::ServiceError>>,
+        F: Future<Output = Result<T, troupe_actors::client::kv_service::ServiceError>>,
     >(
         &self,
         node: NodeId,

@@ -6,7 +6,7 @@ use super::{CallOutcome, TxnClients, fate_of, key};
 use crate::sim::checkers::txn::once::Attempt;
 use crate::workload::txn::Fate;
 use bytes::Bytes;
-use troupe_actors::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::txn::session::{Idempotency, OneShot, OneShotOutcome, TxnOp};
 use troupe_types::{Code, NodeId};
 

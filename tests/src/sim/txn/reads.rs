@@ -4,7 +4,7 @@ use super::draw::Draw;
 use super::{CallOutcome, TxnClients};
 use crate::workload::txn::Level;
 use std::collections::BTreeMap;
-use troupe_actors::kv_service::{CallOptions, KvService, ScanOptions, ServiceError};
+use troupe_actors::client::kv_service::{CallOptions, KvService, ScanOptions, ServiceError};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, TxnOp, TxnOpResult, TxnSettings};
 use troupe_types::{Key, KeyRange, NodeId, Timestamp};

@@ -5,7 +5,7 @@ use super::{CallOutcome, TxnClients, Values, fate_of};
 use crate::sim::checkers::txn::book::{ListEnd, ListId};
 use crate::workload::txn::{Fate, Level, ListStep};
 use std::collections::BTreeMap;
-use troupe_actors::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::txn::session::{
     SessionPhase, SessionReply, SessionRequest, TxnId, TxnIsolation, TxnMode, TxnOp, TxnOpResult,
 };

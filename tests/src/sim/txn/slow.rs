@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::time::Instant;
-use troupe_actors::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService};
 use troupe_types::txn::session::CommitProtocol;
 use troupe_types::txn::{
     Assertion, Mutation, MutationOp, PessimisticAction, PessimisticLock, Prewrite, TxnCommand,

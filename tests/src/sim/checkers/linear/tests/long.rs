@@ -2,8 +2,8 @@
 use crate::sim::checkers::linear::{Verdict, check_key};
 use crate::workload::{Generator, History, Op, OpId, Outcome, Record, Value};
 use rustix::time::{ClockId, clock_gettime};
-use troupe_actors::env::{Rng, Rngs};
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::{Rng, Rngs};
+use troupe_actors::runtime::real_env::SeededRngs;
 
 /// Operations per history.
 const OPERATIONS: usize = 10_000;

@@ -1,8 +1,8 @@
 //! Tests that each anomaly is detected and that valid list histories pass.
 use super::*;
 use std::time::{Duration, Instant};
-use troupe_actors::env::Rngs;
-use troupe_actors::real_env::SeededRngs;
+use troupe_actors::runtime::env::Rngs;
+use troupe_actors::runtime::real_env::SeededRngs;
 
 fn a(key: u32, value: u64) -> ListStep {
     ListStep::Append(key, value)

@@ -1,0 +1,122 @@
+//! The Region client: finds the Region and leader for a key, sends the request, and retries.
+//!
+//! ```text
+//! request ─► route of the key (cache, else PD) ─► its leader ─┬─ this node: RegionService
+//!    ▲                                                        └─ another: Transport
+//!    └── on error: try a new leader or descriptor, back off, or give up ◄─────┘
+//! ```
+//! A request is retried until its deadline, but never once it *may* have taken effect: a write
+//! whose outcome is unknown fails with `OUTCOME_UNKNOWN`. Every other error guarantees that the
+//! write had no effect.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`core`] | pure logic: Region cache, retry decisions, final error codes |
+//! | `routes` | looks up routes and groups keys by Region |
+//! | `pd` | requests to PD |
+//! | `send` | sends one request to one Region, retrying until the deadline |
+//! | `txn` | sends transaction commands to one or many Regions |
+//! | `read` | reads from a leader or a follower |
+//! | `paging` | reads of many keys or large values, within the memory limit |
+pub(super) mod core;
+mod paging;
+mod pd;
+mod read;
+mod routes;
+mod send;
+mod txn;
+
+pub(crate) use self::core::causes::Causes;
+pub(crate) use self::core::retry::{RetryAction, RetryBackoff};
+pub(crate) use self::core::rounds::{Group, MAX_CONCURRENT_COMMANDS, Quota};
+pub(crate) use paging::{ScanPart, keep_memory};
+pub(crate) use read::{Read, remaining_range};
+pub(crate) use send::{Failure, RequestOutcome};
+pub(crate) use txn::CommandOutcome;
+
+use self::core::cache::RegionCache;
+use super::{CallOptions, ServiceParts};
+use crate::client::memory::MemoryLimit;
+use crate::node::{PdCaller, RegionService, SharedDirectory};
+use crate::runtime::env::{Env, Rng};
+use crate::transport::Transport;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
+use troupe_types::request::Consistency;
+use troupe_types::{Moment, TraceTags};
+
+/// Timeout for background work.
+pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Sends requests to Regions and to PD. Every other component reaches the cluster through it.
+pub(crate) struct RegionClient {
+    pub(super) env: Env,
+    pub(super) local: Arc<dyn RegionService>,
+    pub(super) transport: Arc<dyn Transport>,
+    pd: Arc<dyn PdCaller>,
+    pub(super) directory: SharedDirectory,
+    /// See [`ServiceParts::read_bytes`].
+    pub(super) read_bytes: u64,
+    pub(super) memory: Arc<MemoryLimit>,
+    /// Read by every request, written when a route changes. Uses a lock rather than copy-on-write
+    /// because a crash changes thousands of leaders at the same time.
+    pub(super) cache: RwLock<RegionCache>,
+    jitter: Mutex<Box<dyn Rng>>,
+}
+
+impl RegionClient {
+    pub(super) fn new(parts: ServiceParts) -> Arc<Self> {
+        let ServiceParts { env, local, transport, pd, directory, read_bytes, .. } = parts;
+        let jitter = Mutex::new(env.rngs.rng("kv_service"));
+        let memory = MemoryLimit::new(parts.in_flight_bytes, "limits.in-flight-bytes");
+        let cache = RwLock::default();
+        Arc::new(Self { env, local, transport, pd, directory, read_bytes, memory, cache, jitter })
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.env.now()
+    }
+
+    /// Sleeps for `wait`, with jitter, but not past `deadline`.
+    pub(super) async fn back_off(&self, wait: Duration, deadline: Moment) {
+        if wait.is_zero() {
+            return;
+        }
+        let nanos = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX).max(2);
+        let spread = {
+            let mut jitter = self.jitter.lock().unwrap_or_else(PoisonError::into_inner);
+            Duration::from_nanos(nanos / 2 + jitter.between(0, nanos))
+        };
+        let env = &self.env;
+        env.spawner.sleep(spread.min(deadline.since(env.now()))).await;
+    }
+
+    /// Runs `work` in a task that may outlive the caller. The task stops if the node's power is cut.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + 'static) {
+        let until_cut = self.env.power.until_cut();
+        self.env.spawner.spawn_local(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = until_cut => {}
+                () = work => {}
+            }
+        }));
+    }
+
+    /// Returns the options for work that the node does on its own behalf.
+    pub(crate) fn internal_options(&self, deadline: Moment, tags: TraceTags) -> CallOptions {
+        let (consistency, memory) = (Consistency::Leader, self.memory.own_share());
+        CallOptions { deadline, consistency, tags, memory }
+    }
+
+    /// Returns the options for background work.
+    pub(super) fn background_options(&self) -> CallOptions {
+        self.internal_options(self.now().after(BACKGROUND_TIMEOUT), TraceTags::NONE)
+    }
+
+    /// Returns a copy of `options` whose deadline is at most `timeout` away.
+    pub(super) fn with_timeout(&self, timeout: Duration, options: &CallOptions) -> CallOptions {
+        let deadline = self.now().after(timeout).min(options.deadline);
+        CallOptions { deadline, ..options.clone() }
+    }
+}

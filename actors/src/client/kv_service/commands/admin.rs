@@ -1,0 +1,43 @@
+//! Administrative requests to single replicas and to PD.
+use super::KvService;
+use crate::client::kv_service::{CallOptions, ServiceError};
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::request::{PeerStatus, RegionBody, RegionReply};
+use troupe_types::{Moment, RegionId, StoreId};
+
+impl KvService {
+    /// Returns the status of the replica of `region` on `store`. Makes a single attempt, because no
+    /// other replica can reply in its place.
+    pub async fn status(
+        &self,
+        region: RegionId,
+        store: StoreId,
+        options: &CallOptions,
+    ) -> Result<PeerStatus, ServiceError> {
+        match self.client.send_to_replica(region, store, RegionBody::Status, options).await? {
+            RegionReply::Status(status) => Ok(*status),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    /// Returns the quarantined replica of `region` on `store` to service.
+    pub async fn release(
+        &self,
+        region: RegionId,
+        store: StoreId,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        match self.client.send_to_replica(region, store, RegionBody::Release, options).await? {
+            RegionReply::Released => Ok(()),
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    /// Sends `request` to the PD leader.
+    ///
+    /// # Errors
+    /// [`ServiceError`] with PD's own code, `PD_UNAVAILABLE`, or `OUTCOME_UNKNOWN`.
+    pub async fn pd(&self, request: PdRequest, deadline: Moment) -> Result<PdReply, ServiceError> {
+        self.client.call_pd(request, deadline).await
+    }
+}

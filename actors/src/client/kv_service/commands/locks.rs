@@ -1,0 +1,110 @@
+//! Shows locks, versions and lock waits to operators, and resolves locks on request.
+use super::KvService;
+use crate::client::kv_service::client::{Causes, Read, RequestOutcome};
+use crate::client::kv_service::resolver::LockFilter;
+use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError};
+use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
+use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, LockWait, WaitEdge};
+use troupe_types::txn::session::SessionReply;
+use troupe_types::txn::{LockInfo, MvccHistory};
+use troupe_types::{
+    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
+};
+
+impl KvService {
+    /// Returns up to `limit` locks in `range`, and the range left to list. If `max_ts` is given,
+    /// includes only transactions that started at or below it.
+    pub async fn txn_locks(
+        &self,
+        range: KeyRange,
+        max_ts: Option<Timestamp>,
+        limit: u32,
+        options: &CallOptions,
+    ) -> Result<(Vec<LockInfo>, Option<KeyRange>), ServiceError> {
+        let options = &self.traced("txn_locks", options);
+        self.resolver.list_locks(range, LockFilter { max_ts, except: None }, limit, options).await
+    }
+
+    /// Commits or rolls back the locks in `range` whose transactions have finished or expired.
+    ///
+    /// # Errors
+    /// Stops at the first error. Locks resolved before it stay resolved.
+    pub async fn txn_resolve_locks(
+        &self,
+        range: KeyRange,
+        max_ts: Option<Timestamp>,
+        options: &CallOptions,
+    ) -> Result<ResolvedLocks, ServiceError> {
+        let options = &self.traced("txn_resolve_locks", options);
+        self.resolver.resolve_range(range, max_ts, options).await
+    }
+
+    /// Returns the lock and versions of `key`, from `newest` downwards, or `None` if it has neither.
+    pub async fn txn_history(
+        &self,
+        key: Key,
+        newest: Timestamp,
+        options: &CallOptions,
+    ) -> Result<Option<MvccHistory>, ServiceError> {
+        let options = &self.traced("txn_history", options);
+        let options = &options.at_leaders();
+        let (mut causes, held) = (Causes::default(), options.memory.bytes());
+        let build = |max_bytes| ReadCommand::History { key: key.clone(), newest, max_bytes };
+        loop {
+            match self.client.read_one(&key, build, held, options, &mut causes).await? {
+                Read::Reply(ReadReply::Mvcc(history), _) => return Ok(history.map(|h| *h)),
+                Read::Reply(other, _) => return Err(ServiceError::unexpected(&other)),
+                Read::Blocked(lock) => return Err(ServiceError::unexpected(&lock)),
+                Read::Moved => {}
+            }
+        }
+    }
+
+    /// Returns the wait-for graph and the most recent deadlocks.
+    pub async fn deadlocks(
+        &self,
+        options: &CallOptions,
+    ) -> Result<(Vec<WaitEdge>, Vec<DeadlockRecord>), ServiceError> {
+        let anchor = KeyRange::system().start;
+        let body = RegionBody::Detect(DetectRequest::List);
+        match self.client.send_to_leader(&anchor, &body, options, &mut Causes::default()).await? {
+            RequestOutcome::Reply(
+                RegionReply::Detected(DetectReply::Waits { edges, recent }),
+                _,
+            ) => Ok((edges, recent)),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => Err(ServiceError::new(
+                Code::RegionUnavailable,
+                "the Region with the deadlock detector moved; try again",
+            )),
+        }
+    }
+
+    /// Returns the commands that are waiting for locks on all reachable Stores.
+    ///
+    /// # Errors
+    /// Fails only if no Store replies.
+    pub async fn lock_waits(&self, options: &CallOptions) -> Result<Vec<LockWait>, ServiceError> {
+        let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
+        let (mut waits, mut answered) = (Vec::new(), false);
+        for store in stores {
+            let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+            let body = RegionBody::LockWaits;
+            let request = RegionRequest { store, target, body };
+            // Skip an unresponsive Store: no request keeps waiting there for long.
+            let Ok(RegionReply::Session(reply)) =
+                self.client.send_to_store(request, false, options).await
+            else {
+                continue;
+            };
+            if let Ok(SessionReply::Waits(more)) = *reply {
+                answered = true;
+                waits.extend(more);
+            }
+        }
+        if answered {
+            return Ok(waits);
+        }
+        Err(ServiceError::new(Code::RegionUnavailable, "no Store replied"))
+    }
+}

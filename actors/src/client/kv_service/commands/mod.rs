@@ -1,0 +1,84 @@
+//! [`KvService`] and its commands, which are all that gateways see of the service layer.
+//!
+//! Raw commands need only the Region client, so they are implemented here. Transactional commands
+//! open a trace span and call the component that does the work.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
+//! | `txn` | timestamps, snapshot reads, transactions |
+//! | `leases` | keys that expire together |
+//! | `locks` | locks, versions and lock waits, for operators |
+//! | `gc` | the steps of garbage collection |
+//! | `admin` | replica status and requests to PD |
+//! | `traces` | records spans and gathers traces from all nodes |
+mod admin;
+mod gc;
+mod leases;
+mod locks;
+mod raw_cas;
+mod raw_get;
+mod raw_range;
+mod raw_write;
+mod traces;
+mod txn;
+
+pub(crate) use gc::ROWS_PER_SCAN;
+
+use super::ServiceParts;
+use super::client::RegionClient;
+use super::coordinator::Coordinator;
+use super::leases::Leases;
+use super::oracle::Oracle;
+use super::reader::SnapshotReader;
+use super::resolver::LockResolver;
+use super::session_gateway::SessionGateway;
+use crate::client::memory::MemoryLimit;
+use crate::runtime::env::Env;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Maximum number of traces that a node fetches concurrently. Each may take tens of MiB.
+const MAX_CONCURRENT_TRACES: usize = 2;
+
+/// The service layer. Cheap to clone.
+#[derive(Clone)]
+pub struct KvService {
+    pub(crate) client: Arc<RegionClient>,
+    oracle: Arc<Oracle>,
+    resolver: Arc<LockResolver>,
+    reader: Arc<SnapshotReader>,
+    pub(crate) coordinator: Arc<Coordinator>,
+    leases: Arc<Leases>,
+    gateway: Arc<SessionGateway>,
+    /// Limits concurrent trace fetches.
+    pub(super) trace_permits: Arc<Semaphore>,
+}
+
+impl KvService {
+    /// Creates a service with an empty route cache.
+    #[must_use]
+    pub fn new(parts: ServiceParts) -> Self {
+        let client = RegionClient::new(parts);
+        let oracle = Oracle::new(&client);
+        let resolver = LockResolver::new(&client, &oracle);
+        let reader = SnapshotReader::new(&client, &oracle, &resolver);
+        let coordinator = Coordinator::new(&client, &oracle, &resolver, &reader);
+        let leases = Leases::new(&client, &oracle, &resolver, &reader, &coordinator);
+        let gateway = SessionGateway::new(&client, &coordinator);
+        let trace_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_TRACES));
+        Self { client, oracle, resolver, reader, coordinator, leases, gateway, trace_permits }
+    }
+
+    /// Returns the memory limit shared by all requests.
+    #[must_use]
+    pub fn memory(&self) -> &Arc<MemoryLimit> {
+        &self.client.memory
+    }
+
+    /// Returns the environment that the service runs in.
+    #[must_use]
+    pub fn env(&self) -> &Env {
+        &self.client.env
+    }
+}

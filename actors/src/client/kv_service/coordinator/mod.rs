@@ -1,0 +1,84 @@
+//! The coordinator, which runs transactions across any number of Regions.
+//!
+//! ```text
+//! one_shot ─┬─► steps ─► commit ─► prewrite ─► commit of the primary ─► reply
+//! session ──┘     │         └─► cleanup of the other keys, in the background
+//!                 └─► pessimistic, take
+//! ```
+//! | file | subject |
+//! |---|---|
+//! | [`core`] | pure logic: write buffer, read set, conditions, commit plans |
+//! | `transaction` | a transaction's state between its steps |
+//! | `steps` | runs the steps |
+//! | `pessimistic`, `heartbeat` | acquires locks before the prewrite, and keeps them alive |
+//! | `take`, `reclaim` | takes the first unlocked rows of a range; frees the rows of dead workers |
+//! | `bindings` | binds written keys to leases |
+//! | `commit`, `prewrite` | the commit protocols |
+//! | `serializable` | read validation |
+//! | `cleanup` | commits or rolls back the remaining locks after the response |
+//! | `one_shot`, `retry_queue` | one-shot transactions and their retries |
+//! | `idempotency` | transactions that commit at most once |
+//! | `session`, `session_record` | interactive transactions, driven by `crate::client::txn_session` |
+mod bindings;
+mod cleanup;
+mod commit;
+pub(super) mod core;
+mod heartbeat;
+mod idempotency;
+mod one_shot;
+mod pessimistic;
+mod prewrite;
+mod reclaim;
+pub(super) mod retry_queue;
+mod serializable;
+mod session;
+mod session_record;
+mod steps;
+mod take;
+mod transaction;
+
+pub(crate) use bindings::{DIGITS, LEASES, binding, bindings_of, lease_key, lease_not_found};
+pub(crate) use cleanup::Cleanup;
+pub(crate) use commit::{Committed, Finished, outcome_unknown};
+pub(crate) use heartbeat::HEARTBEAT_INTERVAL;
+pub(crate) use session_record::{already_committed, session_key};
+pub(crate) use transaction::Transaction;
+
+use self::cleanup::CleanupLimits;
+use self::reclaim::Reclaimer;
+use self::retry_queue::RetryQueues;
+use super::client::RegionClient;
+use super::oracle::Oracle;
+use super::reader::SnapshotReader;
+use super::resolver::LockResolver;
+use std::sync::Arc;
+
+/// Runs a [`Transaction`]'s steps and commits it. Holds no state that must survive a crash.
+pub(crate) struct Coordinator {
+    client: Arc<RegionClient>,
+    oracle: Arc<Oracle>,
+    resolver: Arc<LockResolver>,
+    reader: Arc<SnapshotReader>,
+    reclaimer: Arc<Reclaimer>,
+    cleanup_limits: CleanupLimits,
+    pub(super) retry_queues: Arc<RetryQueues>,
+}
+
+impl Coordinator {
+    pub(super) fn new(
+        client: &Arc<RegionClient>,
+        oracle: &Arc<Oracle>,
+        resolver: &Arc<LockResolver>,
+        reader: &Arc<SnapshotReader>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            client: client.clone(),
+            oracle: oracle.clone(),
+            resolver: resolver.clone(),
+            reader: reader.clone(),
+            reclaimer: Reclaimer::new(client, resolver),
+            cleanup_limits: CleanupLimits::default(),
+            retry_queues: Arc::default(),
+        })
+    }
+}

@@ -1,0 +1,298 @@
+//! Phase one of a commit: prewrites the mutations in all Regions concurrently.
+use super::Coordinator;
+use super::core::plan;
+use super::core::plan::{Plan, Protocol};
+use super::session_record::is_session_key;
+use super::transaction::Transaction;
+use crate::client::kv_service::client::{Causes, CommandOutcome, MAX_CONCURRENT_COMMANDS};
+use crate::client::kv_service::resolver::{lock_backoff, or_locked};
+use crate::client::kv_service::{CallOptions, ServiceError};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use std::collections::VecDeque;
+use std::time::Duration;
+use troupe_types::txn::{LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply};
+use troupe_types::{Code, Key, Moment, Timestamp};
+
+/// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
+const MAX_UNSYNCED_REJECTIONS: u32 = 6;
+
+/// The outcome of phase one.
+#[derive(Debug)]
+pub(super) enum Prewritten {
+    OnePhase(Timestamp),
+    /// All keys are locked, and the transaction commits asynchronously at this timestamp.
+    Async(Timestamp),
+    Locked,
+    Failed {
+        error: ServiceError,
+        /// A key was definitely rejected and no request for it is in flight, so the full set of locks
+        /// can never exist.
+        is_certain: bool,
+        may_be_locked: Vec<Key>,
+    },
+}
+
+impl Prewritten {
+    /// `is_clean` means that the prewrite left no locks.
+    fn failed(plan: &Plan, error: ServiceError, is_certain: bool, is_clean: bool) -> Self {
+        let may_be_locked = if is_clean { Vec::new() } else { plan.locked_keys() };
+        Self::Failed { error, is_certain, may_be_locked }
+    }
+}
+
+/// The mutations sent in one command.
+struct Batch {
+    mutations: Vec<Mutation>,
+    /// An earlier attempt may still arrive.
+    may_be_in_flight: bool,
+}
+
+enum BatchOutcome {
+    Done {
+        min_commit_ts: Timestamp,
+        one_pc: Timestamp,
+    },
+    Moved,
+    /// A new leader has not yet synced its maximum read timestamp.
+    Unsynced,
+    Failed(ServiceError),
+}
+
+/// State shared by all batches.
+struct PrewriteContext<'a> {
+    txn: &'a Transaction,
+    plan: &'a Plan,
+    min_commit_ts: Timestamp,
+}
+
+impl Coordinator {
+    /// Prewrites all mutations of `plan`, falling back to a slower protocol if a Region requires it.
+    pub(super) async fn prewrite(
+        &self,
+        txn: &Transaction,
+        plan: &Plan,
+        mut protocol: Protocol,
+        min_commit_ts: Timestamp,
+        options: &CallOptions,
+    ) -> Prewritten {
+        let options = &options.at_leaders();
+        let shared = PrewriteContext { txn, plan, min_commit_ts };
+        let mut batches = match self.batches(plan, plan.mutations.clone(), false, options).await {
+            Ok(batches) => batches,
+            Err(error) => {
+                return Prewritten::Failed { error, is_certain: true, may_be_locked: Vec::new() };
+            }
+        };
+        protocol.one_phase &= batches.len() == 1;
+        let is_alone = batches.len() == 1;
+        if batches.len() > MAX_CONCURRENT_COMMANDS {
+            // Heartbeats can keep the transaction alive only once its primary is locked.
+            let has_primary = |batch: &Batch| batch.mutations.iter().any(|m| m.key == plan.primary);
+            batches.swap(0, batches.iter().position(has_primary).unwrap_or(0));
+        }
+        let mut latest = Timestamp::ZERO;
+        let mut running = FuturesUnordered::new();
+        loop {
+            while running.len() < MAX_CONCURRENT_COMMANDS
+                && let Some(batch) = batches.pop_front()
+            {
+                running.push(self.prewrite_batch(&shared, batch, protocol, is_alone, options));
+            }
+            let Some((batch, end)) = running.next().await else { break };
+            match end {
+                BatchOutcome::Done { one_pc, .. } if one_pc > Timestamp::ZERO => {
+                    return Prewritten::OnePhase(one_pc);
+                }
+                BatchOutcome::Done { min_commit_ts, .. } => {
+                    protocol.one_phase = false;
+                    if min_commit_ts == Timestamp::ZERO {
+                        protocol.asynchronous = false;
+                    }
+                    latest = latest.max(min_commit_ts);
+                }
+                BatchOutcome::Unsynced => {
+                    protocol = Protocol::TWO_PHASE;
+                    batches.push_back(batch);
+                }
+                BatchOutcome::Moved if batch.may_be_in_flight && protocol.one_phase => {
+                    // It may already have committed, so it must not be split up and retried.
+                    let error = ServiceError::new(
+                        Code::TxnRolledBack,
+                        "the transaction was rolled back because a Region moved; begin again",
+                    );
+                    return Prewritten::failed(plan, error, false, is_alone);
+                }
+                BatchOutcome::Moved => {
+                    let may_be_in_flight = batch.may_be_in_flight;
+                    match self.batches(plan, batch.mutations, may_be_in_flight, options).await {
+                        Ok(parts) => {
+                            protocol.one_phase &= parts.len() == 1;
+                            batches.extend(parts);
+                        }
+                        Err(error) => {
+                            return Prewritten::failed(plan, error, !may_be_in_flight, false);
+                        }
+                    }
+                }
+                BatchOutcome::Failed(error) => {
+                    let is_certain = !batch.may_be_in_flight;
+                    return Prewritten::failed(plan, error, is_certain, is_alone && is_certain);
+                }
+            }
+        }
+        if protocol.asynchronous { Prewritten::Async(latest) } else { Prewritten::Locked }
+    }
+
+    /// Splits `mutations` into per-Region batches of bounded size.
+    async fn batches(
+        &self,
+        plan: &Plan,
+        mutations: Vec<Mutation>,
+        may_be_in_flight: bool,
+        options: &CallOptions,
+    ) -> Result<VecDeque<Batch>, ServiceError> {
+        let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
+        let all = (0..keys.len()).collect();
+        let groups = self.client.group_keys(&keys, all, options, &mut Causes::default()).await?;
+        let parts = groups.into_iter().flat_map(|group| {
+            let group = group.into_iter().map(|i| mutations[i].clone()).collect();
+            plan::split_batches(group, &plan.primary)
+        });
+        Ok(parts.map(|mutations| Batch { mutations, may_be_in_flight }).collect())
+    }
+
+    async fn prewrite_batch(
+        &self,
+        shared: &PrewriteContext<'_>,
+        mut batch: Batch,
+        protocol: Protocol,
+        is_alone: bool,
+        options: &CallOptions,
+    ) -> (Batch, BatchOutcome) {
+        let is_fast_path = protocol != Protocol::TWO_PHASE && !batch.may_be_in_flight;
+        let mut causes = if is_fast_path {
+            Causes::with_sync_retries(MAX_UNSYNCED_REJECTIONS)
+        } else {
+            Causes::default()
+        };
+        let began = self.client.now();
+        let (mut waits, mut blocking_lock) = (0, None);
+        loop {
+            let command = self.prewrite_command(shared, &batch.mutations, protocol);
+            let anchor = batch.mutations[0].key.clone();
+            let result = self.client.send_command(&anchor, command, options, &mut causes).await;
+            batch.may_be_in_flight |= causes.may_have_arrived();
+            let blocked = match result {
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Prewritten {
+                    min_commit_ts,
+                    one_pc_commit_ts,
+                }))) => {
+                    return (batch, BatchOutcome::Done { min_commit_ts, one_pc: one_pc_commit_ts });
+                }
+                Ok(CommandOutcome::Answer(Ok(TxnReply::Blocked(locks)))) => locks,
+                Ok(CommandOutcome::Answer(Err(TxnError::Locked(lock)))) => vec![*lock],
+                Ok(CommandOutcome::Answer(Ok(other))) => {
+                    return (batch, BatchOutcome::Failed(ServiceError::unexpected(&other)));
+                }
+                Ok(CommandOutcome::Answer(Err(error))) => {
+                    let error = ServiceError::from_txn(as_insert(error), &causes);
+                    return (batch, BatchOutcome::Failed(error));
+                }
+                Ok(CommandOutcome::Moved) => return (batch, BatchOutcome::Moved),
+                Err(_) if causes.sync_retries_exhausted() && !batch.may_be_in_flight => {
+                    return (batch, BatchOutcome::Unsynced);
+                }
+                // An earlier attempt may still arrive, so the protocol must not change.
+                Err(_) if causes.sync_retries_exhausted() => {
+                    causes = Causes::default();
+                    continue;
+                }
+                Err(error) => {
+                    let error = match &blocking_lock {
+                        Some(lock) => or_locked(error, lock),
+                        None => error,
+                    };
+                    return (batch, BatchOutcome::Failed(error));
+                }
+            };
+            blocking_lock = blocked.first().cloned();
+            if let Err(error) =
+                self.wait_for_locks(shared, &blocked, began, waits, is_alone, options).await
+            {
+                return (batch, BatchOutcome::Failed(error));
+            }
+            waits += 1;
+        }
+    }
+
+    /// Resolves `locks`, and backs off if any belong to live transactions.
+    async fn wait_for_locks(
+        &self,
+        shared: &PrewriteContext<'_>,
+        locks: &[LockInfo],
+        began: Moment,
+        waits: u32,
+        is_alone: bool,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
+        let (txn, _waiting) = (shared.txn, options.wait_for_lock()?);
+        let cleared = self.resolver.unblock_write(locks, options).await;
+        let cleared = cleared.map_err(|error| match locks.first() {
+            Some(lock) => or_locked(error, lock),
+            None => error,
+        });
+        let Some(alive) = cleared? else { return Ok(()) };
+        let holds_locks = !is_alone || !txn.may_be_locked.is_empty();
+        let wait_limit_ms =
+            plan::wait_limit_ms(txn.start_ts, alive.start_ts, txn.lock_wait_ms(), holds_locks);
+        let now = self.client.now();
+        let is_late =
+            now.since(began) >= Duration::from_millis(wait_limit_ms) || now >= options.deadline;
+        if is_late || txn.is_abandoned() {
+            let error = TxnError::Locked(Box::new(alive.clone()));
+            return Err(ServiceError::from(error));
+        }
+        txn.release_turn();
+        self.client.back_off(lock_backoff(waits), options.deadline).await;
+        Ok(())
+    }
+
+    fn prewrite_command(
+        &self,
+        shared: &PrewriteContext<'_>,
+        mutations: &[Mutation],
+        protocol: Protocol,
+    ) -> TxnCommand {
+        let PrewriteContext { txn, plan, min_commit_ts, .. } = shared;
+        let has_primary = mutations.iter().any(|mutation| mutation.key == plan.primary);
+        let secondaries = || if has_primary { plan.secondaries() } else { Vec::new() };
+        // Skip a session's record: its lock may have been reacquired, and it has no other writers.
+        let checks = (0..).zip(mutations).filter(|(_, one)| !is_session_key(&one.key));
+        let checks = checks.filter_map(|(i, one)| Some((i, *txn.locked.get(&one.key)?)));
+        TxnCommand::Prewrite(Prewrite {
+            mutations: mutations.to_vec(),
+            primary: plan.primary.clone(),
+            start_ts: txn.start_ts,
+            lock_ttl_ms: txn.ttl_from(self.client.now(), plan.ttl_ms()),
+            txn_size: plan.mutations.len() as u64,
+            for_update_ts: if txn.locks_early() { txn.for_update_ts } else { Timestamp::ZERO },
+            for_update_ts_checks: checks.collect(),
+            min_commit_ts: *min_commit_ts,
+            max_commit_ts: txn.reads.last_ts_before_expiry(),
+            async_commit: protocol.asynchronous.then(secondaries),
+            try_one_pc: protocol.one_phase,
+        })
+    }
+}
+
+/// Reports a failed assertion as `AlreadyExists`. Only inserts make assertions, including inserts
+/// that the transaction later deleted.
+fn as_insert(error: TxnError) -> TxnError {
+    match error {
+        TxnError::AssertionFailed { key, existing_start_ts, .. } => {
+            TxnError::AlreadyExists { key, existing_start_ts }
+        }
+        other => other,
+    }
+}

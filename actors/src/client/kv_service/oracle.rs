@@ -1,0 +1,120 @@
+//! Fetches timestamps and tracks the oracle's clock.
+use super::client::RegionClient;
+use super::{CallOptions, ServiceError};
+use crate::runtime::trace;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::{Code, Moment, Timestamp, UnixMillis};
+
+/// Timeout for querying the oracle to decide whether a value has expired.
+const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This node's view of the timestamp oracle in PD.
+pub(crate) struct Oracle {
+    client: Arc<RegionClient>,
+    newest: Mutex<Option<Newest>>,
+}
+
+impl Oracle {
+    pub(super) fn new(client: &Arc<RegionClient>) -> Arc<Self> {
+        Arc::new(Self { client: client.clone(), newest: Mutex::default() })
+    }
+
+    /// Returns a timestamp greater than any that the oracle has issued before.
+    pub(super) async fn timestamp(&self, options: &CallOptions) -> Result<Timestamp, ServiceError> {
+        let requested_at = self.client.now();
+        let request = PdRequest::Timestamps { count: 1 };
+        match trace::scoped(options.tags.clone(), self.client.call_pd(request, options.deadline))
+            .await?
+        {
+            PdReply::Timestamps { last, .. } => {
+                let mut newest = self.newest();
+                if newest.is_none_or(|newest| newest.ts < last) {
+                    *newest =
+                        Some(Newest { ts: last, requested_at, received_at: self.client.now() });
+                }
+                Ok(last)
+            }
+            other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    /// Returns `at`, which must not be in the future, or the current timestamp if `at` is `None`.
+    pub(super) async fn read_ts(
+        &self,
+        at: Option<Timestamp>,
+        options: &CallOptions,
+    ) -> Result<Timestamp, ServiceError> {
+        let Some(at) = at else { return self.timestamp(options).await };
+        // A read at a future timestamp would not be repeatable.
+        let is_past = self.newest().is_some_and(|newest| at <= newest.ts);
+        if is_past || at <= self.timestamp(options).await? {
+            return Ok(at);
+        }
+        let detail =
+            format!("timestamp {at} is in the future; leave out `at` to read the current data");
+        Err(ServiceError::new(Code::BadParameter, detail))
+    }
+
+    /// Estimates the oracle's time from the latest timestamp received.
+    pub(super) fn cluster_time(&self) -> UnixMillis {
+        let env = &self.client.env;
+        match *self.newest() {
+            Some(newest) => {
+                UnixMillis(newest.ts.physical_ms() + ms_between(newest.received_at, env.now()))
+            }
+            None => env.clock.unix(),
+        }
+    }
+
+    /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.
+    pub(super) fn has_reached(&self, end: UnixMillis) -> Option<bool> {
+        self.newest().and_then(|newest| newest.has_reached(end, self.client.now()))
+    }
+
+    /// Returns whether the expiry time `end` has passed. Queries the oracle only if `end` is near,
+    /// and falls back to an estimate if the oracle does not reply.
+    pub(super) async fn has_expired(&self, end: UnixMillis, options: &CallOptions) -> bool {
+        if let Some(has_ended) = self.has_reached(end) {
+            return has_ended;
+        }
+        let now = self.client.now();
+        let options = CallOptions {
+            deadline: options.deadline.min(now.after(EXPIRY_CHECK_TIMEOUT)),
+            ..options.clone()
+        };
+        match self.timestamp(&options).await {
+            Ok(now) => end.get() <= now.physical_ms(),
+            Err(_) => end <= self.cluster_time(),
+        }
+    }
+
+    fn newest(&self) -> MutexGuard<'_, Option<Newest>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The latest timestamp that this node received. TTLs use the oracle's clock, from which the local
+/// clock may differ arbitrarily.
+#[derive(Clone, Copy, Debug)]
+struct Newest {
+    ts: Timestamp,
+    /// The oracle issued `ts` between `requested_at` and `received_at`.
+    requested_at: Moment,
+    received_at: Moment,
+}
+
+impl Newest {
+    /// Returns whether the oracle's clock has reached `end`, or `None` if uncertain. Allows for drift.
+    fn has_reached(&self, end: UnixMillis, now: Moment) -> Option<bool> {
+        let reached = self.ts.physical_ms();
+        let max_elapsed = ms_between(self.requested_at, now).saturating_mul(5) / 4;
+        let at_most = reached.saturating_add(max_elapsed);
+        if end.get() <= reached { Some(true) } else { (end.get() > at_most).then_some(false) }
+    }
+}
+
+fn ms_between(start: Moment, end: Moment) -> u64 {
+    u64::try_from(end.since(start).as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,66 @@
+//! Multi-Region listings with short deadlines.
+use super::session_client::meanwhile;
+use super::*;
+use crate::client::kv_service::{ScanOptions, StoppedBy};
+
+/// Makes each of the three Regions take longer than a request's timeout.
+fn get_slow(world: &World) {
+    world.engine.lock().unwrap().takes = |_, _| 300;
+}
+
+/// Regression: scans continued through Regions until the deadline, then failed and lost their rows.
+#[actix::test]
+async fn a_slow_scan_returns_partial_results() {
+    let world = World::new();
+    meanwhile(&world, vec![store("a", "1")]).await;
+    get_slow(&world);
+    let service = world.service();
+    let scan = ScanOptions { limit: 100, max_bytes: 8 << 20, reverse: false, keys_only: false };
+    let (mut left, mut found) = (Some(KeyRange::txn_space()), Vec::new());
+    while let Some(range) = left {
+        let page = service.txn_scan(range, scan, None, &options(&service, 200)).await.unwrap();
+        assert_eq!(page.rest.is_none(), page.stopped_by == StoppedBy::End);
+        found.push(page.rows.len());
+        left = page.rest;
+    }
+    assert_eq!(found, [1, 0, 0]);
+}
+
+#[actix::test]
+async fn a_slow_lock_listing_returns_partial_results() {
+    let world = World::new();
+    world.prewrite_only(&["a"]);
+    get_slow(&world);
+    let service = world.service();
+    let (mut left, mut found) = (Some(KeyRange::txn_space()), Vec::new());
+    while let Some(range) = left {
+        let o = options(&service, 200);
+        let (locks, rest) = service.txn_locks(range, None, 100, &o).await.unwrap();
+        found.push(locks.len());
+        left = rest;
+    }
+    assert_eq!(found, [1, 0, 0]);
+}
+
+/// Regression: a Region skips a few thousand deleted rows at a time. The scan did not count that as
+/// progress, and failed.
+#[actix::test]
+async fn a_scan_over_deleted_rows_ends_in_time() {
+    let world = World::new();
+    let name = |i: usize| format!("a{i:05}");
+    for part in 0..9 {
+        let keys = || (part * 1000..(part + 1) * 1000).map(name);
+        meanwhile(&world, keys().map(|key| store(&key, "1")).collect()).await;
+        meanwhile(&world, keys().map(|key| TxnOp::Delete { key: k(&key) }).collect()).await;
+    }
+    get_slow(&world);
+    let service = world.service();
+    let scan = ScanOptions { limit: 100, max_bytes: 8 << 20, reverse: false, keys_only: false };
+    let (mut left, mut pages) = (Some(KeyRange::txn_space()), 0);
+    while let Some(range) = left {
+        let page = service.txn_scan(range, scan, None, &options(&service, 200)).await.unwrap();
+        pages += 1;
+        left = page.rest;
+    }
+    assert!(pages >= 4, "{pages}");
+}

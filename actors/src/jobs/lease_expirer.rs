@@ -1,0 +1,117 @@
+//! The lease expirer: deletes the keys of expired leases.
+//!
+//! Place: node → leases, one per node. Always restarted after a crash: pending work is durable.
+//!
+//! Only the expirer on the node that leads PD is active, although two running concurrently would be
+//! safe. Once a second it checks each lease list for due entries, which costs one small read if
+//! there are none. It never scans all leases. The rules are in `kv_service/leases/mod.rs`.
+use crate::client::kv_service::KvService;
+use crate::client::kv_service::{LeaseList, LeaseRounds};
+use crate::node::LocalPd;
+use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::env::Env;
+use crate::runtime::registry::ActorId;
+use crate::runtime::supervision::{
+    ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
+};
+use crate::transport::slot::MailboxSlot;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_types::Generation;
+use troupe_types::pd::PdRequest;
+
+/// Delay between rounds over one list.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for a PD request.
+const PD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The lease expirer's dependencies.
+#[derive(Clone)]
+pub struct ExpirerParts {
+    pub env: Env,
+    pub pd: Arc<dyn LocalPd>,
+    pub service: KvService,
+}
+
+/// Starts the node's lease expirer under `parent`, on the caller's arbiter.
+#[must_use]
+pub fn start(parts: ExpirerParts, parent: ActorId) -> ChildHandle {
+    let env = parts.env.clone();
+    supervise(&env, parent, Spec { parts, slot: MailboxSlot::empty() })
+}
+
+/// The actor that polls the lease lists.
+pub struct LeaseExpirer {
+    parts: ExpirerParts,
+}
+
+impl LeaseExpirer {
+    /// Runs one round over a list, then schedules the next.
+    fn tend(&self, mut rounds: LeaseRounds, cx: &mut Cx<'_, Self>) {
+        let ExpirerParts { env, pd, service } = self.parts.clone();
+        let round = async move {
+            env.spawner.sleep(POLL_INTERVAL).await;
+            let time = PdRequest::Timestamps { count: 1 };
+            // The request succeeds only if this node leads PD.
+            if pd.call(time, env.now().after(PD_TIMEOUT)).await.is_ok()
+                && let Err(error) = service.tend_leases(&mut rounds).await
+            {
+                tracing::debug!(%error, "cannot expire leases; will retry");
+            }
+            rounds
+        };
+        cx.spawn(round, |actor, rounds, cx| actor.tend(rounds, cx));
+    }
+}
+
+impl Acts for LeaseExpirer {
+    const KIND: &'static str = "leases";
+    type Message = Infallible;
+
+    fn on(&mut self, message: Infallible, _cx: &mut Cx<'_, Self>) {
+        match message {}
+    }
+
+    fn started(&mut self, cx: &mut Cx<'_, Self>) {
+        for list in LeaseList::ALL {
+            self.tend(LeaseRounds::new(list), cx);
+        }
+    }
+}
+
+struct Spec {
+    parts: ExpirerParts,
+    /// Never sent to, but keeps the actor alive: it stops when its last address is dropped.
+    slot: MailboxSlot<LeaseExpirer>,
+}
+
+impl ChildSpec for Spec {
+    type Actor = LeaseExpirer;
+
+    fn name(&self) -> String {
+        "leases".to_owned()
+    }
+
+    /// Restarts indefinitely, since the actor has no state to lose.
+    fn policy(&self) -> Policy {
+        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
+        Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
+    }
+
+    fn build(&mut self, _generation: Generation) -> Result<LeaseExpirer, StartFailure> {
+        Ok(LeaseExpirer { parts: self.parts.clone() })
+    }
+
+    fn install(&mut self, mailbox: &Mailbox<LeaseExpirer>) {
+        self.slot.install(mailbox);
+    }
+
+    fn fence(&mut self) {
+        self.slot.clear();
+    }
+
+    fn ended(&mut self, _verdict: &Verdict) {
+        self.slot.clear();
+    }
+}

@@ -1,0 +1,124 @@
+//! The LogWriter actor. See `mod.rs` for an overview and `core.rs` for the logic.
+use super::LogMessage;
+use super::core::{Input, LogWriterCore, Output, Work};
+use crate::replica::region_peer::PeerMessage;
+use crate::replica::router::Router;
+use crate::replica::store::space::DiskSpace;
+use crate::runtime::cell::{Acts, Cx, Mailbox, ReplyTo};
+use crate::runtime::env::{Worker, essential};
+use crate::runtime::trace::{self, OpenSpan, SpanKind};
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_storage::StorageError;
+use troupe_storage::raft_log::{LogBatch, RaftLog};
+
+/// Delay before retrying a batch that failed because the disk was full.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const RETRY_TOKEN: u64 = 1;
+
+/// The actor that group-commits the Raft log writes of all Regions on a Store.
+pub struct LogWriter {
+    core: LogWriterCore<ReplyTo<()>>,
+    log: Arc<dyn RaftLog>,
+    thread: Arc<dyn Worker>,
+    router: Arc<Router>,
+    space: Arc<DiskSpace>,
+    me: Mailbox<Self>,
+}
+
+impl LogWriter {
+    /// Creates an actor that writes to `log` on `thread`, which must be single-threaded.
+    #[must_use]
+    pub fn new(
+        me: &Mailbox<Self>,
+        log: Arc<dyn RaftLog>,
+        thread: Arc<dyn Worker>,
+        router: Arc<Router>,
+        space: Arc<DiskSpace>,
+    ) -> Self {
+        Self { core: LogWriterCore::default(), log, thread, router, space, me: me.clone() }
+    }
+
+    fn step(&mut self, input: LogMessage, cx: &mut Cx<'_, Self>) {
+        let mut out = Vec::new();
+        self.core.step(input, &mut out);
+        for output in out {
+            self.perform(output, cx);
+        }
+    }
+
+    fn perform(&mut self, output: Output<ReplyTo<()>>, cx: &mut Cx<'_, Self>) {
+        match output {
+            Output::Write(work) => self.submit(work),
+            Output::Persisted { region, generation, number, tags } => {
+                let message = PeerMessage::EntriesPersisted { number };
+                let tags = trace::current().tags.only(&tags);
+                trace::with_tags(tags, || self.router.complete(region, generation, message));
+            }
+            Output::Fenced(reply) => reply.send(()),
+            Output::RetryLater => {
+                self.space.set_log_waits(true);
+                cx.wake_after(RETRY_DELAY, RETRY_TOKEN);
+            }
+        }
+    }
+
+    fn submit(&self, work: Work) {
+        let (log, me) = (self.log.clone(), self.me.clone());
+        let (traces, queued) = (self.core.traces_in_flight(), me.env().now());
+        self.thread.run(essential("the log thread", move || {
+            let disk = (me.entry().as_ref(), "raft_log");
+            let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
+                .map(|sync| sync.queued_at(queued));
+            let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
+            let tags = trace::tags_of(sync.as_ref());
+            drop(sync);
+            let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());
+            assert!(is_sent, "the log writer outlives its thread's work");
+        }));
+    }
+}
+
+/// Runs one round. Returns the batch if the disk was full; any other failure aborts the process.
+fn run(log: &dyn RaftLog, work: Work) -> Option<LogBatch> {
+    let cut = (!work.compact.is_empty()).then(|| log.compact(&work.compact));
+    let lazy = cut.into_iter().chain(work.forget.iter().map(|region| log.remove(*region)));
+    // The iterator is lazy, so nothing more is written after a fatal error.
+    for result in lazy {
+        match result {
+            Ok(()) | Err(StorageError::DiskFull | StorageError::Compacted { .. }) => {}
+            Err(error) => troupe_storage::failure::fatal(&error),
+        }
+    }
+    if work.batch.regions.is_empty() {
+        return None;
+    }
+    match log.append(work.batch.clone()) {
+        Ok(()) => None,
+        Err(StorageError::DiskFull) => Some(work.batch),
+        Err(error) => troupe_storage::failure::fatal(&error),
+    }
+}
+
+impl Acts for LogWriter {
+    const KIND: &'static str = "log_writer";
+    type Message = LogMessage;
+
+    fn on(&mut self, mut input: LogMessage, cx: &mut Cx<'_, Self>) {
+        match &mut input {
+            Input::AppendEntries(append) => append.tags = trace::current().tags,
+            Input::BatchDone => self.space.set_log_waits(false),
+            _ => {}
+        }
+        self.step(input, cx);
+    }
+
+    fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.step(Input::Flush, cx);
+    }
+
+    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        assert!(token == RETRY_TOKEN, "unknown timer");
+        self.step(Input::Retry, cx);
+    }
+}

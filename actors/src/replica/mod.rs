@@ -1,0 +1,25 @@
+//! The Store and the actors that replicate and apply its Regions.
+//!
+//! ```text
+//! request ─► store ─► (txn_scheduler) ─► region_peer ─┬─► log_writer ─► Raft log
+//!                                                     └─► apply ─► RocksDB
+//! ```
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`store`] | creates and destroys replicas, serves requests, reports to PD |
+//! | [`router`] | finds a Region's replica and its lease |
+//! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
+//! | [`log_writer`] | persists the entries of all Regions with one sync |
+//! | [`apply`] | applies committed entries and installs snapshots |
+//! | [`snapshot`] | creates, sends and cleans up Region snapshots |
+//! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
+//! | [`deadlock`] | cluster-wide deadlock detection |
+pub mod apply;
+pub mod deadlock;
+pub mod log_writer;
+pub mod region_peer;
+pub mod router;
+pub mod snapshot;
+pub mod store;
+pub mod txn_scheduler;

@@ -1,0 +1,325 @@
+//! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
+//! `core/io.rs` for the messages.
+use super::core::{Delegate, Input, Output, RegionCore};
+use super::{PeerMessage, Waiter};
+use crate::replica::apply::executor::Task;
+use crate::replica::apply::install::Installation;
+use crate::replica::apply::{Apply, ApplyMessage};
+use crate::replica::log_writer::{LogMessage, LogWriter};
+use crate::replica::router::RegionView;
+use crate::replica::snapshot::{
+    GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, SnapshotMessage, folders,
+};
+use crate::replica::store::space::DiskSpace;
+use crate::replica::store::{Store, StoreMessage};
+use crate::replica::txn_scheduler::SchedulerMessage;
+use crate::replica::txn_scheduler::core::Input as SchedulerInput;
+use crate::runtime::cell::{Acts, Cx, Mailbox, Port, ReplyTo};
+use crate::runtime::env::FaultPoint;
+use crate::runtime::trace;
+use crate::transport::{OutgoingSnapshot, Transport};
+use bytes::Bytes;
+use protobuf::Message as _;
+use raft::eraftpb;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use traces::EntryTraces;
+use troupe_storage::failure::RegionScope;
+use troupe_types::key::TXN_PREFIX;
+use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
+use troupe_types::request::{AdminCommand, RegionReply};
+use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, Term, TraceTags};
+
+mod hand_over;
+mod traces;
+
+/// Dependencies of a peer. All of them live as long as its Store.
+#[derive(Clone)]
+pub struct PeerParts {
+    pub cluster: ClusterId,
+    pub store: Mailbox<Store>,
+    pub log_writer: Mailbox<LogWriter>,
+    pub apply: Mailbox<Apply>,
+    pub snapshots: Port<SnapshotMessage>,
+    pub scheduler: Port<SchedulerMessage>,
+    pub transport: Arc<dyn Transport>,
+    pub space: Arc<DiskSpace>,
+}
+
+/// The actor that runs one replica of a Region.
+pub struct RegionPeer {
+    region: RegionId,
+    me: Peer,
+    epoch: RegionEpoch,
+    is_halted: bool,
+    generation: Generation,
+    core: RegionCore<Waiter>,
+    view: Arc<RegionView>,
+    parts: PeerParts,
+    /// The term in which this replica serves as leader, as last reported to the scheduler.
+    serves: Option<Term>,
+    /// Number of leader transfers waiting for locks to be replicated; see `hand_over.rs`.
+    pending_transfers: usize,
+    traces: EntryTraces,
+    out: Vec<Output<Waiter>>,
+}
+
+impl RegionPeer {
+    /// Creates one incarnation of a replica.
+    #[must_use]
+    pub fn new(
+        (region, me, epoch): (RegionId, Peer, RegionEpoch),
+        generation: Generation,
+        core: RegionCore<Waiter>,
+        view: Arc<RegionView>,
+        parts: PeerParts,
+    ) -> Self {
+        Self {
+            region,
+            me,
+            epoch,
+            is_halted: false,
+            generation,
+            core,
+            view,
+            parts,
+            serves: None,
+            pending_transfers: 0,
+            traces: EntryTraces::default(),
+            out: Vec::new(),
+        }
+    }
+
+    fn step(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
+        let point = match input {
+            Input::PeerTick => FaultPoint::PeerTick,
+            Input::Flush => FaultPoint::PeerFlush,
+            _ => FaultPoint::PeerStep,
+        };
+        let _scope = RegionScope::enter(self.region);
+        cx.env().faults.hit(point, self.region);
+        let mut out = std::mem::take(&mut self.out);
+        self.core.step(cx.now(), input, &mut out);
+        self.traces.note(&out, cx.now());
+        for output in out.drain(..) {
+            self.perform(output, cx);
+        }
+        self.out = out;
+    }
+
+    fn perform(&mut self, output: Output<Waiter>, cx: &mut Cx<'_, Self>) {
+        let (region, generation) = (self.region, self.generation);
+        match output {
+            Output::Persist { number, write } => {
+                let tags = self.traces.of_entries(&write.entries);
+                let message = LogMessage::append(region, generation, number, write);
+                let log_writer = &self.parts.log_writer;
+                trace::with_tags(tags, || must(log_writer.tell(message), "the log writer"));
+            }
+            Output::Send(messages) => self.send(messages),
+            Output::Apply(entries) => {
+                let tags = self.tags_of_committed(&entries, cx);
+                let message =
+                    ApplyMessage::Task(Task::ApplyCommitted { region, generation, entries });
+                trace::with_tags(tags, || must(self.parts.apply.tell(message), "Apply"));
+            }
+            Output::InstallSnapshot { manifest, folder } => {
+                let installation = Box::new(Installation { peer: self.me.id, manifest, folder });
+                let message = ApplyMessage::InstallSnapshot { generation, installation };
+                must(self.parts.apply.tell(message), "Apply");
+            }
+            Output::GenerateSnapshot(to) => self.generate_snapshot(to, cx),
+            Output::SendSnapshot { to, message, manifest, folder } => {
+                self.send_snapshot(to, &message, (manifest, folder), cx);
+            }
+            Output::DiscardSnapshot(folder) => folders::discard(cx.env(), folder),
+            Output::Reply(waiter, result) => waiter.send(result),
+            Output::Permit(waiter, index) => waiter.send(Ok(RegionReply::ReadIndex(index))),
+            Output::Describe(waiter, status) => waiter.send(Ok(RegionReply::Status(status))),
+            Output::Publish(delegate) => {
+                self.epoch = delegate.region.epoch;
+                self.is_halted = delegate.halted;
+                self.view.publish(delegate.clone());
+                self.notify_leader_change(&delegate);
+            }
+            Output::Lease(until) => self.view.set_lease(until),
+            Output::Compact(through) => {
+                let message = LogMessage::CompactLog(region, through);
+                must(self.parts.log_writer.tell(message), "the log writer");
+            }
+            Output::Report(report) => {
+                let message = StoreMessage::RegionReported(report);
+                // A report is not caused by any request, so it carries no trace.
+                let tell = || self.parts.store.tell(message).is_err();
+                // Retry early, or a report rejected at the same point of every period never arrives.
+                if trace::with_tags(TraceTags::NONE, tell) {
+                    self.core.report_again();
+                }
+            }
+            Output::Tombstone(to) => self.send_tombstone(to),
+            Output::Destroy => self.destroy(cx),
+            Output::Refuse { from, why } => {
+                tracing::error!(%region, peer = %self.me.id, %from, why, "rejected a Raft message");
+            }
+            Output::Role { role, term } => {
+                tracing::debug!(%region, peer = %self.me.id, role, %term, "role");
+            }
+        }
+    }
+
+    /// Notifies the scheduler of a leadership change, for transactional Regions only.
+    fn notify_leader_change(&mut self, delegate: &Delegate) {
+        let serves = delegate.may_serve.then_some(delegate.term);
+        let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
+        if is_txn && serves != self.serves {
+            self.serves = serves;
+            self.tell_scheduler(delegate.leader);
+        }
+    }
+
+    /// Tells the scheduler whether this replica serves as leader, and otherwise which replica does.
+    fn tell_scheduler(&self, leader: Option<Peer>) {
+        let region = self.region;
+        self.parts.scheduler.cast(SchedulerMessage::Core(match self.serves {
+            Some(term) => SchedulerInput::Led { region, term },
+            None => SchedulerInput::LeadLost { region, leader },
+        }));
+    }
+
+    fn envelope(&self, to: Peer, message: &eraftpb::Message) -> RaftEnvelope {
+        let bytes = message.write_to_bytes().expect("invariant: a Raft message encodes");
+        RaftEnvelope {
+            cluster: self.parts.cluster,
+            region: self.region,
+            from: self.me,
+            to,
+            epoch: self.epoch,
+            is_halted: self.is_halted,
+            room: self.parts.space.disk_room(),
+            message: Bytes::from(bytes),
+            is_tombstone: false,
+        }
+    }
+
+    fn send(&self, messages: Vec<(Peer, eraftpb::Message)>) {
+        // Preserve order, batching consecutive messages that belong to the same traces.
+        let mut by_store: BTreeMap<StoreId, Vec<(TraceTags, Vec<RaftEnvelope>)>> = BTreeMap::new();
+        for (to, message) in messages {
+            let (tags, envelope) = (self.traces.of_message(&message), self.envelope(to, &message));
+            let of_store = by_store.entry(to.store).or_default();
+            match of_store.last_mut() {
+                Some((last, envelopes)) if *last == tags => envelopes.push(envelope),
+                Some(_) | None => of_store.push((tags, vec![envelope])),
+            }
+        }
+        for (store, of_store) in by_store {
+            for (tags, envelopes) in of_store {
+                self.parts.transport.send_raft(store, envelopes, tags);
+            }
+        }
+    }
+
+    fn send_tombstone(&self, to: Peer) {
+        let mut envelope = self.envelope(to, &eraftpb::Message::default());
+        envelope.is_tombstone = true;
+        self.parts.transport.send_raft(to.store, vec![envelope], TraceTags::NONE);
+    }
+
+    fn generate_snapshot(&mut self, to: Receivers, cx: &mut Cx<'_, Self>) {
+        let (begun, begins) = ReplyTo::channel();
+        let (reply, made) = ReplyTo::channel();
+        let message = GenerateSnapshot { region: self.region, to, begun, reply };
+        let asked = self.parts.snapshots.tell(SnapshotMessage::GenerateSnapshot(message));
+        cx.spawn(begins, |peer, index, cx| {
+            if let Ok(index) = index {
+                peer.step(Input::SnapshotBegun { index }, cx);
+            }
+        });
+        cx.spawn(
+            async move {
+                if asked.is_err() {
+                    return Err(NoSnapshot::NotNow);
+                }
+                let made = made.await.unwrap_or(Err(NoSnapshot::NotNow));
+                made.map(|made| (made.manifest, made.folder))
+            },
+            |peer, made, cx| peer.step(Input::SnapshotGenerated(made), cx),
+        );
+    }
+
+    fn send_snapshot(
+        &mut self,
+        to: Peer,
+        message: &eraftpb::Message,
+        (manifest, folder): (SnapshotManifest, PathBuf),
+        cx: &mut Cx<'_, Self>,
+    ) {
+        let (envelope, index) = (self.envelope(to, message), manifest.index);
+        let (reply, sent) = ReplyTo::channel();
+        let snapshot = OutgoingSnapshot { envelope, manifest, folder };
+        let message = Box::new(SendSnapshot { to: to.store, snapshot, reply });
+        let asked = self.parts.snapshots.tell(SnapshotMessage::SendSnapshot(message));
+        cx.spawn(
+            async move { asked.is_ok() && sent.await.unwrap_or(false) },
+            move |peer, ok, cx| {
+                let sent = Input::SnapshotSent { to: to.id, index, ok };
+                peer.step(sent, cx);
+            },
+        );
+    }
+
+    fn destroy(&mut self, cx: &mut Cx<'_, Self>) {
+        self.view.close();
+        let (reply, removed) = ReplyTo::channel();
+        let region = self.region;
+        let message = ApplyMessage::DestroyData { region, peer: self.me.id, reply };
+        must(self.parts.apply.tell(message), "Apply");
+        cx.spawn(removed, move |peer, _, _| {
+            must(peer.parts.store.tell(StoreMessage::PeerDestroyed(region)), "the Store");
+        });
+    }
+}
+
+/// Panics if a *Must* message was rejected. The recipient has to outlive the sender.
+fn must<M>(told: Result<(), (crate::runtime::cell::Refused, M)>, who: &str) {
+    if let Err((refused, _)) = told {
+        panic!("{who} rejected a message that must be delivered: {refused}");
+    }
+}
+
+impl Acts for RegionPeer {
+    const KIND: &'static str = "region_peer";
+    type Message = PeerMessage;
+
+    fn on(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
+        match &input {
+            Input::ProposeWrite { waiter, .. } if waiter.is_abandoned() => return,
+            Input::ProposeWrite { .. } => self.traces.add_write(),
+            Input::ReadIndexQuery { .. } => self.traces.add_read(),
+            Input::RaftReceived { message, .. } => self.traces.add_received(message),
+            Input::AdminRequest { command: AdminCommand::TransferLeader { .. }, .. } => {
+                return self.hand_over(input, cx);
+            }
+            Input::StepAside { require_free_space } => {
+                return self.step_aside(*require_free_space, cx);
+            }
+            // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
+            // acknowledged. The next incarnation starts as if the snapshot had never arrived.
+            Input::SnapshotUnusable => return cx.stop(),
+            _ => {}
+        }
+        self.step(input, cx);
+    }
+
+    fn started(&mut self, _cx: &mut Cx<'_, Self>) {
+        // A previous incarnation may have crashed while leader and left locks in memory.
+        self.tell_scheduler(None);
+        self.core.campaign_if_alone();
+    }
+
+    fn flush(&mut self, cx: &mut Cx<'_, Self>) {
+        self.step(Input::Flush, cx);
+        self.traces.end_flush();
+    }
+}

@@ -1,0 +1,588 @@
+//! The logic of one Region replica: a pure state machine around raft-rs.
+//!
+//! ```text
+//!  Input                     this core                         Output
+//!  Tick ─────────────┐   ┌──────────────────┐   ┌──► Send      (leader: before its own sync)
+//!  Raft message ─────┤   │ propose  read    │   ├──► Persist   ──► Persisted(number) comes back
+//!  Propose, Read… ───┼──►│ members  lease   │──►├──► Apply     ──► Applied(outcome) comes back
+//!  Persisted, Applied┤   │ snapshots        │   ├──► InstallSnapshot, GenerateSnapshot, SendSnapshot
+//!  Flush ────────────┘   │ ready ◄─ RawNode │   └──► Reply, Publish, Report, Compact, Destroy
+//!                        └──────────────────┘
+//! ```
+//! Only `Flush` (the end of a mailbox batch) turns raft-rs's decisions into outputs; `ready.rs`
+//! documents their required order. `W` is an opaque handle for replying to a request.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `io.rs` | [`Input`] and [`Output`] |
+//! | `propose.rs` | batching writes into entries, tracking proposals |
+//! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
+//! | `ready.rs` | turning raft-rs's Ready into outputs |
+//! | `admin.rs` | membership changes and leader transfer |
+//! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
+//! | `halted.rs` | a replica that cannot apply an entry |
+//! | `plausible.rs` | rejecting messages that no correct replica would send |
+//! | `backlog.rs`, `memory.rs` | committed entries waiting for Apply; the memory budget for entries |
+//! | `heard.rs` | liveness and progress of other replicas |
+//! | `room.rs` | replicas that are low on disk space |
+//! | `report.rs` | reports to PD and status queries |
+//! | `lease.rs`, `members.rs`, `storage.rs`, `outline.rs` | pure helpers |
+//!
+//! Not supported: hibernation, splits and merges.
+mod io;
+pub mod lease;
+pub mod members;
+pub mod memory;
+pub mod storage;
+
+mod admin;
+mod backlog;
+mod halted;
+mod heard;
+mod outline;
+mod plausible;
+mod propose;
+mod read;
+mod ready;
+mod report;
+mod room;
+mod snapshots;
+
+pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
+
+use backlog::Backlog;
+use heard::LastContact;
+use lease::Lease;
+use memory::EntryMemory;
+use propose::Proposals;
+use raft::eraftpb::{Message, MessageType};
+use raft::{RawNode, StateRole};
+use read::{Reader, Reads};
+use room::Throttle;
+use snapshots::Snapshots;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{DurableState, PeerStorage};
+use troupe_storage::raft_log::RaftLog;
+use troupe_types::{
+    LogIndex, Moment, Peer, PeerId, PeerRole, RAFT_INIT_TERM, Region, RegionEpoch, RegionError,
+    StoreId, Term,
+};
+
+/// A replica's limits and timeouts.
+#[derive(Clone, Copy, Debug)]
+pub struct CoreOptions {
+    /// Interval between ticks.
+    pub tick: Duration,
+    /// Ticks between heartbeats.
+    pub heartbeat_ticks: u64,
+    /// Minimum ticks without a leader before an election; randomised up to twice this value.
+    pub election_ticks: u64,
+    /// Lease duration; capped at 90% of (minimum election timeout - one tick).
+    pub lease: Duration,
+    /// Maximum size of a Raft entry.
+    pub max_entry_bytes: u64,
+    /// Maximum size of an append message.
+    pub max_message_bytes: u64,
+    /// Maximum append messages in flight to one replica.
+    pub max_inflight_messages: usize,
+    /// Maximum bytes proposed but not yet committed.
+    pub max_uncommitted_bytes: u64,
+    /// Maximum commands batched into one entry.
+    pub batch_commands: usize,
+    /// Maximum bytes of commands batched into one entry.
+    pub batch_bytes: usize,
+    /// Maximum writes in flight.
+    pub proposals: usize,
+    /// Applied entries kept for slow followers.
+    pub log_keep_entries: u64,
+    /// Bytes of applied entries kept for slow followers.
+    pub log_keep_bytes: u64,
+    /// Bytes of entries kept after a snapshot until its receiver has caught up.
+    pub log_after_snapshot: u64,
+    /// Memory budget in bytes for the entries of all replicas on a Store.
+    pub log_memory: u64,
+    /// How long a replica may be silent before it is reported as down.
+    pub down_after: Duration,
+    /// Interval between reports to PD when nothing changes.
+    pub report_interval: Duration,
+}
+
+impl CoreOptions {
+    /// Returns the effective lease duration. Invariant: it is shorter than the time for which a
+    /// replica withholds its vote after acknowledging the leader, even though that replica's
+    /// election clock may be almost one tick ahead.
+    #[must_use]
+    pub fn lease_length(&self) -> Duration {
+        let ticks = u32::try_from(self.election_ticks.saturating_sub(1)).unwrap_or(u32::MAX);
+        self.lease.min(self.tick * ticks * 9 / 10)
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX)
+    }
+}
+
+/// The deterministic state machine of one replica.
+pub struct RegionCore<W> {
+    options: CoreOptions,
+    me: Peer,
+    node: RawNode<PeerStorage>,
+    rng: SplitMix,
+    now: Moment,
+    started: Moment,
+    /// The replica has never voted or appended, so it may vote immediately.
+    is_newborn: bool,
+    /// Randomised election timeout in ticks, and the term and role it was drawn for.
+    election_ticks: usize,
+    last_timeout_key: (u64, StateRole),
+    lease: Lease,
+    applied: LogIndex,
+    applied_term: Term,
+    halted: bool,
+    /// Bytes of entries accepted since the replica halted.
+    halted_backlog: u64,
+    /// When this replica last had a known leader.
+    leader_known: Moment,
+    destroyed: bool,
+    proposals: Proposals<W>,
+    reads: Reads<W>,
+    snapshots: Snapshots<W>,
+    backlog: Backlog,
+    /// Readies whose writes are not yet durable, oldest first.
+    unpersisted: VecDeque<ready::Unpersisted>,
+    persisted_number: u64,
+    /// The term that this replica would recover after a crash.
+    durable_term: Term,
+    conf_waiters: Vec<W>,
+    /// Peers that have sent messages to this replica but are not in its descriptor.
+    unknown_peers: BTreeMap<PeerId, Peer>,
+    heard: BTreeMap<PeerId, LastContact>,
+    /// Replicas that are low on disk space or catching up afterwards; see `room.rs`.
+    throttled: BTreeMap<PeerId, Throttle>,
+    published: Option<Delegate>,
+    last_report: Moment,
+    report_due: bool,
+    /// The `down`, `pending` and `lacks_room` fields of the last report.
+    reported_trouble: (Vec<PeerId>, Vec<PeerId>, bool),
+    led_since: Moment,
+    /// The peer that transferred leadership to this replica, and the resulting term.
+    received_lead_from: Option<(PeerId, Term)>,
+    role: StateRole,
+}
+
+/// Steele, Lea, Flood: "Fast splittable pseudorandom number generators" (2014), the finaliser.
+struct SplitMix(u64);
+
+impl SplitMix {
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        z ^ (z >> 31)
+    }
+}
+
+impl<W> RegionCore<W> {
+    /// Creates a replica from `state` at `now`. `seed` determines all its random choices.
+    ///
+    /// # Errors
+    /// Fails if raft-rs finds the state inconsistent.
+    pub fn new(
+        options: CoreOptions,
+        me: Peer,
+        state: &DurableState,
+        log: Arc<dyn RaftLog>,
+        (now, seed): (Moment, u64),
+    ) -> Result<Self, raft::Error> {
+        let election = usize::try_from(options.election_ticks).unwrap_or(usize::MAX);
+        let config = raft::Config {
+            id: me.id.get(),
+            election_tick: election,
+            heartbeat_tick: usize::try_from(options.heartbeat_ticks).unwrap_or(1),
+            min_election_tick: election,
+            max_election_tick: election * 2,
+            applied: state.applied.get(),
+            max_size_per_msg: options.max_message_bytes,
+            max_inflight_msgs: options.max_inflight_messages,
+            check_quorum: true,
+            pre_vote: true,
+            // With batching, raft-rs 0.7 adds re-sent entries to a queued empty append, however far
+            // ahead that append's index is. The follower then acknowledges an entry it does not
+            // have, and the leader commits it.
+            batch_append: false,
+            skip_bcast_commit: true,
+            max_uncommitted_size: options.max_uncommitted_bytes,
+            max_committed_size_per_ready: options.max_message_bytes * 4,
+            ..raft::Config::default()
+        };
+        let is_newborn =
+            state.hard_state.vote == 0 && state.hard_state.term <= RAFT_INIT_TERM.get();
+        let memory = EntryMemory::new(options.log_memory);
+        let storage = PeerStorage::new(log, state, &memory, options.log_keep_bytes / 16);
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let mut core = Self {
+            options,
+            me,
+            node: RawNode::new(&config, storage, &logger)?,
+            rng: SplitMix(seed),
+            now,
+            started: now,
+            is_newborn,
+            election_ticks: election,
+            last_timeout_key: (u64::MAX, StateRole::Follower),
+            lease: Lease::default(),
+            applied: state.applied,
+            applied_term: state.applied_term,
+            halted: false,
+            halted_backlog: 0,
+            leader_known: now,
+            destroyed: false,
+            proposals: Proposals::default(),
+            reads: Reads::default(),
+            snapshots: Snapshots::default(),
+            backlog: Backlog::new(state.applied, &memory),
+            unpersisted: VecDeque::new(),
+            persisted_number: 0,
+            durable_term: Term(state.hard_state.term),
+            conf_waiters: Vec::new(),
+            unknown_peers: BTreeMap::new(),
+            heard: BTreeMap::new(),
+            throttled: BTreeMap::new(),
+            published: None,
+            last_report: Moment(0),
+            report_due: false,
+            reported_trouble: (Vec::new(), Vec::new(), false),
+            led_since: now,
+            received_lead_from: None,
+            role: StateRole::Follower,
+        };
+        core.spread_elections();
+        Ok(core)
+    }
+
+    /// Processes `input` at `now` and appends the resulting actions to `out`.
+    pub fn step(&mut self, now: Moment, input: Input<W>, out: &mut Vec<Output<W>>) {
+        assert!(now >= self.now, "the monotonic clock went back");
+        self.now = now;
+        if self.destroyed {
+            return self.refuse(input, out);
+        }
+        match input {
+            Input::PeerTick => self.on_tick(out),
+            Input::RaftReceived { from, epoch, is_halted, room, message } => {
+                if let Some(why) = self.invalid_reason(from.id, &message) {
+                    return out.push(Output::Refuse { from: from.id, why });
+                }
+                self.record_contact(from.id, (is_halted, room), &message);
+                // Throttle before raft-rs responds with every entry the sender lacks.
+                self.throttle_full_disks();
+                self.forget_snapshot_request(from.id, is_halted);
+                self.note_refused_snapshot(from.id, &message);
+                self.on_message(from, epoch, message, out);
+                self.note_progress(from.id);
+            }
+            Input::SnapshotReceived { from, message, manifest, folder } => {
+                self.on_snapshot_received(from, message, (*manifest, folder), out);
+            }
+            Input::ProposeWrite { epoch, term, command, waiter } => {
+                self.on_propose((epoch, term), command, waiter, out);
+            }
+            Input::ReadIndexQuery { deadline, waiter } => {
+                self.on_read_index(Reader { deadline, waiter }, out);
+            }
+            Input::AppliedQuery { index, deadline, waiter } => {
+                self.on_await_applied(index, Reader { deadline, waiter }, out);
+            }
+            Input::AdminRequest { command, planned_for, waiter } => {
+                self.on_admin(command, planned_for, waiter, out)
+            }
+            Input::StatusQuery { waiter } => {
+                out.push(Output::Describe(waiter, Box::new(self.status())))
+            }
+            Input::EntriesPersisted { number } => self.on_persisted(number, out),
+            Input::EntriesApplied(outcome) => self.on_applied(outcome, out),
+            Input::SnapshotBegun { index } => self.on_snapshot_begun(index),
+            Input::SnapshotGenerated(made) => self.on_snapshot_generated(made, out),
+            Input::SnapshotInstalled { index, term } => {
+                self.on_snapshot_installed(index, term, out)
+            }
+            // raft-rs cannot undo accepting a snapshot, so the actor replaces this core instead.
+            Input::SnapshotUnusable => {}
+            Input::SnapshotSent { to, index, ok } => self.on_snapshot_sent(to, index, ok),
+            Input::StoreUnreachable { store } => self.on_unreachable(store),
+            Input::LogMayBeCut { durable, is_nearly_full } => {
+                self.on_cut_log(durable, is_nearly_full, out);
+            }
+            Input::LogIsLarge => self.node.mut_store().keep_less(),
+            Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
+            Input::Expelled { epoch } => self.on_expelled(epoch, out),
+            Input::Flush => self.on_flush(out),
+        }
+        self.spread_elections();
+    }
+
+    /// Campaigns immediately if this is the Region's only replica.
+    pub fn campaign_if_alone(&mut self) {
+        let alone = self.region().peers.len() == 1 && self.region().peer(self.me.id).is_some();
+        if alone {
+            // This fails only if a campaign is already in progress.
+            let _ = self.node.campaign();
+        }
+    }
+
+    /// Campaigns immediately, as after a leader transfer, so that the Region need not wait for an
+    /// election timeout. The replica must have led in `term` and just given up its lease, because
+    /// it crashed or because a leader transfer failed.
+    ///
+    /// Followers vote despite having just heard from a leader, which is safe because that leader
+    /// was this replica. A leader of a later term is not disrupted: its voters have moved past
+    /// `term` and reject the request. This holds only for the term after `term`, and only once.
+    pub fn resume_lead(&mut self, term: Term) {
+        let vote = self.node.raft.vote;
+        if self.term() != term || vote != self.me.id.get() {
+            return;
+        }
+        let mut order = Message::default();
+        order.set_msg_type(MessageType::MsgTimeoutNow);
+        order.from = self.me.id.get();
+        order.to = order.from;
+        order.term = term.get();
+        // Ignored if this replica may no longer lead; the others then hold an election.
+        let _ = self.node.step(order);
+        self.spread_elections();
+    }
+
+    /// Draws the election timeout from this core's seed, as raft-rs would use the process's random
+    /// source. Sets it on every call, because raft-rs may have drawn its own in the meantime.
+    fn spread_elections(&mut self) {
+        let key = (self.node.raft.term, self.node.raft.state);
+        if key != self.last_timeout_key {
+            self.last_timeout_key = key;
+            let ticks = self.options.election_ticks + self.rng.next() % self.options.election_ticks;
+            self.election_ticks = usize::try_from(ticks).unwrap_or(usize::MAX);
+        }
+        self.node.raft.set_randomized_election_timeout(self.election_ticks);
+    }
+
+    fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
+        self.set_priority();
+        if self.is_leader() || self.may_campaign() {
+            self.node.tick();
+        } else {
+            // Keep the election clock running so that this replica can still vote for another.
+            self.node.raft.election_elapsed += 1;
+        }
+        self.expire_reads(out);
+        if self.is_leader() {
+            self.tick_leader(out);
+        } else {
+            self.forget_silent_leader();
+        }
+        if self.node.raft.leader_id != raft::INVALID_ID {
+            self.leader_known = self.now;
+        }
+    }
+
+    fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
+        if self.now.since(self.last_report) >= self.options.report_interval {
+            self.report_due = true;
+        }
+        match self.node.raft.lead_transferee {
+            Some(target) => self.resend_timeout_now(target),
+            None if self.lease.is_forfeited() => self.end_term(),
+            None if self.must_step_down() => self.step_aside(false, out),
+            None => self.renew_idle_lease(),
+        }
+    }
+
+    /// Steps down when no replica has taken over. A forfeited lease cannot be renewed in the same
+    /// term (see `lease.rs`), so the leader campaigns for the next term unless it should not lead.
+    fn end_term(&mut self) {
+        let term = self.term();
+        let may_return = !self.must_step_down();
+        if self.is_only_voter() && self.has_unpersisted_entries() {
+            return; // It would win immediately, which raft-rs allows only with a durable log.
+        }
+        self.node.raft.become_follower(term.get(), raft::INVALID_ID);
+        if may_return {
+            self.resume_lead(term);
+        }
+    }
+
+    /// Returns whether this leader must step down. With a stuck disk it would complete no writes,
+    /// while its heartbeats kept other replicas from taking over (etcd#15247).
+    fn must_step_down(&self) -> bool {
+        self.halted || self.is_demoted() || self.is_stalled_alone()
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.is_majority(|_| false)
+    }
+
+    /// A replica may win an election while the entry that demotes it to learner is in flight.
+    /// raft-rs lets it keep leading, which would block its removal: a leader cannot be removed.
+    fn is_demoted(&self) -> bool {
+        self.region().peer(self.me.id).is_some_and(|peer| peer.role == PeerRole::Learner)
+    }
+
+    /// A campaign reads every committed entry that raft-rs considers unapplied. There must be few
+    /// of them, so a lagging replica catches up first; a halted one cannot, and may campaign anyway.
+    /// They must also be in the log, which after a snapshot holds only once the reset is durable.
+    fn may_campaign(&self) -> bool {
+        let has_caught_up = self.halted || !self.backlog.is_behind();
+        let has_entries = self.node.raft.raft_log.applied >= self.node.store().truncated().0.get();
+        self.node.raft.promotable() && has_caught_up && has_entries
+    }
+
+    /// Forgets a silent leader. raft-rs does so only when it campaigns, which a learner never does,
+    /// nor a replica that cannot apply a membership change. A removed replica must notice that it
+    /// has no leader, or it is never destroyed.
+    fn forget_silent_leader(&mut self) {
+        let leader = self.node.raft.leader_id;
+        if leader == raft::INVALID_ID || (self.may_campaign() && !self.halted) {
+            return;
+        }
+        if self.time_since_contact(PeerId(leader)) >= self.options.election_timeout() * 2 {
+            self.node.raft.become_follower(self.node.raft.term, raft::INVALID_ID);
+        }
+    }
+
+    fn on_message(
+        &mut self,
+        from: Peer,
+        epoch: RegionEpoch,
+        mut message: Message,
+        out: &mut Vec<Output<W>>,
+    ) {
+        if self.region().peer(from.id).is_none() {
+            let is_older = epoch.conf_ver < self.region().epoch.conf_ver;
+            if is_older && !self.region().peers.is_empty() && is_campaign(&message) {
+                out.push(Output::Tombstone(from));
+                return;
+            }
+            self.unknown_peers.insert(from.id, from);
+        }
+        let is_refused = is_vote_request(&message) && !self.may_vote()
+            || message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign()
+            || self.would_abandon_leader(&message)
+            || self.lacks_memory_for(&message);
+        if is_refused {
+            return;
+        }
+        if self.halted && !self.filter_while_halted(&mut message) {
+            return;
+        }
+        if !self.halted && self.is_overrun() {
+            message.mut_entries().clear();
+        }
+        // Only the leader's own contexts confirm reads (see `read.rs`). Snapshots arrive with their
+        // files as a separate input.
+        if matches!(
+            message.get_msg_type(),
+            MessageType::MsgReadIndex | MessageType::MsgPropose | MessageType::MsgSnapshot
+        ) {
+            return;
+        }
+        if message.get_msg_type() == MessageType::MsgTimeoutNow {
+            self.received_lead_from = Some((from.id, Term(message.term).next()));
+        }
+        // No response is needed if raft-rs rejects the message (unknown sender, stale term, or the
+        // empty message sent for a quarantined replica).
+        let _ = self.node.step(message);
+    }
+
+    /// A restarted replica does not know which leader it last acknowledged; see `lease.rs`.
+    fn may_vote(&self) -> bool {
+        self.is_newborn || self.now.since(self.started) >= self.options.election_timeout()
+    }
+
+    /// A response with a higher term makes raft-rs forget its leader, freeing it to vote at once.
+    /// That response may be a late one to an old campaign, while the leader's lease still relies on
+    /// this follower not voting for an election timeout. Leaders and candidates do step down.
+    fn would_abandon_leader(&self, message: &Message) -> bool {
+        let raft = &self.node.raft;
+        let follows = raft.state == StateRole::Follower
+            && raft.leader_id != raft::INVALID_ID
+            && raft.election_elapsed < raft.election_timeout();
+        follows && message.term > raft.term && is_response(message)
+    }
+
+    fn on_unreachable(&mut self, store: StoreId) {
+        if let Some(peer) = self.region().peer_on(store) {
+            self.node.report_unreachable(peer.id.get());
+        }
+    }
+
+    fn on_expelled(&mut self, epoch: RegionEpoch, out: &mut Vec<Output<W>>) {
+        let is_newer = epoch.conf_ver > self.region().epoch.conf_ver;
+        // Apply finishes any snapshot installation before it removes the data.
+        if is_newer && !self.is_leader() {
+            self.destroy(out);
+        }
+    }
+
+    fn on_cut_log(&mut self, durable: LogIndex, is_nearly_full: bool, out: &mut Vec<Output<W>>) {
+        let durable = durable.min(self.applied);
+        let CoreOptions { log_keep_entries, log_keep_bytes, log_after_snapshot, .. } = self.options;
+        let kept = self.node.mut_store().keeping(log_keep_entries, log_keep_bytes, durable);
+        let for_snapshots = if is_nearly_full { 0 } else { log_after_snapshot };
+        let oldest = self.node.store().before_last(for_snapshots, durable);
+        let slowest = if self.is_leader() {
+            let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min();
+            LogIndex(matched.unwrap_or(durable.get()))
+        } else {
+            // Only the leader knows which entries the others lack, and this replica may lead next.
+            LogIndex(0)
+        };
+        let needed = self.needed_after_snapshots(kept, oldest, out);
+        let needed = needed.filter(|_| !planted!(SnapshotsOutrun)).unwrap_or(durable);
+        let through = durable.min(slowest.max(kept)).min(needed);
+        let (truncated, _) = self.node.store().truncated();
+        if through > truncated && self.node.mut_store().compact(through).is_ok() {
+            out.push(Output::Compact(self.node.store().truncated()));
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        self.node.raft.state == StateRole::Leader
+    }
+
+    fn region(&self) -> &Region {
+        self.node.store().region()
+    }
+
+    fn term(&self) -> Term {
+        Term(self.node.raft.term)
+    }
+
+    fn leader(&self) -> Option<Peer> {
+        let id = PeerId(self.node.raft.leader_id);
+        self.region().peer(id).or_else(|| self.unknown_peers.get(&id).copied())
+    }
+
+    fn not_leader(&self) -> RegionError {
+        let leader = self.leader().filter(|peer| peer.id != self.me.id);
+        RegionError::NotLeader { region: self.region().id, leader }
+    }
+}
+
+fn is_vote_request(message: &Message) -> bool {
+    matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
+}
+
+fn is_response(message: &Message) -> bool {
+    matches!(
+        message.get_msg_type(),
+        MessageType::MsgAppendResponse
+            | MessageType::MsgHeartbeatResponse
+            | MessageType::MsgRequestVoteResponse
+            | MessageType::MsgRequestPreVoteResponse
+    )
+}
+
+fn is_campaign(message: &Message) -> bool {
+    is_vote_request(message) || message.get_msg_type() == MessageType::MsgTimeoutNow
+}

@@ -1,0 +1,166 @@
+//! Sends a Store's reports to PD and carries out PD's instructions.
+use super::{Store, tell};
+use crate::replica::region_peer::PeerMessage;
+use crate::replica::store::{StoreMessage, chores};
+use crate::runtime::cell::{Cx, ReplyTo};
+use std::time::Duration;
+use troupe_types::pd::{
+    Expulsion, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport, StoreInstructions,
+    StoreStats,
+};
+use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId};
+
+/// Minimum timeout for a call to PD.
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Store {
+    fn stats(&self, now: Moment) -> StoreStats {
+        let peers = self.parts.router.list();
+        let leaders = peers.iter().filter(|(_, handle)| handle.view.leads(now)).count();
+        let halted = peers
+            .iter()
+            .filter(|(_, handle)| handle.view.delegate().is_some_and(|d| d.halted))
+            .count();
+        use std::sync::atomic::Ordering::Relaxed;
+        StoreStats {
+            capacity_bytes: self.space.0,
+            available_bytes: self.space.1,
+            regions: (self.children.len() + self.quarantined.len()) as u64,
+            leaders: leaders as u64,
+            halted: (halted + self.quarantined.len()) as u64,
+            writes_total: self.parts.figures.commands.load(Relaxed),
+            reads_total: self.parts.reads.load(Relaxed),
+        }
+    }
+
+    /// Returns the replicas that may have been removed without knowing it: those that have long had
+    /// no leader, and those that cannot receive messages.
+    fn orphans(&self, now: Moment) -> Vec<(RegionId, Peer)> {
+        let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
+        let is_lost = |region: &RegionId| {
+            self.led.get(region).is_some_and(|seen| now.since(*seen) > patience)
+        };
+        let running = self.parts.router.list().into_iter();
+        let running = running.filter(|(region, _)| is_lost(region));
+        let running = running.map(|(region, handle)| (region, handle.peer));
+        let starting = self.starting.iter();
+        let starting = starting.filter(|(region, _)| self.parts.router.get(**region).is_none());
+        let not_running = self.quarantined.iter().chain(starting);
+        let not_running =
+            not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
+        running.chain(not_running).collect()
+    }
+
+    pub(super) fn ask_pd(
+        &self,
+        request: PdRequest,
+        cx: &mut Cx<'_, Self>,
+        then: impl FnOnce(&mut Self, PdResult, &mut Cx<'_, Self>) + 'static,
+    ) {
+        let deadline = cx.now().after(self.parts.options.times.heartbeat.max(PD_TIMEOUT));
+        cx.spawn(self.parts.pd.call(request, deadline), then);
+    }
+
+    pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_, Self>) {
+        self.relieve_disk();
+        let request = PdRequest::StoreHeartbeat {
+            store: self.parts.ident.store,
+            stats: self.stats(cx.now()),
+            bootstrapped: self.bootstrapped,
+            orphans: self.orphans(cx.now()),
+            directory: self.parts.directory.load().version,
+        };
+        self.ask_pd(request, cx, |store, result, cx| {
+            store.heartbeat_in_flight = false;
+            match result {
+                Ok(PdReply::StoreHeartbeat(instructions)) => {
+                    store.follow_instructions(instructions, cx)
+                }
+                Ok(other) => {
+                    tracing::error!(?other, "unexpected reply from PD to a store heartbeat");
+                }
+                Err(error) => tracing::debug!(%error, "cannot send the store heartbeat to PD"),
+            }
+        });
+    }
+
+    fn follow_instructions(&mut self, instructions: StoreInstructions, cx: &mut Cx<'_, Self>) {
+        self.parts.directory.update(&instructions.directory);
+        for expulsion in instructions.destroy {
+            self.expel(&expulsion, cx);
+        }
+        if !instructions.create.is_empty() && !self.bootstrapped && !self.bootstrapping {
+            self.bootstrap(instructions.create, cx);
+        }
+    }
+
+    fn bootstrap(&mut self, regions: Vec<Region>, _cx: &mut Cx<'_, Self>) {
+        self.bootstrapping = true;
+        let p = &self.parts;
+        let (engine, ident, me) = (p.engine.clone(), p.ident.clone(), self.me.clone());
+        self.on_disk("the Store's chores", move || {
+            let created = chores::bootstrap(engine.as_ref(), &ident, &regions);
+            tell(&me, StoreMessage::Bootstrapped { created });
+        });
+    }
+
+    /// Handles PD's notice that a replica is no longer a member. A running replica gets `Expelled`,
+    /// as it would from a peer. Any other is removed here, after the same epoch comparison.
+    fn expel(&mut self, Expulsion { region, peer, epoch }: &Expulsion, cx: &mut Cx<'_, Self>) {
+        if let Some(handle) = self.parts.router.get(*region) {
+            if handle.peer.id == peer.id {
+                let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: *epoch });
+            }
+            return;
+        }
+        let has_left =
+            |(id, known): &(PeerId, RegionEpoch)| *id == peer.id && epoch.conf_ver > known.conf_ver;
+        if self.quarantined.get(region).is_some_and(has_left) {
+            self.remove_quarantined(*region, peer.id, cx);
+        } else if self.starting.get(region).is_some_and(has_left) {
+            self.stop_starting(*region);
+        }
+    }
+
+    pub(super) fn send_reports(&mut self, reports: Vec<RegionReport>, cx: &mut Cx<'_, Self>) {
+        let again = reports.clone();
+        self.ask_pd(PdRequest::RegionHeartbeat { reports }, cx, move |store, result, cx| {
+            store.reporting = false;
+            match result {
+                Ok(PdReply::RegionHeartbeat(steps)) => store.take_steps(steps, &again, cx),
+                Ok(other) => tracing::error!(?other, "unexpected reply from PD to region reports"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot send region reports to PD");
+                    for report in again {
+                        store.reports.entry(report.region.id).or_insert(report);
+                    }
+                }
+            }
+        });
+    }
+
+    /// Executes the `steps` that PD planned from `reports`.
+    fn take_steps(
+        &mut self,
+        steps: Vec<(RegionId, RegionInstruction)>,
+        reports: &[RegionReport],
+        cx: &mut Cx<'_, Self>,
+    ) {
+        for (region, RegionInstruction::Do(command)) in steps {
+            let Some(handle) = self.parts.router.get(region) else { continue };
+            let Some(report) = reports.iter().find(|it| it.region.id == region) else { continue };
+            let planned_for = Some(report.region.epoch);
+            let (waiter, done) = ReplyTo::channel();
+            tracing::info!(%region, ?command, "executing an operator step from PD");
+            let told =
+                handle.mailbox.tell(PeerMessage::AdminRequest { command, planned_for, waiter });
+            if told.is_ok() {
+                cx.spawn(done, move |_, result, _| {
+                    if let Ok(Err(error)) = result {
+                        tracing::info!(%region, %error, "an operator step from PD was rejected");
+                    }
+                });
+            }
+        }
+    }
+}

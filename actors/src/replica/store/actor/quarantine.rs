@@ -1,0 +1,147 @@
+//! Moves replicas into and out of quarantine.
+//!
+//! Only Apply writes the state row of a replica that has data, because it may still be applying a
+//! membership change for the crashed replica. Until Apply replies, the Region stays in `changing`,
+//! and this Store does not create, release or remove a replica of it.
+use super::Store;
+use crate::replica::apply::ApplyMessage;
+use crate::replica::apply::executor::Task;
+use crate::replica::log_writer::LogMessage;
+use crate::runtime::cell::{Cx, ReplyTo};
+use crate::runtime::trace;
+use bytes::Bytes;
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::request::{RegionReply, RegionResult};
+use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
+
+impl Store {
+    /// Quarantines a replica that can no longer run.
+    pub(super) fn quarantine(&mut self, region: RegionId, reason: String, cx: &mut Cx<'_, Self>) {
+        self.set_quarantine(region, Some(reason), cx, move |store, replica, _| match replica {
+            Some(replica) => {
+                store.quarantined.insert(region, replica);
+            }
+            // The replica crashed while it was being destroyed.
+            None => store.forget_replica(region),
+        });
+    }
+
+    /// Removes a quarantined replica that has left its group, according to PD or a message for its
+    /// successor. It can no longer be released, and its data must be gone before a successor starts.
+    pub(super) fn remove_quarantined(
+        &mut self,
+        region: RegionId,
+        peer: PeerId,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        if self.quarantined.remove(&region).is_some() {
+            self.remove_expelled(region, peer, cx);
+        }
+    }
+
+    /// Stops supervising a replica that left its group while waiting to start, so that it cannot
+    /// start while its data is being removed. [`Store::remove_expelled`] then removes the data.
+    pub(super) fn stop_starting(&self, region: RegionId) {
+        if let Some(child) = self.children.get(&region) {
+            child.stop();
+        }
+    }
+
+    /// Removes a replica that has left its group and is not running.
+    pub(super) fn remove_expelled(
+        &mut self,
+        region: RegionId,
+        peer: PeerId,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        tracing::info!(%region, %peer, "removing a stopped replica that has left its group");
+        self.changing.insert(region);
+        let (reply, removed) = ReplyTo::channel();
+        let told = self.parts.apply.tell(ApplyMessage::DestroyData { region, peer, reply });
+        assert!(told.is_ok(), "Apply outlives the Store's work");
+        cx.spawn(removed, move |store, _, _| {
+            store.forget_replica(region);
+            store.changed(region);
+        });
+    }
+
+    /// Replies on behalf of a quarantined replica, so that a new leader immediately reports it as
+    /// down. Returns `false` if the recipient is not quarantined.
+    pub(super) fn reply_for_quarantined(&self, envelope: &RaftEnvelope) -> bool {
+        let known = self.quarantined.get(&envelope.region);
+        let Some((_, epoch)) = known.filter(|(peer, _)| *peer == envelope.to.id) else {
+            return false;
+        };
+        // Never reply to such a reply, or two Stores would exchange them forever.
+        if !envelope.is_tombstone && !envelope.message.is_empty() {
+            let answer = RaftEnvelope {
+                from: envelope.to,
+                to: envelope.from,
+                epoch: *epoch,
+                is_halted: true,
+                room: self.parts.space.disk_room(),
+                message: Bytes::new(),
+                ..envelope.clone()
+            };
+            let tags = trace::current().tags.next_hop();
+            self.parts.transport.send_raft(answer.to.store, vec![answer], tags);
+        }
+        true
+    }
+
+    fn set_quarantine(
+        &mut self,
+        region: RegionId,
+        reason: Option<String>,
+        cx: &mut Cx<'_, Self>,
+        then: impl FnOnce(&mut Self, Option<(PeerId, RegionEpoch)>, &mut Cx<'_, Self>) + 'static,
+    ) {
+        self.changing.insert(region);
+        let (reply, written) = ReplyTo::channel();
+        let task = Task::SetQuarantine { region, reason, reply };
+        let told = self.parts.apply.tell(ApplyMessage::Task(task));
+        assert!(told.is_ok(), "Apply outlives the Store's work");
+        cx.spawn(written, move |store, replica, cx| {
+            then(store, replica.ok().flatten(), cx);
+            store.changed(region);
+        });
+    }
+
+    fn changed(&mut self, region: RegionId) {
+        self.changing.remove(&region);
+        self.check_stopped();
+    }
+
+    /// Deletes a replica's log and actor registry entry once its data is durably gone.
+    fn forget_replica(&self, region: RegionId) {
+        let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
+        self.forget_quarantined(region);
+    }
+
+    fn forget_quarantined(&self, region: RegionId) {
+        let name = format!("store-{}/region-{region}", self.parts.ident.store);
+        self.parts.env.registry.forget_quarantined(&name);
+    }
+
+    /// Returns a quarantined replica to service.
+    pub(super) fn release(
+        &mut self,
+        region: RegionId,
+        reply: ReplyTo<RegionResult>,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        if self.quarantined.remove(&region).is_none() {
+            let why = "the replica is not in quarantine".to_owned();
+            reply.send(Err(RegionError::ChangeRefused { why }));
+            return;
+        }
+        self.set_quarantine(region, None, cx, move |store, _, cx| {
+            store.forget_quarantined(region);
+            // If the Store is stopping, the replica starts when the node restarts.
+            if store.stopping.is_none() {
+                store.start_peer(region, cx);
+            }
+            reply.send(Ok(RegionReply::Released));
+        });
+    }
+}

@@ -1,0 +1,165 @@
+//! Routes incoming messages to the replicas on this node's Stores. Runs on the network threads.
+use super::core::{Addressee, addressee};
+use super::{StoreHandle, StoreMessage};
+use crate::node::{RaftInbox, SessionService};
+use crate::replica::region_peer::PeerMessage;
+use crate::runtime::trace;
+use crate::transport::OutgoingSnapshot;
+use protobuf::Message as _;
+use raft::eraftpb;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::{StoreId, TraceTags};
+
+/// The Stores of this node.
+#[derive(Clone, Default)]
+pub struct LocalStores(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    stores: BTreeMap<StoreId, StoreHandle>,
+    /// Number of messages that were undecodable or addressed to another cluster or replica.
+    misdirected: AtomicU64,
+    /// Serves interactive transactions. Weak, because the service holds these Stores in turn.
+    sessions: OnceLock<Weak<dyn SessionService>>,
+}
+
+/// A weak [`LocalStores`] for components that a Store owns. Set once all Stores have started.
+#[derive(Clone, Default)]
+pub struct WeakStores(Arc<OnceLock<Weak<Inner>>>);
+
+impl WeakStores {
+    /// Returns the Stores, if they are running.
+    #[must_use]
+    pub fn get(&self) -> Option<LocalStores> {
+        self.0.get().and_then(Weak::upgrade).map(LocalStores)
+    }
+}
+
+impl LocalStores {
+    /// Groups `stores` and gives each a weak reference to the whole set.
+    #[must_use]
+    pub fn new(stores: impl IntoIterator<Item = StoreHandle>) -> Self {
+        let stores = stores.into_iter().map(|handle| (handle.id, handle)).collect();
+        let all = Self(Arc::new(Inner { stores, ..Inner::default() }));
+        for store in all.iter() {
+            let _ = store.siblings.0.set(Arc::downgrade(&all.0));
+        }
+        all
+    }
+
+    /// Registers the service for interactive transactions. Only a weak reference is kept.
+    pub fn serve_sessions(&self, sessions: &Arc<dyn SessionService>) {
+        let _ = self.0.sessions.set(Arc::downgrade(sessions));
+    }
+
+    /// Returns the service for interactive transactions, if there is one.
+    #[must_use]
+    pub fn sessions(&self) -> Option<Arc<dyn SessionService>> {
+        self.0.sessions.get().and_then(Weak::upgrade)
+    }
+
+    /// Returns the Store with `id`, if it is on this node.
+    #[must_use]
+    pub fn get(&self, id: StoreId) -> Option<&StoreHandle> {
+        self.0.stores.get(&id)
+    }
+
+    /// Iterates over the Stores in id order.
+    pub fn iter(&self) -> impl Iterator<Item = &StoreHandle> {
+        self.0.stores.values()
+    }
+
+    /// Returns how many messages were undecodable or addressed to another cluster or replica.
+    #[must_use]
+    pub fn misdirected(&self) -> u64 {
+        self.0.misdirected.load(Ordering::Relaxed)
+    }
+
+    fn deliver_one(&self, store: &StoreHandle, envelope: RaftEnvelope) {
+        let is_ours = envelope.cluster == store.cluster && envelope.to.store == store.id;
+        if !is_ours {
+            self.0.misdirected.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let Some(handle) = store.router.get(envelope.region) else {
+            let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(envelope));
+            return;
+        };
+        match addressee(handle.peer.id, &envelope) {
+            Addressee::Here => {}
+            Addressee::Successor => {
+                let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: envelope.epoch });
+                return;
+            }
+            Addressee::Nobody => {
+                self.0.misdirected.fetch_add(1, Ordering::Relaxed);
+                return;
+            }
+        }
+        let RaftEnvelope { from, epoch, is_halted, room, .. } = envelope;
+        if envelope.is_tombstone {
+            let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch });
+            return;
+        }
+        match parse(&envelope) {
+            Some(message) => {
+                let raft = PeerMessage::RaftReceived { from, epoch, is_halted, room, message };
+                let _ = handle.mailbox.tell(raft);
+            }
+            None => {
+                self.0.misdirected.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+/// Decodes the Raft message without copying its entries.
+fn parse(envelope: &RaftEnvelope) -> Option<eraftpb::Message> {
+    let mut message = eraftpb::Message::default();
+    let mut stream = protobuf::CodedInputStream::from_carllerche_bytes(&envelope.message);
+    message.merge_from(&mut stream).ok()?;
+    Some(message)
+}
+
+impl RaftInbox for LocalStores {
+    fn deliver(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
+        let Some(store) = self.0.stores.get(&to) else {
+            self.0.misdirected.fetch_add(messages.len() as u64, Ordering::Relaxed);
+            return;
+        };
+        trace::with_tags(tags, || {
+            for envelope in messages {
+                self.deliver_one(store, envelope);
+            }
+        });
+    }
+
+    fn deliver_snapshot(&self, to: StoreId, snapshot: OutgoingSnapshot) {
+        if let Some(store) = self.0.stores.get(&to) {
+            // If the message is dropped, the periodic cleanup removes the snapshot's files.
+            let _ = store.mailbox.tell(StoreMessage::SnapshotArrived(Box::new(snapshot)));
+        }
+    }
+
+    fn snapshot_folder(&self, to: StoreId) -> Option<PathBuf> {
+        self.0.stores.get(&to).map(|store| store.snapshot_folder.clone())
+    }
+
+    fn report_unreachable(&self, to: StoreId) {
+        for store in self.0.stores.values() {
+            for (_, handle) in store.router.list() {
+                let talks_to_it = handle
+                    .view
+                    .delegate()
+                    .is_some_and(|d| d.may_serve && d.region.peer_on(to).is_some());
+                if talks_to_it {
+                    let _ = handle.mailbox.tell(PeerMessage::StoreUnreachable { store: to });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The messages that a Store accepts.
+use super::core::Unrouted;
+use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
+use crate::runtime::cell::{Message, ReplyTo};
+use crate::runtime::supervision::Verdict;
+use crate::transport::OutgoingSnapshot;
+use std::time::Duration;
+use troupe_storage::engine::Collected;
+use troupe_types::pd::RegionReport;
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::request::RegionResult;
+use troupe_types::{LogIndex, PeerId, RegionEpoch, RegionError, RegionId};
+
+/// The message type of a Store.
+#[derive(Debug)]
+pub enum StoreMessage {
+    /// Inbox → Store: a message for a Region with no running replica. Raft retries if it is dropped.
+    UnroutedRaft(RaftEnvelope),
+    /// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
+    SnapshotArrived(Box<OutgoingSnapshot>),
+    /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
+    RegionReported(RegionReport),
+    /// RegionPeer → Store: the replica has left its group, and its data is durably removed.
+    PeerDestroyed(RegionId),
+    /// Supervisor → Store: a replica is starting and may have to wait for an installation or for its
+    /// previous incarnation's writes. It receives no messages until it is running.
+    PeerStarting {
+        region: RegionId,
+        /// The replica and its last known epoch.
+        replica: (PeerId, RegionEpoch),
+    },
+    /// Supervisor → Store: the supervision of a replica ended.
+    PeerEnded { region: RegionId, verdict: Verdict },
+    /// Administrator → Store: return a quarantined replica to service, and reply when it restarts. A
+    /// duplicate is rejected.
+    ReleaseReplica { region: RegionId, reply: ReplyTo<RegionResult> },
+    /// Node → Store: transfer leaders away, waiting at most `within`, then stop all replicas and
+    /// reply.
+    StopStore { within: Duration, reply: ReplyTo<()> },
+    /// Worker → Store: the decision on a message for a replica that is not running here. If the
+    /// replica is to be created, its state row has been written.
+    BirthDecided { region: RegionId, decision: Unrouted },
+    /// Worker → Store: the initial replicas have been created.
+    Bootstrapped { created: Vec<RegionId> },
+    /// Worker → Store: logs may be truncated up to these indexes.
+    LogsDurable { indexes: Vec<(RegionId, LogIndex)> },
+    /// Worker → Store: the disk's statistics.
+    DiskMeasured { space: (u64, u64) },
+    /// Worker → Store: Region reports with their sizes filled in.
+    RegionsMeasured { reports: Vec<RegionReport> },
+    /// Worker → Store: a garbage collection run has finished.
+    GarbageCollected(Collected),
+}
+
+impl Message for StoreMessage {
+    fn label(&self) -> (&'static str, Delivery) {
+        match self {
+            Self::UnroutedRaft(_) => ("UnroutedRaft", Droppable),
+            Self::SnapshotArrived(_) => ("SnapshotArrived", Droppable),
+            Self::RegionReported(_) => ("RegionReported", Droppable),
+            Self::PeerDestroyed(_) => ("PeerDestroyed", Must),
+            Self::PeerStarting { .. } => ("PeerStarting", Must),
+            Self::PeerEnded { .. } => ("PeerEnded", Must),
+            Self::ReleaseReplica { .. } => ("ReleaseReplica", Ask),
+            Self::StopStore { .. } => ("StopStore", Must),
+            Self::BirthDecided { .. } => ("BirthDecided", Must),
+            Self::Bootstrapped { .. } => ("Bootstrapped", Must),
+            Self::LogsDurable { .. } => ("LogsDurable", Must),
+            Self::DiskMeasured { .. } => ("Measured", Must),
+            Self::RegionsMeasured { .. } => ("Measured", Must),
+            Self::GarbageCollected(_) => ("GarbageCollected", Must),
+        }
+    }
+
+    fn detail(&self) -> [u64; 2] {
+        match self {
+            Self::GarbageCollected(run) => [run.records, u64::from(run.has_more)],
+            _ => [0, 0],
+        }
+    }
+
+    fn expire(self) {
+        if let Self::ReleaseReplica { reply, .. } = self {
+            reply.send(Err(RegionError::DeadlineExceeded));
+        }
+    }
+}

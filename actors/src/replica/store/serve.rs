@@ -1,0 +1,402 @@
+//! Serves Region-scoped requests on this node's Stores. This is the single entry point for both
+//! local and remote gateways.
+//!
+//! While the lease is valid, a leader read runs on the caller's thread without messaging the
+//! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
+//! disk have their own pool, so they never wait for a scan. The caller's thread never blocks on disk.
+use super::inbox::LocalStores;
+use super::{StoreHandle, StoreMessage};
+use crate::node::RegionService;
+use crate::replica::region_peer::{PeerMessage, Waiter};
+use crate::replica::router::PeerHandle;
+use crate::runtime::cell::{Refused, ReplyTo};
+use crate::runtime::trace::{self, OpenSpan, SpanKind};
+use futures::future::BoxFuture;
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use troupe_storage::engine::KvSnapshot;
+use troupe_storage::region_state::{ReplicaState, apply_state_in, replica_state_in};
+use troupe_storage::{StorageError, failure};
+use troupe_types::command::SMALL_READ;
+use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
+use troupe_types::request::{
+    AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
+};
+use troupe_types::{LogIndex, Moment, ReadCommand, RegionError, RegionId, StoreId, WriteCommand};
+
+mod locks;
+mod txn;
+
+#[cfg(test)]
+mod tests;
+
+/// Maximum number of keys in a point read that runs on the caller's thread.
+const MAX_INLINE_KEYS: usize = 16;
+/// Maximum byte limit of a point read that runs on the caller's thread, which has other work.
+const MAX_INLINE_BYTES: u64 = 1 << 20;
+
+impl RegionService for LocalStores {
+    fn has_store(&self, store: StoreId) -> bool {
+        self.get(store).is_some()
+    }
+
+    fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {
+        let Some(store) = self.get(request.store).cloned() else {
+            return Box::pin(async { Err(RegionError::WrongRecipient) });
+        };
+        let stores = self.clone();
+        let served = async move {
+            let RegionRequest { target, body, .. } = request;
+            match body {
+                RegionBody::Read {
+                    command: ReadCommand::ScanLocks { range, max_ts, limit },
+                    consistency: Consistency::Leader,
+                } => store.all_locks(target, (range, max_ts, limit), deadline).await,
+                RegionBody::Read { command, consistency } => {
+                    store.read(target, command, consistency, deadline).await
+                }
+                RegionBody::Write(command) => store.write(target, command, deadline).await,
+                RegionBody::Admin(command) => store.admin(target, command, deadline).await,
+                RegionBody::Status => {
+                    let handle = store.peer(target)?;
+                    let query = |waiter| PeerMessage::StatusQuery { waiter };
+                    store.ask(&handle, deadline, Outcome::NoEffect, query).await
+                }
+                RegionBody::ReadIndex => {
+                    let handle = store.peer(target)?;
+                    let index = store.read_index(&handle, deadline).await?;
+                    Ok(RegionReply::ReadIndex(index))
+                }
+                RegionBody::ReadAt { command, index } => {
+                    store.read_at(target, command, index, deadline).await
+                }
+                RegionBody::Release => store.release(target, deadline).await,
+                RegionBody::Txn(command) => store.txn(target, *command, deadline).await,
+                RegionBody::SnapshotReadIndex { ranges, view } => {
+                    store.snapshot_read_index(target, ranges, *view, deadline).await
+                }
+                RegionBody::Detect(request) => store.detect(target, request),
+                RegionBody::Session(request) => stores.session(target, *request, deadline).await,
+                RegionBody::LastLocks { range, safe_point, limit } => {
+                    store.last_locks(target, (range, safe_point, limit), deadline).await
+                }
+                RegionBody::LockWaits => store.lock_waits(target, deadline).await,
+            }
+        };
+        Box::pin(trace::scoped(trace::current().tags, served))
+    }
+}
+
+/// The outcome to report for a request that got no reply.
+#[derive(Clone, Copy)]
+enum Outcome {
+    NoEffect,
+    Unknown,
+}
+
+impl Outcome {
+    fn after_crash(self, region: RegionId) -> RegionError {
+        match self {
+            Self::NoEffect => RegionError::NotReady { region, why: NotReadyReason::Restarting },
+            Self::Unknown => RegionError::OutcomeUnknown { why: UnknownReason::ActorCrashed },
+        }
+    }
+
+    fn after_deadline(self) -> RegionError {
+        match self {
+            Self::NoEffect => RegionError::DeadlineExceeded,
+            Self::Unknown => RegionError::OutcomeUnknown { why: UnknownReason::Deadline },
+        }
+    }
+}
+
+impl StoreHandle {
+    fn peer(&self, target: RegionTarget) -> Result<PeerHandle, RegionError> {
+        let RegionTarget { region, .. } = target;
+        self.router.get(region).ok_or(RegionError::RegionNotFound { region, store: self.id })
+    }
+
+    /// Sends a request to the replica and waits for the reply until `deadline`.
+    async fn ask(
+        &self,
+        handle: &PeerHandle,
+        deadline: Moment,
+        outcome: Outcome,
+        message: impl FnOnce(Waiter) -> PeerMessage,
+    ) -> RegionResult {
+        let (reply, answer) = ReplyTo::channel();
+        let told = handle.mailbox.tell_by(message(reply), deadline);
+        told.map_err(|(refused, _)| refused_by(refused, handle.region))?;
+        self.await_reply(answer, deadline, outcome, handle.region).await
+    }
+
+    async fn await_reply<T>(
+        &self,
+        answer: oneshot::Receiver<Result<T, RegionError>>,
+        deadline: Moment,
+        outcome: Outcome,
+        region: RegionId,
+    ) -> Result<T, RegionError> {
+        match self.within(deadline, answer).await {
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(outcome.after_crash(region)),
+            None => Err(outcome.after_deadline()),
+        }
+    }
+
+    async fn within<T>(&self, deadline: Moment, answer: impl Future<Output = T>) -> Option<T> {
+        let left = deadline.since(self.env.now());
+        tokio::select! {
+            biased;
+            answer = answer => Some(answer),
+            () = self.env.spawner.sleep(left) => None,
+        }
+    }
+
+    async fn write(
+        &self,
+        target: RegionTarget,
+        command: WriteCommand,
+        deadline: Moment,
+    ) -> RegionResult {
+        let handle = self.peer(target)?;
+        // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:
+        // `DiskFull` would keep gateways from finding the new leader.
+        let leads = handle.view.delegate().and_then(|d| d.leader).map(|leader| leader.id);
+        if leads == Some(handle.peer.id) && self.space.refuses(command.stores_values()) {
+            return Err(RegionError::DiskFull { store: self.id });
+        }
+        let epoch = target.epoch;
+        let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
+        self.ask(&handle, deadline, Outcome::Unknown, request).await
+    }
+
+    async fn admin(
+        &self,
+        target: RegionTarget,
+        command: AdminCommand,
+        deadline: Moment,
+    ) -> RegionResult {
+        let handle = self.peer(target)?;
+        let request = |waiter| PeerMessage::AdminRequest { command, planned_for: None, waiter };
+        self.ask(&handle, deadline, Outcome::Unknown, request).await
+    }
+
+    async fn release(&self, target: RegionTarget, deadline: Moment) -> RegionResult {
+        let (reply, answer) = ReplyTo::channel();
+        let message = StoreMessage::ReleaseReplica { region: target.region, reply };
+        let told = self.mailbox.tell_by(message, deadline);
+        told.map_err(|_| busy(BusyReason::Mailbox))?;
+        self.await_reply(answer, deadline, Outcome::Unknown, target.region).await
+    }
+
+    async fn read(
+        &self,
+        target: RegionTarget,
+        command: ReadCommand,
+        consistency: Consistency,
+        deadline: Moment,
+    ) -> RegionResult {
+        let handle = self.peer(target)?;
+        let ts = command.view().map(|view| view.ts);
+        if let Some(refusal) = self.refuse_read(target, ts).await? {
+            return Ok(RegionReply::ReadRefused(Box::new(refusal)));
+        }
+        let blocking_locks = self.note_read(&command);
+        let asked = (!blocking_locks.is_empty()).then(|| command.clone());
+        let by_lease = match consistency {
+            Consistency::Leader => handle.view.lease_snapshot(&*self.engine, &*self.env.clock),
+            Consistency::Linearizable | Consistency::Follower => None,
+        };
+        let snapshot = match by_lease {
+            Some(snapshot) => snapshot,
+            None => {
+                self.read_index(&handle, deadline).await?;
+                self.consistent_view(target.region)?
+            }
+        };
+        let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
+        let reply = match asked {
+            Some(command) => blocking_locks.merge(&command, reply),
+            None => reply,
+        };
+        self.check_read(target, ts, reply)
+    }
+
+    async fn read_index(
+        &self,
+        handle: &PeerHandle,
+        deadline: Moment,
+    ) -> Result<LogIndex, RegionError> {
+        let query = |waiter| PeerMessage::ReadIndexQuery { deadline, waiter };
+        match self.ask(handle, deadline, Outcome::NoEffect, query).await? {
+            RegionReply::ReadIndex(index) => Ok(index),
+            other => unreachable!("a reader gets an index, not {other:?}"),
+        }
+    }
+
+    /// Waits briefly for the replica to apply `index`. One that is low on space or needs a snapshot
+    /// may lag for hours, so the caller is left enough time to try another.
+    async fn wait_until_applied(
+        &self,
+        handle: &PeerHandle,
+        index: LogIndex,
+        deadline: Moment,
+    ) -> RegionResult {
+        const MAX_WAIT: Duration = Duration::from_millis(200);
+        let now = self.env.now();
+        let until = now.after(MAX_WAIT.min(deadline.since(now) / 2));
+        let query = |waiter| PeerMessage::AppliedQuery { index, deadline: until, waiter };
+        match self.ask(handle, until, Outcome::NoEffect, query).await {
+            Err(RegionError::DeadlineExceeded) if self.env.now() < deadline => {
+                Err(RegionError::NotReady { region: handle.region, why: NotReadyReason::Lagging })
+            }
+            result => result,
+        }
+    }
+
+    async fn read_at(
+        &self,
+        target: RegionTarget,
+        command: ReadCommand,
+        index: LogIndex,
+        deadline: Moment,
+    ) -> RegionResult {
+        let handle = self.peer(target)?;
+        let ts = command.view().map(|view| view.ts);
+        self.wait_until_applied(&handle, index, deadline).await?;
+        let region = target.region;
+        let snapshot = self.consistent_view(region)?;
+        let applied = match apply_state_in(&*snapshot, region) {
+            Ok(Some(state)) => state.applied,
+            Ok(None) => return Err(RegionError::RegionNotFound { region, store: self.id }),
+            Err(error) => failure::fatal(&error),
+        };
+        let read = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
+        match self.check_read(target, ts, read)? {
+            RegionReply::Read(reply) => Ok(RegionReply::ReadAt { reply, applied }),
+            other => Ok(other),
+        }
+    }
+
+    /// Returns an engine view with the Region's data as of a single applied index. During a
+    /// snapshot installation the engine mixes old and new rows, which the replica's state row in
+    /// the same view reveals. The replica itself cannot tell: its old applied index still stands.
+    ///
+    /// A view taken under a lease needs no such check, because a leader never installs a snapshot.
+    fn consistent_view(&self, region: RegionId) -> Result<Arc<dyn KvSnapshot>, RegionError> {
+        let view = self.engine.snapshot();
+        match replica_state_in(&*view, region) {
+            Ok(Some(ReplicaState::Normal { .. })) => Ok(view),
+            Ok(Some(
+                ReplicaState::Applying { .. }
+                | ReplicaState::Uninitialised { .. }
+                | ReplicaState::Quarantined { .. },
+            )) => Err(RegionError::NotReady { region, why: NotReadyReason::Uninitialised }),
+            Ok(Some(ReplicaState::Tombstone { .. }) | None) => {
+                Err(RegionError::RegionNotFound { region, store: self.id })
+            }
+            Err(error) => failure::fatal(&error),
+        }
+    }
+
+    /// Reads from `snapshot`, provided the Region still has the epoch version the request was routed by.
+    async fn read_snapshot(
+        &self,
+        handle: &PeerHandle,
+        target: RegionTarget,
+        command: ReadCommand,
+        (snapshot, deadline): (Arc<dyn KvSnapshot>, Moment),
+    ) -> RegionResult {
+        let region = target.region;
+        let delegate = handle
+            .view
+            .delegate()
+            .ok_or(RegionError::NotReady { region, why: NotReadyReason::Restarting })?;
+        if delegate.region.epoch.version != target.epoch.version {
+            return Err(RegionError::EpochNotMatch { current: Box::new(delegate.region.clone()) });
+        }
+        if !command.is_inside(&delegate.region.range) {
+            return Err(RegionError::KeyNotInRegion { region });
+        }
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        let engine = (self.mailbox.entry().as_ref(), "engine");
+        let causes = trace::current().tags;
+        let _span = OpenSpan::begin(&self.env, &causes, SpanKind::EngineRead, "read", engine);
+        let now = self.env.clock.unix();
+        let points = match &command {
+            ReadCommand::RawGet { keys, max_bytes }
+            | ReadCommand::TxnGet { keys, max_bytes, .. } => Some((keys.len(), *max_bytes)),
+            _ => None,
+        };
+        let is_small = |(keys, bytes)| keys <= MAX_INLINE_KEYS && bytes <= MAX_INLINE_BYTES;
+        if points.is_some_and(is_small) {
+            let in_memory = snapshot.in_memory();
+            let view = in_memory.as_deref().unwrap_or(&*snapshot);
+            let found = self.lengths.read(view, &command, now);
+            if !matches!(found, Err(StorageError::NotInMemory)) {
+                return finish(found);
+            }
+        }
+        // Limit checksums: each is slow, and scans would queue behind all of them.
+        let turn = matches!(command, ReadCommand::RawChecksum { .. })
+            .then(|| self.checksums.clone().try_acquire_owned())
+            .transpose()
+            .map_err(|_| busy(BusyReason::ReadPool))?;
+        let (reply, answer) = ReplyTo::channel();
+        let (current, lengths) = (trace::current(), self.lengths.clone());
+        // Many large values would keep small reads waiting.
+        let is_short = points.is_some_and(|read| read.0 == 1 || is_small(read));
+        let (pool, room) = if is_short {
+            (&self.point_reads, &self.point_read_budget)
+        } else {
+            (&self.read_pool, &self.scan_budget)
+        };
+        let room = room.clone().try_acquire_many_owned(queued_bytes(&command));
+        let room = room.map_err(|_| busy(BusyReason::ReadPool))?;
+        pool.run(Box::new(move || {
+            let _held = (turn, room);
+            if reply.is_abandoned() {
+                return;
+            }
+            let result = trace::with(current, || lengths.read(&*snapshot, &command, now));
+            drop(snapshot);
+            reply.send(finish(result));
+        }));
+        self.await_reply(answer, deadline, Outcome::NoEffect, region).await
+    }
+}
+
+/// Returns the bytes charged to a queued or running read. A read with no limit of its own is
+/// internal and rarely large.
+fn queued_bytes(command: &ReadCommand) -> u32 {
+    const MAX_BYTES: u64 = 64 << 20;
+    let bytes = command.max_bytes().unwrap_or(SMALL_READ).clamp(SMALL_READ, MAX_BYTES);
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+/// An engine that fails to read is damaged, so the process aborts and other replicas take over.
+fn finish(result: Result<troupe_types::ReadReply, StorageError>) -> RegionResult {
+    match result {
+        Ok(reply) => Ok(RegionReply::Read(reply)),
+        Err(error) if error.is_deterministic() => {
+            Err(RegionError::Malformed { what: error.to_string() })
+        }
+        Err(error) => failure::fatal(&error),
+    }
+}
+
+fn busy(what: BusyReason) -> RegionError {
+    RegionError::ServerIsBusy { what, backoff_ms: 10 }
+}
+
+/// Converts a mailbox rejection into an error that tells the sender the request had no effect.
+fn refused_by(refused: Refused, region: RegionId) -> RegionError {
+    match refused {
+        Refused::Full { .. } => busy(BusyReason::Mailbox),
+        Refused::Down { .. } => RegionError::NotReady { region, why: NotReadyReason::Restarting },
+    }
+}

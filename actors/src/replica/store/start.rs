@@ -1,0 +1,345 @@
+//! Starts a Store: finds its replicas, then starts its actors in order.
+use super::collector::CollectOptions;
+use super::core::ChoreTimes;
+use super::inbox::WeakStores;
+use super::oracle_time::OracleTime;
+use super::safe_point::TxnSafePoint;
+use super::space::{DiskSpace, SpaceOf};
+use super::{Store, chores, recovery};
+use crate::node::{PdCaller, SharedDirectory};
+use crate::replica::apply::executor::{ApplyStats, Executor};
+use crate::replica::apply::{Apply, ApplyParts};
+use crate::replica::deadlock::{DetectorClient, DetectorHost};
+use crate::replica::log_writer::{LogMessage, LogWriter};
+use crate::replica::region_peer::core::CoreOptions;
+use crate::replica::router::Router;
+use crate::replica::snapshot::SnapshotMessage;
+use crate::replica::snapshot::folders::FoldersInUse;
+use crate::replica::txn_scheduler;
+use crate::replica::txn_scheduler::{
+    ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
+};
+use crate::runtime::cell::{Acts, Mailbox, Port};
+use crate::runtime::env::{Env, Worker};
+use crate::runtime::registry::ActorId;
+use crate::runtime::supervision::{Policy, start_essential, start_essential_as};
+use crate::transport::Transport;
+use arc_swap::ArcSwap;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use troupe_storage::StorageError;
+use troupe_storage::engine::{Cf, KvEngine};
+use troupe_storage::raft_log::RaftLog;
+use troupe_storage::read::Lengths;
+use troupe_storage::region_state::{ReplicaState, StoreIdent};
+use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
+
+/// Maximum checksums queued or running on a Store, since scans queue behind them.
+const MAX_CHECKSUMS: usize = 4;
+/// Maximum total bytes that the reads in one queue may return. Further reads are rejected as busy.
+const QUEUED_READ_BYTES: usize = 1 << 30;
+
+/// A Store's limits and timeouts.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreOptions {
+    pub core: CoreOptions,
+    pub times: ChoreTimes,
+    /// How often a replica may crash and be restarted.
+    pub policy: Policy,
+    /// The process aborts if the replica crashes within `storm_window` exceed both this number and
+    /// 1% of the replicas.
+    pub storm_min: usize,
+    /// See `storm_min`.
+    pub storm_window: Duration,
+    /// How long a replica may be leaderless before the Store checks its membership with PD.
+    pub orphan_after: Duration,
+    /// Measures the disk's capacity and free space.
+    pub space_of: SpaceOf,
+    /// Size of the reserve file, which is released when the disk fills up.
+    pub reserve_bytes: u64,
+    /// Number of scan threads, and also of point read threads.
+    pub read_threads: usize,
+    /// Number of threads for transactional commands.
+    pub txn_threads: usize,
+    /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
+    pub trust: Duration,
+    pub collect: CollectOptions,
+}
+
+/// Garbage collection statistics since the Store started.
+#[derive(Debug, Default)]
+pub struct GcStats {
+    /// Completed runs.
+    pub runs: AtomicU64,
+    /// Records removed.
+    pub records: AtomicU64,
+}
+
+/// Replicas found on disk.
+#[derive(Clone, Debug, Default)]
+pub struct Found {
+    /// Replicas to start.
+    pub replicas: Vec<RegionId>,
+    /// Quarantined replicas and their last known epochs.
+    pub quarantined: Vec<(RegionId, (PeerId, RegionEpoch))>,
+}
+
+/// A Store's data directory, engine and Raft log.
+#[derive(Clone)]
+pub struct StoreDisks {
+    pub folder: PathBuf,
+    pub engine: Arc<dyn KvEngine>,
+    pub log: Arc<dyn RaftLog>,
+}
+
+/// The dependencies that a node provides to a Store.
+pub struct StoreSetup {
+    pub env: Env,
+    pub ident: StoreIdent,
+    pub disks: StoreDisks,
+    pub transport: Arc<dyn Transport>,
+    /// The cluster's nodes.
+    pub directory: SharedDirectory,
+    pub pd: Arc<dyn PdCaller>,
+    pub snapshots: Port<SnapshotMessage>,
+    pub snapshot_folder: PathBuf,
+    /// Received snapshots that cleanup must not remove.
+    pub snapshots_in_use: FoldersInUse,
+    /// From [`find_replicas`].
+    pub found: Found,
+    pub options: StoreOptions,
+}
+
+/// Dependencies of the Store actor.
+pub struct StoreParts {
+    pub(super) env: Env,
+    pub(super) ident: StoreIdent,
+    pub(super) engine: Arc<dyn KvEngine>,
+    pub(super) log: Arc<dyn RaftLog>,
+    pub(super) space: Arc<DiskSpace>,
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) directory: SharedDirectory,
+    pub(super) pd: Arc<dyn PdCaller>,
+    pub(super) snapshots: Port<SnapshotMessage>,
+    pub(super) snapshot_folder: PathBuf,
+    pub(super) log_writer: Mailbox<LogWriter>,
+    pub(super) apply: Mailbox<Apply>,
+    pub(super) scheduler: Port<SchedulerMessage>,
+    pub(super) safe_point: TxnSafePoint,
+    pub(super) oracle_time: Arc<OracleTime>,
+    pub(super) router: Arc<Router>,
+    pub(super) chores: Arc<dyn Worker>,
+    pub(super) gc_worker: Arc<dyn Worker>,
+    pub(super) garbage: Arc<GcStats>,
+    pub(super) figures: Arc<ApplyStats>,
+    pub(super) reads: Arc<AtomicU64>,
+    pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
+    pub(super) found: Found,
+    pub(super) options: StoreOptions,
+}
+
+/// A handle for making requests to a running Store. Cheap to clone.
+#[derive(Clone)]
+pub struct StoreHandle {
+    pub id: StoreId,
+    pub cluster: ClusterId,
+    pub mailbox: Mailbox<Store>,
+    pub router: Arc<Router>,
+    pub engine: Arc<dyn KvEngine>,
+    pub log: Arc<dyn RaftLog>,
+    /// Runs scans.
+    pub read_pool: Arc<dyn Worker>,
+    /// One permit for each checksum that may be queued or run at the same time.
+    pub checksums: Arc<Semaphore>,
+    /// Runs point reads that may wait for the disk.
+    pub point_reads: Arc<dyn Worker>,
+    /// Budget for the total bytes that the reads queued for `read_pool` may return.
+    pub scan_budget: Arc<Semaphore>,
+    /// The equivalent budget for `point_reads`.
+    pub point_read_budget: Arc<Semaphore>,
+    /// Lengths of values that did not fit in a response.
+    pub lengths: Arc<Lengths>,
+    pub env: Env,
+    pub snapshot_folder: PathBuf,
+    pub space: Arc<DiskSpace>,
+    /// The lower bound on the timestamps that the Store serves.
+    pub safe_point: TxnSafePoint,
+    /// The upper bound on the timestamps that the Store serves.
+    pub oracle_time: Arc<OracleTime>,
+    /// Executes transactional commands.
+    pub scheduler: SchedulerHandle,
+    /// Coordinates readers with committing transactions.
+    pub concurrency: Arc<ConcurrencyManager>,
+    /// The wait-for graph, used while this Store leads the system Region.
+    pub deadlocks: Arc<DetectorHost>,
+    /// All Stores of the node, once they are started.
+    pub siblings: WeakStores,
+    /// Number of reads served.
+    pub reads: Arc<AtomicU64>,
+    pub figures: Arc<ApplyStats>,
+    pub garbage: Arc<GcStats>,
+    /// The engine's latest health statistics.
+    pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
+}
+
+/// Finds the replicas on disk.
+///
+/// # Errors
+/// Fails on a disk error, or if a row cannot be decoded.
+pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
+    let mut rows = Vec::new();
+    let range = KeyRange::prefix(b"R");
+    engine.snapshot().scan(Cf::Raft, &range, false, &mut |key, value| {
+        rows.push((key.to_vec(), value.to_vec()));
+        ControlFlow::Continue(())
+    })?;
+    let mut found = Found::default();
+    for (key, value) in rows {
+        let region = key.get(1..9).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
+        let region = RegionId(region.ok_or_else(|| StorageError::Inconsistent {
+            detail: format!("invalid replica state key {key:?}"),
+        })?);
+        let state = codec::decode::<ReplicaState>(&value)
+            .map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
+        match state {
+            // An unfinished installation is completed before the replica starts (see `PeerSpec`).
+            ReplicaState::Uninitialised { .. }
+            | ReplicaState::Normal { .. }
+            | ReplicaState::Applying { .. } => found.replicas.push(region),
+            ReplicaState::Quarantined { peer, region: shape, .. } => {
+                found.quarantined.push((region, (peer, shape.epoch)));
+            }
+            ReplicaState::Tombstone { .. } => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Starts the Store's actors under `parent`, on the caller's arbiter.
+pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
+    let StoreSetup { env, ident, disks, options, .. } = setup;
+    let name = |part: &str| format!("store-{}/{part}", ident.store);
+    let thread = |part: &str, threads: usize| {
+        env.spawner.worker(&format!("s{}-{part}", ident.store), threads)
+    };
+    let own = format!("store-{}", ident.store);
+    let entry = env.registry.register(Store::KIND, own, parent, env.cells.recorder_inputs);
+    let router = Arc::new(Router::default());
+    let space = DiskSpace::new(disks.folder.clone(), options.space_of, options.reserve_bytes);
+    let space = Arc::new(space);
+    // Check the disk now, or the replicas would initially report plenty of free space.
+    space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
+    let figures = Arc::new(ApplyStats::default());
+    let (log, engine) = (disks.log.clone(), disks.engine.clone());
+    let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
+        LogWriter::new(me, log, thread("log", 1), router.clone(), space.clone())
+    });
+    // Sent before any replica starts, so that it cannot remove the log of a new one.
+    for region in chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log)) {
+        let told = log_writer.tell(LogMessage::ForgetLog(region));
+        assert!(told.is_ok(), "the log writer has just been started");
+    }
+    let faults = env.faults.clone();
+    let apply = ApplyParts {
+        executor: Executor::new(engine.clone(), faults, ident.store, figures.clone()),
+        engine,
+        thread: thread("apply", 1),
+        installer: thread("install", 1),
+        router: router.clone(),
+        snapshots_in_use: setup.snapshots_in_use.clone(),
+    };
+    let apply = start_essential(env, entry.id, name("apply"), |me| Apply::new(me, apply));
+    let reads = Arc::new(AtomicU64::new(0));
+    let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
+    let safe_point = TxnSafePoint::unknown(options.trust);
+    let oracle_time = Arc::new(OracleTime::new(env.clone(), setup.pd.clone()));
+    let garbage = Arc::new(GcStats::default());
+    let concurrency = Arc::new(ConcurrencyManager::default());
+    let siblings = WeakStores::default();
+    let (transport, directory) = (setup.transport.clone(), setup.directory.clone());
+    let detector = DetectorClient::new(env.clone(), transport, directory, siblings.clone());
+    let scheduler = SchedulerParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        engine: disks.engine.clone(),
+        pd: setup.pd.clone(),
+        detector: Arc::new(detector),
+        concurrency: concurrency.clone(),
+        space: space.clone(),
+        safe_point: safe_point.clone(),
+        execute: troupe_storage::txn::execute,
+        worker: thread("txn", options.txn_threads),
+        threads: options.txn_threads,
+        options: SchedulerOptions::default(),
+        policy: options.policy,
+    };
+    let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let parts = StoreParts {
+        env: env.clone(),
+        ident: ident.clone(),
+        engine: disks.engine.clone(),
+        log: disks.log.clone(),
+        space: space.clone(),
+        transport: setup.transport.clone(),
+        directory: setup.directory.clone(),
+        pd: setup.pd.clone(),
+        snapshots: setup.snapshots.clone(),
+        snapshot_folder: setup.snapshot_folder.clone(),
+        log_writer,
+        apply,
+        scheduler: scheduler.port.clone(),
+        safe_point: safe_point.clone(),
+        oracle_time: oracle_time.clone(),
+        router: router.clone(),
+        chores: thread("chores", 1),
+        gc_worker: thread("gc", 1),
+        garbage: garbage.clone(),
+        figures: figures.clone(),
+        reads: reads.clone(),
+        health: health.clone(),
+        found: setup.found.clone(),
+        options: *options,
+    };
+    let mailbox = start_essential_as(env, entry, |me| Store::new(me, parts));
+    StoreHandle {
+        id: ident.store,
+        cluster: ident.cluster,
+        mailbox,
+        router,
+        engine: disks.engine.clone(),
+        log: disks.log.clone(),
+        read_pool: thread("read", options.read_threads),
+        checksums: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
+        point_reads: thread("get", options.read_threads),
+        scan_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
+        point_read_budget: Arc::new(Semaphore::new(QUEUED_READ_BYTES)),
+        lengths: Arc::default(),
+        env: env.clone(),
+        snapshot_folder: setup.snapshot_folder.clone(),
+        space,
+        safe_point,
+        oracle_time,
+        scheduler,
+        concurrency,
+        deadlocks: Arc::default(),
+        siblings,
+        reads,
+        figures,
+        garbage,
+        health,
+    }
+}
+
+/// Creates the system Region's first replica on the first Store of a new cluster.
+pub fn create_system_region(
+    disks: &StoreDisks,
+    store: StoreId,
+    region: &troupe_types::Region,
+) -> Result<(), StorageError> {
+    recovery::create_replicas(&*disks.engine, store, std::slice::from_ref(region)).map(|_| ())
+}

@@ -1,0 +1,250 @@
+//! The actix actor that wraps each of our actors. It adds tracing, deadlines and recording, flushes
+//! after each batch, and yields so that a hot actor cannot starve its arbiter.
+use super::mailbox::{Header, Traced};
+use super::recorder::Recorded;
+use super::{Acts, Mailbox, Message};
+use crate::runtime::env::Env;
+use crate::runtime::registry::{ActorEntry, ActorId};
+use crate::runtime::trace::{self, Current, OpenSpan, Place, SpanKind, micros};
+use actix::{Actor, AsyncContext, Context, Handler};
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use troupe_types::{Generation, Moment, TraceTags};
+
+/// Maximum number of messages between flushes. Bounds the latency that a full mailbox adds.
+const MAX_BATCH: u32 = 512;
+
+/// The cell's own state.
+struct Frame {
+    env: Env,
+    entry: Arc<ActorEntry>,
+    generation: Generation,
+    /// Deadline of the message being handled.
+    deadline: Moment,
+    /// Whether a flush is scheduled.
+    is_dirty: bool,
+    /// Messages since the last flush.
+    batch: u32,
+    /// Messages since the cell last yielded.
+    streak: u32,
+    /// Tags of all messages since the last flush.
+    batch_tags: TraceTags,
+}
+
+/// The generic actix actor that runs an `A`.
+pub struct Cell<A: Acts> {
+    actor: A,
+    frame: Frame,
+}
+
+/// The context passed to an actor's handlers.
+pub struct Cx<'a, A: Acts> {
+    ctx: &'a mut Context<Cell<A>>,
+    frame: &'a mut Frame,
+}
+
+impl<A: Acts> Cell<A> {
+    pub(crate) fn new(actor: A, env: Env, entry: Arc<ActorEntry>, generation: Generation) -> Self {
+        let frame = Frame {
+            env,
+            entry,
+            generation,
+            deadline: Moment(u64::MAX),
+            is_dirty: false,
+            batch: 0,
+            streak: 0,
+            batch_tags: TraceTags::NONE,
+        };
+        Self { actor, frame }
+    }
+
+    fn enter(
+        &mut self,
+        tags: TraceTags,
+        ctx: &mut Context<Self>,
+        act: impl FnOnce(&mut A, &mut Cx<'_, A>),
+    ) {
+        let current = Current { actor: self.frame.entry.id, tags };
+        let mut cx = Cx { ctx, frame: &mut self.frame };
+        let actor = &mut self.actor;
+        trace::with(current, || act(actor, &mut cx));
+    }
+
+    fn record(&self, at: Moment, input: &'static str, detail: [u64; 2]) {
+        let generation = self.frame.generation;
+        self.frame.entry.recorder.push(Recorded { at, generation, input, detail });
+    }
+
+    fn flush(&mut self, ctx: &mut Context<Self>) {
+        self.frame.is_dirty = false;
+        self.frame.batch = 0;
+        let tags = std::mem::take(&mut self.frame.batch_tags);
+        self.record(self.frame.env.now(), "flush", [0, 0]);
+        self.enter(tags, ctx, |actor, cx| actor.flush(cx));
+    }
+
+    /// Schedules a flush, and periodically yields to the other actors on the arbiter.
+    fn after_input(&mut self, ctx: &mut Context<Self>) {
+        self.frame.batch += 1;
+        self.frame.streak += 1;
+        if self.frame.batch >= MAX_BATCH {
+            self.flush(ctx);
+        } else if !self.frame.is_dirty {
+            self.frame.is_dirty = true;
+            ctx.notify(FlushBatch);
+        }
+        if self.frame.streak >= self.frame.env.cells.yield_after_messages {
+            self.frame.streak = 0;
+            ctx.wait(actix::fut::wrap_future(tokio::task::yield_now()));
+        }
+    }
+
+    /// Opens a span for handling `message`, if it is traced.
+    fn span(&self, name: &'static str, message: &A::Message, header: &Header) -> Option<OpenSpan> {
+        let Frame { env, entry, .. } = &self.frame;
+        let mut open = OpenSpan::begin(env, &header.tags, SpanKind::Message, name, entry.as_ref())?;
+        open.span.about = message.about().into();
+        open.span.from = env.registry.get(header.from).map(|from| Place::from(from.as_ref()));
+        open.span.bytes = message.bytes() as u64;
+        open.span.sent = header.sent;
+        Some(open)
+    }
+}
+
+impl<A: Acts> Actor for Cell<A> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.enter(TraceTags::NONE, ctx, |actor, cx| actor.started(cx));
+        self.after_input(ctx);
+    }
+}
+
+impl<A: Acts> Handler<Traced<A::Message>> for Cell<A> {
+    type Result = ();
+
+    fn handle(&mut self, traced: Traced<A::Message>, ctx: &mut Self::Context) {
+        let Traced { message, header } = traced;
+        let entry = self.frame.entry.clone();
+        entry.depth.fetch_sub(1, Ordering::Relaxed);
+        entry.bytes.fetch_sub(message.bytes(), Ordering::Relaxed);
+        let began = self.frame.env.now();
+        if header.deadline <= began {
+            message.expire();
+            self.after_input(ctx);
+            return;
+        }
+        let (name, _) = message.label();
+        self.record(began, name, message.detail());
+        entry.set_last_message(name);
+        let span = self.span(name, &message, &header);
+        let tags = trace::tags_of(span.as_ref());
+        self.frame.batch_tags.merge(&tags);
+        self.frame.deadline = header.deadline;
+        self.enter(tags, ctx, |actor, cx| actor.on(message, cx));
+        drop(span);
+        let ended = self.frame.env.now();
+        entry.handled.fetch_add(1, Ordering::Relaxed);
+        entry.max_wait_us.fetch_max(micros(began.since(header.sent)), Ordering::Relaxed);
+        entry.busy_us.fetch_add(micros(ended.since(began)), Ordering::Relaxed);
+        self.after_input(ctx);
+    }
+}
+
+/// Cell → itself: flush after the messages already queued.
+struct FlushBatch;
+
+impl actix::Message for FlushBatch {
+    type Result = ();
+}
+
+impl<A: Acts> Handler<FlushBatch> for Cell<A> {
+    type Result = ();
+
+    fn handle(&mut self, _: FlushBatch, ctx: &mut Self::Context) {
+        if self.frame.is_dirty {
+            self.flush(ctx);
+        }
+    }
+}
+
+impl<A: Acts> Cx<'_, A> {
+    /// Returns the node's environment.
+    #[must_use]
+    pub fn env(&self) -> &Env {
+        &self.frame.env
+    }
+
+    /// Returns the current monotonic time.
+    #[must_use]
+    pub fn now(&self) -> Moment {
+        self.frame.env.now()
+    }
+
+    /// Returns the deadline of the current message, after which its sender stops waiting.
+    #[must_use]
+    pub fn deadline(&self) -> Moment {
+        self.frame.deadline
+    }
+
+    /// Returns the generation of this incarnation.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.frame.generation
+    }
+
+    /// Returns this actor's registry entry.
+    #[must_use]
+    pub fn entry(&self) -> &Arc<ActorEntry> {
+        &self.frame.entry
+    }
+
+    /// Returns this actor's registry id.
+    #[must_use]
+    pub fn id(&self) -> ActorId {
+        self.frame.entry.id
+    }
+
+    /// Returns the address of this incarnation. An actor that holds its own mailbox never stops on
+    /// its own, so pass it only to things that are dropped with the actor.
+    #[must_use]
+    pub fn mailbox(&self) -> Mailbox<A> {
+        Mailbox::new(self.ctx.address(), self.frame.entry.clone(), self.frame.env.clone())
+    }
+
+    /// Calls [`Acts::wake`] with `token` after `delay`. A crash or stop cancels it.
+    pub fn wake_after(&mut self, delay: Duration, token: u64) {
+        use actix::ActorFutureExt;
+        let sleep = self.frame.env.spawner.sleep(delay);
+        let timer = actix::fut::wrap_future::<_, Cell<A>>(sleep);
+        self.ctx.spawn(timer.map(move |(), cell: &mut Cell<A>, ctx| {
+            cell.record(cell.frame.env.now(), "wake", [token, 0]);
+            cell.enter(TraceTags::NONE, ctx, |actor, cx| actor.wake(token, cx));
+            cell.after_input(ctx);
+        }));
+    }
+
+    /// Runs `future` concurrently with this actor's handlers and passes its result to `then` as a
+    /// new input. A crash or stop cancels it.
+    pub fn spawn<T: 'static>(
+        &mut self,
+        future: impl Future<Output = T> + 'static,
+        then: impl FnOnce(&mut A, T, &mut Cx<'_, A>) + 'static,
+    ) {
+        use actix::ActorFutureExt;
+        let tags = trace::current().tags;
+        let future = actix::fut::wrap_future::<_, Cell<A>>(future);
+        self.ctx.spawn(future.map(move |result, cell: &mut Cell<A>, ctx| {
+            cell.enter(tags, ctx, |actor, cx| then(actor, result, cx));
+            cell.after_input(ctx);
+        }));
+    }
+
+    /// Stops this actor after the current message.
+    pub fn stop(&mut self) {
+        use actix::ActorContext;
+        self.ctx.stop();
+    }
+}

@@ -1,0 +1,184 @@
+//! An actor's environment: clock, randomness, workers for blocking work, the registry, the trace
+//! ring and (in tests) fault injection. The simulator supplies its own version of each.
+use crate::runtime::registry::Registry;
+use crate::runtime::trace::TraceRing;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
+use troupe_types::{Moment, RegionId, UnixMillis};
+
+/// A source of monotonic and wall-clock time.
+pub trait Clock: Send + Sync + 'static {
+    /// Returns the monotonic time, which never goes backwards.
+    fn now(&self) -> Moment;
+    /// Returns the wall-clock time, for expiry and display.
+    fn unix(&self) -> UnixMillis;
+    /// Returns the wall-clock time in microseconds, for traces.
+    fn unix_micros(&self) -> u64 {
+        self.unix().get().saturating_mul(1000)
+    }
+}
+
+/// A random number generator, created by [`Rngs`].
+pub trait Rng: Send + 'static {
+    /// Returns 64 random bits.
+    fn next_u64(&mut self) -> u64;
+
+    /// Returns a number in `[low, high)`. Panics if the range is empty.
+    fn between(&mut self, low: u64, high: u64) -> u64 {
+        assert!(low < high, "cannot sample an empty range");
+        low + self.next_u64() % (high - low)
+    }
+}
+
+/// A factory for random number generators.
+pub trait Rngs: Send + Sync + 'static {
+    /// Creates a generator. In the simulator, its output depends only on the seed and `purpose`.
+    fn rng(&self, purpose: &str) -> Box<dyn Rng>;
+}
+
+/// A piece of blocking work.
+pub type Job = Box<dyn FnOnce() + Send>;
+
+/// Wraps a job that its Store depends on, so that a panic in it terminates the process.
+pub fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> Job {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+    Box::new(move || {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
+            let message = crate::runtime::supervision::life::panic_message(panic.as_ref());
+            troupe_storage::failure::abort_process(&format!("{name} panicked: {message}"));
+        }
+    })
+}
+
+/// Runs blocking work off the arbiter threads.
+pub trait Worker: Send + Sync + 'static {
+    /// Queues `job`. A worker with one thread runs jobs in order.
+    fn run(&self, job: Job);
+}
+
+/// Creates worker threads, tasks and timers.
+pub trait Spawner: Send + Sync + 'static {
+    /// Creates a worker with `threads` threads.
+    fn worker(&self, name: &str, threads: usize) -> Arc<dyn Worker>;
+
+    /// Runs `future` on the caller's arbiter.
+    fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
+
+    /// Completes after `duration`.
+    fn sleep(&self, duration: std::time::Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+}
+
+/// A point at which tests can inject a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum FaultPoint {
+    /// While a Region peer handles a message.
+    PeerStep,
+    /// While a Region peer flushes its batch.
+    PeerFlush,
+    /// While a Region peer handles its tick.
+    PeerTick,
+    /// While a log entry is applied.
+    Apply,
+}
+
+/// A fault injection hook. Production uses [`NoFaults`].
+pub trait Faults: Send + Sync + 'static {
+    /// Called at each fault point. May panic.
+    fn hit(&self, point: FaultPoint, region: RegionId);
+}
+
+/// Never injects a fault.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoFaults;
+
+impl Faults for NoFaults {
+    fn hit(&self, _point: FaultPoint, _region: RegionId) {}
+}
+
+/// Settings shared by all cells on a node.
+#[derive(Clone, Copy, Debug)]
+pub struct CellOptions {
+    /// Number of queued messages at which a mailbox rejects requests.
+    pub mailbox_messages: usize,
+    /// Number of queued bytes above which a mailbox rejects requests.
+    pub mailbox_bytes: usize,
+    /// Number of consecutive messages an actor handles before it yields.
+    pub yield_after_messages: u32,
+    /// Number of inputs kept by each actor's flight recorder.
+    pub recorder_inputs: usize,
+}
+
+impl Default for CellOptions {
+    fn default() -> Self {
+        Self {
+            mailbox_messages: 16_384,
+            mailbox_bytes: 64 << 20,
+            yield_after_messages: 64,
+            recorder_inputs: 64,
+        }
+    }
+}
+
+/// The environment of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Env {
+    pub clock: Arc<dyn Clock>,
+    pub rngs: Arc<dyn Rngs>,
+    pub spawner: Arc<dyn Spawner>,
+    pub registry: Arc<Registry>,
+    pub traces: Arc<TraceRing>,
+    pub faults: Arc<dyn Faults>,
+    pub cells: CellOptions,
+    /// Stops all of the node's actors immediately, as a process crash would.
+    pub power: Power,
+}
+
+/// The power switch of a node's actors. Cheap to clone.
+///
+/// This is not a `watch` channel, because `watch` wakes its waiters in random order and a simulated
+/// crash must be deterministic.
+#[derive(Clone, Debug, Default)]
+pub struct Power(Arc<Switch>);
+
+#[derive(Debug, Default)]
+struct Switch {
+    is_cut: AtomicBool,
+    notify: Notify,
+}
+
+impl Power {
+    /// Stops all actors. No further messages are handled.
+    pub fn cut(&self) {
+        self.0.is_cut.store(true, Ordering::SeqCst);
+        self.0.notify.notify_waiters();
+    }
+
+    /// Returns whether the power is still on.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        !self.0.is_cut.load(Ordering::SeqCst)
+    }
+
+    /// Completes when the power is cut.
+    pub fn until_cut(&self) -> impl Future<Output = ()> + use<> {
+        let switch = self.0.clone();
+        async move {
+            // Register before checking the flag, so a concurrent cut is not missed.
+            let notify = switch.notify.notified();
+            if !switch.is_cut.load(Ordering::SeqCst) {
+                notify.await;
+            }
+        }
+    }
+}
+
+impl Env {
+    /// Returns the current monotonic time.
+    #[must_use]
+    pub fn now(&self) -> Moment {
+        self.clock.now()
+    }
+}

@@ -1,0 +1,15 @@
+//! The actor runtime: everything that actors have in common.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`cell`] | the shell around every actor: mailbox, deadlines, flush, yield |
+//! | [`supervision`] | fence, drop, restart from disk, quarantine |
+//! | [`registry`] | a node's actors and their statistics |
+//! | [`trace`] | request tracing |
+//! | [`env`], [`real_env`] | clock, randomness, workers: traits and production implementations |
+pub mod cell;
+pub mod env;
+pub mod real_env;
+pub mod registry;
+pub mod supervision;
+pub mod trace;

@@ -1,0 +1,238 @@
+//! The identity, state and statistics of every actor on a node. Cells update it with a few relaxed
+//! atomic operations per message; the actors page and the metrics read it.
+use crate::runtime::cell::recorder::Recorder;
+use dashmap::DashMap;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+use troupe_types::{Generation, UnixMillis};
+
+/// An actor's id in its node's registry. 0 means outside any actor, e.g. a gateway or a test.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ActorId(pub u64);
+
+impl std::fmt::Display for ActorId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
+/// The lifecycle state of an actor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ActorState {
+    /// Being built by its factory.
+    Starting,
+    Running,
+    /// Crashed and waiting to restart.
+    BackingOff,
+    /// Out of service after too many crashes.
+    Quarantined,
+    /// Stopped normally.
+    Stopped,
+}
+
+impl ActorState {
+    const ALL: [Self; 5] =
+        [Self::Starting, Self::Running, Self::BackingOff, Self::Quarantined, Self::Stopped];
+
+    /// Returns the name used in API responses and metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Running => "running",
+            Self::BackingOff => "backing_off",
+            Self::Quarantined => "quarantined",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+/// An actor's registry entry, preserved across restarts.
+pub struct ActorEntry {
+    pub id: ActorId,
+    /// Kind, such as `region_peer`.
+    pub kind: &'static str,
+    /// Name, such as `store-1/region-7`.
+    pub name: String,
+    /// The actor's supervisor.
+    pub parent: ActorId,
+    state: AtomicU8,
+    generation: AtomicU64,
+    restarts: AtomicU64,
+    last_message: RwLock<&'static str>,
+    /// Messages in the mailbox.
+    pub depth: AtomicUsize,
+    /// Bytes in the mailbox.
+    pub bytes: AtomicUsize,
+    /// Messages handled.
+    pub handled: AtomicU64,
+    /// Droppable messages dropped because the mailbox was full or the actor down.
+    pub dropped: AtomicU64,
+    /// Requests rejected because the mailbox was full.
+    pub refused: AtomicU64,
+    /// Longest time any message has spent in the mailbox, in microseconds.
+    pub max_wait_us: AtomicU64,
+    /// Time spent in handlers, in microseconds.
+    pub busy_us: AtomicU64,
+    pub recorder: Recorder,
+}
+
+impl ActorEntry {
+    /// Returns the current state.
+    #[must_use]
+    pub fn state(&self) -> ActorState {
+        ActorState::ALL[usize::from(self.state.load(Ordering::Relaxed))]
+    }
+
+    /// Sets the state.
+    pub fn set_state(&self, state: ActorState) {
+        let index = ActorState::ALL.iter().position(|other| *other == state).unwrap_or_default();
+        self.state.store(u8::try_from(index).unwrap_or_default(), Ordering::Relaxed);
+    }
+
+    /// Returns the generation of the current incarnation.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        Generation(self.generation.load(Ordering::Relaxed))
+    }
+
+    /// Starts a new incarnation with empty mailbox counters and returns its generation.
+    pub fn next_generation(&self) -> Generation {
+        self.depth.store(0, Ordering::Relaxed);
+        self.bytes.store(0, Ordering::Relaxed);
+        Generation(self.generation.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    /// Returns how many times the actor has been restarted after a crash.
+    #[must_use]
+    pub fn restarts(&self) -> u64 {
+        self.restarts.load(Ordering::Relaxed)
+    }
+
+    /// Returns the name of the last message handled.
+    #[must_use]
+    pub fn last_message(&self) -> &'static str {
+        self.last_message.read().map_or("", |name| *name)
+    }
+
+    pub(crate) fn set_last_message(&self, name: &'static str) {
+        if let Ok(mut last) = self.last_message.write() {
+            *last = name;
+        }
+    }
+}
+
+/// A record of an actor crash.
+#[derive(Clone, Debug)]
+pub struct RestartRecord {
+    pub at: UnixMillis,
+    pub actor: ActorId,
+    pub kind: &'static str,
+    pub name: String,
+    /// The incarnation that crashed.
+    pub generation: Generation,
+    /// What the supervisor did: `restart`, `quarantine` or `escalate`.
+    pub verdict: &'static str,
+    /// The panic message.
+    pub panic: String,
+}
+
+/// Number of recent crashes kept for diagnosis.
+const RESTARTS_KEPT: usize = 256;
+
+/// The actors on a node and their recent crashes.
+#[derive(Default)]
+pub struct Registry {
+    next: AtomicU64,
+    actors: DashMap<ActorId, Arc<ActorEntry>>,
+    restarts: Mutex<VecDeque<RestartRecord>>,
+}
+
+impl Registry {
+    /// Creates an empty registry.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Registers an actor and returns its entry.
+    pub fn register(
+        &self,
+        kind: &'static str,
+        name: String,
+        parent: ActorId,
+        recorder_inputs: usize,
+    ) -> Arc<ActorEntry> {
+        let id = ActorId(self.next.fetch_add(1, Ordering::Relaxed) + 1);
+        let entry = Arc::new(ActorEntry {
+            id,
+            kind,
+            name,
+            parent,
+            state: AtomicU8::new(0),
+            generation: AtomicU64::new(0),
+            restarts: AtomicU64::new(0),
+            last_message: RwLock::new(""),
+            depth: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            handled: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            max_wait_us: AtomicU64::new(0),
+            busy_us: AtomicU64::new(0),
+            recorder: Recorder::new(recorder_inputs),
+        });
+        self.actors.insert(id, entry.clone());
+        entry
+    }
+
+    /// Removes an actor that has stopped permanently.
+    pub fn remove(&self, id: ActorId) {
+        self.actors.remove(&id);
+    }
+
+    /// Removes the quarantined actor called `name`, which will restart under a new id.
+    pub fn forget_quarantined(&self, name: &str) {
+        self.actors
+            .retain(|_, entry| entry.name != name || entry.state() != ActorState::Quarantined);
+    }
+
+    /// Returns the entry for `id`.
+    #[must_use]
+    pub fn get(&self, id: ActorId) -> Option<Arc<ActorEntry>> {
+        self.actors.get(&id).map(|entry| entry.value().clone())
+    }
+
+    /// Returns all entries, ordered by id.
+    #[must_use]
+    pub fn list(&self) -> Vec<Arc<ActorEntry>> {
+        let mut all: Vec<_> = self.actors.iter().map(|entry| entry.value().clone()).collect();
+        all.sort_by_key(|entry| entry.id);
+        all
+    }
+
+    /// Records a crash.
+    pub fn record_restart(&self, record: RestartRecord) {
+        if record.verdict == "restart"
+            && let Some(entry) = self.get(record.actor)
+        {
+            entry.restarts.fetch_add(1, Ordering::Relaxed);
+        }
+        if let Ok(mut restarts) = self.restarts.lock() {
+            if restarts.len() == RESTARTS_KEPT {
+                restarts.pop_front();
+            }
+            restarts.push_back(record);
+        }
+    }
+
+    /// Returns recent crashes, oldest first.
+    #[must_use]
+    pub fn restarts(&self) -> Vec<RestartRecord> {
+        self.restarts.lock().map(|all| all.iter().cloned().collect()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests;
