@@ -4,7 +4,13 @@ use super::source::Source;
 use std::collections::BTreeSet;
 
 /// Documents whose backquoted function names are checked.
-const DOCUMENTS: [&str; 3] = ["docs/reliability.md", "docs/INVARIANTS.md", "docs/known-bugs.md"];
+const DOCUMENTS: [&str; 5] = [
+    "docs/reliability.md",
+    "docs/INVARIANTS.md",
+    "docs/known-bugs.md",
+    "docs/TESTING.md",
+    "docs/TOUR.md",
+];
 
 /// Reports references to functions that do not exist.
 #[must_use]

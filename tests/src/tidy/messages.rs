@@ -89,7 +89,7 @@ pub fn markdown(sources: &[Source]) -> String {
          recordings. *Must*: always queued.\n\
          *Droppable*: dropped and counted when the mailbox is full; the sender retries.\n\
          *Ask*: a request, rejected when the mailbox is full and skipped once its deadline has\n\
-         passed. See [SEMANTICS.md](SEMANTICS.md) for the full contract.\n",
+         passed. See [the full contract](ARCHITECTURE.md#the-contract-between-actors).\n",
     );
     for (name, actor) in actors(sources).0 {
         let ActorDoc { kind, path, messages, message_type } = actor;
