@@ -33,9 +33,15 @@ const FLAGS: &[&str] = &[
     "-DROCKSDB_RANGESYNC_PRESENT",
 ];
 
+/// Variables with which users choose the compiler and its options, such as `-march=native`.
+const COMPILER_VARIABLES: [&str; 2] = ["CXX", "CXXFLAGS"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    for name in COMPILER_VARIABLES {
+        println!("cargo:rerun-if-env-changed={name}");
+    }
     if env::var("ROCKSDB_LIB_DIR").as_deref() != Ok(BUILT_HERE) {
         return Ok(());
     }
@@ -61,6 +67,7 @@ fn output_directory(sources: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let profile = build.and_then(Path::parent).unwrap_or(&out_dir);
     let mut hasher = DefaultHasher::new();
     (sources.file_name(), FLAGS).hash(&mut hasher);
+    COMPILER_VARIABLES.iter().filter_map(env::var_os).for_each(|value| value.hash(&mut hasher));
     Ok(profile.join("rocksdb").join(format!("{:016x}", hasher.finish())))
 }
 

@@ -316,8 +316,12 @@ fn tagged<S: Serializer, T: Serialize + ?Sized>(
 /// Returns whether escapes such as `\u0001` would more than double a long `text`. The response to a
 /// write cannot be refused for lack of memory, so it must not grow beyond what was reserved for it.
 fn is_costly_to_escape(text: &str) -> bool {
-    let escaped = text.bytes().filter(|byte| *byte < 0x20 && !b"\n\r\t".contains(byte));
-    escaped.count() * 5 > text.len().max(256)
+    let added = text.bytes().map(|byte| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..0x20 => 5,
+        _ => 0,
+    });
+    added.sum::<usize>() > text.len().max(256)
 }
 
 /// Returns whether a terminal can display `text` verbatim.

@@ -1,5 +1,5 @@
 //! The error of a failed request.
-use super::client::Causes;
+use super::region_client::Causes;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::SessionError;
 use troupe_types::{Class, Code, RegionId};

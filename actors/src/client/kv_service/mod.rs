@@ -11,14 +11,14 @@
 //! | `SnapshotReader` | `reader` | reads at a timestamp |
 //! | `LockResolver` | `resolver` | resolves the locks of other transactions |
 //! | `Oracle` | `oracle` | timestamps and the cluster's time |
-//! | `RegionClient` | `client` | routes requests to Regions and retries them |
-mod client;
+//! | `RegionClient` | `region_client` | routes requests to Regions and retries them |
 mod commands;
 pub(crate) mod coordinator;
 mod error;
 mod leases;
 mod oracle;
 mod reader;
+mod region_client;
 mod resolver;
 mod session_gateway;
 mod throttle;

@@ -1,5 +1,5 @@
 //! Fetches timestamps and tracks the oracle's clock.
-use super::client::RegionClient;
+use super::region_client::RegionClient;
 use super::{CallOptions, ServiceError};
 use crate::runtime::trace;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,8 @@
 //! Snapshot reads across any number of Regions. Blocking locks are resolved or waited for.
-use super::client::{
+use super::oracle::Oracle;
+use super::region_client::{
     Causes, Group, Quota, Read, RegionClient, ScanPart, keep_memory, remaining_range,
 };
-use super::oracle::Oracle;
 use super::resolver::{LockResolver, ReadContext};
 use super::{CallOptions, ScanOptions, ScanPage, ServedBy, ServiceError, TxnScanPage};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! Sends requests to the owner of an interactive transaction, and falls back to the transaction's
 //! record when the owner does not reply.
-use super::client::{Causes, Failure, RegionClient, RetryAction, RetryBackoff};
 use super::coordinator::{Coordinator, outcome_unknown};
+use super::region_client::{Causes, Failure, RegionClient, RetryAction, RetryBackoff};
 use super::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,9 +5,11 @@ mod raw_cas;
 mod tables;
 mod txn;
 
-use super::client::core::cache::RegionCache;
-use super::client::core::causes::Causes;
-use super::client::core::retry::{RetryAction, RetryBackoff, on_region_error, on_transport_error};
+use super::region_client::core::cache::RegionCache;
+use super::region_client::core::causes::Causes;
+use super::region_client::core::retry::{
+    RetryAction, RetryBackoff, on_region_error, on_transport_error,
+};
 use super::{CallOptions, KvService, ScanOptions, ServiceParts, StoppedBy};
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::CellOptions;

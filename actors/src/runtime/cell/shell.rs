@@ -21,8 +21,6 @@ struct Frame {
     env: Env,
     entry: Arc<ActorEntry>,
     generation: Generation,
-    /// Deadline of the message being handled.
-    deadline: Moment,
     /// Whether a flush is scheduled.
     is_dirty: bool,
     /// Messages since the last flush.
@@ -51,7 +49,6 @@ impl<A: Acts> Cell<A> {
             env,
             entry,
             generation,
-            deadline: Moment(u64::MAX),
             is_dirty: false,
             batch: 0,
             streak: 0,
@@ -142,7 +139,6 @@ impl<A: Acts> Handler<Traced<A::Message>> for Cell<A> {
         let span = self.span(name, &message, &header);
         let tags = trace::tags_of(span.as_ref());
         self.frame.batch_tags.merge(&tags);
-        self.frame.deadline = header.deadline;
         self.enter(tags, ctx, |actor, cx| actor.on(message, cx));
         drop(span);
         let ended = self.frame.env.now();
@@ -181,12 +177,6 @@ impl<A: Acts> Cx<'_, A> {
     #[must_use]
     pub fn now(&self) -> Moment {
         self.frame.env.now()
-    }
-
-    /// Returns the deadline of the current message, after which its sender stops waiting.
-    #[must_use]
-    pub fn deadline(&self) -> Moment {
-        self.frame.deadline
     }
 
     /// Returns the generation of this incarnation.

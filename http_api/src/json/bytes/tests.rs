@@ -96,5 +96,6 @@ fn escapes_do_not_multiply_the_response_to_a_write() {
         serde_json::to_string(&out).unwrap()
     };
     assert!(json(vec![1; 10_000]).len() < 20_000);
+    assert!(json(b"\x01\"\"\"\"".repeat(2_000)).len() < 20_000);
     assert_eq!(json(vec![1]), r#""\u0001""#);
 }

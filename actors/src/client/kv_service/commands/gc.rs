@@ -1,6 +1,6 @@
 //! The steps of garbage collection: resolving locks below a safe point and removing expired values.
 use super::KvService;
-use crate::client::kv_service::client::remaining_range;
+use crate::client::kv_service::region_client::remaining_range;
 use crate::client::kv_service::{CallOptions, ServiceError, Walked};
 use troupe_types::txn::session::{Condition, OneShot, TxnCompare, TxnOp};
 use troupe_types::{Key, KeyRange, ReadCommand, ReadReply, Timestamp, UnixMillis};

@@ -1,6 +1,6 @@
 //! Shows locks, versions and lock waits to operators, and resolves locks on request.
 use super::KvService;
-use crate::client::kv_service::client::{Causes, Read, RequestOutcome};
+use crate::client::kv_service::region_client::{Causes, Read, RequestOutcome};
 use crate::client::kv_service::resolver::LockFilter;
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError};
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};

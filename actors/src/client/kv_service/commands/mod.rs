@@ -26,11 +26,11 @@ mod txn;
 pub(crate) use gc::ROWS_PER_SCAN;
 
 use super::ServiceParts;
-use super::client::RegionClient;
 use super::coordinator::Coordinator;
 use super::leases::Leases;
 use super::oracle::Oracle;
 use super::reader::SnapshotReader;
+use super::region_client::RegionClient;
 use super::resolver::LockResolver;
 use super::session_gateway::SessionGateway;
 use crate::client::memory::MemoryLimit;

@@ -4,7 +4,7 @@
 //! therefore first sent with the limit [`SMALL_VALUE`]. If the value is larger, the command has no
 //! effect, and is resent with a higher limit once memory has been reserved for the value.
 use super::KvService;
-use crate::client::kv_service::client::{Causes, MAX_CONCURRENT_COMMANDS, RequestOutcome};
+use crate::client::kv_service::region_client::{Causes, MAX_CONCURRENT_COMMANDS, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError, Swapped};
 use futures::StreamExt;
 use troupe_types::command::{Found, RawChange, RawExpectation, SMALL_VALUE};

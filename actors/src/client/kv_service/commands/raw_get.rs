@@ -1,6 +1,6 @@
 //! Point reads of raw keys.
 use super::KvService;
-use crate::client::kv_service::client::{Causes, Group, Quota};
+use crate::client::kv_service::region_client::{Causes, Group, Quota};
 use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
 use troupe_types::command::RawRow;
 use troupe_types::{Key, ReadCommand, ReadReply};

@@ -1,6 +1,8 @@
 //! Commands over ranges of raw keys: scan, checksum, delete-range.
 use super::KvService;
-use crate::client::kv_service::client::{Causes, Quota, RequestOutcome, ScanPart, remaining_range};
+use crate::client::kv_service::region_client::{
+    Causes, Quota, RequestOutcome, ScanPart, remaining_range,
+};
 use crate::client::kv_service::{CallOptions, ScanOptions, ScanPage, ServiceError, WriteOutcome};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

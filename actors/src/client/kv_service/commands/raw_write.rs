@@ -1,6 +1,6 @@
 //! Blind writes of single keys and batches.
 use super::KvService;
-use crate::client::kv_service::client::{Causes, MAX_CONCURRENT_COMMANDS, RequestOutcome};
+use crate::client::kv_service::region_client::{Causes, MAX_CONCURRENT_COMMANDS, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError, WriteOutcome};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

@@ -2,7 +2,7 @@
 //! is retried for a while; if the node dies, any request that encounters the locks resolves them.
 use super::Coordinator;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::Causes;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::resolver::resolve_keys;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;

@@ -28,7 +28,7 @@ use super::heartbeat::HeartbeatTarget;
 use super::pessimistic::reserve_for_locks;
 use super::prewrite::Prewritten;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::Causes;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;

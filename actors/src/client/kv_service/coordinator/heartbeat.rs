@@ -3,7 +3,7 @@ use super::Coordinator;
 use super::core::plan;
 use super::session_record::is_session_key;
 use super::transaction::{Transaction, ttl_from};
-use crate::client::kv_service::client::Causes;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -15,7 +15,7 @@
 //! commit after the client was told that the request had no effect.
 use super::Coordinator;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::{Causes, Read};
+use crate::client::kv_service::region_client::{Causes, Read};
 use crate::client::kv_service::resolver::{lock_backoff, resolve_command};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use bytes::Bytes;

@@ -47,9 +47,9 @@ pub(crate) use transaction::Transaction;
 use self::cleanup::CleanupLimits;
 use self::reclaim::Reclaimer;
 use self::retry_queue::RetryQueues;
-use super::client::RegionClient;
 use super::oracle::Oracle;
 use super::reader::SnapshotReader;
+use super::region_client::RegionClient;
 use super::resolver::LockResolver;
 use std::sync::Arc;
 

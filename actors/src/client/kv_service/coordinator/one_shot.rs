@@ -10,7 +10,7 @@ use super::idempotency::{
 use super::retry_queue::HeldTurn;
 use super::steps::{check_keys, not_an_integer};
 use super::transaction::Transaction;
-use crate::client::kv_service::client::Causes;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::resolver::lock_backoff;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::{Arc, Weak};

@@ -4,7 +4,7 @@ use super::core::lock_wait::LockWaitBudget;
 use super::core::plan::primary_cost;
 use super::heartbeat::LOCK_TTL_MS;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::{Causes, CommandOutcome};
+use crate::client::kv_service::region_client::{Causes, CommandOutcome};
 use crate::client::kv_service::resolver::{lock_backoff, or_locked};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::time::Duration;

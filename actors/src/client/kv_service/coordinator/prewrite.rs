@@ -4,7 +4,7 @@ use super::core::plan;
 use super::core::plan::{Plan, Protocol};
 use super::session_record::is_session_key;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::{Causes, CommandOutcome, MAX_CONCURRENT_COMMANDS};
+use crate::client::kv_service::region_client::{Causes, CommandOutcome, MAX_CONCURRENT_COMMANDS};
 use crate::client::kv_service::resolver::{lock_backoff, or_locked};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use futures::StreamExt;

@@ -1,6 +1,6 @@
 //! Frees the rows that dead workers left locked, so that a `take` can return them again.
 use super::transaction::Transaction;
-use crate::client::kv_service::client::{MAX_CONCURRENT_COMMANDS, RegionClient};
+use crate::client::kv_service::region_client::{MAX_CONCURRENT_COMMANDS, RegionClient};
 use crate::client::kv_service::resolver::{LockFilter, LockResolver, group_by_txn, is_expired};
 use crate::client::kv_service::throttle::Throttle;
 use crate::client::kv_service::{CallOptions, ServiceError};

@@ -16,7 +16,7 @@ use super::pessimistic::reserve_for_locks;
 use super::reclaim::PAGE_LOCKS;
 use super::steps::SCAN_BYTES;
 use super::transaction::Transaction;
-use crate::client::kv_service::client::{Causes, CommandOutcome};
+use crate::client::kv_service::region_client::{Causes, CommandOutcome};
 use crate::client::kv_service::resolver::ReadContext;
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use troupe_types::command::SMALL_READ;

@@ -2,10 +2,10 @@
 //! the rules.
 use super::Leases;
 use super::lifecycle::{Revoked, split_bindings};
-use crate::client::kv_service::client::Causes;
 use crate::client::kv_service::coordinator::{
     Cleanup, Finished, Transaction, binding, bindings_of,
 };
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use futures::future::join_all;
 use std::collections::{BTreeSet, VecDeque};

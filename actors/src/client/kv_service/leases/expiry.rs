@@ -2,8 +2,8 @@
 use super::Leases;
 use super::deletion::{BindingJob, FailedRegions, has_version};
 use super::lifecycle::{key_scan, number_at, prefix_range, ttl_of};
-use crate::client::kv_service::client::{Causes, ScanPart};
 use crate::client::kv_service::coordinator::{DIGITS, LEASES, lease_key};
+use crate::client::kv_service::region_client::{Causes, ScanPart};
 use crate::client::kv_service::{CallOptions, ScanOptions, ServiceError};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};

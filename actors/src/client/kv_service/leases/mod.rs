@@ -46,10 +46,10 @@ mod lifecycle;
 pub use expiry::{LeaseList, LeaseRounds};
 pub use lifecycle::{Lease, Revoked};
 
-use super::client::RegionClient;
 use super::coordinator::Coordinator;
 use super::oracle::Oracle;
 use super::reader::SnapshotReader;
+use super::region_client::RegionClient;
 use super::resolver::LockResolver;
 use super::throttle::Throttle;
 use std::sync::Arc;

@@ -28,8 +28,8 @@ pub(crate) use read_context::ReadContext;
 pub(crate) use resolve::{lock_backoff, or_locked, resolve_keys};
 
 use self::core::cache::OutcomeCache;
-use super::client::RegionClient;
 use super::oracle::Oracle;
+use super::region_client::RegionClient;
 use super::throttle::Throttle;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_types::{RegionId, Timestamp};

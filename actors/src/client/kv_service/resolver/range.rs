@@ -1,6 +1,6 @@
 //! Lists and resolves all locks in a range, for operators and garbage collection.
 use super::LockResolver;
-use crate::client::kv_service::client::{Causes, RequestOutcome, remaining_range};
+use crate::client::kv_service::region_client::{Causes, RequestOutcome, remaining_range};
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError, Walked};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 use super::LockResolver;
 use super::core::outcome::{ReaderAction, TxnOutcome, reader_action, resolve_command};
 use super::read_context::ReadContext;
-use crate::client::kv_service::client::{BACKGROUND_TIMEOUT, Causes, CommandOutcome};
+use crate::client::kv_service::region_client::{BACKGROUND_TIMEOUT, Causes, CommandOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::collections::BTreeSet;
 use std::sync::Arc;

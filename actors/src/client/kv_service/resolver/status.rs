@@ -3,7 +3,7 @@ use super::LockResolver;
 use super::core::outcome::{
     Secondaries, StatusVerdict, TxnOutcome, interpret_status, is_expired, secondaries_of,
 };
-use crate::client::kv_service::client::Causes;
+use crate::client::kv_service::region_client::Causes;
 use crate::client::kv_service::{CallOptions, ServiceError};
 use std::sync::Arc;
 use troupe_types::txn::{

@@ -2,7 +2,7 @@
 use super::session_client::SessionClient;
 use super::world::{all_settings, begin, run_until_idle};
 use super::*;
-use crate::client::kv_service::client::core::rounds::MAX_CONCURRENT_COMMANDS;
+use crate::client::kv_service::region_client::core::rounds::MAX_CONCURRENT_COMMANDS;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::Footprint;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
