@@ -336,6 +336,7 @@ impl SessionCore {
         }
     }
 
+    /// Handles the result of a heartbeat and schedules the next one.
     fn beaten(&mut self, now: Moment, is_alive: bool, out: &mut Vec<Output>) {
         self.heartbeat_in_flight = false;
         self.beat_at = now.after(HEARTBEAT_INTERVAL);
