@@ -4,12 +4,12 @@ use crate::core::{
     BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, RequestId, WriteOutcome,
 };
 use crate::oracle::TsoOracle;
-use crate::region_one::RegionOne;
+use crate::system_region::SystemRegionClient;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::node::{RegionService, SharedDirectory};
-use troupe_actors::runtime::cell::{Acts, Cx, Delivery, Message, ReplyTo};
+use troupe_actors::runtime::cell::{ActorBehavior, Cx, Delivery, Message, ReplyTo};
 use troupe_actors::runtime::env::Env;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::{RegionEpoch, StoreId};
@@ -54,7 +54,7 @@ pub struct PdParts {
 pub struct PdActor {
     parts: PdParts,
     core: Core,
-    region: RegionOne,
+    region: SystemRegionClient,
     waiting: BTreeMap<RequestId, ReplyTo<PdResult>>,
     next_request: RequestId,
     /// Stores with a status query in flight.
@@ -68,7 +68,7 @@ impl PdActor {
     pub fn new(parts: PdParts, oracle: Arc<TsoOracle>) -> Self {
         let core = Core::new(parts.node.clone(), parts.options, parts.bootstrap.clone(), oracle);
         let timeout = (parts.options.tick * 10).max(Duration::from_secs(5));
-        let region = RegionOne {
+        let region = SystemRegionClient {
             env: parts.env.clone(),
             regions: parts.regions.clone(),
             epoch: RegionEpoch::INITIAL,
@@ -146,7 +146,7 @@ impl PdActor {
     }
 }
 
-impl Acts for PdActor {
+impl ActorBehavior for PdActor {
     const KIND: &'static str = "pd";
     type Message = PdCall;
 

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`core`] | all logic, as a pure state machine |
 //! | [`actor`] | the thin actor: messages in, effects out |
-//! | [`region_one`] | reading and writing the rows |
+//! | [`system_region`] | reading and writing the rows |
 //! | [`oracle`] | the shared timestamp window, which bypasses the mailbox |
 //! | [`handle`] | [`start`], and the node's handle to PD |
 //!
@@ -26,7 +26,7 @@ pub mod actor;
 pub mod core;
 pub mod handle;
 pub mod oracle;
-pub mod region_one;
+pub mod system_region;
 
 pub use crate::core::{BootstrapPlan, PdOptions};
 pub use actor::{PdActor, PdCall, PdParts};

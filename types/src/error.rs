@@ -367,7 +367,7 @@ pub enum RegionError {
     #[error("the change was rejected: {why}")]
     ChangeRefused { why: String },
     /// The message came from another cluster or was addressed to another Store.
-    #[error("the request was meant for another cluster or store")]
+    #[error("the request was meant for another cluster or Store")]
     WrongRecipient,
     /// A request or stored data could not be decoded.
     #[error("cannot decode: {what}")]

@@ -8,7 +8,7 @@
 use crate::client::kv_service::KvService;
 use crate::client::kv_service::{LeaseList, LeaseRounds};
 use crate::node::LocalPd;
-use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
 use crate::runtime::env::Env;
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{
@@ -55,7 +55,7 @@ impl LeaseExpirer {
             let time = PdRequest::Timestamps { count: 1 };
             // The request succeeds only if this node leads PD.
             if pd.call(time, env.now().after(PD_TIMEOUT)).await.is_ok()
-                && let Err(error) = service.tend_leases(&mut rounds).await
+                && let Err(error) = service.run_lease_round(&mut rounds).await
             {
                 tracing::debug!(%error, "cannot expire leases; will retry");
             }
@@ -65,7 +65,7 @@ impl LeaseExpirer {
     }
 }
 
-impl Acts for LeaseExpirer {
+impl ActorBehavior for LeaseExpirer {
     const KIND: &'static str = "leases";
     type Message = Infallible;
 

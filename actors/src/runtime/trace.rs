@@ -5,7 +5,7 @@
 //!  (trace, cause)       (who, what, sent, began, done)   caused by that span
 //! ```
 //! While a cell handles a message, everything it sends gets the thread's *current* tags. Messages to
-//! other nodes carry a [`Postmark`]. Untraced work costs only a check for an empty list.
+//! other nodes carry a [`TraceHeader`]. Untraced work costs only a check for an empty list.
 //!
 //! | file | subject |
 //! |---|---|
@@ -17,7 +17,7 @@ pub mod hop;
 pub mod span;
 
 pub use assemble::{Trace, assemble};
-pub use hop::Postmark;
+pub use hop::TraceHeader;
 pub use span::{
     MAX_TRACE_SPANS, OpenSpan, Place, Span, SpanKind, TraceRing, WireSpan, tags_of, to_wire,
 };

@@ -13,16 +13,16 @@
 //! | [`grpc`] | its gRPC implementation |
 //! | [`link`] | actor and pure core of the link to one remote node |
 //! | `channels`, `stream_pd`, `send_snapshot` | traffic that does not use a link |
-//! | [`server`], `door`, `service`, `receive_snapshot` | the server side |
+//! | [`server`], `admission`, `service`, `receive_snapshot` | the server side |
 //! | [`runtime`] | network threads, node identity |
 //! | [`wire`] | frames of `proto/node.proto` |
 //! | [`options`], [`counters`] | limits, statistics |
 //!
 //! The receiver checks every frame's cluster id, and that any Store it addresses is local.
 //! Mismatches are dropped or rejected, and counted.
+mod admission;
 mod channels;
 pub mod counters;
-mod door;
 pub mod grpc;
 pub mod link;
 pub mod options;

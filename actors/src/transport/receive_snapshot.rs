@@ -65,7 +65,7 @@ pub(super) async fn receive(
         return Err(Status::resource_exhausted("too many incoming snapshots; try again later"));
     };
     let Some(parent) = parts.inbox.snapshot_folder(incoming.to) else {
-        return Err(Status::not_found("the store is not accepting snapshots"));
+        return Err(Status::not_found("the Store is not accepting snapshots"));
     };
     let Incoming { to, envelope, manifest } = incoming;
     if !has_room(&parent, manifest.bytes()) {
@@ -106,7 +106,7 @@ fn check(parts: &ServerParts, head: proto::SnapshotHead) -> Result<Incoming, Sta
     let manifest: SnapshotManifest = codec::decode(&head.manifest).map_err(undecodable)?;
     if !parts.regions.has_store(to) || envelope.to.store != to {
         super::counters::count(&parts.counters.wrong_store);
-        return Err(Status::failed_precondition("the store is not on this node"));
+        return Err(Status::failed_precondition("the Store is not on this node"));
     }
     if envelope.cluster != parts.identity.cluster() || envelope.region != manifest.region.id {
         return Err(Status::invalid_argument("the envelope and manifest do not match"));

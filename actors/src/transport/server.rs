@@ -1,6 +1,6 @@
 //! The gRPC server of a node.
+use super::admission::{Admission, UnverifiedConnections};
 use super::counters::NetCounters;
-use super::door::{Door, Guests};
 use super::options::ServerOptions;
 use super::receive_snapshot::{MAX_WAITING, Slots};
 use super::runtime::{Identity, NetRuntime};
@@ -101,7 +101,7 @@ pub fn serve(
     let (phase, phases) = watch::channel(Phase::Serving);
     let draining = reached(phases.clone(), Phase::Draining);
     let slots = Arc::new(Slots::new(options.snapshots_in_flight));
-    let guests = Arc::new(Guests::default());
+    let unverified = Arc::new(UnverifiedConnections::default());
     let service = NodeService { parts: Arc::new(parts), slots, phases };
     let transport = options.transport;
     let server = tonic::transport::Server::builder()
@@ -112,11 +112,11 @@ pub fn serve(
         .initial_connection_window_size(connection_window(&options))
         .http2_keepalive_interval(Some(transport.keepalive))
         .http2_keepalive_timeout(Some(transport.keepalive))
-        .add_service(Door::new(service, guests.clone()));
+        .add_service(Admission::new(service, unverified.clone()));
     let incoming = futures::StreamExt::map(TcpListenerStream::new(listener), move |accepted| {
         let socket = accepted?;
         socket.set_nodelay(true)?;
-        guests.add(&socket)?;
+        unverified.add(&socket)?;
         Ok::<_, std::io::Error>(socket)
     });
     let task = handle.spawn(server.serve_with_incoming_shutdown(incoming, draining));

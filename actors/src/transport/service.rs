@@ -4,7 +4,7 @@ use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
 use super::server::{Phase, ServerParts, reached};
 use super::wire::{self, proto};
-use crate::runtime::trace::{self, OpenSpan, Postmark};
+use crate::runtime::trace::{self, OpenSpan, TraceHeader};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
@@ -208,8 +208,8 @@ impl NodeService {
             }
         }
         if !messages.is_empty() {
-            let postmark = wire::postmark_from_wire(&frame.trace);
-            let arrival = postmark.arrive(&self.parts.env, "Raft", bytes);
+            let trace_header = wire::trace_header_from_wire(&frame.trace);
+            let arrival = trace_header.arrive(&self.parts.env, "Raft", bytes);
             inbox.deliver(to, messages, trace::tags_of(arrival.as_ref()));
         }
     }
@@ -239,7 +239,7 @@ impl NodeService {
                     let _permit = permit;
                     let Some(result) = served.await else { return };
                     let Some(answer) = wire::encode_answer(result).await else { return };
-                    let trace = service.postmark(arrival);
+                    let trace = service.trace_header(arrival);
                     let lane =
                         if answer.len() > SMALL_RESPONSE_BYTES { lanes.large } else { lanes.small };
                     lane.send(proto::RegionAnswer { id: call.id, answer, trace }).await;
@@ -250,16 +250,19 @@ impl NodeService {
 
     /// Opens a span for a request, if it is traced.
     fn arrival(&self, is_ours: bool, call: &proto::RegionCall) -> Option<OpenSpan> {
-        let postmark =
-            if is_ours { wire::postmark_from_wire(&call.trace) } else { Postmark::default() };
-        postmark.arrive(&self.parts.env, "Request", call.request.len())
+        let trace_header = if is_ours {
+            wire::trace_header_from_wire(&call.trace)
+        } else {
+            TraceHeader::default()
+        };
+        trace_header.arrive(&self.parts.env, "Request", call.request.len())
     }
 
-    /// Finishes the request's span and returns the postmark for its response.
-    fn postmark(&self, arrival: Option<OpenSpan>) -> Bytes {
+    /// Finishes the request's span and returns the trace header for its response.
+    fn trace_header(&self, arrival: Option<OpenSpan>) -> Bytes {
         let ServerParts { env, identity, .. } = &*self.parts;
         let tags = trace::tags_of(arrival.as_ref());
-        wire::postmark_to_wire(&Postmark::new(env, identity.node(), tags))
+        wire::trace_header_to_wire(&TraceHeader::new(env, identity.node(), tags))
     }
 
     /// Validates and dispatches a request. The future yields `None` if the caller abandons it.

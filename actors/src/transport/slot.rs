@@ -1,19 +1,19 @@
 //! A stable reference to the mailbox of a restartable actor.
-use crate::runtime::cell::{Acts, Mailbox, Port, Refused};
+use crate::runtime::cell::{ActorBehavior, Mailbox, Port, Refused};
 use std::time::Duration;
 use tokio::sync::watch;
 use troupe_types::Moment;
 
 /// Holds the current incarnation's mailbox, if any. Cheap to clone.
-pub(crate) struct MailboxSlot<A: Acts>(watch::Sender<Option<Mailbox<A>>>);
+pub(crate) struct MailboxSlot<A: ActorBehavior>(watch::Sender<Option<Mailbox<A>>>);
 
-impl<A: Acts> Clone for MailboxSlot<A> {
+impl<A: ActorBehavior> Clone for MailboxSlot<A> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<A: Acts> MailboxSlot<A> {
+impl<A: ActorBehavior> MailboxSlot<A> {
     pub(crate) fn empty() -> Self {
         Self(watch::Sender::new(None))
     }

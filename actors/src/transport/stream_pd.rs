@@ -15,7 +15,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use troupe_types::pd::PdResult;
 
 type Reply = oneshot::Sender<Result<PdResult, TransportError>>;
-type Asks = mpsc::UnboundedSender<(proto::PdCall, Reply)>;
+type PdCallSender = mpsc::UnboundedSender<(proto::PdCall, Reply)>;
 
 /// A node's open timestamp streams. Cheap to clone.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub(super) struct TimestampStreams {
     runtime: NetRuntime,
     identity: Identity,
     channels: Arc<Channels>,
-    open: Arc<Mutex<BTreeMap<String, Asks>>>,
+    open: Arc<Mutex<BTreeMap<String, PdCallSender>>>,
 }
 
 impl TimestampStreams {
@@ -47,7 +47,7 @@ impl TimestampStreams {
         }
     }
 
-    fn asks(&self, address: &str) -> Asks {
+    fn asks(&self, address: &str) -> PdCallSender {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(asks) = open.get(address).filter(|asks| !asks.is_closed()) {
             return asks.clone();

@@ -1,5 +1,5 @@
 //! Conversions between our types and the frames of `proto/node.proto`.
-use crate::runtime::trace::Postmark;
+use crate::runtime::trace::TraceHeader;
 use bytes::Bytes;
 use troupe_types::codec::{self, CodecError};
 use troupe_types::error::{RegionError, UnknownReason};
@@ -61,30 +61,30 @@ pub fn raft_frame(
     cluster: ClusterId,
     to: StoreId,
     messages: Vec<RaftEnvelope>,
-    postmark: &Postmark,
+    trace_header: &TraceHeader,
 ) -> proto::RaftFrame {
     proto::RaftFrame {
         cluster: cluster.get(),
         to_store: to.get(),
         items: messages.into_iter().map(pack).collect(),
-        trace: postmark_to_wire(postmark),
+        trace: trace_header_to_wire(trace_header),
     }
 }
 
-/// Encodes a postmark. The result is empty for an untraced message.
+/// Encodes a trace header. The result is empty for an untraced message.
 #[must_use]
-pub fn postmark_to_wire(postmark: &Postmark) -> Bytes {
-    if postmark.tags.is_empty() { Bytes::new() } else { to_bytes(postmark) }
+pub fn trace_header_to_wire(trace_header: &TraceHeader) -> Bytes {
+    if trace_header.tags.is_empty() { Bytes::new() } else { to_bytes(trace_header) }
 }
 
-/// Decodes a postmark. A malformed one is ignored, since tracing must never fail a request.
+/// Decodes a trace header. A malformed one is ignored, since tracing must never fail a request.
 #[must_use]
-pub fn postmark_from_wire(postmark: &Bytes) -> Postmark {
-    if postmark.is_empty() {
-        return Postmark::default();
+pub fn trace_header_from_wire(trace_header: &Bytes) -> TraceHeader {
+    if trace_header.is_empty() {
+        return TraceHeader::default();
     }
-    let decoded: Option<Postmark> = codec::decode(postmark).ok();
-    decoded.filter(|postmark| postmark.tags.tags().len() <= MAX_TAGS).unwrap_or_default()
+    let decoded: Option<TraceHeader> = codec::decode(trace_header).ok();
+    decoded.filter(|trace_header| trace_header.tags.tags().len() <= MAX_TAGS).unwrap_or_default()
 }
 
 /// Encodes a response. An oversized one is replaced by an error, because sending it would close the

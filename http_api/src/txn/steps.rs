@@ -140,7 +140,7 @@ fn step_of(call: &Call, step: StepIn) -> Result<(TxnOp, StepInfo), Problem> {
             leased(TxnOp::Touch { key: key_of(touch.key)?, ttl_ms }, touch.lease.as_deref())?
         }
     };
-    let asked = asked_of(&op);
+    let asked = step_info(&op);
     Ok((op, asked))
 }
 
@@ -153,7 +153,7 @@ pub fn leased(op: TxnOp, text: Option<&str>) -> Result<TxnOp, Problem> {
     Ok(TxnOp::Leased { lease: lease::id(text)?, op: Box::new(op) })
 }
 
-fn asked_of(op: &TxnOp) -> StepInfo {
+fn step_info(op: &TxnOp) -> StepInfo {
     match op.without_lease() {
         TxnOp::Get { key, .. }
         | TxnOp::Put { key, .. }

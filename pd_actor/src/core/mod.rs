@@ -14,18 +14,18 @@
 //! | [`routes`] | which Region holds a key, rebuilt from reports |
 //! | [`operators`], [`plan`] | step-by-step changes to a Region's replicas |
 //! | [`placement`] | operators that PD creates automatically |
-//! | [`behind`] | how much data lagging replicas hold and are missing |
+//! | [`lag`] | how much data lagging replicas hold and are missing |
 //!
 //! ```text
 //! Tick, LocalStatus ─► leadership ─► Follower ─► ReadClaim ─► WriteClaim ─► Load ─► Serving
 //!                          ▲                                                         │
 //!                          └──── Rejected, lost lead, unknown outcome ◄──────────────┘
 //! ```
-pub(super) mod behind;
 pub mod bootstrap;
 pub mod gc;
 pub mod heartbeats;
 pub mod ids;
+pub(super) mod lag;
 pub mod leadership;
 pub mod members;
 pub mod operators;

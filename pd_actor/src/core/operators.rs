@@ -2,7 +2,7 @@
 //!
 //! Operators are not persisted. When the PD leader changes, completed steps stay in effect and
 //! placement deals with any leftover learner.
-use super::plan::{Burden, PlanError, Step, plan};
+use super::plan::{LeaderCost, PlanError, Step, plan};
 use super::serving::{Serving, refuse};
 use super::store_counts::StoreCounts;
 use std::collections::{BTreeMap, VecDeque};
@@ -211,7 +211,7 @@ impl Operators {
     pub fn command(
         &self,
         report: &RegionReport,
-        burden: &dyn Fn(StoreId) -> Burden,
+        burden: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
         let operator = self.running.get(&report.region.id)?;
         let (done, left) = operator.steps.split_at(operator.done);

@@ -11,9 +11,9 @@
 //! 5. Remove a learner that has had no operator for too long: its operator was lost. While a voter
 //!    is down the learner may replace it (rule 3), so remove it only if its Store is out of space.
 use super::Turn;
-use super::behind::Behind;
+use super::lag::ReplicaLag;
 use super::operators::Origin;
-use super::plan::{Burden, healthy, next_leader};
+use super::plan::{LeaderCost, healthy, next_leader};
 use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct Placement {
     idle_learners: BTreeMap<(RegionId, PeerId), Moment>,
     /// Where and when new replicas died or ran out of space.
     failed: BTreeMap<(RegionId, StoreId), Moment>,
-    pub(super) behind: Behind,
+    pub(super) behind: ReplicaLag,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -275,8 +275,8 @@ impl Serving {
     }
 
     /// Returns the cost of placing the Region's leader on `store`.
-    pub(super) fn burden(&self, report: &RegionReport, store: StoreId) -> Burden {
-        Burden {
+    pub(super) fn burden(&self, report: &RegionReport, store: StoreId) -> LeaderCost {
+        LeaderCost {
             is_leaving: self.is_leaving(store),
             is_full: !self.heard.has_room(store, 0),
             lacks_room: !self.heard.has_room(store, report.approximate_bytes),

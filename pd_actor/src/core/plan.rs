@@ -62,7 +62,7 @@ impl Step {
     pub fn command(
         &self,
         report: &RegionReport,
-        burden: &dyn Fn(StoreId) -> Burden,
+        burden: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
         if report.region.is_joint() {
             return None;
@@ -129,7 +129,7 @@ pub(super) fn healthy(report: &RegionReport) -> impl Iterator<Item = Peer> {
 
 /// The cost of placing a Region's leader on a Store. Fields are compared in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Burden {
+pub struct LeaderCost {
     /// The Store is being drained.
     pub is_leaving: bool,
     /// The disk is full or nearly full.
@@ -144,7 +144,7 @@ pub struct Burden {
 pub(super) fn next_leader(
     report: &RegionReport,
     old: Peer,
-    burden: &dyn Fn(StoreId) -> Burden,
+    burden: &dyn Fn(StoreId) -> LeaderCost,
 ) -> Option<Peer> {
     let others = healthy(report).filter(|peer| peer.id != old.id);
     others.min_by_key(|peer| (burden(peer.store), peer.store))

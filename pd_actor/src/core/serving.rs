@@ -165,7 +165,7 @@ impl Serving {
                 Ok(PdReply::Routes(self.routes.overlapping(&range, limit as usize)))
             }
             PdRequest::Regions { .. } => {
-                refuse(Code::BadParameter, format!("limit must be 1 to {MAX_REGIONS}"))
+                refuse(Code::BadParameter, format!("limit must be between 1 and {MAX_REGIONS}"))
             }
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
@@ -203,7 +203,7 @@ impl Serving {
     fn on_allocate_ids(&mut self, count: u32) -> PdResult {
         self.cluster()?;
         if !(1..=MAX_IDS).contains(&count) {
-            return refuse(Code::BadParameter, format!("count must be 1 to {MAX_IDS}"));
+            return refuse(Code::BadParameter, format!("count must be between 1 and {MAX_IDS}"));
         }
         Ok(PdReply::Ids { first: self.take_ids(count), count })
     }

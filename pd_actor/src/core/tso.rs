@@ -122,7 +122,7 @@ impl Tso {
     /// Queues a request for `count` timestamps that arrived through the mailbox.
     pub fn request(&mut self, id: RequestId, count: u32, turn: &mut Turn<'_>) {
         if !(1..=MAX_TIMESTAMPS).contains(&count) {
-            let detail = format!("count must be 1 to {MAX_TIMESTAMPS}");
+            let detail = format!("count must be between 1 and {MAX_TIMESTAMPS}");
             turn.reply(id, Err(PdError::Refused { code: Code::BadParameter, detail }));
         } else if self.waiters.len() >= MAX_WAITERS {
             let why = "too many requests are waiting for timestamps".to_owned();

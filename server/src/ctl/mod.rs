@@ -114,7 +114,9 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
 fn safe_point_note(answer: &Value) -> Option<&'static str> {
     let timestamp = |name| answer.get(name)?.as_str()?.parse::<u64>().ok();
     match timestamp("txn_safe_point")?.cmp(&timestamp("requested")?) {
-        Ordering::Greater => Some("the safe point did not move: it is already later than that"),
+        Ordering::Greater => {
+            Some("the safe point did not move: it is already later than the requested time")
+        }
         Ordering::Less => Some("a barrier is holding the safe point back: see `troupe ctl gc`"),
         Ordering::Equal => None,
     }

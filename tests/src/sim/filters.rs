@@ -9,7 +9,7 @@ use super::net::Link;
 use raft::eraftpb::{Message, MessageType};
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use troupe_actors::runtime::trace::Postmark;
+use troupe_actors::runtime::trace::TraceHeader;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
 
@@ -56,7 +56,7 @@ pub(super) struct Parked {
     pub(super) link: Link,
     pub(super) store: StoreId,
     pub(super) envelope: RaftEnvelope,
-    pub(super) postmark: Postmark,
+    pub(super) trace_header: TraceHeader,
 }
 
 /// Messages that a filter holds back. Cheap to clone; see `Net::let_go`.

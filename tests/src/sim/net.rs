@@ -15,7 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use troupe_actors::node::RaftInbox;
 use troupe_actors::runtime::env::Rng;
-use troupe_actors::runtime::trace::{self, Postmark};
+use troupe_actors::runtime::trace::{self, TraceHeader};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::RegionRequest;
 use troupe_types::{NodeId, Peer, RegionId, StoreId, Term};
@@ -66,7 +66,7 @@ pub(super) enum Load {
     Raft {
         store: StoreId,
         envelope: RaftEnvelope,
-        postmark: Postmark,
+        trace_header: TraceHeader,
     },
     /// Notifies the sending node that a Store is unreachable.
     Unreachable {
@@ -290,9 +290,9 @@ impl Net {
         };
         let log = &self.0.log;
         match (packet.load, end) {
-            (Load::Raft { store, envelope, postmark }, Some(end)) => {
+            (Load::Raft { store, envelope, trace_header }, Some(end)) => {
                 log.note((from, to), format_args!("{}", RaftLine(&envelope)));
-                let arrival = postmark.arrive(&end.env, "Raft", envelope.message.len());
+                let arrival = trace_header.arrive(&end.env, "Raft", envelope.message.len());
                 let tags = trace::tags_of(arrival.as_ref());
                 end.gate.within(|| end.stores.deliver(store, vec![envelope], tags));
             }
@@ -318,7 +318,7 @@ impl Net {
         link: Link,
         store: StoreId,
         envelope: RaftEnvelope,
-        postmark: Postmark,
+        trace_header: TraceHeader,
     ) {
         let mut state = self.state();
         state.watch_leaders(&envelope);
@@ -327,7 +327,7 @@ impl Net {
         let is_down = !state.ends.contains_key(&link.1) || state.cuts.contains(&link);
         let verdict = state.filters.judge(link, &envelope);
         if !matches!(verdict, Verdict::Deliver) {
-            state.obey(verdict, Parked { link, store, envelope, postmark }, now);
+            state.obey(verdict, Parked { link, store, envelope, trace_header }, now);
         } else if is_down {
             state.report_unreachable(link, store, now);
         } else if !state.chance(|w| w.lost) {
@@ -336,14 +336,17 @@ impl Net {
             for _ in 0..copies {
                 let is_late = state.chance(|w| w.late);
                 state.harm.late += u64::from(is_late);
-                let (envelope, postmark) = (envelope.clone(), postmark.clone());
-                let load = Load::Raft { store, envelope, postmark };
+                let (envelope, trace_header) = (envelope.clone(), trace_header.clone());
+                let load = Load::Raft { store, envelope, trace_header };
                 state.push(link, load, !is_late, now);
             }
             if state.chance(|w| w.stray) {
                 state.harm.stray += 1;
                 let due = now + state.rng.between(STRAY_MS.0, STRAY_MS.1);
-                state.push_at(due, Packet { link, load: Load::Raft { store, envelope, postmark } });
+                state.push_at(
+                    due,
+                    Packet { link, load: Load::Raft { store, envelope, trace_header } },
+                );
             }
         } else {
             state.harm.lost += 1;
@@ -389,8 +392,8 @@ impl Net {
     pub fn replay(&self, held: &Held) {
         let mut state = self.state();
         let now = self.0.log.now_ms();
-        for Parked { link, store, envelope, postmark } in held.all() {
-            state.push(link, Load::Raft { store, envelope, postmark }, false, now);
+        for Parked { link, store, envelope, trace_header } in held.all() {
+            state.push(link, Load::Raft { store, envelope, trace_header }, false, now);
         }
         drop(state);
         self.0.wake.notify_one();
@@ -398,8 +401,8 @@ impl Net {
 
     /// Sends a forged message, bypassing the filters.
     pub fn inject(&self, link: Link, envelope: RaftEnvelope) {
-        let postmark = Postmark::default();
-        let parked = Parked { link, store: envelope.to.store, envelope, postmark };
+        let trace_header = TraceHeader::default();
+        let parked = Parked { link, store: envelope.to.store, envelope, trace_header };
         let held = Held::default();
         held.park(parked);
         self.let_go(&held);
@@ -453,10 +456,10 @@ impl State {
             Verdict::Duplicate => (2, 0),
             Verdict::Delay(ms) => (1, *ms),
         };
-        let Parked { link, store, envelope, postmark } = parked;
+        let Parked { link, store, envelope, trace_header } = parked;
         for _ in 0..copies {
-            let (envelope, postmark) = (envelope.clone(), postmark.clone());
-            let load = Load::Raft { store, envelope, postmark };
+            let (envelope, trace_header) = (envelope.clone(), trace_header.clone());
+            let load = Load::Raft { store, envelope, trace_header };
             self.push(link, load, wait == 0, now + wait);
         }
     }

@@ -20,7 +20,7 @@ use troupe_actors::replica::snapshot::core::RECEIVED;
 use troupe_actors::replica::snapshot::folders::Folder;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
-use troupe_actors::runtime::trace::{self, Postmark, WireSpan};
+use troupe_actors::runtime::trace::{self, TraceHeader, WireSpan};
 use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
 use troupe_types::pd::{PdRequest, PdResult, snapshot_fits};
 use troupe_types::raft_message::RaftEnvelope;
@@ -180,8 +180,8 @@ impl Transport for SimTransport {
             return;
         }
         for envelope in messages {
-            let postmark = Postmark::new(&self.env, self.node, tags.clone());
-            self.net.send_raft((self.node, home), to, envelope, postmark);
+            let trace_header = TraceHeader::new(&self.env, self.node, tags.clone());
+            self.net.send_raft((self.node, home), to, envelope, trace_header);
         }
     }
 
@@ -229,7 +229,7 @@ impl Transport for SimTransport {
                 .boxed();
             }
         }
-        let there = Postmark::new(&self.env, self.node, trace::current().tags);
+        let there = TraceHeader::new(&self.env, self.node, trace::current().tags);
         let (answered, back) = oneshot::channel();
         let (env, home) = (self.env.clone(), self.net.home(request.store));
         let answer = self.call(home, what, patience, move |end| async move {
@@ -239,7 +239,7 @@ impl Transport for SimTransport {
             let answer = trace::with_tags(tags.clone(), || end.stores.serve(request, deadline));
             let answer = answer.await;
             drop(arrival);
-            let _ = answered.send(Postmark::new(&end.env, home.unwrap_or_default(), tags));
+            let _ = answered.send(TraceHeader::new(&end.env, home.unwrap_or_default(), tags));
             Ok(answer)
         });
         async move {

@@ -40,7 +40,7 @@ pub struct ActorDoc {
 }
 
 const BEGIN_MESSAGE: &str = "impl Message for ";
-const BEGIN_ACTOR: &str = "impl Acts for ";
+const BEGIN_ACTOR: &str = "impl ActorBehavior for ";
 
 /// Returns all actors by name, and any messages that no actor handles.
 #[must_use]

@@ -180,7 +180,7 @@ pub fn second_actor_shell(source: &Source) -> Vec<Finding> {
     if !source.has_extension("rs") || source.path.starts_with("actors/src/runtime/cell/") {
         return Vec::new();
     }
-    let problem = "implement `Acts` and let the cell be the actix actor";
+    let problem = "implement `ActorBehavior` and let the cell be the actix actor";
     let mut findings = code_with(source, " Actor for ", problem);
     findings.extend(code_with(source, "::Actor for ", problem));
     findings

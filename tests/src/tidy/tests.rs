@@ -171,7 +171,7 @@ fn messenger(doc: &str) -> Vec<Source> {
     let text = format!(
         "//! `impl Message for` in prose.\n#[derive(Debug)]\npub enum Order {{\n    Rest,\n    {doc}\n    Go {{ a: u8 }},\n}}\n\n\
          impl Message for Order {{\n    Self::Go {{ .. }} => (\"Gone\", Must),\n    Self::Rest => unreachable!(\"not sent\"),\n}}\n\
-         impl Acts for Walker {{\n    const KIND: &'static str = \"walker\";\n    type Message = Order;\n}}\n"
+         impl ActorBehavior for Walker {{\n    const KIND: &'static str = \"walker\";\n    type Message = Order;\n}}\n"
     );
     vec![Source::new("a/src/walker.rs", &text)]
 }

@@ -16,7 +16,7 @@ use std::rc::Rc;
 use troupe_actors::replica::region_peer::core::members::after_entry;
 use troupe_actors::replica::region_peer::core::{AppliedConfChange, ApplyOutcome, Input, Output};
 use troupe_actors::runtime::env::{Rng, Rngs};
-use troupe_pd_actor::core::plan::{self as planner, Burden, Step};
+use troupe_pd_actor::core::plan::{self as planner, LeaderCost, Step};
 use troupe_tests::sim::checkers::linear;
 use troupe_tests::sim::checkers::order::LeaderWatch;
 use troupe_tests::sim::clients::Clients;
@@ -391,7 +391,7 @@ fn follow(steps: &[Step], mut report: RegionReport) -> Vec<Region> {
             if step.is_done(&report) {
                 break;
             }
-            match step.command(&report, &|_| Burden::default()) {
+            match step.command(&report, &|_| LeaderCost::default()) {
                 Some(AdminCommand::ChangePeers { changes }) => {
                     let mut shape = after_entry(&report.region, &changes);
                     shapes.push(shape.clone());

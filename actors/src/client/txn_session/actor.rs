@@ -4,7 +4,7 @@ use super::{SessionCall, SessionsMessage, TxnMessage};
 use crate::client::kv_service::coordinator::{Cleanup, Committed, Finished, Transaction};
 use crate::client::kv_service::{CallOptions, KvService, ServiceError};
 use crate::client::memory::{MemoryShare, Waiting};
-use crate::runtime::cell::{Acts, Cx, Mailbox, Port, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
 use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict};
 use crate::runtime::trace;
 use crate::transport::slot::MailboxSlot;
@@ -211,9 +211,9 @@ impl TxnActor {
         let deadline = cx.now().after(HEARTBEAT_TIMEOUT);
         let o = service.client.internal_options(deadline, troupe_types::TraceTags::NONE);
         let work = async move {
-            let beaten = service.coordinator.keep_alive(&mut txn, &o).await;
+            let on_heartbeat_result = service.coordinator.keep_alive(&mut txn, &o).await;
             // An unresponsive Region does not mean that the transaction was rolled back.
-            let is_lost = beaten.is_err_and(|error| error.txn.is_some());
+            let is_lost = on_heartbeat_result.is_err_and(|error| error.txn.is_some());
             (txn, !is_lost)
         };
         cx.spawn(work, |actor, (txn, is_alive), cx| {
@@ -251,7 +251,7 @@ pub(super) fn told(error: ServiceError) -> SessionError {
     SessionError { code: error.code, detail: error.detail, txn: error.txn }
 }
 
-impl Acts for TxnActor {
+impl ActorBehavior for TxnActor {
     const KIND: &'static str = "txn";
     type Message = TxnMessage;
 

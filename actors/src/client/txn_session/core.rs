@@ -171,7 +171,7 @@ impl SessionCore {
             Input::Call(ticket, request) => self.call(now, ticket, request, out),
             Input::StepsDone(answer, figures) => self.steps_done(now, answer, figures, out),
             Input::CommitDone(end) => self.commit_done(now, end, out),
-            Input::HeartbeatDone(is_alive) => self.beaten(now, is_alive, out),
+            Input::HeartbeatDone(is_alive) => self.on_heartbeat_result(now, is_alive, out),
             Input::GiveWay(idle) => self.give_way(now, idle, out),
             Input::Woken => self.woken(now, out),
         }
@@ -255,11 +255,11 @@ impl SessionCore {
             return;
         }
         self.queue.push_back((ticket, request.clone()));
-        self.go_on(out);
+        self.start_next(out);
     }
 
     /// Starts the next queued request if nothing is running.
-    fn go_on(&mut self, out: &mut Vec<Output>) {
+    fn start_next(&mut self, out: &mut Vec<Output>) {
         if self.running.is_some() || self.heartbeat_in_flight || self.phase != Phase::Open {
             return;
         }
@@ -302,7 +302,7 @@ impl SessionCore {
                 }
             }
         }
-        self.go_on(out);
+        self.start_next(out);
     }
 
     fn commit_done(&mut self, now: Moment, end: CommitEnd, out: &mut Vec<Output>) {
@@ -337,11 +337,11 @@ impl SessionCore {
     }
 
     /// Handles the result of a heartbeat and schedules the next one.
-    fn beaten(&mut self, now: Moment, is_alive: bool, out: &mut Vec<Output>) {
+    fn on_heartbeat_result(&mut self, now: Moment, is_alive: bool, out: &mut Vec<Output>) {
         self.heartbeat_in_flight = false;
         self.beat_at = now.after(HEARTBEAT_INTERVAL);
         match self.phase.clone() {
-            Phase::Open if is_alive => self.go_on(out),
+            Phase::Open if is_alive => self.start_next(out),
             Phase::Open => {
                 let detail =
                     "the transaction was rolled back because its locks had expired".to_owned();

@@ -7,7 +7,7 @@ use crate::client::kv_service::coordinator::{Transaction, session_key};
 use crate::client::kv_service::{KvService, ServiceError};
 use crate::client::memory::MemoryLimit;
 use crate::node::SessionService;
-use crate::runtime::cell::{Acts, Cx, Mailbox, Refused, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Refused, ReplyTo};
 use crate::runtime::env::Rng;
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, ChildSpec, StartFailure, Verdict, supervise};
@@ -149,7 +149,7 @@ impl TxnSessions {
         if self.open.len() + self.beginning < most {
             return self.begin_now((settings, idle), (reply, deadline), cx);
         }
-        let Some(gives_way) = self.ask_to_give_way(deadline, cx.now()) else {
+        let Some(gives_way) = self.evict_idlest(deadline, cx.now()) else {
             let detail = format!("{most} transactions are open on this node (limits.txn-open)");
             return reply.send(Err(SessionError { code: Code::ServerBusy, detail, txn: None }));
         };
@@ -161,11 +161,7 @@ impl TxnSessions {
     }
 
     /// Tries to evict the transaction that appears to have been idle longest, if that is long enough.
-    fn ask_to_give_way(
-        &mut self,
-        deadline: Moment,
-        now: Moment,
-    ) -> Option<oneshot::Receiver<bool>> {
+    fn evict_idlest(&mut self, deadline: Moment, now: Moment) -> Option<oneshot::Receiver<bool>> {
         let idle = self.parts.options.idle;
         let longest = self.open.values_mut().min_by_key(|open| open.asked)?;
         if now.since(longest.asked) < idle {
@@ -297,7 +293,7 @@ impl Drop for TxnSessions {
     }
 }
 
-impl Acts for TxnSessions {
+impl ActorBehavior for TxnSessions {
     const KIND: &'static str = "txn_sessions";
     type Message = SessionsMessage;
 

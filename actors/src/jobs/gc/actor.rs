@@ -2,7 +2,7 @@
 use super::core::{GcCore, GcOptions, Input, Output};
 use crate::client::kv_service::KvService;
 use crate::node::LocalPd;
-use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
 use crate::runtime::env::Env;
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{
@@ -134,7 +134,7 @@ impl GcActor {
     }
 }
 
-impl Acts for GcActor {
+impl ActorBehavior for GcActor {
     const KIND: &'static str = "gc";
     type Message = Infallible;
 

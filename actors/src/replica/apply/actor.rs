@@ -8,7 +8,7 @@ use super::traces::RoundTraces;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::Router;
 use crate::replica::snapshot::folders::{self, FoldersInUse, Hold};
-use crate::runtime::cell::{Acts, Cx, Mailbox, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use std::sync::{Arc, Mutex};
@@ -200,7 +200,7 @@ impl Apply {
     }
 }
 
-impl Acts for Apply {
+impl ActorBehavior for Apply {
     const KIND: &'static str = "apply";
     type Message = ApplyMessage;
 

@@ -148,7 +148,7 @@ impl Detector {
         }
         edge.holder = self.update_holder(&edge, stamp);
         let (waiter, holder) = (edge.waiter, edge.holder);
-        if !self.ranks.goes_up(stamp.at, waiter, holder) {
+        if !self.ranks.ranks_below(stamp.at, waiter, holder) {
             let has_budget = self.steps < self.options.steps_per_second;
             let max_visits = if has_budget { self.options.max_steps } else { SHORT_SEARCH };
             let mut reached = BTreeSet::new();

@@ -24,7 +24,12 @@ pub(super) struct Ranks(BTreeMap<Timestamp, Rank>);
 
 impl Ranks {
     /// Returns whether `waiter` ranks below `holder`. Missing ranks are assigned so that it does.
-    pub(super) fn goes_up(&mut self, now: Moment, waiter: Timestamp, holder: Timestamp) -> bool {
+    pub(super) fn ranks_below(
+        &mut self,
+        now: Moment,
+        waiter: Timestamp,
+        holder: Timestamp,
+    ) -> bool {
         if self.0.len() >= MAX_RANKS {
             self.0.clear();
         }

@@ -4,7 +4,7 @@ use super::core::{Input, LogWriterCore, Output, Work};
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::Router;
 use crate::replica::store::space::DiskSpace;
-use crate::runtime::cell::{Acts, Cx, Mailbox, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use std::sync::Arc;
@@ -100,7 +100,7 @@ fn run(log: &dyn RaftLog, work: Work) -> Option<LogBatch> {
     }
 }
 
-impl Acts for LogWriter {
+impl ActorBehavior for LogWriter {
     const KIND: &'static str = "log_writer";
     type Message = LogMessage;
 

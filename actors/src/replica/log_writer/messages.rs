@@ -29,7 +29,7 @@ impl Message for LogMessage {
             Self::ForgetLog(_) => ("ForgetLog", Must),
             Self::FenceLog(..) => ("FenceLog", Must),
             Self::BatchDone => ("BatchDone", Must),
-            Self::DiskFull(_) => ("BatchDone", Must),
+            Self::DiskFull(_) => ("DiskFull", Must),
             Self::Retry | Self::Flush => unreachable!("only the actor itself produces this input"),
         }
     }

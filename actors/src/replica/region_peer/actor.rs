@@ -14,7 +14,7 @@ use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{Store, StoreMessage};
 use crate::replica::txn_scheduler::SchedulerMessage;
 use crate::replica::txn_scheduler::core::Input as SchedulerInput;
-use crate::runtime::cell::{Acts, Cx, Mailbox, Port, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
 use crate::runtime::env::FaultPoint;
 use crate::runtime::trace;
 use crate::transport::{OutgoingSnapshot, Transport};
@@ -288,7 +288,7 @@ fn must<M>(told: Result<(), (crate::runtime::cell::Refused, M)>, who: &str) {
     }
 }
 
-impl Acts for RegionPeer {
+impl ActorBehavior for RegionPeer {
     const KIND: &'static str = "region_peer";
     type Message = PeerMessage;
 

@@ -11,7 +11,7 @@ use crate::replica::router::{PeerHandle, RegionView, Router};
 use crate::replica::store::{StoreMessage, recovery};
 use crate::runtime::cell::{Mailbox, ReplyTo};
 use crate::runtime::env::Env;
-use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, StormMeter, Verdict};
+use crate::runtime::supervision::{ChildSpec, CrashRateMeter, Policy, StartFailure, Verdict};
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ pub struct PeerSpec {
     /// How often the replica may crash and be restarted.
     pub policy: Policy,
     /// Counts crashes across all replicas on the Store.
-    pub storm: Arc<Mutex<StormMeter>>,
+    pub storm: Arc<Mutex<CrashRateMeter>>,
     pub engine: Arc<dyn KvEngine>,
     pub log: Arc<dyn RaftLog>,
     /// The directory of received snapshots.

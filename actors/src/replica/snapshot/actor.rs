@@ -4,7 +4,7 @@ use super::folders;
 use super::folders::FoldersInUse;
 use super::generate::{GenerateError, RegionData};
 use super::messages::{GenerateSnapshot, NoSnapshot, SendSnapshot, SnapshotMessage};
-use crate::runtime::cell::{Acts, Cx, Mailbox, Port};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{
@@ -169,7 +169,7 @@ impl Drop for CompletionGuard {
 /// Token of the only timer, which triggers a cleanup scan.
 const CLEAN: u64 = 0;
 
-impl Acts for SnapshotActor {
+impl ActorBehavior for SnapshotActor {
     const KIND: &'static str = "snapshot";
     type Message = SnapshotMessage;
 

@@ -16,9 +16,9 @@ use crate::replica::region_peer::core::memory::EntryMemory;
 use crate::replica::region_peer::{PeerMessage, PeerParts, PeerSpec};
 use crate::replica::router::{PeerHandle, Router};
 use crate::replica::snapshot::folders;
-use crate::runtime::cell::{Acts, Cx, Mailbox, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
-use crate::runtime::supervision::{ChildHandle, StormMeter, Verdict, supervise};
+use crate::runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervise};
 use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
 use raft::eraftpb;
@@ -56,7 +56,7 @@ pub struct Store {
     /// Regions waiting for the worker or Apply to create, remove, quarantine or release their
     /// replica. Messages that arrive in the meantime are dropped; Raft re-sends them.
     changing: BTreeSet<RegionId>,
-    storm: Arc<Mutex<StormMeter>>,
+    storm: Arc<Mutex<CrashRateMeter>>,
     memory: Arc<EntryMemory>,
     bootstrapped: bool,
     bootstrapping: bool,
@@ -79,7 +79,7 @@ pub struct Store {
 impl Store {
     /// See [`super::start()`].
     pub(super) fn new(me: &Mailbox<Self>, parts: StoreParts) -> Self {
-        let storm = StormMeter::new(parts.options.storm_min, parts.options.storm_window);
+        let storm = CrashRateMeter::new(parts.options.storm_min, parts.options.storm_window);
         let bootstrapped = parts.ident.bootstrapped;
         let collector = Collector::new(parts.options.collect);
         let memory = EntryMemory::new(parts.options.core.log_memory);
@@ -255,7 +255,7 @@ impl Store {
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
             let decision = chores::decide_creation(engine.as_ref(), &envelope);
-            tell(&me, StoreMessage::BirthDecided { region, decision });
+            tell(&me, StoreMessage::CreationDecided { region, decision });
         });
     }
 
@@ -322,7 +322,7 @@ impl Store {
             }
         }
         if let Some(timetable) = &mut self.timetable {
-            timetable.hurry(Chore::Heartbeat, cx.now());
+            timetable.make_due(Chore::Heartbeat, cx.now());
         }
     }
 
@@ -438,7 +438,7 @@ fn tell(store: &Mailbox<Store>, message: StoreMessage) {
     assert!(told.is_ok(), "the Store outlives its worker's jobs");
 }
 
-impl Acts for Store {
+impl ActorBehavior for Store {
     const KIND: &'static str = "store";
     type Message = StoreMessage;
 
@@ -456,7 +456,7 @@ impl Acts for Store {
             StoreMessage::PeerEnded { region, verdict } => self.on_peer_ended(region, verdict, cx),
             StoreMessage::ReleaseReplica { region, reply } => self.release(region, reply, cx),
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
-            StoreMessage::BirthDecided { region, decision } => {
+            StoreMessage::CreationDecided { region, decision } => {
                 self.on_decided(region, decision, cx)
             }
             StoreMessage::Bootstrapped { created } => self.on_bootstrapped(created, cx),

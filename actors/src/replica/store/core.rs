@@ -87,7 +87,7 @@ impl Timetable {
     }
 
     /// Makes `chore` due at `now`.
-    pub fn hurry(&mut self, chore: Chore, now: Moment) {
+    pub fn make_due(&mut self, chore: Chore, now: Moment) {
         for (other, next) in Chore::ALL.into_iter().zip(&mut self.next) {
             if other == chore {
                 *next = now;

@@ -39,7 +39,7 @@ pub enum StoreMessage {
     StopStore { within: Duration, reply: ReplyTo<()> },
     /// Worker → Store: the decision on a message for a replica that is not running here. If the
     /// replica is to be created, its state row has been written.
-    BirthDecided { region: RegionId, decision: Unrouted },
+    CreationDecided { region: RegionId, decision: Unrouted },
     /// Worker → Store: the initial replicas have been created.
     Bootstrapped { created: Vec<RegionId> },
     /// Worker → Store: logs may be truncated up to these indexes.
@@ -63,7 +63,7 @@ impl Message for StoreMessage {
             Self::PeerEnded { .. } => ("PeerEnded", Must),
             Self::ReleaseReplica { .. } => ("ReleaseReplica", Ask),
             Self::StopStore { .. } => ("StopStore", Must),
-            Self::BirthDecided { .. } => ("BirthDecided", Must),
+            Self::CreationDecided { .. } => ("CreationDecided", Must),
             Self::Bootstrapped { .. } => ("Bootstrapped", Must),
             Self::LogsDurable { .. } => ("LogsDurable", Must),
             Self::DiskMeasured { .. } => ("Measured", Must),

@@ -19,7 +19,7 @@ use crate::replica::txn_scheduler;
 use crate::replica::txn_scheduler::{
     ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
 };
-use crate::runtime::cell::{Acts, Mailbox, Port};
+use crate::runtime::cell::{ActorBehavior, Mailbox, Port};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{Policy, start_essential, start_essential_as};

@@ -66,7 +66,7 @@ mod timetable {
     fn a_chore_can_be_expedited_and_the_wait_is_never_zero() {
         let mut table = Timetable::new(times(), at(0));
         table.due(at(0));
-        table.hurry(Chore::PurgeLog, at(0));
+        table.make_due(Chore::PurgeLog, at(0));
         assert_eq!(table.wait(at(0)), Duration::from_millis(1));
         assert_eq!(table.due(at(0)), [Chore::PurgeLog]);
     }

@@ -10,7 +10,7 @@ use crate::replica::deadlock::DetectorCaller;
 use crate::replica::router::Router;
 use crate::replica::store::TxnSafePoint;
 use crate::replica::store::space::DiskSpace;
-use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
@@ -220,7 +220,7 @@ fn is_over(router: &Router, region: RegionId, term: Term) -> bool {
     delegate.is_none_or(|delegate| delegate.term > term || !delegate.may_serve)
 }
 
-impl Acts for TxnScheduler {
+impl ActorBehavior for TxnScheduler {
     const KIND: &'static str = "txn_scheduler";
     type Message = SchedulerMessage;
 
@@ -301,7 +301,7 @@ impl ChildSpec for Spec {
         let (executor, env) = (self.executor.clone(), self.parts.env.clone());
         Box::pin(async move {
             let Executor { flights, router, concurrency, .. } = &*executor;
-            flights.until_landed().await;
+            flights.until_drained().await;
             while flights.has_doubts() {
                 flights.settle_doubts(concurrency, |region, term| is_over(router, region, term));
                 env.spawner.sleep(DOUBT_CHECK_INTERVAL).await;

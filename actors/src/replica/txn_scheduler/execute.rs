@@ -10,8 +10,8 @@
 use super::concurrency::ConcurrencyManager;
 use super::core::max_ts::may_choose_commit_ts;
 use super::core::waiting::locked;
-use super::core::{CommandId, Effects, GivenUp, Input, MemoryView, Task};
-use super::flights::{Doubt, Flight, Flights};
+use super::core::{CommandId, Effects, Input, LockRelease, MemoryView, Task};
+use super::flights::{Flight, Flights, InDoubtCommand};
 use super::messages::SchedulerMessage::{self, Core, InDoubt, Premature};
 use super::messages::Waiter;
 use crate::replica::region_peer::PeerMessage;
@@ -298,7 +298,7 @@ impl Executor {
         let effects = effects_of(&task, place.term, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         task.wait_until = None;
-        let landing = Landing {
+        let landing = PendingCompletion {
             executor: self.clone(),
             id,
             waiter: task.waiter,
@@ -337,7 +337,7 @@ impl Executor {
 }
 
 /// An executed command that still has to report to the scheduler and reply to its caller.
-struct Landing {
+struct PendingCompletion {
     executor: Arc<Executor>,
     id: CommandId,
     waiter: Waiter,
@@ -346,7 +346,7 @@ struct Landing {
     _flight: Flight,
 }
 
-impl Landing {
+impl PendingCompletion {
     /// Completes the command. Its changes are in the engine, so its published locks are withdrawn.
     fn with_effect(self, answer: RegionResult) {
         drop(self.publication);
@@ -370,7 +370,7 @@ impl Landing {
     fn in_doubt(self, why: UnknownReason) {
         let Effects { region, term, .. } = *self.effects;
         let published = self.publication.keep();
-        self.executor.flights.doubt(Doubt { id: self.id, region, term, published });
+        self.executor.flights.doubt(InDoubtCommand { id: self.id, region, term, published });
         let answer = Err(RegionError::OutcomeUnknown { why });
         self.executor.end(self.waiter, InDoubt(self.id), answer);
     }
@@ -485,14 +485,14 @@ pub(super) fn locks_taken(
 }
 
 /// Returns the pessimistic locks that a rollback gave up, whether or not they existed.
-fn given_up(command: &TxnCommand, result: &Result<TxnReply, TxnError>) -> GivenUp {
+fn given_up(command: &TxnCommand, result: &Result<TxnReply, TxnError>) -> LockRelease {
     match (command, result) {
         (TxnCommand::PessimisticRollback { keys, for_update_ts, .. }, Ok(_)) => {
-            GivenUp { keys: keys.clone(), for_update_ts: *for_update_ts }
+            LockRelease { keys: keys.clone(), for_update_ts: *for_update_ts }
         }
         (TxnCommand::Rollback { keys, .. }, Ok(_)) => {
-            GivenUp { keys: keys.clone(), for_update_ts: Timestamp::MAX }
+            LockRelease { keys: keys.clone(), for_update_ts: Timestamp::MAX }
         }
-        _ => GivenUp::default(),
+        _ => LockRelease::default(),
     }
 }

@@ -21,7 +21,7 @@ use troupe_types::{Key, RegionId, Term};
 
 /// A command whose outcome is unknown.
 #[derive(Debug)]
-pub struct Doubt {
+pub struct InDoubtCommand {
     pub id: CommandId,
     pub region: RegionId,
     /// The term in which the command ran.
@@ -35,7 +35,7 @@ struct State {
     /// Sequence numbers of the active flights.
     flying: BTreeSet<u64>,
     next: u64,
-    doubts: Vec<Doubt>,
+    doubts: Vec<InDoubtCommand>,
 }
 
 /// A Store's in-flight and in-doubt commands. Survives scheduler restarts.
@@ -68,7 +68,7 @@ impl Flights {
     }
 
     /// Marks a command as in doubt. Must be called before its [`Flight`] is dropped.
-    pub fn doubt(&self, doubt: Doubt) {
+    pub fn doubt(&self, doubt: InDoubtCommand) {
         self.lock().doubts.push(doubt);
     }
 
@@ -104,12 +104,12 @@ impl Flights {
     }
 
     /// Waits until nothing is in flight.
-    pub async fn until_landed(&self) {
+    pub async fn until_drained(&self) {
         self.until(|state| state.flying.is_empty()).await;
     }
 
     /// Waits for the current flights to finish, ignoring any that start later.
-    pub async fn until_earlier_landed(&self) {
+    pub async fn until_earlier_drained(&self) {
         let next = self.lock().next;
         self.until(|state| state.flying.first().is_none_or(|first| *first >= next)).await;
     }

@@ -33,7 +33,7 @@
 //! | which commands run concurrently | `core/latches.rs` |
 //! | which waiter a released lock wakes | `core/waiting.rs`, the commands' `Executed::released` |
 //! | when a commit timestamp may be chosen | `core/max_ts.rs`, `concurrency.rs` |
-//! | how a Region error affects latches | `execute.rs::Landing`, `flights.rs` |
+//! | how a Region error affects latches | `execute.rs::PendingCompletion`, `flights.rs` |
 mod actor;
 pub mod concurrency;
 pub mod core;
@@ -61,8 +61,8 @@ pub struct SchedulerHandle {
 impl SchedulerHandle {
     /// Waits until every command now executing or proposed in `region` has either been applied here
     /// or can no longer take effect in a term that this Store leads.
-    pub async fn until_landed(&self, region: RegionId, env: &Env) {
-        self.flights.until_earlier_landed().await;
+    pub async fn until_drained(&self, region: RegionId, env: &Env) {
+        self.flights.until_earlier_drained().await;
         let doubtful = self.flights.doubts_of(region);
         while self.flights.doubts_of(region).iter().any(|id| doubtful.contains(id)) {
             env.spawner.sleep(actor::DOUBT_CHECK_INTERVAL).await;

@@ -7,7 +7,8 @@ mod store;
 mod waits;
 
 use super::core::{
-    CommandId, Effects, GivenUp, Input, MemoryView, Output, SchedulerCore, SchedulerOptions, Task,
+    CommandId, Effects, Input, LockRelease, MemoryView, Output, SchedulerCore, SchedulerOptions,
+    Task,
 };
 use std::time::Duration;
 use troupe_types::key::txn_key;

@@ -1,5 +1,5 @@
 //! Mailboxes with admission control, and ports: typed senders that hide the receiver.
-use super::{Acts, Cell, Delivery, Message};
+use super::{ActorBehavior, Cell, Delivery, Message};
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState};
 use crate::runtime::trace;
 use actix::Addr;
@@ -39,7 +39,7 @@ pub enum Refused {
     Down { kind: &'static str },
 }
 
-struct Inner<A: Acts> {
+struct Inner<A: ActorBehavior> {
     addr: Addr<Cell<A>>,
     entry: Arc<ActorEntry>,
     /// The incarnation that `addr` points to. `entry` is shared by all incarnations.
@@ -48,15 +48,15 @@ struct Inner<A: Acts> {
 }
 
 /// The address of one incarnation of an actor. Cheap to clone.
-pub struct Mailbox<A: Acts>(Arc<Inner<A>>);
+pub struct Mailbox<A: ActorBehavior>(Arc<Inner<A>>);
 
-impl<A: Acts> Clone for Mailbox<A> {
+impl<A: ActorBehavior> Clone for Mailbox<A> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<A: Acts> Mailbox<A> {
+impl<A: ActorBehavior> Mailbox<A> {
     pub(crate) fn new(
         addr: Addr<Cell<A>>,
         entry: Arc<ActorEntry>,

@@ -1,6 +1,6 @@
 //! The cell: the generic shell around every actor.
 //!
-//! An actor implements [`Acts`] and has one [`Message`] type. actix only sees the [`Cell`] that wraps
+//! An actor implements [`ActorBehavior`] and has one [`Message`] type. actix only sees the [`Cell`] that wraps
 //! it, so everything that actors have in common is implemented here:
 //!
 //! | file | what every actor gets |
@@ -10,9 +10,9 @@
 //! | [`recorder`] | a record of recent inputs, for crash reports |
 //!
 //! ```text
-//! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► Acts::on ┐
+//! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► ActorBehavior::on ┐
 //!                                                            ▲                   │ first of a batch
-//!                                                            └── Acts::flush ◄───┘ (after all queued)
+//!                                                            └── ActorBehavior::flush ◄───┘ (after all queued)
 //! ```
 //! `docs/ARCHITECTURE.md` defines the delivery rules. A panic stops only the cell it occurs in; see
 //! [`crate::runtime::supervision`].
@@ -73,7 +73,7 @@ impl Message for Infallible {
 }
 
 /// An actor: its kind, its message handler and its lifecycle hooks.
-pub trait Acts: Sized + Unpin + 'static {
+pub trait ActorBehavior: Sized + Unpin + 'static {
     /// Label in the registry and in metrics.
     const KIND: &'static str;
     type Message: Message;

@@ -2,7 +2,7 @@
 //! after each batch, and yields so that a hot actor cannot starve its arbiter.
 use super::mailbox::{Header, Traced};
 use super::recorder::Recorded;
-use super::{Acts, Mailbox, Message};
+use super::{ActorBehavior, Mailbox, Message};
 use crate::runtime::env::Env;
 use crate::runtime::registry::{ActorEntry, ActorId};
 use crate::runtime::trace::{self, Current, OpenSpan, Place, SpanKind, micros};
@@ -32,18 +32,18 @@ struct Frame {
 }
 
 /// The generic actix actor that runs an `A`.
-pub struct Cell<A: Acts> {
+pub struct Cell<A: ActorBehavior> {
     actor: A,
     frame: Frame,
 }
 
 /// The context passed to an actor's handlers.
-pub struct Cx<'a, A: Acts> {
+pub struct Cx<'a, A: ActorBehavior> {
     ctx: &'a mut Context<Cell<A>>,
     frame: &'a mut Frame,
 }
 
-impl<A: Acts> Cell<A> {
+impl<A: ActorBehavior> Cell<A> {
     pub(crate) fn new(actor: A, env: Env, entry: Arc<ActorEntry>, generation: Generation) -> Self {
         let frame = Frame {
             env,
@@ -110,7 +110,7 @@ impl<A: Acts> Cell<A> {
     }
 }
 
-impl<A: Acts> Actor for Cell<A> {
+impl<A: ActorBehavior> Actor for Cell<A> {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -119,7 +119,7 @@ impl<A: Acts> Actor for Cell<A> {
     }
 }
 
-impl<A: Acts> Handler<Traced<A::Message>> for Cell<A> {
+impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
     type Result = ();
 
     fn handle(&mut self, traced: Traced<A::Message>, ctx: &mut Self::Context) {
@@ -156,7 +156,7 @@ impl actix::Message for FlushBatch {
     type Result = ();
 }
 
-impl<A: Acts> Handler<FlushBatch> for Cell<A> {
+impl<A: ActorBehavior> Handler<FlushBatch> for Cell<A> {
     type Result = ();
 
     fn handle(&mut self, _: FlushBatch, ctx: &mut Self::Context) {
@@ -166,7 +166,7 @@ impl<A: Acts> Handler<FlushBatch> for Cell<A> {
     }
 }
 
-impl<A: Acts> Cx<'_, A> {
+impl<A: ActorBehavior> Cx<'_, A> {
     /// Returns the node's environment.
     #[must_use]
     pub fn env(&self) -> &Env {
@@ -204,7 +204,7 @@ impl<A: Acts> Cx<'_, A> {
         Mailbox::new(self.ctx.address(), self.frame.entry.clone(), self.frame.env.clone())
     }
 
-    /// Calls [`Acts::wake`] with `token` after `delay`. A crash or stop cancels it.
+    /// Calls [`ActorBehavior::wake`] with `token` after `delay`. A crash or stop cancels it.
     pub fn wake_after(&mut self, delay: Duration, token: u64) {
         use actix::ActorFutureExt;
         let sleep = self.frame.env.spawner.sleep(delay);

@@ -1,6 +1,6 @@
 //! Tests of the cell, on a single thread with a paused clock.
 use self::ProbeMessage::{Poke, Question, Say};
-use super::{Acts, Cx, Delivery, Mailbox, Message, Port, Refused, ReplyTo};
+use super::{ActorBehavior, Cx, Delivery, Mailbox, Message, Port, Refused, ReplyTo};
 use crate::runtime::env::{CellOptions, Env};
 use crate::runtime::registry::{ActorId, ActorState};
 use crate::runtime::supervision::start_essential;
@@ -75,7 +75,7 @@ impl Message for ProbeMessage {
     }
 }
 
-impl Acts for Probe {
+impl ActorBehavior for Probe {
     const KIND: &'static str = "probe";
     type Message = ProbeMessage;
 

@@ -69,13 +69,13 @@ impl RestartPolicy {
 
 /// Detects many children of a Store crashing together, which points to a common cause.
 #[derive(Clone, Debug)]
-pub struct StormMeter {
+pub struct CrashRateMeter {
     window: Duration,
     minimum: usize,
     crashes: VecDeque<Moment>,
 }
 
-impl StormMeter {
+impl CrashRateMeter {
     /// Creates a meter that reports a storm when the crashes within `window` exceed both `minimum`
     /// and 1% of the children.
     #[must_use]

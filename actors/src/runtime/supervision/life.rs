@@ -1,5 +1,5 @@
 //! Runs one incarnation of an actor. This is the only place where an actor's panics are caught.
-use crate::runtime::cell::{Acts, Cell};
+use crate::runtime::cell::{ActorBehavior, Cell};
 use actix::{ActorContext, Context};
 use std::any::Any;
 use std::future::Future;
@@ -19,12 +19,12 @@ pub enum Exit {
 type ContextFuture<A> = actix::dev::ContextFut<Cell<A>, Context<Cell<A>>>;
 
 /// A future that runs one incarnation until it exits.
-pub struct Life<A: Acts, F: FnMut()> {
+pub struct Life<A: ActorBehavior, F: FnMut()> {
     future: Option<ContextFuture<A>>,
     fence: F,
 }
 
-impl<A: Acts, F: FnMut()> Life<A, F> {
+impl<A: ActorBehavior, F: FnMut()> Life<A, F> {
     /// Runs `cell` in `context`; after a panic `fence` is called before anything is dropped.
     pub fn new(context: Context<Cell<A>>, cell: Cell<A>, fence: F) -> Self {
         Self { future: Some(context.into_future(cell)), fence }
@@ -48,7 +48,7 @@ impl<A: Acts, F: FnMut()> Life<A, F> {
     }
 }
 
-impl<A: Acts, F: FnMut()> Drop for Life<A, F> {
+impl<A: ActorBehavior, F: FnMut()> Drop for Life<A, F> {
     fn drop(&mut self) {
         self.end();
     }
@@ -62,7 +62,7 @@ pub fn panic_message(payload: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "panic with no message".to_owned())
 }
 
-impl<A: Acts, F: FnMut() + Unpin> Future for Life<A, F> {
+impl<A: ActorBehavior, F: FnMut() + Unpin> Future for Life<A, F> {
     type Output = Exit;
 
     fn poll(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Exit> {

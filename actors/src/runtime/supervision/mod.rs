@@ -24,7 +24,7 @@ pub mod core;
 pub mod life;
 pub mod supervisor;
 
-pub use core::{Policy, RestartPolicy, StormMeter};
+pub use core::{CrashRateMeter, Policy, RestartPolicy};
 pub use supervisor::{
     ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as, supervise,
 };

@@ -1,7 +1,7 @@
 //! Starts a child, restarts it after crashes, and gives up if it crashes too often.
 use super::core::{Decision, Policy, RestartPolicy};
 use super::life::{Exit, Life, panic_message};
-use crate::runtime::cell::{Acts, Cell, Mailbox};
+use crate::runtime::cell::{ActorBehavior, Cell, Mailbox};
 use crate::runtime::env::Env;
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState, RestartRecord};
 use actix::{AsyncContext, Context};
@@ -39,7 +39,7 @@ pub enum Verdict {
 
 /// A child's factory and lifecycle hooks.
 pub trait ChildSpec: 'static {
-    type Actor: Acts;
+    type Actor: ActorBehavior;
 
     /// Returns the child's name in the registry.
     fn name(&self) -> String;
@@ -246,7 +246,7 @@ fn record(env: &Env, entry: &ActorEntry, verdict: &'static str, panic: &str) {
 
 /// Starts an actor that its Store or node depends on. If it crashes, the process exits and relies on
 /// the external process supervisor to restart it from disk.
-pub fn start_essential<A: Acts>(
+pub fn start_essential<A: ActorBehavior>(
     env: &Env,
     parent: ActorId,
     name: String,
@@ -257,7 +257,7 @@ pub fn start_essential<A: Acts>(
 }
 
 /// Like [`start_essential`], for an actor that was registered early because its children start first.
-pub fn start_essential_as<A: Acts>(
+pub fn start_essential_as<A: ActorBehavior>(
     env: &Env,
     entry: Arc<ActorEntry>,
     build: impl FnOnce(&Mailbox<A>) -> A,

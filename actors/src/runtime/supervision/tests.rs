@@ -1,7 +1,7 @@
 //! Tests of child crashes, restarts and stops, on a single thread with a paused clock.
 use super::core::Decision;
 use super::{
-    ChildHandle, ChildSpec, Policy, RestartPolicy, StartFailure, StormMeter, Verdict, supervise,
+    ChildHandle, ChildSpec, CrashRateMeter, Policy, RestartPolicy, StartFailure, Verdict, supervise,
 };
 use crate::runtime::cell::tests::ProbeMessage::Say;
 use crate::runtime::cell::tests::{Probe, Seen};
@@ -335,12 +335,12 @@ fn backoff_doubles_up_to_its_limit_and_old_crashes_expire() {
 fn a_storm_must_exceed_both_the_minimum_and_one_percent() {
     let minute = Duration::from_secs(60);
     for (children, calm) in [(10, 5), (500, 5), (2000, 20)] {
-        let mut storm = StormMeter::new(5, minute);
+        let mut storm = CrashRateMeter::new(5, minute);
         for n in 0..calm {
             assert!(!storm.on_crash(second(n), children), "crash {n} of {children}");
         }
         assert!(storm.on_crash(second(calm), children));
     }
-    let mut slow = StormMeter::new(2, minute);
+    let mut slow = CrashRateMeter::new(2, minute);
     assert!((0..50).all(|n| !slow.on_crash(second(31 * n), 10)), "two per minute is not a storm");
 }

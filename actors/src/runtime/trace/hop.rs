@@ -6,15 +6,15 @@ use troupe_types::{Moment, NodeId, TraceTags};
 
 /// The trace context sent with a message to another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Postmark {
+pub struct TraceHeader {
     pub tags: TraceTags,
     node: NodeId,
     /// Send time on the sender's monotonic clock.
     sent: Moment,
 }
 
-impl Postmark {
-    /// Creates the postmark for a message that `node` is about to send.
+impl TraceHeader {
+    /// Creates the trace header for a message that `node` is about to send.
     #[must_use]
     pub fn new(env: &Env, node: NodeId, tags: TraceTags) -> Self {
         if tags.is_empty() { Self::default() } else { Self { tags, node, sent: env.now() } }

@@ -4,10 +4,10 @@ use super::core::{Attempt, Input, LinkCore, Output, QueuedCall};
 use super::messages::{LinkEvent, LinkMessage};
 use super::stream::{Connection, Plan};
 use crate::node::{RaftInbox, SharedDirectory};
-use crate::runtime::cell::{Acts, Cx, Mailbox};
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
 use crate::runtime::env::{Env, Rng};
 use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict};
-use crate::runtime::trace::{self, Postmark};
+use crate::runtime::trace::{self, TraceHeader};
 use crate::transport::counters::{NetCounters, add, count};
 use crate::transport::options::TransportOptions;
 use crate::transport::runtime::{Identity, NetRuntime};
@@ -96,14 +96,14 @@ impl PeerLink {
         self.connection = Some(Connection::open(&self.parts.runtime, plan, attempt, events));
     }
 
-    fn postmark(&self, tags: TraceTags) -> Postmark {
-        Postmark::new(&self.parts.env, self.parts.identity.node(), tags)
+    fn trace_header(&self, tags: TraceTags) -> TraceHeader {
+        TraceHeader::new(&self.parts.env, self.parts.identity.node(), tags)
     }
 
     fn send_raft(&mut self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
         let count_sent = messages.len();
         let cluster = self.parts.identity.cluster();
-        let frame = wire::raft_frame(cluster, to, messages, &self.postmark(tags));
+        let frame = wire::raft_frame(cluster, to, messages, &self.trace_header(tags));
         let was_taken = self.connection.as_ref().is_some_and(|c| c.send_raft(frame));
         let counters = &self.parts.counters;
         if was_taken {
@@ -133,7 +133,7 @@ impl PeerLink {
                 continue;
             }
             let timeout_us = crate::runtime::trace::micros(call.deadline.since(now));
-            let trace = wire::postmark_to_wire(&self.postmark(call.tags));
+            let trace = wire::trace_header_to_wire(&self.trace_header(call.tags));
             frame.push(proto::RegionCall { id: call.id, timeout_us, request, trace });
         }
         if frame.is_empty() && abandoned.is_empty() {
@@ -173,7 +173,7 @@ impl PeerLink {
     }
 }
 
-impl Acts for PeerLink {
+impl ActorBehavior for PeerLink {
     const KIND: &'static str = "peer_link";
     type Message = LinkMessage;
 

@@ -204,8 +204,8 @@ async fn take_answers(mut answers: tonic::Streaming<proto::RegionAnswers>, plan:
         match answers.next().await {
             Some(Ok(frame)) => {
                 for answer in frame.answers {
-                    let postmark = wire::postmark_from_wire(&answer.trace);
-                    drop(postmark.arrive(&plan.env, "Answer", answer.answer.len()));
+                    let trace_header = wire::trace_header_from_wire(&answer.trace);
+                    drop(trace_header.arrive(&plan.env, "Answer", answer.answer.len()));
                     take_answer(answer, plan);
                 }
             }

@@ -79,7 +79,7 @@ impl KvService {
     ///
     /// # Errors
     /// Progress made before an error is kept in `rounds`.
-    pub async fn tend_leases(&self, rounds: &mut LeaseRounds) -> Result<(), ServiceError> {
+    pub async fn run_lease_round(&self, rounds: &mut LeaseRounds) -> Result<(), ServiceError> {
         self.leases.run_round(rounds).await
     }
 }

@@ -266,7 +266,7 @@ impl Coordinator {
                 Err(error) => return failed(error),
             }
         }
-        let detail = "other requests kept reading its keys; send the request again";
+        let detail = "concurrent reads repeatedly delayed the commit; retry the request";
         failed(last.unwrap_or_else(|| ServiceError::new(Code::CommitTsExpired, detail)))
     }
 }

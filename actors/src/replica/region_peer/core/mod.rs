@@ -316,7 +316,7 @@ impl<W> RegionCore<W> {
             Input::LogMayBeCut { durable, is_nearly_full } => {
                 self.on_cut_log(durable, is_nearly_full, out);
             }
-            Input::LogIsLarge => self.node.mut_store().keep_less(),
+            Input::LogIsLarge => self.node.mut_store().shorten_retention(),
             Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::Flush => self.on_flush(out),

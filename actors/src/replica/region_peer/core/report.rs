@@ -91,7 +91,7 @@ impl<W> RegionCore<W> {
     }
 
     fn pending(&self) -> Vec<PeerId> {
-        let is_behind = |id: &PeerId| self.is_far_behind(*id) || self.gets_no_entries(*id);
+        let is_behind = |id: &PeerId| self.is_far_behind(*id) || self.withholds_entries_from(*id);
         self.region().peers.iter().map(|p| p.id).filter(is_behind).collect()
     }
 

@@ -89,13 +89,13 @@ impl<W> RegionCore<W> {
     /// Strips the entries from a message to a fully throttled replica. A new leader's probes carry
     /// entries regardless of the limit.
     pub(super) fn withhold_entries(&self, message: &mut Message) {
-        if self.gets_no_entries(PeerId(message.to)) {
+        if self.withholds_entries_from(PeerId(message.to)) {
             message.entries.clear();
         }
     }
 
     /// Returns whether entries are withheld from `id` because it has no space for a missing value.
-    pub(super) fn gets_no_entries(&self, id: PeerId) -> bool {
+    pub(super) fn withholds_entries_from(&self, id: PeerId) -> bool {
         self.throttled.get(&id).is_some_and(|throttle| throttle.messages == 0)
     }
 

@@ -194,7 +194,7 @@ impl PeerStorage {
     }
 
     /// Makes the next truncation keep only a few entries for slow replicas.
-    pub(super) fn keep_less(&mut self) {
+    pub(super) fn shorten_retention(&mut self) {
         self.keeps_less = true;
     }
 

@@ -197,7 +197,7 @@ impl StoreHandle {
             let why = NotReadyReason::SafePointUnknown;
             return Err(RegionError::NotReady { region, why });
         }
-        let landed = self.scheduler.until_landed(region, &self.env);
+        let landed = self.scheduler.until_drained(region, &self.env);
         self.within(deadline, landed).await.ok_or(RegionError::DeadlineExceeded)?;
         let max_ts = Timestamp(safe_point.get().saturating_sub(1));
         self.all_locks(target, (range, max_ts, limit), deadline).await

@@ -54,12 +54,12 @@ pub struct Effects {
     /// Locks acquired for a pessimistic transaction.
     pub locked: Vec<LockInfo>,
     /// Locks that the transaction gave up.
-    pub given_up: GivenUp,
+    pub given_up: LockRelease,
 }
 
 /// Pessimistic locks that a transaction no longer needs, whether held or awaited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GivenUp {
+pub struct LockRelease {
     pub keys: Vec<Key>,
     /// Requests with a later `for_update_ts` are unaffected.
     pub for_update_ts: Timestamp,

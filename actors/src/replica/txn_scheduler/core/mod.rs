@@ -25,7 +25,7 @@ pub mod memory_locks;
 pub mod waiting;
 pub mod waits;
 
-pub use io::{CommandId, Effects, GivenUp, Input, MemoryView, Output, Task};
+pub use io::{CommandId, Effects, Input, LockRelease, MemoryView, Output, Task};
 
 use latches::{Latches, Slots, slots_of, slots_of_command};
 use max_ts::MaxTsSync;

@@ -1,6 +1,6 @@
 //! Lock waits: wake-ups, timeouts, cancellation and reports to the deadlock detector.
 use super::waits::{SeenLock, Waiting};
-use super::{CommandId, GivenUp, Output, SchedulerCore, Stage, Task};
+use super::{CommandId, LockRelease, Output, SchedulerCore, Stage, Task};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::request::{RegionReply, RegionResult};
@@ -108,10 +108,10 @@ impl<W> SchedulerCore<W> {
     pub(super) fn end_requests(
         &mut self,
         start_ts: Timestamp,
-        given_up: &GivenUp,
+        given_up: &LockRelease,
         out: &mut Vec<Output<W>>,
     ) {
-        let GivenUp { keys, for_update_ts } = given_up;
+        let LockRelease { keys, for_update_ts } = given_up;
         if keys.is_empty() {
             return;
         }

@@ -151,7 +151,7 @@ fn a_woken_command_that_does_not_take_the_lock_wakes_the_next() {
 }
 
 fn giving_up(names: &[&str], start_ts: u64, for_update_ts: u64) -> Effects {
-    let given_up = GivenUp { keys: keys(names), for_update_ts: Timestamp(for_update_ts) };
+    let given_up = LockRelease { keys: keys(names), for_update_ts: Timestamp(for_update_ts) };
     Effects { given_up, ..effects(start_ts) }
 }
 

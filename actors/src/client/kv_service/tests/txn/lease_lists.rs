@@ -202,7 +202,7 @@ async fn a_lease_that_expires_while_the_clock_jumps_leaves_no_key_behind() {
     assert_eq!(records(&service).await, due_and_binding);
     world.pass(JUMP_MS);
     let mut lists = [LeaseList::Ended, LeaseList::Due, LeaseList::Later].map(LeaseRounds::new);
-    service.tend_leases(&mut lists[0]).await.unwrap();
+    service.run_lease_round(&mut lists[0]).await.unwrap();
     former.dies_after(0, false);
     gate.open.notify_one();
     run_until_idle().await;
@@ -210,7 +210,7 @@ async fn a_lease_that_expires_while_the_clock_jumps_leaves_no_key_behind() {
     for _ in 0..120 {
         world.pass(1_000);
         for rounds in &mut lists {
-            service.tend_leases(rounds).await.unwrap();
+            service.run_lease_round(rounds).await.unwrap();
         }
     }
     assert_eq!(values(&service, &["a"]).await, [None]);

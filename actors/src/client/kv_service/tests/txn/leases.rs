@@ -21,7 +21,7 @@ impl Expirer {
     /// Runs one round on each list.
     pub(super) async fn look(&mut self) {
         for rounds in &mut self.lists {
-            let _out_of_service = self.service.tend_leases(rounds).await;
+            let _out_of_service = self.service.run_lease_round(rounds).await;
         }
     }
 

@@ -17,13 +17,13 @@ struct Replica {
 
 /// The estimates for all lagging replicas.
 #[derive(Clone, Debug, Default)]
-pub struct Behind {
+pub struct ReplicaLag {
     replicas: BTreeMap<(RegionId, PeerId), Replica>,
     /// Total missing bytes per Store.
     lacking: BTreeMap<StoreId, u64>,
 }
 
-impl Behind {
+impl ReplicaLag {
     /// Records a report. `before` is the Region's previous route.
     pub fn note(&mut self, report: &RegionReport, before: Option<&RegionRoute>) {
         let region = report.region.id;

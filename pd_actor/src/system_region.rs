@@ -20,7 +20,7 @@ const EPOCH_RETRIES: u32 = 3;
 
 /// PD's client for the system Region.
 #[derive(Clone)]
-pub struct RegionOne {
+pub struct SystemRegionClient {
     pub env: Env,
     /// Serves requests to local Stores.
     pub regions: Arc<dyn RegionService>,
@@ -43,7 +43,7 @@ pub struct ReplicaStatus {
     pub epoch: Option<RegionEpoch>,
 }
 
-impl RegionOne {
+impl SystemRegionClient {
     /// Sends `body`, retrying with the current epoch after a mismatch.
     async fn ask(&mut self, store: StoreId, body: RegionBody, timeout: Duration) -> RegionResult {
         let deadline = self.env.now().after(timeout);

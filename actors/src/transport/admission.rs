@@ -22,14 +22,14 @@ use tonic::transport::server::TcpConnectInfo;
 /// Maximum size of a message from a non-member.
 const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that have not yet carried a member's request.
-const MAX_GUESTS: usize = 64;
+const MAX_UNVERIFIED: usize = 64;
 
 /// Connections that have not yet carried a member's request, oldest first. Each entry holds a
 /// duplicate handle to the socket.
 #[derive(Default)]
-pub(super) struct Guests(Mutex<VecDeque<(SocketAddr, std::net::TcpStream)>>);
+pub(super) struct UnverifiedConnections(Mutex<VecDeque<(SocketAddr, std::net::TcpStream)>>);
 
-impl Guests {
+impl UnverifiedConnections {
     fn list(&self) -> MutexGuard<'_, VecDeque<(SocketAddr, std::net::TcpStream)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -42,7 +42,7 @@ impl Guests {
         let handle = socket.as_fd().try_clone_to_owned()?.into();
         let mut list = self.list();
         list.push_back((socket.peer_addr()?, handle));
-        if list.len() > MAX_GUESTS
+        if list.len() > MAX_UNVERIFIED
             && let Some((_, oldest)) = list.pop_front()
         {
             // Fails only if the connection is already closed.
@@ -58,21 +58,21 @@ impl Guests {
 
 /// Wraps the node service with separate message size limits for members and non-members.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct Admission {
     identity: Identity,
-    guests: Arc<Guests>,
+    unverified: Arc<UnverifiedConnections>,
     members: NodeServer<NodeService>,
     non_members: NodeServer<NodeService>,
 }
 
-impl Door {
-    pub(super) fn new(service: NodeService, guests: Arc<Guests>) -> Self {
+impl Admission {
+    pub(super) fn new(service: NodeService, unverified: Arc<UnverifiedConnections>) -> Self {
         let identity = service.parts.identity.clone();
         let members = NodeServer::new(service.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
-        Self { identity, guests, members, non_members }
+        Self { identity, unverified, members, non_members }
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
@@ -82,11 +82,11 @@ impl Door {
     }
 }
 
-impl NamedService for Door {
+impl NamedService for Admission {
     const NAME: &'static str = <NodeServer<NodeService> as NamedService>::NAME;
 }
 
-impl Service<http::Request<Body>> for Door {
+impl Service<http::Request<Body>> for Admission {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = <NodeServer<NodeService> as Service<http::Request<Body>>>::Future;
@@ -101,7 +101,7 @@ impl Service<http::Request<Body>> for Door {
         }
         let connection = request.extensions().get::<TcpConnectInfo>();
         if let Some(address) = connection.and_then(TcpConnectInfo::remote_addr) {
-            self.guests.remove(address);
+            self.unverified.remove(address);
         }
         self.members.call(request)
     }
