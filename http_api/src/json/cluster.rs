@@ -14,7 +14,6 @@ use utoipa::ToSchema;
 /// A node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeOut {
-    /// Node id.
     pub id: u64,
     /// Address of its HTTP server.
     pub http: String,
@@ -86,7 +85,6 @@ impl From<&ClusterView> for ClusterOut {
 /// A Store.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StoreOut {
-    /// Store id.
     pub id: u64,
     /// Id of its node.
     pub node: u64,
@@ -161,7 +159,6 @@ pub struct StoresOut {
 /// A Store whose state was changed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StoreChanged {
-    /// Store id.
     pub id: u64,
     /// Its new state.
     pub state: &'static str,
@@ -170,7 +167,6 @@ pub struct StoreChanged {
 /// A replica.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PeerOut {
-    /// Replica id.
     pub id: u64,
     /// Id of the Store that holds the replica.
     pub store: u64,
@@ -225,9 +221,7 @@ impl From<RegionEpoch> for EpochOut {
 /// A Region.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RegionOut {
-    /// Region id.
     pub id: u64,
-    /// Key range.
     pub range: RangeOut,
     /// Version of its membership and range.
     pub epoch: EpochOut,
@@ -412,7 +406,6 @@ impl From<&OperatorRequest> for OperatorAsked {
 /// An operator: a step-by-step change to a Region's replicas.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OperatorOut {
-    /// Operator id.
     pub id: u64,
     /// Id of the Region.
     pub region: u64,

@@ -23,7 +23,6 @@ pub enum ExportLine {
 #[derive(ToSchema)]
 #[serde(untagged)]
 pub enum ImportLine {
-    /// Progress.
     Progress(Progress),
     /// The last line.
     End(ImportEnd),

@@ -67,7 +67,6 @@ pub fn user_part(key: &Key) -> Key {
 /// A row.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RowOut {
-    /// Key.
     pub key: BytesOut,
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,7 +97,6 @@ impl RowOut {
 /// A key that was written.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KeyWritten {
-    /// Key.
     pub key: BytesOut,
     /// Hash of the new value; absent after a delete.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +112,6 @@ pub enum ItemOut {
     Found(RowOut),
     /// The key does not exist.
     Missing {
-        /// Key.
         key: BytesOut,
         /// Always true.
         missing: bool,
@@ -145,7 +142,6 @@ impl ItemsOut {
 /// A key whose write failed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct FailedKey {
-    /// Key.
     pub key: BytesOut,
     /// Stable error code.
     #[schema(value_type = String)]
@@ -260,7 +256,6 @@ impl From<RawChecksum> for ChecksumOut {
 /// A line of an export. An import accepts it unchanged.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ExportRow {
-    /// Key.
     pub key: BytesOut,
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]

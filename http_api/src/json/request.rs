@@ -24,7 +24,6 @@ impl From<KeysBody> for KvGetBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TouchBody {
-    /// Keys.
     pub keys: Vec<BytesIn>,
     /// New time to live, measured from now, e.g. `30s`, or `none` for no expiry.
     pub ttl: String,
@@ -34,7 +33,6 @@ pub struct TouchBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KvTouchBody {
-    /// Keys.
     pub keys: Vec<BytesIn>,
     /// New time to live, measured from now, e.g. `30s`, or `none` for no expiry.
     pub ttl: String,
@@ -62,9 +60,7 @@ pub struct PutBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RowIn {
-    /// Key.
     pub key: BytesIn,
-    /// Value.
     pub value: BytesIn,
     /// Time to live, e.g. `30s`.
     #[schema(value_type = Option<Duration>)]
@@ -75,9 +71,7 @@ pub struct RowIn {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRow {
-    /// Key.
     pub key: BytesIn,
-    /// Value.
     pub value: BytesIn,
     /// Time to live, e.g. `30s`. Cannot be combined with `expires_at_ms`.
     #[schema(value_type = Option<Duration>)]
@@ -136,7 +130,6 @@ impl From<ScanBody> for KvScanBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CasBody {
-    /// Key.
     pub key: BytesIn,
     /// Expected state of the key.
     pub expect: Expect,
@@ -168,7 +161,6 @@ pub struct Expect {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteRangeBody {
-    /// Key prefix.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,
@@ -188,7 +180,6 @@ pub struct DeleteRangeBody {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RangeBody {
-    /// Key prefix.
     pub prefix: Option<BytesIn>,
     /// Start of the range, inclusive.
     pub start: Option<BytesIn>,

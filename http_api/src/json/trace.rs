@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 /// A trace with spans on this node.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TraceSummary {
-    /// Trace id.
     #[schema(value_type = String)]
     pub id: Hex64,
     /// When its first span began, in Unix milliseconds.
@@ -163,7 +162,6 @@ impl From<&Missing> for MissingOut {
 /// A trace.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TraceOut {
-    /// Trace id.
     #[schema(value_type = String)]
     pub id: Hex64,
     /// Spans, ordered by start time. A span always follows its cause.

@@ -52,7 +52,6 @@ pub struct LeasesOut {
 /// A key attached to a lease.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LeaseKey {
-    /// Key.
     pub key: BytesOut,
 }
 

@@ -209,7 +209,6 @@ impl RecordOut {
 /// Everything that is stored for a key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HistoryOut {
-    /// Key.
     pub key: BytesOut,
     /// Its lock; null if there is none.
     pub lock: Option<LockOut>,

@@ -109,7 +109,6 @@ pub struct OpsBody {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompareIn {
-    /// Key.
     pub key: BytesIn,
     /// True if the key must exist, false if it must not.
     pub exists: Option<bool>,
@@ -218,7 +217,6 @@ pub enum StepIn {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GetStep {
-    /// Key.
     pub key: BytesIn,
     /// Require the key to stay unchanged until the commit. A pessimistic transaction locks the key;
     /// an optimistic one checks it for conflicts.
@@ -230,9 +228,7 @@ pub struct GetStep {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PutStep {
-    /// Key.
     pub key: BytesIn,
-    /// Value.
     pub value: BytesIn,
     /// Time to live, e.g. `30s`.
     #[schema(value_type = Option<Duration>)]
@@ -245,7 +241,6 @@ pub struct PutStep {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteStep {
-    /// Key.
     pub key: BytesIn,
 }
 
@@ -253,7 +248,6 @@ pub struct DeleteStep {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddStep {
-    /// Key.
     pub key: BytesIn,
     /// Number to add; may be negative.
     pub by: IntegerIn,
@@ -288,7 +282,6 @@ pub struct ScanStep {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LockStep {
-    /// Keys.
     #[schema(min_items = 1)]
     pub keys: Vec<BytesIn>,
     /// How long to wait for a lock, or `0s` not to wait. Default: the transaction's `lock_wait`.

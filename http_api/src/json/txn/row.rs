@@ -10,7 +10,6 @@ use utoipa::ToSchema;
 /// A row and its version.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KvRow {
-    /// Key.
     pub key: BytesOut,
     /// Value; absent with `keys_only`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,7 +78,6 @@ pub enum KvItem {
     Found(KvRow),
     /// The key does not exist.
     Missing {
-        /// Key.
         key: BytesOut,
         /// Always true.
         missing: bool,
@@ -140,7 +138,6 @@ pub struct KvPage {
 /// A key that was written or deleted.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct KvWritten {
-    /// Key.
     pub key: BytesOut,
     /// Commit timestamp: the key's new version, unless it was deleted.
     #[schema(value_type = String, example = "455930112233472001")]
