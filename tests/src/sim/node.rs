@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use troupe_actors::node::{PdCaller, SharedDirectory};
-use troupe_actors::replica::snapshot::folders;
 use troupe_actors::replica::store::{StoreDisks, StoreHandle};
 use troupe_actors::runtime::env::{Env, Power};
 use troupe_server::node::{DataDirectory, Node, NodeParts, first_start};
@@ -252,10 +251,6 @@ impl SimNode {
         let ident = read_store_ident(&*disk).expect("the row decodes");
         let ident = ident.expect("the node has created or joined a cluster");
         let snapshot_folder = self.folder.join("snap");
-        // The node would remove these in a background job. That job's random delay would change the
-        // events of the seeds that `make mutants` relies on.
-        let left_over = folders::left_over(&snapshot_folder, &*disk).expect("list snapshots");
-        left_over.iter().for_each(|folder| folders::remove(folder));
         DataDirectory { ident, disks: self.disks(disk.clone(), disk), snapshot_folder }
     }
 
