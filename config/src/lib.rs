@@ -36,7 +36,7 @@ pub use error::{ConfigError, Finding, UnknownKey};
 pub use layers::{Layers, Loaded, Origin};
 pub use sections::{
     ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
-    NodeConfig, PdConfig, RaftConfig, SnapshotConfig, StorageConfig,
+    NodeConfig, PdConfig, RaftConfig, RegionsConfig, SnapshotConfig, StorageConfig,
 };
 pub use table::{KeyInfo, Kind, SectionInfo};
 pub use units::ByteSize;

@@ -52,7 +52,7 @@ impl SystemRegionClient {
             let target = RegionTarget { region: SYSTEM_REGION, epoch: self.epoch };
             let request = RegionRequest { store, target, body: body.clone() };
             match self.regions.serve(request, deadline).await {
-                Err(RegionError::EpochNotMatch { current }) if retries < EPOCH_RETRIES => {
+                Err(RegionError::EpochNotMatch { current, .. }) if retries < EPOCH_RETRIES => {
                     self.epoch = current.epoch;
                     retries += 1;
                 }

@@ -46,11 +46,39 @@ pub enum Mutant {
     CommitOverlooked,
     /// A read-only serializable transaction commits regardless of changes since its first read.
     ReadersUnvalidated,
+    /// A leader keeps and renews its lease while a split is proposed but not applied.
+    LeaseKeptInSplit,
+    /// A read without a lease does not check the version in the engine snapshot that it reads.
+    VersionUnchecked,
+    /// A frozen Region serves reads.
+    FrozenServes,
+    /// A child that is created again after a crash starts with an empty log.
+    ChildLogReset,
+    /// The commit index of a split or merge step is not persisted.
+    ParentCommitVolatile,
+    /// A message creates a replica although another Region on the Store holds its start key.
+    NewcomerUnderParent,
+    /// A snapshot is installed although its range overlaps replicas that it does not displace.
+    OverlapUnchecked,
+    /// A source is sealed as soon as it is frozen, although some replicas lack entries.
+    SealByMajority,
+    /// The log of an absorbed Region is deleted before the merge is durable.
+    SourceLogForgottenEarly,
+    /// A merged replica is removed although the target on its Store has yet to absorb it.
+    SourceRemovedEarly,
+    /// A sealed source cancels its merge and serves again.
+    CancelAfterSeal,
+    /// A frozen Region accepts and applies writes.
+    WritesBehindFreeze,
+    /// A target chooses commit timestamps without accounting for reads at its source.
+    MaxTsKeptInMerge,
+    /// In-memory locks survive on keys that have left the Region.
+    MemoryLocksKept,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 31] = [
         Self::LeaseUnchecked,
         Self::AckBeforeSync,
         Self::SendBeforePersist,
@@ -68,6 +96,20 @@ impl Mutant {
         Self::ReadsForgotten,
         Self::CommitOverlooked,
         Self::ReadersUnvalidated,
+        Self::LeaseKeptInSplit,
+        Self::VersionUnchecked,
+        Self::FrozenServes,
+        Self::ChildLogReset,
+        Self::ParentCommitVolatile,
+        Self::NewcomerUnderParent,
+        Self::OverlapUnchecked,
+        Self::SealByMajority,
+        Self::SourceLogForgottenEarly,
+        Self::SourceRemovedEarly,
+        Self::CancelAfterSeal,
+        Self::WritesBehindFreeze,
+        Self::MaxTsKeptInMerge,
+        Self::MemoryLocksKept,
     ];
 }
 

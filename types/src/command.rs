@@ -5,6 +5,7 @@
 //! every replica must compute the same reply, so the wall-clock time is part of the command.
 use crate::ids::{Timestamp, UnixMillis};
 use crate::key::{Key, KeyRange};
+use crate::range_change::RangeChange;
 use crate::raw_value::value_hash;
 use crate::region::RegionEpoch;
 use crate::txn::{LockInfo, MvccHistory, ReadView, TxnRow, TxnValue};
@@ -21,6 +22,8 @@ pub enum EntryPayload {
         /// Applied in order.
         commands: Vec<WriteCommand>,
     },
+    /// A step of a split or merge. It has no effect unless the Region is still at `epoch`.
+    Range { epoch: RegionEpoch, change: RangeChange },
 }
 
 /// A change to one raw key.

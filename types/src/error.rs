@@ -334,7 +334,12 @@ pub enum RegionError {
     RegionNotFound { region: RegionId, store: StoreId },
     /// The request was routed with a stale epoch.
     #[error("Region {} has changed its range or members", current.id)]
-    EpochNotMatch { current: Box<Region> },
+    EpochNotMatch {
+        current: Box<Region>,
+        /// The Regions that `current` has just split off, as far as the Store knows them. They
+        /// probably have their leaders on the same Store.
+        siblings: Vec<Region>,
+    },
     #[error("a key lies outside Region {region}")]
     KeyNotInRegion { region: RegionId },
     /// A queue is full, or the disk cannot keep up.
@@ -363,7 +368,7 @@ pub enum RegionError {
     /// The write was proposed and may or may not take effect.
     #[error("the outcome is unknown: {why}")]
     OutcomeUnknown { why: UnknownReason },
-    /// A membership change or leader transfer is not possible right now.
+    /// A membership change, leader transfer, split or merge is not possible right now.
     #[error("the change was rejected: {why}")]
     ChangeRefused { why: String },
     /// The message came from another cluster or was addressed to another Store.
@@ -429,6 +434,8 @@ pub enum NotReadyReason {
     TimestampUnchecked,
     /// The replica has not applied the entries that a follower read needs.
     Lagging,
+    /// The Region is frozen while it is merged into its neighbour.
+    Merging,
 }
 
 impl std::fmt::Display for NotReadyReason {
@@ -439,6 +446,7 @@ impl std::fmt::Display for NotReadyReason {
             Self::Restarting => "it is restarting after a crash",
             Self::TransferringLeader => "it is transferring leadership",
             Self::Lagging => "it is lagging behind its leader",
+            Self::Merging => "it is being merged into its neighbour",
             Self::Stopping => "its node is stopping",
             Self::SafePointUnknown => {
                 "its Store has not received the safe point from the Placement Driver"
@@ -484,6 +492,12 @@ impl std::fmt::Display for UnknownReason {
 }
 
 impl RegionError {
+    /// Returns the error for a request that was not routed by the version of `current`.
+    #[must_use]
+    pub fn epoch_not_match(current: &Region) -> Self {
+        Self::EpochNotMatch { current: Box::new(current.clone()), siblings: Vec::new() }
+    }
+
     /// Returns how the caller should handle this error.
     #[must_use]
     pub const fn class(&self) -> Class {

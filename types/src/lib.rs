@@ -9,6 +9,7 @@
 //! | [`moment`] | points on a monotonic clock |
 //! | [`key`] | keys, key ranges and the mode prefixes of the spaces |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
+//! | [`range_change`] | the steps of splits and merges |
 //! | [`command`] | Raft entry payloads, read commands and their replies |
 //! | [`raw_value`] | how a raw value and its expiry are stored |
 //! | [`request`] | protocol-independent requests to a Region, and their replies |
@@ -28,6 +29,7 @@ pub mod key;
 pub mod moment;
 pub mod pd;
 pub mod raft_message;
+pub mod range_change;
 pub mod raw_value;
 pub mod region;
 pub mod request;
@@ -43,5 +45,6 @@ pub use ids::{
 };
 pub use key::{Key, KeyRange};
 pub use moment::Moment;
+pub use range_change::Merge;
 pub use region::{Peer, PeerRole, Region, RegionEpoch};
 pub use trace::TraceTags;

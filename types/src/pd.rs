@@ -5,6 +5,7 @@
 use crate::error::Code;
 use crate::ids::{ClusterId, NodeId, PeerId, RegionId, StoreId, Term, Timestamp};
 use crate::key::{Key, KeyRange};
+use crate::range_change::{RegionLoad, SplitCause};
 use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
@@ -134,6 +135,10 @@ pub struct RegionReport {
     pub lacks_room: bool,
     /// Estimated size of the Region's data.
     pub approximate_bytes: u64,
+    /// Estimated number of keys.
+    pub approximate_keys: u64,
+    /// Recent requests at the leader.
+    pub load: RegionLoad,
 }
 
 /// A Region's descriptor, leader and health, as last reported.
@@ -149,9 +154,13 @@ pub struct RegionRoute {
     pub pending: Vec<PeerId>,
     /// Estimated size of the Region's data.
     pub approximate_bytes: u64,
+    /// Estimated number of keys.
+    pub approximate_keys: u64,
+    /// Recent requests at the leader.
+    pub load: RegionLoad,
 }
 
-/// A requested change to a Region's replicas, which an operator carries out in steps.
+/// A requested change to a Region, which an operator carries out in steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperatorRequest {
     /// Add a learner on `store` and promote it once it has caught up.
@@ -163,6 +172,14 @@ pub enum OperatorRequest {
     MovePeer { from: StoreId, to: StoreId },
     /// Transfer leadership to the replica on `store`.
     TransferLeader { store: StoreId },
+    /// Split the Region so that each of `keys` starts a new one.
+    Split {
+        /// Stored keys in ascending order; at most [`crate::range_change::MAX_SPLIT_KEYS`].
+        keys: Vec<Key>,
+        cause: SplitCause,
+    },
+    /// Absorb the right neighbour, `source`.
+    Merge { source: RegionId },
 }
 
 /// The state of an operator.
@@ -230,7 +247,7 @@ pub enum PdRequest {
         /// Whether the replicas in [`StoreInstructions::create`] are durable.
         bootstrapped: bool,
         /// Replicas that have long been without a leader. PD checks whether they are still members.
-        orphans: Vec<(RegionId, Peer)>,
+        orphans: Vec<Orphan>,
         /// Version of the node's copy of the cluster directory.
         directory: u64,
     },
@@ -319,6 +336,17 @@ impl PdRequest {
     }
 }
 
+/// A replica that may have been removed, or merged into another Region, without knowing it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orphan {
+    pub region: RegionId,
+    pub peer: Peer,
+    /// The Region's start key.
+    pub start: Key,
+    /// The Region's version, as far as the replica knows.
+    pub version: u64,
+}
+
 /// A replica that is missing from its Region's descriptor. PD's copy may be stale: a replica whose
 /// own descriptor is at least as new was added later and must be kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -336,6 +364,9 @@ pub struct StoreInstructions {
     pub create: Vec<Region>,
     /// Orphans that are no longer members. Destroy each one only if its own descriptor is older.
     pub destroy: Vec<Expulsion>,
+    /// Orphans whose start key belongs to another Region at a higher version, which proves that
+    /// they were merged.
+    pub merged: Vec<RegionId>,
     /// All nodes and their Stores. Empty if the node's copy is up to date.
     pub directory: Vec<(NodeInfo, Vec<StoreId>)>,
 }

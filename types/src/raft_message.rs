@@ -1,5 +1,6 @@
 //! Raft messages and snapshot metadata exchanged between Stores.
 use crate::ids::{ClusterId, LogIndex, RegionId, Term};
+use crate::key::Key;
 use crate::region::{Peer, Region, RegionEpoch};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub struct RaftEnvelope {
     pub message: Bytes,
     /// The receiver was removed and must destroy itself, unless its epoch is newer than `epoch`.
     pub is_tombstone: bool,
+    /// The Region's start key, if the receiver may not exist yet. Without it, no replica is created.
+    pub start: Option<Key>,
 }
 
 /// Describes the files of a Region snapshot. Sent as the data of Raft's snapshot message.

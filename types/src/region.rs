@@ -1,6 +1,7 @@
 //! The Region descriptor, its peers, and the epoch used to detect stale requests.
 use crate::ids::{PeerId, RegionId, StoreId};
 use crate::key::KeyRange;
+use crate::range_change::Merge;
 use serde::{Deserialize, Serialize};
 
 /// The version of a Region's descriptor. A request with a mismatched epoch fails with
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct RegionEpoch {
     /// Incremented on every membership change.
     pub conf_ver: u64,
-    /// Increases on every change to the key range (split or merge).
+    /// Increases with every step of a split or merge. Of two Regions that have held the same key,
+    /// the later owner has the higher version.
     pub version: u64,
 }
 
@@ -70,9 +72,16 @@ pub struct Region {
     pub epoch: RegionEpoch,
     /// All replicas, sorted by peer id.
     pub peers: Vec<Peer>,
+    pub merge: Merge,
 }
 
 impl Region {
+    /// Returns whether the Region has stopped serving in order to be merged.
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        self.merge.handover().is_some()
+    }
+
     /// Returns the replica on `store`, if any.
     #[must_use]
     pub fn peer_on(&self, store: StoreId) -> Option<Peer> {

@@ -3,6 +3,7 @@ use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
 use crate::key::KeyRange;
+use crate::range_change::Child;
 use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::command::BoxedTxnResult;
 use crate::txn::deadlock::{DetectReply, DetectRequest};
@@ -103,6 +104,13 @@ pub enum AdminCommand {
     },
     /// Transfers leadership to a voter. Replies once the transfer has started.
     TransferLeader { to: Peer },
+    /// Splits off `children`. Replies once the split is applied.
+    Split { children: Vec<Child> },
+    /// Starts to absorb the right neighbour, `source`, and replies once the Region expects it.
+    /// During a merge, tells the Region the latest known state of its source instead.
+    Merge { source: Box<Region> },
+    /// Makes a source give up a merge that is not sealed yet, even one that it has not heard of.
+    CancelMerge,
 }
 
 /// One step of a membership change.

@@ -102,5 +102,14 @@ impl MemoryStore {
 #[must_use]
 pub fn route(region: Region, leader: Option<Peer>) -> RegionRoute {
     let (down, without_room, pending) = (Vec::new(), Vec::new(), Vec::new());
-    RegionRoute { region, leader, down, without_room, pending, approximate_bytes: 0 }
+    RegionRoute {
+        region,
+        leader,
+        down,
+        without_room,
+        pending,
+        approximate_bytes: 0,
+        approximate_keys: 0,
+        load: Default::default(),
+    }
 }

@@ -270,6 +270,7 @@ fn envelope(cluster: ClusterId, store: StoreId, number: u64) -> RaftEnvelope {
         is_halted: false,
         room: DiskRoom::PLENTY,
         is_tombstone: false,
+        start: None,
     }
 }
 

@@ -6,6 +6,7 @@ mod limits;
 mod node;
 mod pd;
 mod raft;
+mod regions;
 mod storage;
 
 pub use actors::ActorsConfig;
@@ -14,6 +15,7 @@ pub use limits::{HttpConfig, LimitsConfig};
 pub use node::{ClusterConfig, LogConfig, LogFormat, NodeConfig};
 pub use pd::PdConfig;
 pub use raft::RaftConfig;
+pub use regions::RegionsConfig;
 pub use storage::{SnapshotConfig, StorageConfig};
 
 use crate::table::SectionInfo;
@@ -31,6 +33,7 @@ pub struct Config {
     pub limits: LimitsConfig,
     pub actors: ActorsConfig,
     pub pd: PdConfig,
+    pub regions: RegionsConfig,
     pub gc: GcConfig,
     pub http: HttpConfig,
     pub log: LogConfig,
@@ -38,7 +41,7 @@ pub struct Config {
 
 impl Config {
     /// All sections, in the order of the sample file.
-    pub const SECTIONS: [SectionInfo; 11] = [
+    pub const SECTIONS: [SectionInfo; 12] = [
         NodeConfig::INFO,
         ClusterConfig::INFO,
         RaftConfig::INFO,
@@ -47,6 +50,7 @@ impl Config {
         LimitsConfig::INFO,
         ActorsConfig::INFO,
         PdConfig::INFO,
+        RegionsConfig::INFO,
         GcConfig::INFO,
         HttpConfig::INFO,
         LogConfig::INFO,

@@ -399,6 +399,7 @@ impl From<&OperatorRequest> for OperatorAsked {
                 Self { kind: "move-peer", store: None, from, to }
             }
             OperatorRequest::TransferLeader { store } => one("transfer-leader", store),
+            _ => todo!(),
         }
     }
 }

@@ -28,8 +28,8 @@ use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::txn::session::SessionReply;
 use troupe_types::txn::{TxnCommand, TxnError};
 use troupe_types::{
-    ClusterId, Code, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, Region, RegionEpoch,
-    RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
+    ClusterId, Code, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, Region,
+    RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
 };
 
 mod pd;
@@ -93,6 +93,7 @@ fn region(id: u64, start: Key, end: Key) -> Region {
         range: KeyRange::new(start, end),
         epoch: RegionEpoch::INITIAL,
         peers,
+        merge: Merge::None,
     }
 }
 

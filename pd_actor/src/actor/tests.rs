@@ -17,9 +17,9 @@ use troupe_types::command::RawRow;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
-    ClusterId, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, ReadCommand, ReadReply,
-    Region, RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis, WriteCommand,
-    WriteReply,
+    ClusterId, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, ReadCommand,
+    ReadReply, Region, RegionEpoch, RegionError, RegionId, StoreId, Term, Timestamp, UnixMillis,
+    WriteCommand, WriteReply,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -60,6 +60,7 @@ impl SystemRegion {
             range: KeyRange::system(),
             epoch: RegionEpoch { conf_ver: self.conf_ver.load(Ordering::SeqCst), version: 1 },
             peers: vec![Self::peer(1), Self::peer(2)],
+            merge: Merge::None,
         }
     }
 
@@ -115,7 +116,10 @@ impl SystemRegion {
             return Err(RegionError::NotLeader { region: RegionId(1), leader: Some(leader) });
         }
         if request.target.epoch != self.region().epoch {
-            return Err(RegionError::EpochNotMatch { current: Box::new(self.region()) });
+            return Err(RegionError::EpochNotMatch {
+                siblings: Vec::new(),
+                current: Box::new(self.region()),
+            });
         }
         match &request.body {
             RegionBody::Read { command: ReadCommand::SystemScan { range }, .. } => {

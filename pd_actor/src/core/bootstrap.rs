@@ -5,7 +5,7 @@ use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::{NodeInfo, StoreInfo, StoreState};
 use troupe_types::{
-    ClusterId, Key, KeyRange, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
+    ClusterId, Key, KeyRange, Merge, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
 };
 
 /// A Store as registered by its node: id, identity, labels.
@@ -175,6 +175,7 @@ impl Serving {
             range,
             epoch: RegionEpoch::INITIAL,
             peers: peers.map(|(store, peer)| Peer::voter(PeerId(peer), *store)).collect(),
+            merge: Merge::None,
         }
     }
 

@@ -69,11 +69,12 @@ impl Serving {
     pub(super) fn on_store_heartbeat(
         &mut self,
         (store, stats, bootstrapped): (StoreId, StoreStats, bool),
-        orphans: &[(RegionId, Peer)],
+        orphans: &[troupe_types::pd::Orphan],
         known_directory: u64,
         turn: &mut Turn<'_>,
     ) -> PdResult {
         self.live_store(store)?;
+        let orphans = &orphans.iter().map(|it| (it.region, it.peer)).collect::<Vec<_>>();
         self.heard.stores.insert(store, (turn.now, Some(stats)));
         self.bootstrap_regions(turn);
         let is_planned = self.state.cluster.as_ref().is_some_and(|c| c.bootstrapped);
@@ -93,7 +94,12 @@ impl Serving {
         let is_news = known_directory != self.directory_version
             && self.routes.reported(SYSTEM_REGION).is_some();
         let directory = if is_news { self.directory() } else { Vec::new() };
-        Ok(PdReply::StoreHeartbeat(StoreInstructions { create, destroy, directory }))
+        Ok(PdReply::StoreHeartbeat(StoreInstructions {
+            create,
+            destroy,
+            directory,
+            merged: Vec::new(),
+        }))
     }
 
     /// Returns an expulsion if the orphan is no longer a member: a Region report received after the

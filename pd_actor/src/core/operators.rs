@@ -103,6 +103,7 @@ impl Operator {
                 Some(to)
             }
             OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => None,
+            _ => todo!(),
         }
     }
 
@@ -320,6 +321,8 @@ fn as_report(route: &RegionRoute) -> Option<RegionReport> {
         pending: route.pending.clone(),
         lacks_room: false,
         approximate_bytes: route.approximate_bytes,
+        approximate_keys: 0,
+        load: Default::default(),
     })
 }
 
@@ -352,6 +355,7 @@ impl Serving {
                 self.check_target(&report, to, Some(from), now)?;
             }
             OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
+            _ => todo!(),
         }
         if self.operators.is_preemptible(region) {
             self.operators.cancel(region, "superseded by a manual operator".to_owned());

@@ -205,6 +205,7 @@ pub fn plan(
             let done = Ok(vec![Step::Lead(peer)]);
             if is_healthy { done } else { Err(PlanError::NotHealthy(*store)) }
         }
+        _ => todo!(),
     }
 }
 

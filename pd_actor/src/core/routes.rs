@@ -42,6 +42,8 @@ impl Routes {
             without_room: Vec::new(),
             pending: Vec::new(),
             approximate_bytes: 0,
+            approximate_keys: 0,
+            load: Default::default(),
         };
         self.insert(Entry { route, term: Term(0), reported: None });
     }
@@ -69,6 +71,8 @@ impl Routes {
             without_room: report.without_room.clone(),
             pending: report.pending.clone(),
             approximate_bytes: report.approximate_bytes,
+            approximate_keys: 0,
+            load: Default::default(),
         };
         self.insert(Entry { route, term: report.term, reported: Some(now) });
         true

@@ -23,8 +23,8 @@ use troupe_types::pd::{
     NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
 };
 use troupe_types::{
-    ClusterId, Key, KeyRange, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
-    Term, UnixMillis,
+    ClusterId, Key, KeyRange, Merge, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId,
+    StoreId, Term, UnixMillis,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -249,7 +249,7 @@ impl Bench {
 fn region(id: u64, range: KeyRange, stores: &[u64]) -> Region {
     let peers = stores.iter().map(|s| Peer::voter(PeerId(id * 1000 + s * 10), StoreId(*s)));
     let (epoch, peers) = (RegionEpoch::INITIAL, peers.collect());
-    Region { id: RegionId(id), range, epoch, peers }
+    Region { id: RegionId(id), range, epoch, peers, merge: Merge::None }
 }
 
 fn report(region: &Region, leader: u64) -> RegionReport {
@@ -262,5 +262,7 @@ fn report(region: &Region, leader: u64) -> RegionReport {
         pending: Vec::new(),
         lacks_room: false,
         approximate_bytes: 0,
+        approximate_keys: 0,
+        load: Default::default(),
     }
 }

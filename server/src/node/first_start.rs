@@ -10,7 +10,9 @@ use troupe_actors::transport::Transport;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
-use troupe_types::{KeyRange, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId, codec};
+use troupe_types::{
+    KeyRange, Merge, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId, codec,
+};
 
 /// Creates the system Region's first replica on `disks`, which become Store 1 of a new cluster.
 pub fn create_system_region(disks: &StoreDisks) -> Result<(), StorageError> {
@@ -19,6 +21,7 @@ pub fn create_system_region(disks: &StoreDisks) -> Result<(), StorageError> {
         range: KeyRange::system(),
         epoch: RegionEpoch::INITIAL,
         peers: vec![Peer::voter(PeerId(1), StoreId(1))],
+        merge: Merge::None,
     };
     store::create_system_region(disks, StoreId(1), &region)
 }

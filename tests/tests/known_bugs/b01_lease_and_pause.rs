@@ -17,7 +17,7 @@ use troupe_actors::runtime::env::Clock;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_types::request::Consistency;
 use troupe_types::{
-    KeyRange, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, UnixMillis,
+    KeyRange, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, UnixMillis,
 };
 
 async fn sleep_through(cluster: &Rc<Cluster>, round: u32) {
@@ -111,6 +111,7 @@ fn a_lease_read_fails_if_the_lease_expires_between_checks() {
         range: KeyRange::raw_space(),
         epoch: RegionEpoch::INITIAL,
         peers: vec![me],
+        merge: Merge::None,
     };
     let view = RegionView::default();
     view.publish(Delegate {

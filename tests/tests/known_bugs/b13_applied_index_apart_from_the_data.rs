@@ -18,7 +18,7 @@ use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{apply_key, read_apply_state};
 use troupe_types::command::{EntryPayload, RawChange, RawExpectation};
 use troupe_types::{
-    Key, KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
+    Key, KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
     UnixMillis, WriteCommand, codec,
 };
 
@@ -32,6 +32,7 @@ fn region(id: u64) -> Region {
         range: KeyRange::new(bound(id), bound(id + 1)),
         epoch: RegionEpoch::INITIAL,
         peers: vec![Peer::voter(PeerId(100 + id), StoreId(1))],
+        merge: Merge::None,
     }
 }
 

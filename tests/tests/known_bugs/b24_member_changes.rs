@@ -245,6 +245,8 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
                 pending: Vec::new(),
                 lacks_room: false,
                 approximate_bytes: 0,
+                approximate_keys: 0,
+                load: Default::default(),
             };
             let request = PdRequest::RegionHeartbeat { reports: vec![report] };
             service.pd(request, service.env().now().after(SECOND)).await.unwrap();
@@ -403,6 +405,7 @@ fn follow(steps: &[Step], mut report: RegionReport) -> Vec<Region> {
                 }
                 Some(AdminCommand::TransferLeader { to }) => report.leader = to,
                 None => break,
+                _ => todo!(),
             }
         }
     }
@@ -428,6 +431,8 @@ fn all_reports() -> Vec<RegionReport> {
                 pending: Vec::new(),
                 lacks_room: false,
                 approximate_bytes: 0,
+                approximate_keys: 0,
+                load: Default::default(),
             });
         }
     }

@@ -9,8 +9,8 @@ use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::command::EntryPayload;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::{
-    KeyRange, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch, RegionId,
-    StoreId, WriteCommand, codec,
+    KeyRange, Merge, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch,
+    RegionId, StoreId, WriteCommand, codec,
 };
 
 pub const REGION: RegionId = RegionId(7);
@@ -49,6 +49,7 @@ pub fn region(voters: u64) -> Region {
         range: KeyRange::raw_space(),
         epoch: RegionEpoch::INITIAL,
         peers: (1..=voters).map(voter).collect(),
+        merge: Merge::None,
     }
 }
 

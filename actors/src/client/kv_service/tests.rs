@@ -28,8 +28,8 @@ use troupe_types::key::raw_key;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{Consistency, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
-    Class, Code, Key, KeyRange, LogIndex, Moment, NodeId, Peer, PeerId, ReadCommand, ReadReply,
-    Region, RegionEpoch, RegionError, RegionId, StoreId, TraceTags,
+    Class, Code, Key, KeyRange, LogIndex, Merge, Moment, NodeId, Peer, PeerId, ReadCommand,
+    ReadReply, Region, RegionEpoch, RegionError, RegionId, StoreId, TraceTags,
 };
 
 fn peer(store: u64) -> Peer {
@@ -51,6 +51,7 @@ fn region(id: u64, start: &str, end: &str, version: u64) -> Region {
         range: range(start, end),
         epoch: RegionEpoch { conf_ver: 1, version },
         peers: vec![peer(1), peer(2), peer(3)],
+        merge: Merge::None,
     }
 }
 

@@ -442,12 +442,15 @@ fn normal(
         return;
     }
     let EntryPayload::Writes { epoch, commands } = codec::decode(data)
-        .unwrap_or_else(|error| panic!("this build cannot decode the entry: {error}"));
+        .unwrap_or_else(|error| panic!("this build cannot decode the entry: {error}"))
+    else {
+        return;
+    };
     let region = &state.region;
     let is_stale = epoch.version != region.epoch.version && !planted!(EpochUnchecked);
     let one = |command: &troupe_types::WriteCommand| {
         if is_stale {
-            return Err(RegionError::EpochNotMatch { current: Box::new(region.clone()) });
+            return Err(RegionError::epoch_not_match(region));
         }
         if !command.is_inside(&region.range) {
             return Err(RegionError::KeyNotInRegion { region: region.id });

@@ -22,8 +22,8 @@ use troupe_storage::region_state::{
 use troupe_types::command::{EntryPayload, Found, RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::request::{PeerChange, RegionReply, RegionResult};
 use troupe_types::{
-    Generation, KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionError, RegionId,
-    StoreId, Term, UnixMillis, WriteCommand, WriteReply, codec,
+    Generation, KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionError,
+    RegionId, StoreId, Term, UnixMillis, WriteCommand, WriteReply, codec,
 };
 
 mod install;
@@ -40,7 +40,7 @@ struct Bench {
 fn region(id: u64, start: &str, end: &str) -> Region {
     let range = KeyRange::new(start.to_owned(), end.to_owned());
     let peers = (1..=3).map(|n| Peer::voter(PeerId(100 + n), StoreId(n))).collect();
-    Region { id: RegionId(id), range, epoch: RegionEpoch::INITIAL, peers }
+    Region { id: RegionId(id), range, epoch: RegionEpoch::INITIAL, peers, merge: Merge::None }
 }
 
 fn seventh() -> Region {
@@ -206,7 +206,10 @@ fn an_entry_with_a_mismatched_epoch_has_no_effect() {
     let (stale, mut answer) = waited(stale, 1);
     bench.executor.run(vec![task(7, vec![stale])]);
     let current = Box::new(seventh());
-    assert_eq!(answer[0].try_recv(), Ok(Err(RegionError::EpochNotMatch { current })));
+    assert_eq!(
+        answer[0].try_recv(),
+        Ok(Err(RegionError::EpochNotMatch { siblings: Vec::new(), current }))
+    );
     assert_eq!((bench.applied(7), bench.rows(Cf::Default)), (LogIndex(6), 0));
 }
 

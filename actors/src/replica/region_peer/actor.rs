@@ -199,6 +199,7 @@ impl RegionPeer {
             room: self.parts.space.disk_room(),
             message: Bytes::from(bytes),
             is_tombstone: false,
+            start: None,
         }
     }
 

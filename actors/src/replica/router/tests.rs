@@ -4,7 +4,7 @@ use crate::replica::region_peer::core::Delegate;
 use crate::runtime::env::Clock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_storage::engine::memory::MemoryEngine;
-use troupe_types::{KeyRange, Moment, Region, RegionEpoch, RegionId, Term, UnixMillis};
+use troupe_types::{KeyRange, Merge, Moment, Region, RegionEpoch, RegionId, Term, UnixMillis};
 
 fn delegate(term: u64, may_serve: bool) -> Delegate {
     let region = Region {
@@ -12,6 +12,7 @@ fn delegate(term: u64, may_serve: bool) -> Delegate {
         range: KeyRange::default(),
         epoch: RegionEpoch::INITIAL,
         peers: Vec::new(),
+        merge: Merge::None,
     };
     Delegate { region, term: Term(term), leader: None, may_serve, halted: false }
 }

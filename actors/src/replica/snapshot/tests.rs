@@ -16,7 +16,8 @@ use troupe_storage::engine::{Cf, Durability, ExportedFile, KvEngine, Modify, Wri
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::raft_message::{SnapshotFile, SnapshotManifest};
 use troupe_types::{
-    KeyRange, LogIndex, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, codec,
+    KeyRange, LogIndex, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
+    codec,
 };
 
 const START: Moment = Moment(3_600_000_000_000);
@@ -223,6 +224,7 @@ fn region() -> Region {
         range: KeyRange::new("b", "d"),
         epoch: RegionEpoch::INITIAL,
         peers: vec![Peer::voter(PeerId(1), StoreId(1))],
+        merge: Merge::None,
     }
 }
 

@@ -19,8 +19,8 @@ use troupe_storage::region_state::{
     ApplyState, ReplicaState, apply_key, may_expire_key, replica_key,
 };
 use troupe_types::{
-    KeyRange, LogIndex, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch, RegionId,
-    StoreId, Term, codec,
+    KeyRange, LogIndex, Merge, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch,
+    RegionId, StoreId, Term, codec,
 };
 
 /// A replica's recovered state.
@@ -96,6 +96,7 @@ fn uninitialised(region: RegionId, peer: Peer, log: LogState) -> Recovered {
         range: KeyRange::default(),
         epoch: RegionEpoch::default(),
         peers: Vec::new(),
+        merge: Merge::None,
     };
     // A log with commits belongs to an earlier replica that was durably destroyed before its log was
     // deleted. Its term and vote bind only that replica.

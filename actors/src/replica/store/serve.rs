@@ -317,7 +317,7 @@ impl StoreHandle {
             .delegate()
             .ok_or(RegionError::NotReady { region, why: NotReadyReason::Restarting })?;
         if delegate.region.epoch.version != target.epoch.version {
-            return Err(RegionError::EpochNotMatch { current: Box::new(delegate.region.clone()) });
+            return Err(RegionError::epoch_not_match(&delegate.region));
         }
         if !command.is_inside(&delegate.region.range) {
             return Err(RegionError::KeyNotInRegion { region });

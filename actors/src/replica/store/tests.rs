@@ -14,8 +14,8 @@ use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::raft_message::{DiskRoom, RaftEnvelope, SnapshotManifest};
 use troupe_types::{
-    ClusterId, KeyRange, LogIndex, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId,
-    Term, codec,
+    ClusterId, KeyRange, LogIndex, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId,
+    StoreId, Term, codec,
 };
 
 const REGION: RegionId = RegionId(7);
@@ -23,7 +23,13 @@ const STORE: StoreId = StoreId(1);
 
 fn shape() -> Region {
     let peers = (1..=3).map(|n| Peer::voter(PeerId(100 + n), StoreId(n))).collect();
-    Region { id: REGION, range: KeyRange::default(), epoch: RegionEpoch::INITIAL, peers }
+    Region {
+        id: REGION,
+        range: KeyRange::default(),
+        epoch: RegionEpoch::INITIAL,
+        peers,
+        merge: Merge::None,
+    }
 }
 
 mod timetable {
@@ -162,6 +168,7 @@ fn envelope(peer: u64, is_tombstone: bool) -> RaftEnvelope {
         is_halted: false,
         room: DiskRoom::PLENTY,
         is_tombstone,
+        start: None,
     }
 }
 

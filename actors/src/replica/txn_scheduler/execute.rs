@@ -219,7 +219,7 @@ impl Executor {
             return Err(not_ready(NotReadyReason::NewTerm));
         }
         if delegate.region.epoch.version != task.target.epoch.version {
-            return Err(RegionError::EpochNotMatch { current: Box::new(delegate.region.clone()) });
+            return Err(RegionError::epoch_not_match(&delegate.region));
         }
         if !task.command.is_inside(&delegate.region.range) {
             return Err(RegionError::KeyNotInRegion { region });

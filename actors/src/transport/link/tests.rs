@@ -37,6 +37,7 @@ fn envelope(number: u64, bytes: usize) -> RaftEnvelope {
         is_halted: false,
         room: DiskRoom::PLENTY,
         is_tombstone: false,
+        start: None,
     }
 }
 

@@ -21,6 +21,7 @@ fn snapshot(folder: &Path, contents: &[&[u8]]) -> OutgoingSnapshot {
         range: KeyRange::raw_space(),
         epoch: RegionEpoch::INITIAL,
         peers: Vec::new(),
+        merge: troupe_types::Merge::None,
     };
     let manifest = SnapshotManifest { region, index: LogIndex(9), term: Term(6), files };
     let envelope = envelope(CLUSTER, REMOTE, 7);

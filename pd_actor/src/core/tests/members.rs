@@ -144,7 +144,14 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
             store: StoreId(4),
             stats: StoreStats::default(),
             bootstrapped: true,
-            orphans: vec![orphan, (RegionId(2), data.peers[1])],
+            orphans: [orphan, (RegionId(2), data.peers[1])]
+                .map(|(region, peer)| troupe_types::pd::Orphan {
+                    region,
+                    peer,
+                    start: Default::default(),
+                    version: u64::MAX,
+                })
+                .to_vec(),
             directory: 0,
         };
         let Ok(PdReply::StoreHeartbeat(told)) = pd.ask(request) else { panic!("heartbeat") };

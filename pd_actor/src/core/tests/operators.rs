@@ -63,6 +63,7 @@ impl Group {
                 self.leader = to.store;
             }
             AdminCommand::ChangePeers { changes } => changes.iter().for_each(|c| self.change(c)),
+            _ => todo!(),
         }
     }
 

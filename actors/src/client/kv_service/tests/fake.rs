@@ -135,7 +135,10 @@ impl World {
             return Err(RegionError::RegionNotFound { region: id, store: request.store });
         };
         if request.target.epoch != region.epoch {
-            return Err(RegionError::EpochNotMatch { current: Box::new(region) });
+            return Err(RegionError::EpochNotMatch {
+                siblings: Vec::new(),
+                current: Box::new(region),
+            });
         }
         let anywhere = matches!(request.body, RegionBody::ReadAt { .. });
         if anywhere && region.peers.iter().all(|peer| peer.store != request.store) {

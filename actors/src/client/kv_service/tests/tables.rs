@@ -75,10 +75,7 @@ fn all_region_errors() -> Vec<(RegionError, RetryAction)> {
             RegionError::RegionNotFound { region: region_id, store: StoreId(1) },
             RetryAction::RefreshRoute,
         ),
-        (
-            RegionError::EpochNotMatch { current: Box::new(shape.clone()) },
-            RetryAction::NewDescriptor(shape),
-        ),
+        (RegionError::epoch_not_match(&shape), RetryAction::NewDescriptor(shape)),
         (RegionError::KeyNotInRegion { region: region_id }, RetryAction::RefreshRoute),
         (busy(70), RetryAction::BackOff { at_least_ms: 70 }),
         (RegionError::StaleCommand, RetryAction::BackOff { at_least_ms: 0 }),

@@ -32,6 +32,7 @@ impl<W> RegionCore<W> {
                 Some(why) => Some(why),
             },
             AdminCommand::TransferLeader { to } => self.transfer_leader(to, out),
+            _ => Some("not built yet"),
         };
         let result = match refused {
             None => Ok(RegionReply::Admin(self.region().clone())),

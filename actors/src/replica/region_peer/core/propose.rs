@@ -124,7 +124,7 @@ impl<W> RegionCore<W> {
             return Some(self.not_leader());
         }
         if epoch.version != region.epoch.version {
-            return Some(RegionError::EpochNotMatch { current: Box::new(region.clone()) });
+            return Some(RegionError::epoch_not_match(region));
         }
         if !command.is_inside(&region.range) {
             return Some(RegionError::KeyNotInRegion { region: region.id });

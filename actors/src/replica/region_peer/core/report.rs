@@ -60,6 +60,8 @@ impl<W> RegionCore<W> {
             pending,
             lacks_room,
             approximate_bytes: 0,
+            approximate_keys: 0,
+            load: Default::default(),
         }));
     }
 

@@ -20,8 +20,8 @@ use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room, SnapshotFile, SnapshotManifest};
 use troupe_types::request::{AdminCommand, PeerChange, PeerStatus, RegionReply, RegionResult};
 use troupe_types::{
-    KeyRange, LogIndex, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch,
-    RegionId, StoreId, Term, WriteCommand, WriteReply, codec,
+    KeyRange, LogIndex, Merge, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region,
+    RegionEpoch, RegionId, StoreId, Term, WriteCommand, WriteReply, codec,
 };
 
 pub(super) const REGION: RegionId = RegionId(7);
@@ -67,7 +67,7 @@ pub(super) fn learner(store: u64) -> Peer {
 
 pub(super) fn region_of(peers: Vec<Peer>) -> Region {
     let range = KeyRange::new(&b"a"[..], &b"n"[..]);
-    Region { id: REGION, range, epoch: RegionEpoch::INITIAL, peers }
+    Region { id: REGION, range, epoch: RegionEpoch::INITIAL, peers, merge: Merge::None }
 }
 
 pub(super) fn put(key: &str, value: &str) -> WriteCommand {
@@ -231,7 +231,10 @@ impl Node {
             self.applied = (LogIndex(entry.index), Term(entry.term));
             if entry.get_entry_type() == EntryType::EntryNormal {
                 if !entry.data.is_empty() {
-                    let EntryPayload::Writes { commands, .. } = codec::decode(&entry.data).unwrap();
+                    let EntryPayload::Writes { commands, .. } = codec::decode(&entry.data).unwrap()
+                    else {
+                        panic!("not a write")
+                    };
                     assert!(waiters.is_empty() || waiters.len() == commands.len());
                     self.commands.extend(commands);
                 }

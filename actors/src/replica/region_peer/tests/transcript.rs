@@ -197,7 +197,9 @@ fn payload(entry: &Entry) -> String {
     if entry.data.is_empty() {
         return "no-op".to_owned();
     }
-    let EntryPayload::Writes { commands, .. } = codec::decode(&entry.data).unwrap();
+    let EntryPayload::Writes { commands, .. } = codec::decode(&entry.data).unwrap() else {
+        panic!("not a write")
+    };
     join(commands.iter().map(write), " ")
 }
 

@@ -98,7 +98,10 @@ fn an_invalid_write_is_rejected_immediately() {
     let epoch = RegionEpoch { version: 2, ..region.epoch };
     cluster.step(1, Input::ProposeWrite { epoch, term: None, command: put("b", "1"), waiter: 900 });
     let current = Box::new(region);
-    assert_eq!(cluster.reply(1, 900), Some(Err(RegionError::EpochNotMatch { current })));
+    assert_eq!(
+        cluster.reply(1, 900),
+        Some(Err(RegionError::EpochNotMatch { siblings: Vec::new(), current }))
+    );
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl Store {
 
     /// Returns the replicas that may have been removed without knowing it: those that have long had
     /// no leader, and those that cannot receive messages.
-    fn orphans(&self, now: Moment) -> Vec<(RegionId, Peer)> {
+    fn orphans(&self, now: Moment) -> Vec<troupe_types::pd::Orphan> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
         let is_lost = |region: &RegionId| {
             self.led.get(region).is_some_and(|seen| now.since(*seen) > patience)
@@ -48,7 +48,15 @@ impl Store {
         let not_running = self.quarantined.iter().chain(starting);
         let not_running =
             not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
-        running.chain(not_running).collect()
+        running
+            .chain(not_running)
+            .map(|(region, peer)| troupe_types::pd::Orphan {
+                region,
+                peer,
+                start: Default::default(),
+                version: 0,
+            })
+            .collect()
     }
 
     pub(super) fn ask_pd(

@@ -215,7 +215,7 @@ impl StoreHandle {
         if let Some(delegate) = handle.view.delegate() {
             let shape = &delegate.region;
             if shape.epoch.version != target.epoch.version {
-                return Err(RegionError::EpochNotMatch { current: Box::new(shape.clone()) });
+                return Err(RegionError::epoch_not_match(shape));
             }
             if ranges.iter().any(|range| !shape.range.covers(range)) {
                 return Err(RegionError::KeyNotInRegion { region: target.region });

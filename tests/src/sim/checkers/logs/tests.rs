@@ -3,7 +3,7 @@ use super::{EntryView, LogView, LogWatch};
 use raft::eraftpb::HardState;
 use troupe_storage::raft_log::LogState;
 use troupe_types::{
-    KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
+    KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
 };
 
 /// Builds one of three replicas. Its log holds entries with `terms` after index 5 (term 5), and is
@@ -17,7 +17,13 @@ fn view(store: u64, terms: &[u64], committed: u64) -> LogView {
         store: StoreId(store),
         life: 1,
         peer: PeerId(store),
-        region: Region { id: RegionId(2), range, epoch: RegionEpoch::INITIAL, peers },
+        region: Region {
+            id: RegionId(2),
+            range,
+            epoch: RegionEpoch::INITIAL,
+            peers,
+            merge: Merge::None,
+        },
         applied: LogIndex(committed),
         applied_term: committed.checked_sub(6).map_or(Term(5), |at| Term(terms[at as usize])),
         log: LogState {

@@ -4,7 +4,7 @@ use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::{
-    KeyRange, LogIndex, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, codec,
+    KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term, codec,
 };
 
 /// Creates an engine whose replica of Region 2 is at index `applied` and holds `value`.
@@ -15,6 +15,7 @@ fn engine(applied: u64, value: &'static [u8]) -> MemoryEngine {
         range: KeyRange::new(&b"a"[..], &b"z"[..]),
         epoch: RegionEpoch::INITIAL,
         peers: vec![Peer::voter(PeerId(3), StoreId(1))],
+        merge: Merge::None,
     };
     let replica = ReplicaState::Normal { peer: PeerId(3), region: shape };
     let apply = ApplyState { applied: LogIndex(applied), applied_term: Term(6), halted: None };

@@ -36,7 +36,7 @@ pub fn on_region_error(error: &RegionError, is_write: bool) -> RetryAction {
         RegionError::NotLeader { leader: None, .. }
         | RegionError::RegionHalted { .. }
         | RegionError::NotReady { .. } => RetryAction::NextReplica,
-        RegionError::EpochNotMatch { current } => {
+        RegionError::EpochNotMatch { current, .. } => {
             RetryAction::NewDescriptor(current.as_ref().clone())
         }
         RegionError::RegionNotFound { .. }

@@ -11,7 +11,7 @@ use troupe_types::txn::session::{
 use troupe_types::txn::{
     Assertion, Mutation, MutationOp, PessimisticAction, Prewrite, TxnCommand, TxnResult,
 };
-use troupe_types::{ClusterId, UnixMillis};
+use troupe_types::{ClusterId, Merge, UnixMillis};
 
 /// Pauses a command until the test releases it.
 #[derive(Default)]
@@ -88,6 +88,7 @@ fn regions() -> Vec<Region> {
         range: KeyRange::new(cut[0].clone(), cut[1].clone()),
         epoch: RegionEpoch { conf_ver: 1, version: 1 },
         peers: vec![peer(1)],
+        merge: Merge::None,
     };
     cuts.windows(2).enumerate().map(region).collect()
 }

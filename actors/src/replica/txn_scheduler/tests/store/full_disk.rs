@@ -36,6 +36,7 @@ fn envelope(to: PeerId, message: &Message) -> RaftEnvelope {
         is_halted: false,
         room: DiskRoom::PLENTY,
         is_tombstone: false,
+        start: None,
     }
 }
 

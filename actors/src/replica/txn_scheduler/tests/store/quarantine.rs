@@ -39,6 +39,7 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
             room: DiskRoom::PLENTY,
             message: Bytes::from_static(b"any"),
             is_tombstone: false,
+            start: None,
         };
         let deliver = |envelope: &RaftEnvelope| {
             world.stores.deliver(STORE, vec![envelope.clone()], TraceTags::NONE);

@@ -40,7 +40,10 @@ impl PdCaller for FakePd {
             PdRequest::StoreHeartbeat { stats, orphans, .. }
                 if self.expels.lock().unwrap().is_some() =>
             {
-                self.heartbeats.lock().unwrap().push((stats.regions, orphans));
+                self.heartbeats
+                    .lock()
+                    .unwrap()
+                    .push((stats.regions, orphans.iter().map(|it| (it.region, it.peer)).collect()));
                 let destroy = self.expels.lock().unwrap().iter().cloned().collect();
                 let instructions = StoreInstructions { destroy, ..StoreInstructions::default() };
                 Ok(PdReply::StoreHeartbeat(instructions))
@@ -116,7 +119,7 @@ pub(super) fn store_options() -> StoreOptions {
 
 pub(super) fn shape(id: RegionId, range: KeyRange) -> Region {
     let peers = vec![Peer::voter(PeerId(100 + id.get()), STORE)];
-    Region { id, range, epoch: RegionEpoch::INITIAL, peers }
+    Region { id, range, epoch: RegionEpoch::INITIAL, peers, merge: troupe_types::Merge::None }
 }
 
 impl World {

@@ -1,0 +1,96 @@
+//! Splits and merges: the Raft entries that change a Region's range, and why they happen.
+//!
+//! A *parent* keeps the leftmost part of its range and splits off *children*. A *target* absorbs its
+//! right neighbour, the *source*. A Region therefore keeps its start key for life. The protocol is
+//! described in `docs/REGIONS.md`.
+use crate::ids::{LogIndex, PeerId, RegionId};
+use crate::key::Key;
+use crate::region::{Region, RegionEpoch};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of children that one split creates.
+pub const MAX_SPLIT_KEYS: usize = 64;
+
+/// A Region that a split creates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Child {
+    pub id: RegionId,
+    pub start: Key,
+    /// One id for each of the parent's replicas, in the same order.
+    pub peers: Vec<PeerId>,
+}
+
+/// One step of a split or merge. Each step raises the Region's version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RangeChange {
+    /// Splits off `children`, which are sorted by start key.
+    Split { children: Vec<Child> },
+    /// Target: keep the range and members unchanged until `source` is sealed or leaves `epoch`.
+    Expect { source: RegionId, epoch: RegionEpoch },
+    /// Source: stop serving, for the target that expects it at `target_version`.
+    Freeze { target: RegionId, target_version: u64 },
+    /// Source: never serve again.
+    Seal,
+    /// Target: take over the keys of a sealed source.
+    Absorb { source: Region },
+    /// Source: give up the merge, unless sealed.
+    Cancel,
+    /// Target: stop expecting a source that can no longer be sealed.
+    Release,
+}
+
+/// A Region's part in a merge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Merge {
+    #[default]
+    None,
+    /// A target that waits for its source. It still serves requests.
+    Expecting { source: RegionId, epoch: RegionEpoch },
+    /// A source that has stopped serving. The merge can still be cancelled.
+    Frozen(Handover),
+    /// A source that will be absorbed.
+    Sealed(Handover),
+}
+
+/// The target that a source was frozen for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Handover {
+    pub target: RegionId,
+    /// The target's version while it expects the source.
+    pub target_version: u64,
+    /// Index of the source's [`RangeChange::Freeze`] entry. Its data does not change afterwards.
+    pub frozen_at: LogIndex,
+}
+
+impl Merge {
+    /// Returns the handover of a frozen or sealed source.
+    #[must_use]
+    pub fn handover(self) -> Option<Handover> {
+        match self {
+            Self::Frozen(handover) | Self::Sealed(handover) => Some(handover),
+            Self::None | Self::Expecting { .. } => None,
+        }
+    }
+}
+
+/// The request rate of a Region, per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionLoad {
+    pub reads: u64,
+    pub writes: u64,
+    /// Bytes read and written.
+    pub bytes: u64,
+}
+
+/// Why a Region is split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SplitCause {
+    /// A user asked for it.
+    Requested,
+    /// The Region holds `bytes` of data, which exceeds `limit`.
+    Size { bytes: u64, limit: u64 },
+    /// The Region holds `keys` keys, which exceeds `limit`.
+    Keys { keys: u64, limit: u64 },
+    /// The Region has been receiving this load for a while.
+    Load(RegionLoad),
+}
