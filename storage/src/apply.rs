@@ -120,14 +120,9 @@ impl<'a> ApplyBatch<'a> {
         self.changes.extend(modify(key, change));
     }
 
-    /// Adds a put of one of the caller's own rows to the batch.
-    pub fn put_raw_cf(&mut self, cf: Cf, key: Bytes, value: Bytes) {
-        self.changes.push(Modify::Put(cf, key, value));
-    }
-
-    /// Adds a delete of one of the caller's own rows to the batch.
-    pub fn delete_raw_cf(&mut self, cf: Cf, key: Bytes) {
-        self.changes.push(Modify::Delete(cf, key));
+    /// Adds a change to one of the caller's own rows to the batch.
+    pub fn push(&mut self, change: Modify) {
+        self.changes.push(change);
     }
 
     /// Returns the number of changes so far.

@@ -48,7 +48,7 @@ pub enum Mutant {
     ReadersUnvalidated,
     /// A leader keeps and renews its lease while a split is proposed but not applied.
     LeaseKeptInSplit,
-    /// A read without a lease does not check the version in the engine snapshot that it reads.
+    /// A read does not check that the Region still has the version that it was routed by.
     VersionUnchecked,
     /// A frozen Region serves reads.
     FrozenServes,

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! 'I'              StoreIdent        the Store's identity (written once, synced)
-//! 'R' region[8]    ReplicaState      lifecycle (synced, except on creation and membership changes)
+//! 'R' region[8]    ReplicaState      lifecycle (buffered if the Raft log can restore it)
 //! 'A' region[8]    ApplyState        applied index, in the same batch as the data (buffered)
 //! 'E' region[8]    bool              whether raw values may have a TTL; true if the row is missing
 //! ```
-use crate::engine::{Cf, KvEngine, KvSnapshot};
+use crate::engine::{Cf, KvEngine, KvSnapshot, Modify};
 use crate::error::StorageError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use troupe_types::codec;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{
-    ClusterId, LogIndex, NodeId, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
+    ClusterId, KeyRange, LogIndex, NodeId, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region,
+    RegionEpoch, RegionId, StoreId, Term,
 };
 
 /// Key of the [`StoreIdent`].
@@ -33,11 +34,9 @@ pub struct StoreIdent {
     pub bootstrapped: bool,
 }
 
-/// The lifecycle state of a replica.
+/// The lifecycle state of a replica. One that is waiting for its first snapshot has none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
-    /// Created by a message from the leader. Has no key range until its first snapshot.
-    Uninitialised { peer: PeerId },
     /// Initialised with the Region's data.
     Normal {
         peer: PeerId,
@@ -51,11 +50,15 @@ pub enum ReplicaState {
         manifest: SnapshotManifest,
         /// Name of the directory containing the snapshot's files.
         folder: String,
+        /// The keys being replaced: the snapshot's range and the old data beyond it.
+        held: KeyRange,
     },
     /// Destroyed. Peer ids up to and including `peer` are never recreated.
     Tombstone {
         /// The replica's last peer id.
         peer: PeerId,
+        /// The Region was absorbed by its neighbour, so no replica of it is ever created again.
+        merged: bool,
     },
     /// Out of service after too many crashes. Keeps its data, but does not vote or serve requests.
     Quarantined {
@@ -72,11 +75,37 @@ impl ReplicaState {
     #[must_use]
     pub fn member(&self) -> Option<(PeerId, RegionEpoch)> {
         match self {
-            Self::Uninitialised { peer } => Some((*peer, RegionEpoch::default())),
             Self::Normal { peer, region } | Self::Quarantined { peer, region, .. } => {
                 Some((*peer, region.epoch))
             }
             Self::Applying { peer, manifest, .. } => Some((*peer, manifest.region.epoch)),
+            Self::Tombstone { .. } => None,
+        }
+    }
+
+    /// Returns the replica's current or last peer id.
+    #[must_use]
+    pub fn peer(&self) -> PeerId {
+        match self {
+            Self::Normal { peer, .. }
+            | Self::Applying { peer, .. }
+            | Self::Tombstone { peer, .. }
+            | Self::Quarantined { peer, .. } => *peer,
+        }
+    }
+
+    /// Returns whether this is a tombstone that covers replica `peer`.
+    #[must_use]
+    pub fn has_ended(&self, peer: PeerId) -> bool {
+        matches!(self, Self::Tombstone { peer: last, merged } if *merged || peer <= *last)
+    }
+
+    /// Returns the keys that the replica holds.
+    #[must_use]
+    pub fn range(&self) -> Option<&KeyRange> {
+        match self {
+            Self::Normal { region, .. } | Self::Quarantined { region, .. } => Some(&region.range),
+            Self::Applying { held, .. } => Some(held),
             Self::Tombstone { .. } => None,
         }
     }
@@ -119,6 +148,39 @@ pub fn apply_key(region: RegionId) -> Bytes {
 #[must_use]
 pub fn may_expire_key(region: RegionId) -> Bytes {
     tagged(b'E', region)
+}
+
+/// Returns the change that stores a replica's `state`.
+#[must_use]
+pub fn replica_row(region: RegionId, state: &ReplicaState) -> Modify {
+    Modify::Put(Cf::Raft, replica_key(region), codec::encode(state).into())
+}
+
+/// Returns the change that stores the flag that [`may_expire`] reads.
+#[must_use]
+pub fn may_expire_row(region: RegionId, may_expire: bool) -> Modify {
+    Modify::Put(Cf::Raft, may_expire_key(region), codec::encode(&may_expire).into())
+}
+
+/// Returns the changes that create replica `peer` of a new Region.
+#[must_use]
+pub fn initial_rows(region: &Region, peer: PeerId, may_expire: bool) -> [Modify; 3] {
+    let apply = ApplyState { applied: RAFT_INIT_INDEX, applied_term: RAFT_INIT_TERM, halted: None };
+    [
+        replica_row(region.id, &ReplicaState::Normal { peer, region: region.clone() }),
+        Modify::Put(Cf::Raft, apply_key(region.id), codec::encode(&apply).into()),
+        may_expire_row(region.id, may_expire),
+    ]
+}
+
+/// Returns the changes that replace a replica's rows with a [`ReplicaState::Tombstone`].
+#[must_use]
+pub fn tombstone_rows(region: RegionId, peer: PeerId, merged: bool) -> [Modify; 3] {
+    [
+        Modify::Delete(Cf::Raft, apply_key(region)),
+        Modify::Delete(Cf::Raft, may_expire_key(region)),
+        replica_row(region, &ReplicaState::Tombstone { peer, merged }),
+    ]
 }
 
 fn tagged(tag: u8, region: RegionId) -> Bytes {

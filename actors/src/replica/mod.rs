@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`store`] | creates and destroys replicas, serves requests, reports to PD |
 //! | [`router`] | finds a Region's replica and its lease |
+//! | [`ranges`] | which replica holds which keys; the steps of splits and merges |
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
@@ -18,6 +19,7 @@
 pub mod apply;
 pub mod deadlock;
 pub mod log_writer;
+pub mod ranges;
 pub mod region_peer;
 pub mod router;
 pub mod snapshot;

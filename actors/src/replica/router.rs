@@ -86,6 +86,15 @@ pub struct PeerHandle {
     pub view: Arc<RegionView>,
 }
 
+impl PeerHandle {
+    /// Returns whether the replica last considered itself the leader.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        let leader = self.view.delegate().and_then(|delegate| delegate.leader);
+        leader.is_some_and(|leader| leader.id == self.peer.id)
+    }
+}
+
 /// The replicas on a Store that currently accept messages.
 #[derive(Default)]
 pub struct Router {

@@ -15,6 +15,7 @@
 mod clock;
 mod engine;
 mod faults;
+mod replicas;
 mod store;
 mod transport;
 mod workers;
@@ -22,6 +23,7 @@ mod workers;
 pub use clock::{PausedClock, run, run_with, until};
 pub use engine::{FaultyEngine, InjectedFailure};
 pub use faults::PlantedPanics;
+pub use replicas::{create_replicas, executor};
 pub use store::{MemoryStore, route};
 pub use transport::FakeTransport;
 pub use workers::{InlineSpawner, InlineWorker};

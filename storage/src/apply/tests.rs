@@ -185,7 +185,7 @@ fn blind_writes_read_nothing() {
     batch.apply(&write("a", set("1"))).unwrap();
     let range = KeyRange::new("b", "c");
     batch.apply(&WriteCommand::RawDeleteRange { range }).unwrap();
-    batch.put_raw_cf(Cf::Raft, "A".into(), "1".into());
+    batch.push(Modify::Put(Cf::Raft, "A".into(), "1".into()));
     assert_eq!(taken.get(), 0);
     let own = swap("a", RawExpectation::Present, set("2"));
     assert_eq!(batch.apply(&own).unwrap(), swapped(true, Some("1")));
@@ -203,8 +203,8 @@ fn commands_do_not_see_the_callers_own_rows() {
     let base = || engine.snapshot();
     let mut batch = ApplyBatch::new(&base);
     assert!(batch.is_empty());
-    batch.put_raw_cf(Cf::Raft, "k".into(), "mine".into());
-    batch.delete_raw_cf(Cf::Lock, "k".into());
+    batch.push(Modify::Put(Cf::Raft, "k".into(), "mine".into()));
+    batch.push(Modify::Delete(Cf::Lock, "k".into()));
     assert_eq!(
         batch.apply(&swap("k", RawExpectation::Present, set("1"))).unwrap(),
         swapped(false, None)

@@ -15,9 +15,11 @@ use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use troupe_actors::replica::apply::executor::SharedExecutor;
 use troupe_actors::replica::apply::install::{Installation, install};
 use troupe_actors::replica::store::find_replicas;
-use troupe_actors::replica::store::recovery::{Recovered, create_replicas, recover};
+use troupe_actors::replica::store::recovery::{Recovered, recover};
+use troupe_actors::testing::create_replicas;
 use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::rocks::{RocksEngine, RocksOptions};
@@ -60,8 +62,7 @@ fn entry_at(index: u64) -> Entry {
 /// Returns the result of applying the entries up to `last` to an empty engine.
 fn model(last: u64) -> (Rows, u64) {
     let engine = Arc::new(MemoryEngine::new());
-    let start = (region(3), LogIndex(5), Term(5));
-    let mut executor = executor(engine.clone(), &[start]);
+    let mut executor = executor(engine.clone(), &[region(3)]);
     executor.run(vec![task(REGION, (6..=last).map(entry_at).collect())]);
     content(&*engine)
 }
@@ -77,11 +78,10 @@ enum End {
 
 /// Writes and applies entries until `end`.
 fn run_until(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
-    create_replicas(&**engine, STORE, &[region(3)]).unwrap();
-    let new_log = recover(REGION, STORE, &**engine, &**log).unwrap().new_log.unwrap();
+    create_replicas(&**engine, STORE, &[region(3)]);
+    let new_log = recover(REGION, (STORE, None), &**engine, &**log).unwrap().new_log.unwrap();
     log.append(LogBatch { regions: vec![(REGION, new_log)] }).unwrap();
-    let start = (region(3), LogIndex(5), Term(5));
-    let mut executor = executor(engine.clone(), &[start]);
+    let mut executor = executor(engine.clone(), &[region(3)]);
     for index in 6..=LAST {
         let hard_state =
             HardState { term: 6, vote: 101, commit: index - 1, ..HardState::default() };
@@ -108,7 +108,7 @@ fn run_until(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
 /// Recovers from a crash, applies the rest of the log, and compares the result with the model.
 fn check(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, logged: u64) -> Recovered {
     assert_eq!(find_replicas(&**engine).unwrap().replicas, [REGION]);
-    let found = recover(REGION, STORE, &**engine, &**log).unwrap();
+    let found = recover(REGION, (STORE, None), &**engine, &**log).unwrap();
     let state = &found.state;
     assert_eq!(state.last_index, LogIndex(logged), "no durable entry is lost");
     let (_, applied) = content(&**engine);
@@ -118,8 +118,7 @@ fn check(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, logged: u64) -> Rec
     assert_eq!((state.hard_state.term, state.hard_state.vote), (6, 101), "term and vote");
     let next = state.applied.next();
     let rest = log.entries(REGION, next, LogIndex(logged + 1), u64::MAX).unwrap();
-    let start = (state.region.clone(), state.applied, state.applied_term);
-    executor(engine.clone(), &[start]).run(vec![task(REGION, rest)]);
+    executor(engine.clone(), &[region(3)]).run(vec![task(REGION, rest)]);
     assert_eq!(content(&**engine), model(logged), "replayed from {next}");
     found
 }
@@ -215,8 +214,7 @@ const INTENT: usize = 2;
 /// Exports a snapshot of the model to `folder`.
 fn snapshot(engine: &dyn KvEngine, source: &Arc<dyn KvEngine>, folder: &Path) -> SnapshotManifest {
     std::fs::create_dir_all(folder).unwrap();
-    let start = (region(3), LogIndex(5), Term(5));
-    let mut executor = executor(source.clone(), &[start]);
+    let mut executor = executor(source.clone(), &[region(3)]);
     executor.run(vec![task(REGION, (6..=SNAPSHOT).map(entry_at).collect())]);
     let region = region(3);
     let files = engine.export(&*source.snapshot(), &region.range, folder).unwrap();
@@ -236,10 +234,12 @@ fn install_and_die(
 ) -> usize {
     run_until(engine, log, End::Applied(LAST));
     let dies = move |number| assert!(number != dies_at, "the process dies here");
-    let recording = Recording::new(engine.clone(), dies);
+    let recording = Arc::new(Recording::new(engine.clone(), dies));
+    let executor = SharedExecutor::new(executor(recording.clone(), &[]));
     let (manifest, folder) = (manifest.clone(), folder.to_owned());
     let task = Installation { peer: voter(1).id, manifest, folder };
-    let installed = catch_unwind(AssertUnwindSafe(|| install(&recording, &task).unwrap()));
+    let installed =
+        catch_unwind(AssertUnwindSafe(|| install(&*recording, &executor, &task).unwrap()));
     assert_eq!(installed.is_err(), recording.count() > dies_at);
     recording.count()
 }
@@ -258,9 +258,9 @@ fn check_snapshot(
         assert_eq!(find_replicas(&**engine).unwrap().replicas, [REGION]);
         // The Store does this before each start of a replica.
         if let Some(task) = Installation::unfinished(&**engine, REGION, snapshots).unwrap() {
-            install(&**engine, &task).unwrap();
+            install(&**engine, &SharedExecutor::new(executor(engine.clone(), &[])), &task).unwrap();
         }
-        let state = recover(REGION, STORE, &**engine, &**log).unwrap().state;
+        let state = recover(REGION, (STORE, None), &**engine, &**log).unwrap().state;
         let index = LogIndex(SNAPSHOT);
         assert_eq!((state.applied, state.applied_term), (index, Term(9)));
         assert_eq!((state.truncated, state.last_index), ((index, Term(9)), index));
@@ -320,6 +320,6 @@ fn a_log_that_starts_after_the_applied_index_is_rejected() {
     memory.crash();
     memory_log.crash();
     assert!(engine.get(Cf::Default, &raw_key(0, b"counter")).unwrap().is_some());
-    let found = recover(REGION, STORE, &*engine, &*log);
+    let found = recover(REGION, (STORE, None), &*engine, &*log);
     assert!(matches!(found, Err(StorageError::Inconsistent { .. })), "{found:?}");
 }

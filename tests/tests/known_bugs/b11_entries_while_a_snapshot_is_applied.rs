@@ -123,6 +123,7 @@ fn a_late_apply_result_does_not_disturb_snapshot_installation() {
         applied: LogIndex(9),
         applied_term: Term(6),
         conf_changes: Vec::new(),
+        range_change: None,
         halted: false,
     })]));
     check_held_back(one, &out);

@@ -18,8 +18,8 @@ use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::region_state::{apply_key, read_apply_state};
 use troupe_types::command::{EntryPayload, RawChange, RawExpectation};
 use troupe_types::{
-    Key, KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, Term,
-    UnixMillis, WriteCommand, codec,
+    Key, KeyRange, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, UnixMillis,
+    WriteCommand, codec,
 };
 
 const REGIONS: u64 = 3;
@@ -88,8 +88,7 @@ fn applied(engine: &dyn KvEngine, region: u64) -> u64 {
 
 /// Applies the entries after each Region's applied index.
 fn finish(engine: &Arc<MemoryEngine>, all: &BTreeMap<u64, Vec<Entry>>) {
-    let known: Vec<_> =
-        all.keys().map(|id| (region(*id), LogIndex(applied(&**engine, *id)), Term(6))).collect();
+    let known: Vec<_> = all.keys().map(|id| region(*id)).collect();
     let mut executor = executor(engine.clone(), &known);
     for (id, entries) in all {
         let from = applied(&**engine, *id);
@@ -103,8 +102,7 @@ fn models(all: &BTreeMap<u64, Vec<Entry>>) -> BTreeMap<(u64, u64), Rows> {
     let mut models = BTreeMap::new();
     for (id, entries) in all {
         let engine = Arc::new(MemoryEngine::new());
-        let start = (region(*id), LogIndex(5), Term(5));
-        let mut executor = executor(engine.clone(), &[start]);
+        let mut executor = executor(engine.clone(), &[region(*id)]);
         models.insert((*id, 5), rows(&*engine, *id));
         for entry in entries {
             executor.run(vec![task(RegionId(*id), vec![entry.clone()])]);
@@ -117,7 +115,7 @@ fn models(all: &BTreeMap<u64, Vec<Entry>>) -> BTreeMap<(u64, u64), Rows> {
 /// Applies all entries in random chunks and returns the batches written.
 fn record(rng: &mut dyn Rng, all: &BTreeMap<u64, Vec<Entry>>) -> Vec<WriteBatch> {
     let recording = Arc::new(Recording::new(Arc::new(MemoryEngine::new()), |_| {}));
-    let known: Vec<_> = all.keys().map(|id| (region(*id), LogIndex(5), Term(5))).collect();
+    let known: Vec<_> = all.keys().map(|id| region(*id)).collect();
     let mut executor = executor(recording.clone(), &known);
     let mut rest = all.clone();
     while rest.values().any(|entries| !entries.is_empty()) {

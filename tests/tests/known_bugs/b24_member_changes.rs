@@ -295,7 +295,8 @@ fn applied(shape: &Region, out: &[Output<u64>]) -> (Input<u64>, Region) {
         }
     }
     let (applied, applied_term) = last;
-    let outcome = ApplyOutcome { applied, applied_term, conf_changes, halted: false };
+    let outcome =
+        ApplyOutcome { applied, applied_term, conf_changes, range_change: None, halted: false };
     (Input::EntriesApplied(outcome), shape)
 }
 

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use troupe_actors::replica::apply::executor::{Adopted, ApplyStats, Executor, Task};
+use troupe_actors::replica::apply::executor::{Executor, Task};
 use troupe_actors::replica::region_peer::core::CommittedEntry;
-use troupe_actors::runtime::env::NoFaults;
+use troupe_actors::testing;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, ExportedFile, KvEngine, KvSnapshot, WriteBatch};
-use troupe_types::{Generation, KeyRange, LogIndex, Region, StoreId, Term};
+use troupe_storage::region_state::read_replica_state;
+use troupe_types::{Generation, KeyRange, Region, StoreId, Term};
 
 type BeforeWrite = Box<dyn Fn(usize) + Send + Sync>;
 
@@ -102,21 +103,14 @@ impl KvEngine for Recording {
     }
 }
 
-/// Creates an executor for Store 1 that has adopted `regions` at the given applied index and term.
-pub fn executor(engine: Arc<dyn KvEngine>, regions: &[(Region, LogIndex, Term)]) -> Executor {
-    let figures = Arc::new(ApplyStats::default());
-    let mut executor = Executor::new(engine, Arc::new(NoFaults), StoreId(1), figures);
-    let adopt = regions.iter().map(|(region, applied, applied_term)| {
-        Task::AdoptRegion(Adopted {
-            generation: Generation(1),
-            region: region.clone(),
-            applied: *applied,
-            applied_term: *applied_term,
-            halted: None,
-        })
-    });
-    executor.run(adopt.collect());
-    executor
+/// Creates replicas of `regions` on Store 1 unless they exist, and returns its executor.
+pub fn executor(engine: Arc<dyn KvEngine>, regions: &[Region]) -> Executor {
+    let is_new = |region: &&Region| read_replica_state(&*engine, region.id).unwrap().is_none();
+    let new: Vec<Region> = regions.iter().filter(is_new).cloned().collect();
+    if !new.is_empty() {
+        testing::create_replicas(&*engine, StoreId(1), &new);
+    }
+    testing::executor(engine)
 }
 
 /// Builds a task that applies `entries` to `region`.

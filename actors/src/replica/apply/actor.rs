@@ -1,21 +1,23 @@
 //! The Apply actor. See `mod.rs` for an overview; the logic is in `core.rs` and `executor.rs`.
 use super::ApplyMessage;
 use super::core::{ApplyCore, Input, Output};
-use super::executor::{Done, Executor, Task};
+use super::executor::{Done, Executor, SharedExecutor, Task};
 use super::install::{InstallError, Installation, install, replace};
 use super::removal::remove;
 use super::traces::RoundTraces;
+use crate::replica::ranges::RangeEvent;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::Router;
 use crate::replica::snapshot::folders::{self, FoldersInUse, Hold};
-use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
+use crate::replica::store::StoreMessage;
+use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
 use crate::runtime::env::{Worker, essential};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_storage::{StorageError, failure};
-use troupe_types::{Generation, KeyRange, PeerId, RegionId};
+use troupe_types::{Generation, LogIndex, PeerId, RegionId};
 
 /// Delay before retrying a job that failed because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -32,8 +34,6 @@ pub struct Removal {
     region: RegionId,
     peer: PeerId,
     reply: ReplyTo<()>,
-    /// The replica's data range, kept across retries; see [`remove`].
-    range: Option<KeyRange>,
 }
 
 /// A queued or running installation. Protects its directory from cleanup.
@@ -54,6 +54,7 @@ pub struct ApplyParts {
     /// Installs snapshots and removes replica data.
     pub installer: Arc<dyn Worker>,
     pub router: Arc<Router>,
+    pub store: Port<StoreMessage>,
     /// Directories of snapshots that are queued or being installed.
     pub snapshots_in_use: FoldersInUse,
 }
@@ -61,11 +62,12 @@ pub struct ApplyParts {
 /// The actor that applies the committed entries of all Regions on a Store.
 pub struct Apply {
     core: ApplyCore<Task, Job, ReplyTo<()>>,
-    executor: Arc<Mutex<Executor>>,
+    executor: SharedExecutor,
     engine: Arc<dyn KvEngine>,
     thread: Arc<dyn Worker>,
     installer: Arc<dyn Worker>,
     router: Arc<Router>,
+    store: Port<StoreMessage>,
     snapshots_in_use: FoldersInUse,
     /// Jobs waiting for free disk space.
     interrupted: Vec<Job>,
@@ -77,14 +79,16 @@ impl Apply {
     /// Creates an idle actor.
     #[must_use]
     pub fn new(me: &Mailbox<Self>, parts: ApplyParts) -> Self {
-        let ApplyParts { executor, engine, thread, installer, router, snapshots_in_use } = parts;
+        let ApplyParts { executor, engine, thread, installer, router, store, snapshots_in_use } =
+            parts;
         Self {
             core: ApplyCore::default(),
-            executor: Arc::new(Mutex::new(executor)),
+            executor: SharedExecutor::new(executor),
             engine,
             thread,
             installer,
             router,
+            store,
             snapshots_in_use,
             interrupted: Vec::new(),
             traces: RoundTraces::default(),
@@ -106,19 +110,20 @@ impl Apply {
     }
 
     fn install(&self, job: Install) {
-        let (engine, me) = (self.engine.clone(), self.me.clone());
+        let (engine, executor, me) = (self.engine.clone(), self.executor.clone(), self.me.clone());
         self.installer.run(essential("the installation of a snapshot", move || {
             let run = if job.is_checked { replace } else { install };
-            let result = run(engine.as_ref(), &job.installation);
-            let sent = me.tell(ApplyMessage::InstallEnded { job, result });
+            let result = run(engine.as_ref(), &executor, &job.installation);
+            let events = executor.lock().take_events();
+            let sent = me.tell(ApplyMessage::InstallEnded { job, result, events });
             assert!(sent.is_ok(), "Apply outlives its threads' work");
         }));
     }
 
-    fn remove(&self, mut job: Removal) {
-        let (engine, me) = (self.engine.clone(), self.me.clone());
+    fn remove(&self, job: Removal) {
+        let (engine, executor, me) = (self.engine.clone(), self.executor.clone(), self.me.clone());
         self.installer.run(essential("the removal of a replica", move || {
-            let is_done = match remove(engine.as_ref(), job.region, job.peer, &mut job.range) {
+            let is_done = match remove(engine.as_ref(), &executor, job.region, job.peer) {
                 Ok(()) => true,
                 Err(StorageError::DiskFull) => false,
                 Err(error) => failure::fatal(&error),
@@ -162,13 +167,13 @@ impl Apply {
             let engine = (me.entry().as_ref(), "engine");
             let write = OpenSpan::begin(me.env(), &traces, SpanKind::EngineWrite, "write", engine)
                 .map(|write| write.queued_at(queued));
-            let done = match executor.lock() {
-                Ok(mut executor) => executor.run(tasks),
-                Err(_) => failure::abort_process("a panic left the apply executor inconsistent"),
-            };
+            let mut executor = executor.lock();
+            let done = executor.run(tasks);
+            let round = ApplyMessage::RoundDone { done, events: executor.take_events() };
+            drop(executor);
             let tags = trace::tags_of(write.as_ref());
             drop(write);
-            let is_sent = trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(done)).is_ok());
+            let is_sent = trace::with_tags(tags, || me.tell(round).is_ok());
             assert!(is_sent, "Apply outlives its thread's work");
         }));
     }
@@ -182,13 +187,19 @@ impl Apply {
         }
     }
 
+    fn tell_store(&self, events: Vec<RangeEvent>) {
+        if !events.is_empty() {
+            self.store.cast(StoreMessage::RangesChanged(events));
+        }
+    }
+
     fn on_installed(&mut self, Install { generation, installation, .. }: Install) {
         let region = installation.region();
-        let adopted = installation.adopted(generation);
-        let (index, term) = (adopted.applied, adopted.applied_term);
+        let (index, term) = (installation.manifest.index, installation.manifest.term);
+        let adopt = Task::AdoptRegion { region, generation, committed: LogIndex(0) };
         tracing::info!(%region, %index, "a snapshot is installed");
         // Runs before any entry that the peer sends once it knows that the snapshot is installed.
-        self.step(Input::JobDone(region, Some(Task::AdoptRegion(adopted))));
+        self.step(Input::JobDone(region, Some(adopt)));
         self.router.complete(region, generation, PeerMessage::SnapshotInstalled { index, term });
     }
 
@@ -219,20 +230,26 @@ impl ActorBehavior for Apply {
                 self.step(Input::Job(region, Job::Install(job)));
             }
             ApplyMessage::DestroyData { region, peer, reply } => {
-                let job = Removal { region, peer, reply, range: None };
+                let job = Removal { region, peer, reply };
                 self.step(Input::Job(region, Job::Remove(job)));
             }
             ApplyMessage::FenceApply { region, reply } => self.step(Input::Fence(region, reply)),
-            ApplyMessage::RoundDone(round) => self.on_round_done(round),
-            ApplyMessage::InstallEnded { job, result } => match result {
-                Ok(()) => self.on_installed(job),
-                Err(InstallError::Unusable(why)) => self.on_unusable(job, &why),
-                Err(InstallError::DiskFull) => {
-                    self.wait_for_space(Job::Install(Install { is_checked: true, ..job }), cx);
+            ApplyMessage::RoundDone { done, events } => {
+                self.on_round_done(done);
+                self.tell_store(events);
+            }
+            ApplyMessage::InstallEnded { job, result, events } => {
+                match result {
+                    Ok(()) => self.on_installed(job),
+                    Err(InstallError::Unusable(why)) => self.on_unusable(job, &why),
+                    Err(InstallError::DiskFull) => {
+                        self.wait_for_space(Job::Install(Install { is_checked: true, ..job }), cx);
+                    }
                 }
-            },
+                self.tell_store(events);
+            }
             ApplyMessage::RemovalEnded { job, is_done: true } => {
-                self.step(Input::JobDone(job.region, Some(Task::Forget(job.region))));
+                self.step(Input::JobDone(job.region, None));
                 job.reply.send(());
             }
             ApplyMessage::RemovalEnded { job, is_done: false } => {

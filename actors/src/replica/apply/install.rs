@@ -4,7 +4,7 @@
 //! | step | state after a crash following this step |
 //! |---|---|
 //! | 1. check the files and the free disk space | the old data; the leader sends another snapshot |
-//! | 2. sync the `Applying` row, invalidating the old data | the next incarnation starts at step 1 |
+//! | 2. claim the keys and sync the `Applying` row, invalidating the old data | the next incarnation starts at step 1 |
 //! | 3. replace the Region's rows in the engine | same as 2 |
 //! | 4. sync the `Normal` row and applied index in one batch | the new data; the log is reset |
 //! | 5. remove the files | same as 4 |
@@ -22,19 +22,18 @@
 //! | the replica crashes | it restarts only when [`super::ApplyMessage::FenceApply`] completes, after step 4 |
 //! | the replica is removed | `DestroyData` is queued and runs after step 4, or once the disk is full |
 //! | the replica serves a read | rejected if its view has the `Applying` row; older views keep their rows |
+//! | another replica gets some of the keys first | step 2 fails; it checks the range map under the executor's lock |
 //! | the node stops | shutdown does not wait, so this is equivalent to a crash |
-use super::executor::Adopted;
+use super::executor::SharedExecutor;
 use crate::replica::snapshot::folders;
 use std::path::{Path, PathBuf};
-use troupe_storage::engine::{
-    Cf, Durability, ExportedFile, KvEngine, Modify, WriteBatch, verify_files,
-};
+use troupe_storage::engine::{Cf, ExportedFile, KvEngine, Modify, verify_files};
 use troupe_storage::region_state::{
-    ApplyState, ReplicaState, apply_key, may_expire_key, read_replica_state, replica_key,
+    ApplyState, ReplicaState, apply_key, may_expire_key, read_replica_state, replica_row,
 };
 use troupe_storage::{StorageError, failure};
 use troupe_types::raft_message::SnapshotManifest;
-use troupe_types::{Generation, PeerId, RegionId, codec};
+use troupe_types::{KeyRange, PeerId, RegionId, codec};
 
 /// A snapshot to install.
 #[derive(Clone, Debug)]
@@ -57,7 +56,11 @@ pub enum InstallError {
 }
 
 /// Installs a snapshot (steps 1 to 5 in the module docs). Aborts the process if the engine fails.
-pub fn install(engine: &dyn KvEngine, task: &Installation) -> Result<(), InstallError> {
+pub fn install(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    task: &Installation,
+) -> Result<(), InstallError> {
     let files = task.files();
     let is_promised = task.is_promised(engine);
     if !planted!(FilesUnchecked)
@@ -68,35 +71,32 @@ pub fn install(engine: &dyn KvEngine, task: &Installation) -> Result<(), Install
         }
         return Err(InstallError::Unusable(why));
     }
-    replace(engine, task)
+    replace(engine, executor, task)
 }
 
 /// Runs steps 2 to 5 on files that this process has already verified. Used to resume an
 /// installation interrupted by a full disk.
-pub fn replace(engine: &dyn KvEngine, task: &Installation) -> Result<(), InstallError> {
-    let (files, range) = (task.files(), task.manifest.region.range.data_range());
-    let installed = promise(engine, task)
-        .and_then(|()| engine.replace_range(&range, &files))
-        .and_then(|()| engine.make_durable())
-        .and_then(|()| engine.write(WriteBatch { changes: task.end() }, Durability::Synced));
-    if let Err(error) = installed {
-        return Err(survivable(&error).unwrap_or_else(|| failure::fatal(&error)));
-    }
-    folders::remove(&task.folder);
-    Ok(())
-}
-
-/// Step 2. Flushes before writing, because on a full disk a flush fails but a write would block.
-fn promise(engine: &dyn KvEngine, task: &Installation) -> Result<(), StorageError> {
+pub fn replace(
+    engine: &dyn KvEngine,
+    executor: &SharedExecutor,
+    task: &Installation,
+) -> Result<(), InstallError> {
+    // Flush before each write, because on a full disk a flush fails but a write would block.
     engine.make_durable()?;
-    if task.is_promised(engine) {
-        return Ok(());
+    let claimed = executor.lock().begin_install(task);
+    if matches!(claimed, Err(InstallError::Unusable(_))) {
+        folders::remove(&task.folder);
     }
-    engine.write(WriteBatch { changes: vec![task.promise()] }, Durability::Buffered)?;
+    let keys = claimed?;
     engine.make_durable()?;
     let (region, index) = (task.region(), task.manifest.index);
     // `make crash` watches for this log line.
     tracing::info!(%region, %index, "replacing the old data with a snapshot");
+    engine.replace_range(&keys.data_range(), &task.files())?;
+    engine.make_durable()?;
+    executor.lock().finish_install(task)?;
+    engine.make_durable()?;
+    folders::remove(&task.folder);
     Ok(())
 }
 
@@ -111,13 +111,17 @@ fn check(files: &[ExportedFile], folder: &Path, is_promised: bool) -> Result<(),
     }
 }
 
-fn survivable(error: &StorageError) -> Option<InstallError> {
-    if matches!(error, StorageError::DiskFull) {
-        return Some(InstallError::DiskFull);
+impl From<StorageError> for InstallError {
+    /// Aborts the process if the engine itself has failed.
+    fn from(error: StorageError) -> Self {
+        match error {
+            StorageError::DiskFull => Self::DiskFull,
+            StorageError::Inconsistent { .. } if !planted!(FilesUnchecked) => {
+                Self::Unusable(describe(&error))
+            }
+            _ => failure::fatal(&error),
+        }
     }
-    let is_file_error =
-        matches!(error, StorageError::Inconsistent { .. }) && !planted!(FilesUnchecked);
-    is_file_error.then(|| InstallError::Unusable(describe(error)))
 }
 
 fn describe(error: &StorageError) -> String {
@@ -136,12 +140,11 @@ impl Installation {
         parent: &Path,
     ) -> Result<Option<Self>, StorageError> {
         Ok(match read_replica_state(engine, region)? {
-            Some(ReplicaState::Applying { peer, manifest, folder }) => {
+            Some(ReplicaState::Applying { peer, manifest, folder, .. }) => {
                 Some(Self { peer, manifest, folder: parent.join(folder) })
             }
             Some(
-                ReplicaState::Uninitialised { .. }
-                | ReplicaState::Normal { .. }
+                ReplicaState::Normal { .. }
                 | ReplicaState::Tombstone { .. }
                 | ReplicaState::Quarantined { .. },
             )
@@ -153,18 +156,6 @@ impl Installation {
     #[must_use]
     pub fn region(&self) -> RegionId {
         self.manifest.region.id
-    }
-
-    /// Returns the replica's state after the installation.
-    pub(super) fn adopted(&self, generation: Generation) -> Adopted {
-        let SnapshotManifest { region, index, term, .. } = &self.manifest;
-        Adopted {
-            generation,
-            region: region.clone(),
-            applied: *index,
-            applied_term: *term,
-            halted: None,
-        }
     }
 
     fn is_promised(&self, engine: &dyn KvEngine) -> bool {
@@ -181,22 +172,23 @@ impl Installation {
         metas.map(|(number, meta)| ExportedFile { path: path(number), meta }).collect()
     }
 
-    fn promise(&self) -> Modify {
+    pub(super) fn promise(&self, held: KeyRange) -> Modify {
         let name = self.folder.file_name().map(|name| name.to_string_lossy().into_owned());
         let applying = ReplicaState::Applying {
             peer: self.peer,
             manifest: self.manifest.clone(),
             folder: name.unwrap_or_default(),
+            held,
         };
-        Modify::Put(Cf::Raft, replica_key(self.region()), codec::encode(&applying).into())
+        replica_row(self.region(), &applying)
     }
 
-    fn end(&self) -> Vec<Modify> {
+    pub(super) fn end(&self) -> Vec<Modify> {
         let SnapshotManifest { region, index, term, .. } = &self.manifest;
         let normal = ReplicaState::Normal { peer: self.peer, region: region.clone() };
         let applied = ApplyState { applied: *index, applied_term: *term, halted: None };
         vec![
-            Modify::Put(Cf::Raft, replica_key(region.id), codec::encode(&normal).into()),
+            replica_row(region.id, &normal),
             Modify::Put(Cf::Raft, apply_key(region.id), codec::encode(&applied).into()),
             Modify::Delete(Cf::Raft, may_expire_key(region.id)),
         ]

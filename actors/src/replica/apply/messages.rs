@@ -3,6 +3,7 @@
 use super::actor::{Install, Removal};
 use super::executor::{Done, Task};
 use super::install::{InstallError, Installation};
+use crate::replica::ranges::RangeEvent;
 use crate::runtime::cell::Delivery::{self, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use troupe_types::{Generation, PeerId, RegionId};
@@ -20,9 +21,9 @@ pub enum ApplyMessage {
     /// Supervisor → Apply: reply once the Region has no work queued or in progress.
     FenceApply { region: RegionId, reply: ReplyTo<()> },
     /// Apply thread → Apply: the round has finished.
-    RoundDone(Vec<Done>),
+    RoundDone { done: Vec<Done>, events: Vec<RangeEvent> },
     /// Installer thread → Apply: the installation finished, or the disk is full.
-    InstallEnded { job: Install, result: Result<(), InstallError> },
+    InstallEnded { job: Install, result: Result<(), InstallError>, events: Vec<RangeEvent> },
     /// Installer thread → Apply: a replica's data was removed, or the disk is full.
     RemovalEnded { job: Removal, is_done: bool },
 }
@@ -32,14 +33,14 @@ impl Message for ApplyMessage {
         match self {
             Self::Task(Task::ApplyCommitted { .. }) => ("ApplyCommitted", Must),
             Self::Task(Task::SetQuarantine { .. }) => ("SetQuarantine", Must),
-            Self::Task(Task::AdoptRegion(_)) => ("AdoptRegion", Must),
+            Self::Task(Task::AdoptRegion { .. }) => ("AdoptRegion", Must),
+            Self::Task(Task::CreateReplicas { .. }) => ("CreateReplicas", Must),
             Self::InstallSnapshot { .. } => ("InstallSnapshot", Must),
             Self::DestroyData { .. } => ("DestroyData", Must),
             Self::FenceApply { .. } => ("FenceApply", Must),
-            Self::RoundDone(_) => ("RoundDone", Must),
+            Self::RoundDone { .. } => ("RoundDone", Must),
             Self::InstallEnded { .. } => ("InstallEnded", Must),
             Self::RemovalEnded { .. } => ("RemovalEnded", Must),
-            Self::Task(Task::Forget(_)) => unreachable!("only the actor itself produces this task"),
         }
     }
 

@@ -13,7 +13,8 @@
 //! The installer thread also removes the data of replicas that have left their group.
 //!
 //! [`core`] decides which tasks share a round and which wait for a job of their Region.
-//! [`executor`] applies entries, [`install`] installs snapshots and [`removal`] removes data.
+//! [`executor`] applies entries, including splits and merges,
+//! [`install`] installs snapshots and [`removal`] removes data.
 //! Applying an entry is pure (`troupe_storage::apply`), so a panic there is deterministic and would
 //! hit every replica. It therefore halts only the affected Region (see [`executor`]).
 //!

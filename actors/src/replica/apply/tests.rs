@@ -1,12 +1,14 @@
 //! Tests of Apply's executor on the in-memory engine. Submodules cover scheduling and snapshots.
-use super::executor::{Adopted, ApplyStats, Done, Executor, Task};
+use super::executor::{ApplyStats, Done, Executor, SharedExecutor, Task};
 use super::expiry::ExpiryScanResult;
 use super::removal::remove;
+use crate::replica::ranges::Ranges;
 use crate::replica::region_peer::core::members::conf_change;
 use crate::replica::region_peer::core::{ApplyOutcome, CommittedEntry};
+use crate::replica::store::find_replicas;
 use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::FaultPoint;
-use crate::testing::PlantedPanics;
+use crate::testing::{PlantedPanics, create_replicas, executor};
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 use std::ops::ControlFlow;
@@ -16,8 +18,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::region_state::{
-    ReplicaState, read_apply_state, read_durable_apply_state, read_replica_state, replica_key,
+    ReplicaState, may_expire_key, read_apply_state, read_replica_state, replica_key,
 };
 use troupe_types::command::{EntryPayload, Found, RawChange, RawExpectation, SMALL_VALUE};
 use troupe_types::request::{PeerChange, RegionReply, RegionResult};
@@ -27,6 +30,7 @@ use troupe_types::{
 };
 
 mod install;
+mod ranges;
 mod rounds;
 
 /// An executor with Regions 7 (`a` to `n`) and 8 (`n` onwards), both at index 5.
@@ -34,6 +38,8 @@ struct Bench {
     engine: Arc<MemoryEngine>,
     poison: Arc<PlantedPanics>,
     figures: Arc<ApplyStats>,
+    log: Arc<MemoryRaftLog>,
+    ranges: Ranges,
     executor: Executor,
 }
 
@@ -92,30 +98,46 @@ fn task(region: u64, entries: Vec<CommittedEntry<ReplyTo<RegionResult>>>) -> Tas
 
 impl Bench {
     fn new() -> Self {
-        let mut bench = Self::on(Arc::default());
-        for region in [seventh(), region(8, "n", "")] {
-            bench.adopt(region);
-        }
+        let engine = Arc::new(MemoryEngine::new());
+        create_replicas(&*engine, StoreId(1), &[seventh(), region(8, "n", "")]);
+        Self::on(engine, Arc::new(MemoryRaftLog::new()))
+    }
+
+    /// Starts an executor on existing disks, and adopts every replica.
+    fn on(engine: Arc<MemoryEngine>, log: Arc<MemoryRaftLog>) -> Self {
+        let poison = Arc::new(PlantedPanics::default());
+        let figures = Arc::new(ApplyStats::default());
+        let found = find_replicas(&*engine).unwrap();
+        let ranges = Ranges::new(found.ranges);
+        let executor = Executor::new(
+            (engine.clone(), log.clone()),
+            ranges.clone(),
+            poison.clone(),
+            StoreId(1),
+            figures.clone(),
+        );
+        let mut bench = Self { engine, poison, figures, log, ranges, executor };
+        found.replicas.into_iter().for_each(|region| bench.adopt(region.get(), 0));
         bench
     }
 
-    /// Creates an executor with no Regions.
-    fn on(engine: Arc<MemoryEngine>) -> Self {
-        let poison = Arc::new(PlantedPanics::default());
-        let figures = Arc::new(ApplyStats::default());
-        let executor = Executor::new(engine.clone(), poison.clone(), StoreId(1), figures.clone());
-        Self { engine, poison, figures, executor }
+    fn adopt(&mut self, region: u64, committed: u64) {
+        let (region, generation, committed) =
+            (RegionId(region), Generation(1), LogIndex(committed));
+        assert!(
+            self.executor.run(vec![Task::AdoptRegion { region, generation, committed }]).is_empty()
+        );
     }
 
-    fn adopt(&mut self, region: Region) {
-        let adopted = Adopted {
-            generation: Generation(1),
-            region,
-            applied: LogIndex(5),
-            applied_term: Term(5),
-            halted: None,
-        };
-        assert!(self.executor.run(vec![Task::AdoptRegion(adopted)]).is_empty());
+    /// Returns the bench of a process that starts on the same disks.
+    fn restarted(&self) -> Self {
+        Self::on(self.engine.clone(), self.log.clone())
+    }
+
+    /// Removes the replica of Region 7, as a restarted process would.
+    fn remove(&self) {
+        let executor = SharedExecutor::new(executor(self.engine.clone()));
+        remove(&*self.engine, &executor, RegionId(7), PeerId(101)).unwrap();
     }
 
     /// Writes the replica state row of Region 7.
@@ -167,7 +189,7 @@ fn entries_of_many_regions_share_one_batch_with_their_indexes() {
     // A crash loses data and index together.
     bench.engine.crash();
     assert!(!bench.has("b"));
-    assert_eq!(read_durable_apply_state(&*bench.engine, RegionId(7)).unwrap(), None);
+    assert_eq!(bench.applied(7), LogIndex(5));
 }
 
 #[test]
@@ -319,23 +341,29 @@ fn already_applied_entries_are_skipped() {
 #[test]
 fn a_destroyed_replica_leaves_a_durable_tombstone_and_no_data() {
     let mut bench = Bench::new();
-    bench.set_replica(&ReplicaState::Normal { peer: PeerId(101), region: seventh() });
     bench.executor.run(vec![
         task(7, vec![alone(entry(6, vec![put("b", "1")]))]),
         task(8, vec![alone(entry(6, vec![put("x", "1")]))]),
     ]);
-    remove(&*bench.engine, RegionId(7), PeerId(101), &mut None).unwrap();
+    bench.remove();
     bench.engine.crash();
     assert!(!bench.has("b") && bench.has("x"));
     let row = read_replica_state(&*bench.engine, RegionId(7)).unwrap();
-    assert_eq!(row, Some(ReplicaState::Tombstone { peer: PeerId(101) }));
+    assert_eq!(row, Some(ReplicaState::Tombstone { peer: PeerId(101), merged: false }));
     assert_eq!(read_apply_state(&*bench.engine, RegionId(7)).unwrap(), None);
+}
+
+/// Returns a bench whose Region 7 may hold values that expire, as after a snapshot.
+fn with_unknown_contents() -> Bench {
+    let bench = Bench::new();
+    let changes = vec![Modify::Delete(Cf::Raft, may_expire_key(RegionId(7)))];
+    bench.engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
+    bench.restarted()
 }
 
 #[test]
 fn the_store_learns_when_raw_values_expire() {
-    let mut bench = Bench::on(Arc::default());
-    bench.adopt(seventh());
+    let mut bench = with_unknown_contents();
     let figures = bench.figures.clone();
     let due = |now| figures.expiry.take_due(UnixMillis(now));
     assert_eq!(due(1), Some(RegionId(7)), "its contents are unknown");
@@ -362,13 +390,9 @@ fn the_store_learns_when_raw_values_expire() {
 /// Regression: every node restart read all raw values, even if none had a TTL.
 #[test]
 fn the_may_expire_flag_survives_a_restart() {
-    let mut bench = Bench::new();
-    // Checks what a restarted process would know.
-    let is_unknown = |bench: &Bench| {
-        let mut next = Bench::on(bench.engine.clone());
-        next.adopt(seventh());
-        next.figures.expiry.take_due(UnixMillis(1)).is_some()
-    };
+    let mut bench = with_unknown_contents();
+    let is_unknown =
+        |bench: &Bench| bench.restarted().figures.expiry.take_due(UnixMillis(1)).is_some();
     let run = |bench: &mut Bench, index, expires_at| {
         let change = RawChange::Put { value: "v".into(), expires_at };
         let command = WriteCommand::RawWrite { changes: vec![("b".into(), change)] };
@@ -389,17 +413,14 @@ fn the_may_expire_flag_survives_a_restart() {
 #[test]
 fn a_quarantined_replica_is_destroyed_with_its_data() {
     let mut bench = Bench::new();
-    bench.set_replica(&ReplicaState::Normal { peer: PeerId(101), region: seventh() });
     bench.executor.run(vec![
         task(7, vec![alone(entry(6, vec![put("b", "1")]))]),
         task(8, vec![alone(entry(6, vec![put("x", "1")]))]),
     ]);
-    let (engine, poison) = (bench.engine.clone(), bench.poison.clone());
-    let mut next = Executor::new(engine, poison, StoreId(1), Arc::default());
     let (told, _) = ReplyTo::channel();
     let (region, reason) = (RegionId(7), Some("broken".to_owned()));
-    next.run(vec![Task::SetQuarantine { region, reason, reply: told }]);
-    remove(&*bench.engine, region, PeerId(101), &mut None).unwrap();
+    bench.executor.run(vec![Task::SetQuarantine { region, reason, reply: told }]);
+    bench.remove();
     bench.engine.crash();
     assert!(!bench.has("b") && bench.has("x"));
 }
@@ -434,11 +455,11 @@ fn a_quarantine_keeps_the_members_that_were_applied_before_it() {
     assert_eq!(row(&bench), Some(ReplicaState::Normal { peer, region: descriptor }));
 
     // A replica that crashed while being destroyed must not block its successor.
-    bench.set_replica(&ReplicaState::Tombstone { peer });
+    bench.set_replica(&ReplicaState::Tombstone { peer, merged: false });
     let (enter, mut found) = set(Some("again".to_owned()));
     bench.executor.run(vec![enter]);
     assert_eq!(found.try_recv(), Ok(None));
-    assert_eq!(row(&bench), Some(ReplicaState::Tombstone { peer }));
+    assert_eq!(row(&bench), Some(ReplicaState::Tombstone { peer, merged: false }));
 }
 
 /// Regression: a thousand small entries that each set the TTL of one large value produced a single

@@ -199,7 +199,7 @@ impl RegionPeer {
             room: self.parts.space.disk_room(),
             message: Bytes::from(bytes),
             is_tombstone: false,
-            start: None,
+            start: self.core.start_key_for(message),
         }
     }
 
@@ -308,6 +308,7 @@ impl ActorBehavior for RegionPeer {
             // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
             // acknowledged. The next incarnation starts as if the snapshot had never arrived.
             Input::SnapshotUnusable => return cx.stop(),
+            Input::StateCreated => return cx.stop(),
             _ => {}
         }
         self.step(input, cx);

@@ -41,6 +41,8 @@ impl Message for PeerMessage {
             Self::StoreUnreachable { .. } => ("StoreUnreachable", Droppable),
             Self::StepAside { .. } => ("StepAside", Droppable),
             Self::Expelled { .. } => ("Expelled", Droppable),
+            Self::NeighboursSeen(_) => ("NeighboursSeen", Droppable),
+            Self::StateCreated => ("StateCreated", Must),
             Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)
             | Self::SnapshotSent { .. }

@@ -25,7 +25,7 @@ mod spec;
 
 pub use actor::{PeerParts, RegionPeer};
 pub use messages::{PeerMessage, Waiter};
-pub use spec::PeerSpec;
+pub use spec::{Origin, PeerSpec};
 
 #[cfg(test)]
 mod tests;

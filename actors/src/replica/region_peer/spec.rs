@@ -1,9 +1,8 @@
 //! How a Store builds, fences and restarts a replica.
 use super::core::memory::EntryMemory;
-use super::core::storage::DurableState;
 use super::core::{CoreOptions, RegionCore};
 use super::{PeerParts, RegionPeer};
-use crate::replica::apply::executor::{Adopted, Task};
+use crate::replica::apply::executor::Task;
 use crate::replica::apply::install::Installation;
 use crate::replica::apply::{Apply, ApplyMessage};
 use crate::replica::log_writer::LogMessage;
@@ -20,12 +19,24 @@ use tokio::sync::oneshot;
 use troupe_storage::engine::KvEngine;
 use troupe_storage::raft_log::{RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ReplicaState, read_replica_state};
-use troupe_types::{Class, Generation, Peer, RegionId, StoreId, Term};
+use troupe_types::{Class, Generation, LogIndex, Peer, PeerId, RegionId, StoreId, Term};
+
+/// How a replica came to be on its Store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// It has a state row.
+    Stored,
+    /// A message created it with this id. It has no row until it gets data.
+    Empty(PeerId),
+    /// It was just split off a Region that this Store leads.
+    ChildOfLeader,
+}
 
 /// The supervision spec of one replica on a Store.
 pub struct PeerSpec {
     pub region: RegionId,
     pub store: StoreId,
+    pub origin: Origin,
     pub env: Env,
     pub options: CoreOptions,
     /// How often the replica may crash and be restarted.
@@ -60,11 +71,10 @@ impl PeerSpec {
         StartFailure { name: self.name(), why, is_transient }
     }
 
-    /// Passes the recovered state to Apply, clearing any halt so that the entry is retried.
-    fn adopt(&self, generation: Generation, found: &recovery::Recovered) {
-        let DurableState { region, applied, applied_term, .. } = found.state.clone();
-        let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        let told = self.parts.apply.tell(ApplyMessage::Task(Task::AdoptRegion(adopted)));
+    /// Tells Apply of the new incarnation, which retries any entry that halted the last one.
+    fn adopt(&self, generation: Generation, committed: LogIndex) {
+        let task = Task::AdoptRegion { region: self.region, generation, committed };
+        let told = self.parts.apply.tell(ApplyMessage::Task(task));
         assert!(told.is_ok(), "Apply outlives the peers");
     }
 
@@ -123,6 +133,11 @@ impl ChildSpec for PeerSpec {
                 let _ = applied.await;
             }
             // A row that cannot be read fails the build, which comes next.
+            let row = read_replica_state(&*engine, region);
+            if matches!(row, Ok(Some(ReplicaState::Tombstone { merged: true, .. }))) {
+                // The Region was absorbed, and the Store is about to end its supervision.
+                std::future::pending::<()>().await;
+            }
             let Ok(Some(installation)) = Installation::unfinished(&*engine, region, &folder) else {
                 return;
             };
@@ -133,13 +148,17 @@ impl ChildSpec for PeerSpec {
     }
 
     fn build(&mut self, generation: Generation) -> Result<RegionPeer, StartFailure> {
-        let found = recovery::recover(self.region, self.store, &*self.engine, &*self.log);
+        let empty = match self.origin {
+            Origin::Empty(peer) => Some(peer),
+            Origin::Stored | Origin::ChildOfLeader => None,
+        };
+        let found = recovery::recover(self.region, (self.store, empty), &*self.engine, &*self.log);
         let found = found.map_err(|error| {
             // A full disk may be temporary; a decoding error is permanent.
             self.failure(error.to_string(), error.class() == Class::Retry)
         })?;
         let peer = found.peer;
-        self.adopt(generation, &found);
+        self.adopt(generation, LogIndex(found.state.hard_state.commit));
         self.begin_log(found.new_log.clone());
         let seed = self.env.rngs.rng(&format!("{}#{generation}", self.name())).next_u64();
         let start = (self.env.now(), seed);
@@ -148,6 +167,10 @@ impl ChildSpec for PeerSpec {
         core.share_memory(&self.memory);
         if let Some(term) = self.led.take() {
             core.resume_lead(term);
+        }
+        if self.origin == Origin::ChildOfLeader {
+            self.origin = Origin::Stored;
+            core.campaign_as_child();
         }
         let view = Arc::new(RegionView::default());
         self.life = Some(Incarnation { generation, peer, view: view.clone() });
@@ -160,6 +183,7 @@ impl ChildSpec for PeerSpec {
         let (generation, peer, view) = (*generation, *peer, view.clone());
         let (region, mailbox) = (self.region, mailbox.clone());
         self.router.install(PeerHandle { region, peer, generation, mailbox, view });
+        let _ = self.parts.store.tell(StoreMessage::PeerStarted(region));
     }
 
     fn fence(&mut self) {

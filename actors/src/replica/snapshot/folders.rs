@@ -237,8 +237,7 @@ pub fn needed(engine: &dyn KvEngine) -> Result<BTreeSet<String>, StorageError> {
                 names.insert(folder);
             }
             Ok(
-                ReplicaState::Uninitialised { .. }
-                | ReplicaState::Normal { .. }
+                ReplicaState::Normal { .. }
                 | ReplicaState::Tombstone { .. }
                 | ReplicaState::Quarantined { .. },
             ) => {}

@@ -106,7 +106,6 @@ fn descriptor(view: &dyn KvSnapshot, region: RegionId) -> Result<Region, Generat
         .map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
     match state {
         ReplicaState::Normal { region, .. } => Ok(region),
-        ReplicaState::Uninitialised { .. } => Err(not_serving("it has no data yet")),
         ReplicaState::Applying { .. } => Err(not_serving("it is installing a snapshot")),
         ReplicaState::Tombstone { .. } => Err(not_serving("it was destroyed")),
         ReplicaState::Quarantined { .. } => Err(not_serving("it is in quarantine")),

@@ -281,10 +281,11 @@ fn a_snapshot_is_consistent_despite_concurrent_applies() {
 
 #[test]
 fn a_replica_without_data_gives_no_snapshot_and_leaves_nothing_behind() {
-    let engine = engine_with(vec![replica(&ReplicaState::Uninitialised { peer: PeerId(1) })]);
+    let engine =
+        engine_with(vec![replica(&ReplicaState::Tombstone { peer: PeerId(1), merged: false })]);
     let parent = tempfile::tempdir().unwrap();
     let refused = generate(&engine, parent.path(), RegionId(7)).unwrap_err();
-    assert!(refused.to_string().contains("it has no data yet"), "{refused}");
+    assert!(refused.to_string().contains("it was destroyed"), "{refused}");
     assert!(generate(&engine, parent.path(), RegionId(8)).is_err());
     assert_eq!(folders::list(parent.path()).unwrap(), Vec::<String>::new());
 }
@@ -316,7 +317,8 @@ fn leftovers_exclude_directories_being_installed() {
     let folder = needed.file_name().unwrap().to_string_lossy().into_owned();
     let manifest =
         SnapshotManifest { region: region(), index: LogIndex(9), term: Term(6), files: Vec::new() };
-    let state = ReplicaState::Applying { peer: PeerId(1), manifest, folder };
+    let held = region().range;
+    let state = ReplicaState::Applying { peer: PeerId(1), manifest, folder, held };
     let engine = engine_with(vec![replica(&state)]);
     assert_eq!(folders::left_over(parent.path(), &engine).unwrap(), left_over);
 }

@@ -4,16 +4,17 @@ mod expiry;
 mod garbage;
 mod pd;
 mod quarantine;
+mod ranges;
 
 use super::chores;
 use super::collector::Collector;
-use super::core::{Addressee, Chore, LeaderTransfers, Timetable, Unrouted, addressee};
+use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
 use crate::replica::log_writer::LogMessage;
 use crate::replica::region_peer::core::memory::EntryMemory;
-use crate::replica::region_peer::{PeerMessage, PeerParts, PeerSpec};
+use crate::replica::region_peer::{Origin, PeerMessage, PeerParts, PeerSpec};
 use crate::replica::router::{PeerHandle, Router};
 use crate::replica::snapshot::folders;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
@@ -25,8 +26,7 @@ use raft::eraftpb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use troupe_types::pd::RegionReport;
-use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::pd::{Orphan, RegionReport};
 use troupe_types::{LogIndex, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
 
 const TIMETABLE: u64 = 1;
@@ -53,9 +53,15 @@ pub struct Store {
     /// after the start; the router shows which replicas are running. A replica never rejoins its
     /// group, so a newer epoch without it proves that it was removed.
     starting: BTreeMap<RegionId, (PeerId, RegionEpoch)>,
-    /// Regions waiting for the worker or Apply to create, remove, quarantine or release their
-    /// replica. Messages that arrive in the meantime are dropped; Raft re-sends them.
+    /// Regions waiting for Apply to remove, quarantine or release their replica. Messages that
+    /// arrive in the meantime are dropped; Raft re-sends them.
     changing: BTreeSet<RegionId>,
+    /// Replicas without data, as described by the message that created them.
+    empty: BTreeMap<RegionId, Orphan>,
+    early: EarlyMessages,
+    /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
+    /// that log, so it is deleted only after the next flush.
+    absorbed: BTreeSet<RegionId>,
     storm: Arc<Mutex<CrashRateMeter>>,
     memory: Arc<EntryMemory>,
     bootstrapped: bool,
@@ -63,6 +69,8 @@ pub struct Store {
     reports: BTreeMap<RegionId, RegionReport>,
     heartbeat_in_flight: bool,
     reporting: bool,
+    /// Whether `reports` should go out without waiting for the next tick.
+    has_new_reports: bool,
     truncating: bool,
     space: (u64, u64),
     /// When each Region was last seen with a leader.
@@ -93,6 +101,9 @@ impl Store {
             quarantined,
             starting: BTreeMap::new(),
             changing: BTreeSet::new(),
+            empty: BTreeMap::new(),
+            early: EarlyMessages::default(),
+            absorbed: BTreeSet::new(),
             storm: Arc::new(Mutex::new(storm)),
             memory,
             bootstrapped,
@@ -100,6 +111,7 @@ impl Store {
             reports: BTreeMap::new(),
             heartbeat_in_flight: false,
             reporting: false,
+            has_new_reports: false,
             truncating: false,
             space: (0, 0),
             led: BTreeMap::new(),
@@ -111,11 +123,12 @@ impl Store {
         }
     }
 
-    fn start_peer(&mut self, region: RegionId, cx: &Cx<'_, Self>) {
+    fn start_peer(&mut self, region: RegionId, origin: Origin, cx: &Cx<'_, Self>) {
         let p = &self.parts;
         let spec = PeerSpec {
             region,
             store: p.ident.store,
+            origin,
             env: p.env.clone(),
             options: p.options.core,
             policy: p.options.policy,
@@ -166,9 +179,9 @@ impl Store {
                 self.led.insert(region, now);
             }
         }
-        if !self.reports.is_empty() && !self.reporting {
-            self.measure_reports();
-        }
+        self.early.expire(now, self.parts.options.core.election_timeout());
+        self.advance_merges();
+        self.measure_reports();
     }
 
     /// Runs a chore that touches the disk on the worker. Any result comes back as a message.
@@ -190,7 +203,10 @@ impl Store {
     }
 
     fn measure_reports(&mut self) {
-        self.reporting = true;
+        if self.reports.is_empty() || self.reporting {
+            return;
+        }
+        (self.reporting, self.has_new_reports) = (true, false);
         let mut reports: Vec<_> = std::mem::take(&mut self.reports).into_values().collect();
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
@@ -209,9 +225,10 @@ impl Store {
         self.truncating = true;
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         let regions: Vec<_> = self.parts.router.list().into_iter().map(|(id, _)| id).collect();
+        let absorbed = self.absorbed.extract_if(.., |id| !self.children.contains_key(id)).collect();
         self.on_disk("the Store's chores", move || {
-            let indexes = chores::durable_indexes(engine.as_ref(), &regions).unwrap_or_default();
-            tell(&me, StoreMessage::LogsDurable { indexes });
+            let indexes = chores::durable_indexes(engine.as_ref(), &regions);
+            tell(&me, StoreMessage::LogsDurable { indexes, absorbed });
         });
     }
 
@@ -238,40 +255,6 @@ impl Store {
         });
     }
 
-    fn on_unrouted(&mut self, envelope: RaftEnvelope) {
-        let region = envelope.region;
-        let here = self.starting.get(&region);
-        if here.is_some_and(|(peer, _)| addressee(*peer, &envelope) == Addressee::Successor) {
-            self.stop_starting(region);
-        }
-        if self.reply_for_quarantined(&envelope) {
-            return;
-        }
-        let is_taken = self.children.contains_key(&region) || self.changing.contains(&region);
-        if is_taken || self.stopping.is_some() {
-            return;
-        }
-        self.changing.insert(region);
-        let (engine, me) = (self.parts.engine.clone(), self.me.clone());
-        self.on_disk("the Store's chores", move || {
-            let decision = chores::decide_creation(engine.as_ref(), &envelope);
-            tell(&me, StoreMessage::CreationDecided { region, decision });
-        });
-    }
-
-    fn on_decided(&mut self, region: RegionId, decision: Unrouted, cx: &mut Cx<'_, Self>) {
-        self.changing.remove(&region);
-        if self.stopping.is_some() {
-            self.check_stopped();
-            return;
-        }
-        match decision {
-            Unrouted::Drop => {}
-            Unrouted::Replace(peer) => self.remove_quarantined(region, peer, cx),
-            Unrouted::Create(_) => self.start_peer(region, cx),
-        }
-    }
-
     fn on_snapshot(&self, snapshot: OutgoingSnapshot, cx: &Cx<'_, Self>) {
         let OutgoingSnapshot { envelope, manifest, folder } = snapshot;
         let handle = self.parts.router.get(envelope.region);
@@ -279,6 +262,12 @@ impl Store {
             folders::discard(cx.env(), folder);
             return;
         };
+        // Apply has the last word, but refusing the snapshot there costs the replica a restart.
+        if let Err(why) = self.parts.ranges.lock().displaced_by(&manifest.region) {
+            tracing::info!(region = %envelope.region, why, "refusing a snapshot");
+            folders::discard(cx.env(), folder);
+            return;
+        }
         let mut message = eraftpb::Message::default();
         if message.merge_from_bytes(&envelope.message).is_err() {
             folders::discard(cx.env(), folder);
@@ -294,12 +283,18 @@ impl Store {
 
     fn on_peer_destroyed(&mut self, region: RegionId) {
         let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
+        self.stop_peer(region);
+    }
+
+    /// Stops a replica that no longer has data.
+    fn stop_peer(&mut self, region: RegionId) {
         if let Some(child) = self.children.get(&region) {
             child.stop();
         }
         self.reports.remove(&region);
         self.led.remove(&region);
         self.starting.remove(&region);
+        self.empty.remove(&region);
     }
 
     fn on_peer_ended(&mut self, region: RegionId, verdict: Verdict, cx: &mut Cx<'_, Self>) {
@@ -312,22 +307,16 @@ impl Store {
         }
     }
 
-    fn on_bootstrapped(&mut self, created: Vec<RegionId>, cx: &mut Cx<'_, Self>) {
-        self.bootstrapped = true;
-        self.bootstrapping = false;
-        self.parts.ident.bootstrapped = true;
-        for region in created {
-            if !self.children.contains_key(&region) {
-                self.start_peer(region, cx);
-            }
-        }
-        if let Some(timetable) = &mut self.timetable {
-            timetable.make_due(Chore::Heartbeat, cx.now());
-        }
-    }
-
-    fn on_logs_durable(&mut self, indexes: Vec<(RegionId, LogIndex)>) {
+    fn on_logs_durable(
+        &mut self,
+        indexes: Option<Vec<(RegionId, LogIndex)>>,
+        absorbed: Vec<RegionId>,
+    ) {
         self.truncating = false;
+        let Some(indexes) = indexes else { return self.absorbed.extend(absorbed) };
+        for region in absorbed {
+            let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
+        }
         let is_nearly_full = self.parts.space.is_nearly_full();
         for (region, durable) in indexes {
             if let Some(handle) = self.parts.router.get(region) {
@@ -444,10 +433,11 @@ impl ActorBehavior for Store {
 
     fn on(&mut self, message: StoreMessage, cx: &mut Cx<'_, Self>) {
         match message {
-            StoreMessage::UnroutedRaft(envelope) => self.on_unrouted(envelope),
+            StoreMessage::UnroutedRaft(envelope) => self.on_unrouted(envelope, cx),
             StoreMessage::SnapshotArrived(snapshot) => self.on_snapshot(*snapshot, cx),
             StoreMessage::RegionReported(report) => {
                 self.reports.insert(report.region.id, report);
+                self.has_new_reports = true;
             }
             StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),
             StoreMessage::PeerStarting { region, replica } => {
@@ -456,11 +446,11 @@ impl ActorBehavior for Store {
             StoreMessage::PeerEnded { region, verdict } => self.on_peer_ended(region, verdict, cx),
             StoreMessage::ReleaseReplica { region, reply } => self.release(region, reply, cx),
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
-            StoreMessage::CreationDecided { region, decision } => {
-                self.on_decided(region, decision, cx)
+            StoreMessage::PeerStarted(region) => self.on_peer_started(region),
+            StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
+            StoreMessage::LogsDurable { indexes, absorbed } => {
+                self.on_logs_durable(indexes, absorbed)
             }
-            StoreMessage::Bootstrapped { created } => self.on_bootstrapped(created, cx),
-            StoreMessage::LogsDurable { indexes } => self.on_logs_durable(indexes),
             StoreMessage::DiskMeasured { space } => self.on_disk_measured(space, cx),
             StoreMessage::RegionsMeasured { reports } => self.send_reports(reports, cx),
             StoreMessage::GarbageCollected(collected) => self.on_collected(collected, cx.now()),
@@ -470,9 +460,16 @@ impl ActorBehavior for Store {
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.timetable = Some(Timetable::new(self.parts.options.times, cx.now()));
         for region in std::mem::take(&mut self.parts.found.replicas) {
-            self.start_peer(region, cx);
+            self.start_peer(region, Origin::Stored, cx);
         }
         cx.wake_after(Duration::from_millis(1), TIMETABLE);
+    }
+
+    fn flush(&mut self, _cx: &mut Cx<'_, Self>) {
+        // Gateways wait for PD to learn of a split or merge.
+        if self.has_new_reports {
+            self.measure_reports();
+        }
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {

@@ -103,41 +103,71 @@ impl Timetable {
     }
 }
 
-/// How to handle a message for a replica that is not running here.
+/// What a Store knows about a Region whose replica is neither running nor quarantined.
+#[derive(Clone, Debug, Default)]
+pub struct Known {
+    pub row: Option<ReplicaState>,
+    /// A replica on this Store holds the Region's start key.
+    pub is_start_held: bool,
+    /// The Raft log has committed entries of the Region.
+    pub has_commits: bool,
+}
+
+/// How to handle the first message for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unrouted {
-    /// Start an uninitialised replica with this id. The message itself is dropped.
-    Create(PeerId),
-    /// Remove the quarantined replica with this id, so that a later message can create the newer one.
-    Replace(PeerId),
-    /// Drop the message.
+    /// Start an empty replica.
+    Create,
+    /// Keep the message, because a split may be about to create the replica.
+    Wait,
+    /// Give the replica a tombstone, so that PD replaces it.
+    Remove,
     Drop,
 }
 
-/// Decides how to handle a message for a Region with no running replica; `state` is its stored row.
+/// Decides how to handle a message that may create a replica.
 #[must_use]
-pub fn unrouted(state: Option<&ReplicaState>, envelope: &RaftEnvelope) -> Unrouted {
-    if envelope.is_tombstone {
-        return Unrouted::Drop;
-    }
-    match state {
-        None => Unrouted::Create(envelope.to.id),
+pub fn unrouted(known: &Known, envelope: &RaftEnvelope) -> Unrouted {
+    match &known.row {
+        _ if envelope.is_tombstone => Unrouted::Drop,
         // Peer ids only increase: an older replica was either destroyed here or never here.
-        Some(ReplicaState::Tombstone { peer }) if envelope.to.id > *peer => {
-            Unrouted::Create(envelope.to.id)
+        Some(row) if row.has_ended(envelope.to.id) => Unrouted::Drop,
+        Some(row) if row.range().is_some() => Unrouted::Wait,
+        _ if known.is_start_held && !planted!(NewcomerUnderParent) => Unrouted::Wait,
+        // A crash undid the split that created the replica, and the parent could not repeat it. The
+        // replica has acknowledged entries, so it must not start again without them.
+        None if known.has_commits => Unrouted::Remove,
+        Some(_) | None => Unrouted::Create,
+    }
+}
+
+/// The newest message for each replica that is about to start. Without it, a child whose first vote
+/// request overtook the split would wait for its next election.
+#[derive(Debug, Default)]
+pub struct EarlyMessages(BTreeMap<RegionId, (RaftEnvelope, Moment)>);
+
+impl EarlyMessages {
+    const MAX_MESSAGES: usize = 1024;
+    const MAX_MESSAGE_BYTES: usize = 1024;
+
+    /// Keeps `envelope`, unless it is large or too many are waiting.
+    pub fn keep(&mut self, mut envelope: RaftEnvelope, now: Moment) {
+        let has_room = self.0.len() < Self::MAX_MESSAGES || self.0.contains_key(&envelope.region);
+        if has_room && envelope.message.len() <= Self::MAX_MESSAGE_BYTES {
+            // A slice would keep the whole network buffer alive.
+            (envelope.message, envelope.start) = (envelope.message.to_vec().into(), None);
+            self.0.insert(envelope.region, (envelope, now));
         }
-        Some(ReplicaState::Tombstone { .. }) => Unrouted::Drop,
-        // A replica that exists but is not running is quarantined. A Store holds one replica per
-        // Region, so a message for a newer one proves that this one has left its group.
-        Some(
-            ReplicaState::Uninitialised { peer }
-            | ReplicaState::Normal { peer, .. }
-            | ReplicaState::Applying { peer, .. }
-            | ReplicaState::Quarantined { peer, .. },
-        ) => match envelope.to.id > *peer {
-            true => Unrouted::Replace(*peer),
-            false => Unrouted::Drop,
-        },
+    }
+
+    /// Takes the message for `region`.
+    pub fn take(&mut self, region: RegionId) -> Option<RaftEnvelope> {
+        self.0.remove(&region).map(|(envelope, _)| envelope)
+    }
+
+    /// Drops the messages that have waited for `limit`.
+    pub fn expire(&mut self, now: Moment, limit: Duration) {
+        self.0.retain(|_, (_, since)| now.since(*since) < limit);
     }
 }
 

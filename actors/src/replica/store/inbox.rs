@@ -3,6 +3,7 @@ use super::core::{Addressee, addressee};
 use super::{StoreHandle, StoreMessage};
 use crate::node::{RaftInbox, SessionService};
 use crate::replica::region_peer::PeerMessage;
+use crate::replica::router::PeerHandle;
 use crate::runtime::trace;
 use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
@@ -89,32 +90,25 @@ impl LocalStores {
             let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(envelope));
             return;
         };
-        match addressee(handle.peer.id, &envelope) {
-            Addressee::Here => {}
-            Addressee::Successor => {
-                let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: envelope.epoch });
-                return;
-            }
-            Addressee::Nobody => {
-                self.0.misdirected.fetch_add(1, Ordering::Relaxed);
-                return;
-            }
-        }
-        let RaftEnvelope { from, epoch, is_halted, room, .. } = envelope;
-        if envelope.is_tombstone {
-            let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch });
-            return;
-        }
-        match parse(&envelope) {
-            Some(message) => {
-                let raft = PeerMessage::RaftReceived { from, epoch, is_halted, room, message };
-                let _ = handle.mailbox.tell(raft);
-            }
-            None => {
-                self.0.misdirected.fetch_add(1, Ordering::Relaxed);
-            }
+        if !deliver(&handle, envelope) {
+            self.0.misdirected.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+/// Passes a message to a running replica. Returns `false` if it is undecodable or for an older one.
+pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) -> bool {
+    let RaftEnvelope { from, epoch, is_halted, room, .. } = envelope;
+    let message = match addressee(handle.peer.id, &envelope) {
+        Addressee::Nobody => return false,
+        Addressee::Here if !envelope.is_tombstone => {
+            let Some(message) = parse(&envelope) else { return false };
+            PeerMessage::RaftReceived { from, epoch, is_halted, room, message }
+        }
+        Addressee::Here | Addressee::Successor => PeerMessage::Expelled { epoch },
+    };
+    let _ = handle.mailbox.tell(message);
+    true
 }
 
 /// Decodes the Raft message without copying its entries.

@@ -1,5 +1,5 @@
 //! The messages that a Store accepts.
-use super::core::Unrouted;
+use crate::replica::ranges::RangeEvent;
 use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::supervision::Verdict;
@@ -29,6 +29,8 @@ pub enum StoreMessage {
         /// The replica and its last known epoch.
         replica: (PeerId, RegionEpoch),
     },
+    /// Supervisor → Store: a replica has begun to accept messages.
+    PeerStarted(RegionId),
     /// Supervisor → Store: the supervision of a replica ended.
     PeerEnded { region: RegionId, verdict: Verdict },
     /// Administrator → Store: return a quarantined replica to service, and reply when it restarts. A
@@ -37,13 +39,15 @@ pub enum StoreMessage {
     /// Node → Store: transfer leaders away, waiting at most `within`, then stop all replicas and
     /// reply.
     StopStore { within: Duration, reply: ReplyTo<()> },
-    /// Worker → Store: the decision on a message for a replica that is not running here. If the
-    /// replica is to be created, its state row has been written.
-    CreationDecided { region: RegionId, decision: Unrouted },
-    /// Worker → Store: the initial replicas have been created.
-    Bootstrapped { created: Vec<RegionId> },
-    /// Worker → Store: logs may be truncated up to these indexes.
-    LogsDurable { indexes: Vec<(RegionId, LogIndex)> },
+    /// Apply → Store: replicas were created, changed their ranges or were absorbed.
+    RangesChanged(Vec<RangeEvent>),
+    /// Worker → Store: the engine was flushed, unless the disk is full.
+    LogsDurable {
+        /// Logs may be truncated up to these indexes. `None` if the disk is full.
+        indexes: Option<Vec<(RegionId, LogIndex)>>,
+        /// Regions that were absorbed before the flush.
+        absorbed: Vec<RegionId>,
+    },
     /// Worker → Store: the disk's statistics.
     DiskMeasured { space: (u64, u64) },
     /// Worker → Store: Region reports with their sizes filled in.
@@ -63,8 +67,8 @@ impl Message for StoreMessage {
             Self::PeerEnded { .. } => ("PeerEnded", Must),
             Self::ReleaseReplica { .. } => ("ReleaseReplica", Ask),
             Self::StopStore { .. } => ("StopStore", Must),
-            Self::CreationDecided { .. } => ("CreationDecided", Must),
-            Self::Bootstrapped { .. } => ("Bootstrapped", Must),
+            Self::PeerStarted(_) => ("PeerStarted", Must),
+            Self::RangesChanged(_) => ("RangesChanged", Must),
             Self::LogsDurable { .. } => ("LogsDurable", Must),
             Self::DiskMeasured { .. } => ("Measured", Must),
             Self::RegionsMeasured { .. } => ("Measured", Must),

@@ -8,19 +8,18 @@
 //! | applied index inside the log, same term | the usual case | replay the log from there |
 //! | no log, or it ends before the applied index, or has another term there | a snapshot (or initial replica) was installed, but the log was not yet reset | reset the log to the applied index |
 //! | the log starts after the applied index | impossible: logs are truncated only up to durable data | fail |
-//! | `Uninitialised` row, and a log with commits | an earlier replica was destroyed, but its log was not yet deleted | ignore that log |
+//! | a tombstone, and a log with commits | an earlier replica was destroyed, but its log was not yet deleted | ignore that log |
+//! | a new child, and a log with commits | a crash undid the split, which was then repeated | continue with that log |
 //! | `Applying` row | a snapshot was being installed | finish the installation first; if that fails, the replica does not start |
 use crate::replica::region_peer::core::storage::DurableState;
 use raft::eraftpb::HardState;
 use troupe_storage::StorageError;
-use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
+use troupe_storage::engine::{Cf, KvEngine};
 use troupe_storage::raft_log::{LogState, RaftLog, RegionLogWrite};
-use troupe_storage::region_state::{
-    ApplyState, ReplicaState, apply_key, may_expire_key, replica_key,
-};
+use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::{
-    KeyRange, LogIndex, Merge, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch,
-    RegionId, StoreId, Term, codec,
+    KeyRange, LogIndex, Merge, Peer, PeerId, RAFT_INIT_INDEX, Region, RegionEpoch, RegionId,
+    StoreId, Term, codec,
 };
 
 /// A replica's recovered state.
@@ -55,22 +54,26 @@ pub fn replica_state(
     row(engine, &replica_key(region), "replica state")
 }
 
-/// Recovers the initial state of the replica of `region` on `store`.
+/// Recovers the initial state of the replica of `region` on `store`. `empty` is its id if it was
+/// created by a message, and so may have no state yet.
 ///
 /// # Errors
 /// Fails on a disk error, or if the stored state is inconsistent.
 pub fn recover(
     region: RegionId,
-    store: StoreId,
+    (store, empty): (StoreId, Option<PeerId>),
     engine: &dyn KvEngine,
     log: &dyn RaftLog,
 ) -> Result<Recovered, StorageError> {
     let log_state = log.state(region)?;
-    match replica_state(engine, region)? {
-        Some(ReplicaState::Uninitialised { peer }) => {
-            let peer = Peer::voter(peer, store);
-            Ok(uninitialised(region, peer, log_state.unwrap_or_default()))
-        }
+    let state = replica_state(engine, region)?;
+    let is_empty = |peer: &PeerId| {
+        state.as_ref().is_none_or(|state| state.range().is_none() && !state.has_ended(*peer))
+    };
+    if let Some(peer) = empty.filter(is_empty) {
+        return Ok(uninitialised(region, Peer::voter(peer, store), log_state.unwrap_or_default()));
+    }
+    match state {
         Some(ReplicaState::Normal { peer, region: shape }) => {
             let apply = row::<ApplyState>(engine, &apply_key(region), "applied index")?;
             let apply = apply
@@ -119,7 +122,8 @@ fn reconcile(
     log: &dyn RaftLog,
 ) -> Result<(DurableState, Option<RegionLogWrite>), StorageError> {
     let applied = apply.applied;
-    let found = log_state.unwrap_or_default();
+    let is_forgotten = planted!(ChildLogReset) && applied == RAFT_INIT_INDEX;
+    let found = log_state.filter(|_| !is_forgotten).unwrap_or_default();
     if found.truncated.0 > applied {
         let first = found.truncated.0.next();
         let id = shape.id;
@@ -172,41 +176,10 @@ pub fn logs_of_destroyed(
     for region in log.regions() {
         let state = replica_state(engine, region)?;
         let is_destroyed = matches!(state, Some(ReplicaState::Tombstone { .. }));
-        // A log without commits may hold the vote of a newer replica whose creation was not durable.
+        // A log without commits may hold the vote of a newer replica that has no data yet.
         if is_destroyed && log.state(region)?.is_some_and(|found| found.hard_state.commit > 0) {
             left.push(region);
         }
     }
     Ok(left)
-}
-
-/// Creates the initial, empty replicas of `regions` and returns the ids of the Regions created.
-/// Idempotent: replicas that exist or once existed are skipped.
-///
-/// Does not touch the Raft log. A replica created by a message may have voted: its vote is durable
-/// in the log, even if its unsynced row was lost. [`recover`] resets the log to the initial applied
-/// index while keeping a newer term and its vote.
-pub fn create_replicas(
-    engine: &dyn KvEngine,
-    store: StoreId,
-    regions: &[Region],
-) -> Result<Vec<RegionId>, StorageError> {
-    let (mut rows, mut created) = (Vec::new(), Vec::new());
-    for region in regions {
-        let Some(peer) = region.peer_on(store) else { continue };
-        if replica_state(engine, region.id)?.is_some() {
-            continue;
-        }
-        let replica = ReplicaState::Normal { peer: peer.id, region: region.clone() };
-        let apply =
-            ApplyState { applied: RAFT_INIT_INDEX, applied_term: RAFT_INIT_TERM, halted: None };
-        rows.push(Modify::Put(Cf::Raft, replica_key(region.id), codec::encode(&replica).into()));
-        rows.push(Modify::Put(Cf::Raft, apply_key(region.id), codec::encode(&apply).into()));
-        rows.push(Modify::Put(Cf::Raft, may_expire_key(region.id), codec::encode(&false).into()));
-        created.push(region.id);
-    }
-    if !rows.is_empty() {
-        engine.write(WriteBatch { changes: rows }, Durability::Synced)?;
-    }
-    Ok(created)
 }

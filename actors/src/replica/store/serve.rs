@@ -7,6 +7,7 @@
 use super::inbox::LocalStores;
 use super::{StoreHandle, StoreMessage};
 use crate::node::RegionService;
+use crate::replica::ranges::Phase;
 use crate::replica::region_peer::{PeerMessage, Waiter};
 use crate::replica::router::PeerHandle;
 use crate::runtime::cell::{Refused, ReplyTo};
@@ -25,7 +26,9 @@ use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
-use troupe_types::{LogIndex, Moment, ReadCommand, RegionError, RegionId, StoreId, WriteCommand};
+use troupe_types::{
+    LogIndex, Moment, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
+};
 
 mod locks;
 mod txn;
@@ -37,6 +40,8 @@ mod tests;
 const MAX_INLINE_KEYS: usize = 16;
 /// Maximum byte limit of a point read that runs on the caller's thread, which has other work.
 const MAX_INLINE_BYTES: u64 = 1 << 20;
+/// Maximum number of siblings in an `EpochNotMatch` error.
+const MAX_SIBLINGS: usize = 16;
 
 impl RegionService for LocalStores {
     fn has_store(&self, store: StoreId) -> bool {
@@ -50,43 +55,56 @@ impl RegionService for LocalStores {
         let stores = self.clone();
         let served = async move {
             let RegionRequest { target, body, .. } = request;
-            match body {
-                RegionBody::Read {
-                    command: ReadCommand::ScanLocks { range, max_ts, limit },
-                    consistency: Consistency::Leader,
-                } => store.all_locks(target, (range, max_ts, limit), deadline).await,
-                RegionBody::Read { command, consistency } => {
-                    store.read(target, command, consistency, deadline).await
-                }
-                RegionBody::Write(command) => store.write(target, command, deadline).await,
-                RegionBody::Admin(command) => store.admin(target, command, deadline).await,
-                RegionBody::Status => {
-                    let handle = store.peer(target)?;
-                    let query = |waiter| PeerMessage::StatusQuery { waiter };
-                    store.ask(&handle, deadline, Outcome::NoEffect, query).await
-                }
-                RegionBody::ReadIndex => {
-                    let handle = store.peer(target)?;
-                    let index = store.read_index(&handle, deadline).await?;
-                    Ok(RegionReply::ReadIndex(index))
-                }
-                RegionBody::ReadAt { command, index } => {
-                    store.read_at(target, command, index, deadline).await
-                }
-                RegionBody::Release => store.release(target, deadline).await,
-                RegionBody::Txn(command) => store.txn(target, *command, deadline).await,
-                RegionBody::SnapshotReadIndex { ranges, view } => {
-                    store.snapshot_read_index(target, ranges, *view, deadline).await
-                }
-                RegionBody::Detect(request) => store.detect(target, request),
-                RegionBody::Session(request) => stores.session(target, *request, deadline).await,
-                RegionBody::LastLocks { range, safe_point, limit } => {
-                    store.last_locks(target, (range, safe_point, limit), deadline).await
-                }
-                RegionBody::LockWaits => store.lock_waits(target, deadline).await,
-            }
+            let result = stores.dispatch(&store, target, body, deadline).await;
+            result.map_err(|error| store.with_siblings(error))
         };
         Box::pin(trace::scoped(trace::current().tags, served))
+    }
+}
+
+impl LocalStores {
+    async fn dispatch(
+        &self,
+        store: &StoreHandle,
+        target: RegionTarget,
+        body: RegionBody,
+        deadline: Moment,
+    ) -> RegionResult {
+        match body {
+            RegionBody::Read {
+                command: ReadCommand::ScanLocks { range, max_ts, limit },
+                consistency: Consistency::Leader,
+            } => store.all_locks(target, (range, max_ts, limit), deadline).await,
+            RegionBody::Read { command, consistency } => {
+                store.read(target, command, consistency, deadline).await
+            }
+            RegionBody::Write(command) => store.write(target, command, deadline).await,
+            RegionBody::Admin(command) => store.admin(target, command, deadline).await,
+            RegionBody::Status => {
+                let handle = store.peer(target)?;
+                let query = |waiter| PeerMessage::StatusQuery { waiter };
+                store.ask(&handle, deadline, Outcome::NoEffect, query).await
+            }
+            RegionBody::ReadIndex => {
+                let handle = store.peer(target)?;
+                let index = store.read_index(&handle, deadline).await?;
+                Ok(RegionReply::ReadIndex(index))
+            }
+            RegionBody::ReadAt { command, index } => {
+                store.read_at(target, command, index, deadline).await
+            }
+            RegionBody::Release => store.release(target, deadline).await,
+            RegionBody::Txn(command) => store.txn(target, *command, deadline).await,
+            RegionBody::SnapshotReadIndex { ranges, view } => {
+                store.snapshot_read_index(target, ranges, *view, deadline).await
+            }
+            RegionBody::Detect(request) => store.detect(target, request),
+            RegionBody::Session(request) => self.session(target, *request, deadline).await,
+            RegionBody::LastLocks { range, safe_point, limit } => {
+                store.last_locks(target, (range, safe_point, limit), deadline).await
+            }
+            RegionBody::LockWaits => store.lock_waits(target, deadline).await,
+        }
     }
 }
 
@@ -116,7 +134,21 @@ impl Outcome {
 impl StoreHandle {
     fn peer(&self, target: RegionTarget) -> Result<PeerHandle, RegionError> {
         let RegionTarget { region, .. } = target;
-        self.router.get(region).ok_or(RegionError::RegionNotFound { region, store: self.id })
+        self.router.get(region).ok_or_else(|| match self.ranges.lock().get(region) {
+            // A child that was split off a moment ago.
+            Some(holder) if holder.phase == Phase::Replaying => {
+                RegionError::NotReady { region, why: NotReadyReason::Restarting }
+            }
+            Some(_) | None => RegionError::RegionNotFound { region, store: self.id },
+        })
+    }
+
+    /// Tells the sender where the rest of a split Region went, which PD may not know yet.
+    fn with_siblings(&self, mut error: RegionError) -> RegionError {
+        if let RegionError::EpochNotMatch { current, siblings } = &mut error {
+            *siblings = self.ranges.lock().siblings(current).take(MAX_SIBLINGS).cloned().collect();
+        }
+        error
     }
 
     /// Sends a request to the replica and waits for the reply until `deadline`.
@@ -165,8 +197,7 @@ impl StoreHandle {
         let handle = self.peer(target)?;
         // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:
         // `DiskFull` would keep gateways from finding the new leader.
-        let leads = handle.view.delegate().and_then(|d| d.leader).map(|leader| leader.id);
-        if leads == Some(handle.peer.id) && self.space.refuses(command.stores_values()) {
+        if handle.is_leader() && self.space.refuses(command.stores_values()) {
             return Err(RegionError::DiskFull { store: self.id });
         }
         let epoch = target.epoch;
@@ -215,7 +246,7 @@ impl StoreHandle {
             Some(snapshot) => snapshot,
             None => {
                 self.read_index(&handle, deadline).await?;
-                self.consistent_view(target.region)?
+                self.consistent_view(target)?
             }
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
@@ -269,7 +300,7 @@ impl StoreHandle {
         let ts = command.view().map(|view| view.ts);
         self.wait_until_applied(&handle, index, deadline).await?;
         let region = target.region;
-        let snapshot = self.consistent_view(region)?;
+        let snapshot = self.consistent_view(target)?;
         let applied = match apply_state_in(&*snapshot, region) {
             Ok(Some(state)) => state.applied,
             Ok(None) => return Err(RegionError::RegionNotFound { region, store: self.id }),
@@ -283,19 +314,21 @@ impl StoreHandle {
     }
 
     /// Returns an engine view with the Region's data as of a single applied index. During a
-    /// snapshot installation the engine mixes old and new rows, which the replica's state row in
-    /// the same view reveals. The replica itself cannot tell: its old applied index still stands.
+    /// snapshot installation the engine mixes old and new rows, and after a split some keys belong
+    /// to another Region. The replica's state row in the same view reveals both, whereas the replica
+    /// itself may not know yet.
     ///
-    /// A view taken under a lease needs no such check, because a leader never installs a snapshot.
-    fn consistent_view(&self, region: RegionId) -> Result<Arc<dyn KvSnapshot>, RegionError> {
-        let view = self.engine.snapshot();
+    /// A view taken under a lease needs no such check: a leader never installs a snapshot, and it has
+    /// no lease while its range changes.
+    fn consistent_view(&self, target: RegionTarget) -> Result<Arc<dyn KvSnapshot>, RegionError> {
+        let (view, region) = (self.engine.snapshot(), target.region);
         match replica_state_in(&*view, region) {
-            Ok(Some(ReplicaState::Normal { .. })) => Ok(view),
-            Ok(Some(
-                ReplicaState::Applying { .. }
-                | ReplicaState::Uninitialised { .. }
-                | ReplicaState::Quarantined { .. },
-            )) => Err(RegionError::NotReady { region, why: NotReadyReason::Uninitialised }),
+            Ok(Some(ReplicaState::Normal { region, .. })) => {
+                check_version(&region, target).map(|()| view)
+            }
+            Ok(Some(ReplicaState::Applying { .. } | ReplicaState::Quarantined { .. })) => {
+                Err(RegionError::NotReady { region, why: NotReadyReason::Uninitialised })
+            }
             Ok(Some(ReplicaState::Tombstone { .. }) | None) => {
                 Err(RegionError::RegionNotFound { region, store: self.id })
             }
@@ -316,10 +349,8 @@ impl StoreHandle {
             .view
             .delegate()
             .ok_or(RegionError::NotReady { region, why: NotReadyReason::Restarting })?;
-        if delegate.region.epoch.version != target.epoch.version {
-            return Err(RegionError::epoch_not_match(&delegate.region));
-        }
-        if !command.is_inside(&delegate.region.range) {
+        check_version(&delegate.region, target)?;
+        if !command.is_inside(&delegate.region.range) && !planted!(VersionUnchecked) {
             return Err(RegionError::KeyNotInRegion { region });
         }
         self.reads.fetch_add(1, Ordering::Relaxed);
@@ -367,6 +398,17 @@ impl StoreHandle {
             reply.send(finish(result));
         }));
         self.await_reply(answer, deadline, Outcome::NoEffect, region).await
+    }
+}
+
+/// Checks that `region` serves reads that were routed by `target`.
+fn check_version(region: &Region, target: RegionTarget) -> Result<(), RegionError> {
+    if region.is_frozen() && !planted!(FrozenServes) {
+        Err(RegionError::NotReady { region: region.id, why: NotReadyReason::Merging })
+    } else if region.epoch.version != target.epoch.version && !planted!(VersionUnchecked) {
+        Err(RegionError::epoch_not_match(region))
+    } else {
+        Ok(())
     }
 }
 

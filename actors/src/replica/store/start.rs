@@ -11,6 +11,7 @@ use crate::replica::apply::executor::{ApplyStats, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
 use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
+use crate::replica::ranges::{Holder, Phase, RangeMap, Ranges};
 use crate::replica::region_peer::core::CoreOptions;
 use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
@@ -32,10 +33,10 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use troupe_storage::StorageError;
-use troupe_storage::engine::{Cf, KvEngine};
+use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::read::Lengths;
-use troupe_storage::region_state::{ReplicaState, StoreIdent};
+use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows};
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
@@ -86,6 +87,8 @@ pub struct Found {
     pub replicas: Vec<RegionId>,
     /// Quarantined replicas and their last known epochs.
     pub quarantined: Vec<(RegionId, (PeerId, RegionEpoch))>,
+    /// The keys that they hold.
+    pub ranges: RangeMap,
 }
 
 /// A Store's data directory, engine and Raft log.
@@ -132,6 +135,7 @@ pub struct StoreParts {
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
+    pub(super) ranges: Ranges,
     pub(super) chores: Arc<dyn Worker>,
     pub(super) gc_worker: Arc<dyn Worker>,
     pub(super) garbage: Arc<GcStats>,
@@ -149,6 +153,7 @@ pub struct StoreHandle {
     pub cluster: ClusterId,
     pub mailbox: Mailbox<Store>,
     pub router: Arc<Router>,
+    pub ranges: Ranges,
     pub engine: Arc<dyn KvEngine>,
     pub log: Arc<dyn RaftLog>,
     /// Runs scans.
@@ -189,7 +194,7 @@ pub struct StoreHandle {
 /// Finds the replicas on disk.
 ///
 /// # Errors
-/// Fails on a disk error, or if a row cannot be decoded.
+/// Fails on a disk error, or if the rows are invalid.
 pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
     let mut rows = Vec::new();
     let range = KeyRange::prefix(b"R");
@@ -205,16 +210,27 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
         })?);
         let state = codec::decode::<ReplicaState>(&value)
             .map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
-        match state {
-            // An unfinished installation is completed before the replica starts (see `PeerSpec`).
-            ReplicaState::Uninitialised { .. }
-            | ReplicaState::Normal { .. }
-            | ReplicaState::Applying { .. } => found.replicas.push(region),
-            ReplicaState::Quarantined { peer, region: shape, .. } => {
-                found.quarantined.push((region, (peer, shape.epoch)));
+        let holder = match state {
+            ReplicaState::Normal { region: descriptor, .. } => {
+                found.replicas.push(region);
+                Holder::new(descriptor, Phase::Replaying)
             }
-            ReplicaState::Tombstone { .. } => {}
+            // An unfinished installation is completed before the replica starts (see `PeerSpec`).
+            ReplicaState::Applying { manifest, held, .. } => {
+                found.replicas.push(region);
+                Holder { region: manifest.region, keys: held, phase: Phase::Replacing }
+            }
+            ReplicaState::Quarantined { peer, region: descriptor, .. } => {
+                found.quarantined.push((region, (peer, descriptor.epoch)));
+                Holder::new(descriptor, Phase::Settled)
+            }
+            ReplicaState::Tombstone { .. } => continue,
+        };
+        if let Some(other) = found.ranges.overlapping(&holder.keys).next() {
+            let detail = format!("regions {region} and {} hold the same keys", other.region.id);
+            return Err(StorageError::Inconsistent { detail });
         }
+        found.ranges.insert(holder);
     }
     Ok(found)
 }
@@ -243,16 +259,17 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         let told = log_writer.tell(LogMessage::ForgetLog(region));
         assert!(told.is_ok(), "the log writer has just been started");
     }
-    let faults = env.faults.clone();
-    let apply = ApplyParts {
-        executor: Executor::new(engine.clone(), faults, ident.store, figures.clone()),
+    let (faults, ranges) = (env.faults.clone(), Ranges::new(setup.found.ranges.clone()));
+    let both = (engine.clone(), disks.log.clone());
+    let apply = |store: &Mailbox<Store>| ApplyParts {
+        executor: Executor::new(both, ranges.clone(), faults, ident.store, figures.clone()),
+        store: store.port(),
         engine,
         thread: thread("apply", 1),
         installer: thread("install", 1),
         router: router.clone(),
         snapshots_in_use: setup.snapshots_in_use.clone(),
     };
-    let apply = start_essential(env, entry.id, name("apply"), |me| Apply::new(me, apply));
     let reads = Arc::new(AtomicU64::new(0));
     let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
     let safe_point = TxnSafePoint::unknown(options.trust);
@@ -279,7 +296,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
-    let parts = StoreParts {
+    let parts = |apply| StoreParts {
         env: env.clone(),
         ident: ident.clone(),
         engine: disks.engine.clone(),
@@ -296,6 +313,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
         router: router.clone(),
+        ranges: ranges.clone(),
         chores: thread("chores", 1),
         gc_worker: thread("gc", 1),
         garbage: garbage.clone(),
@@ -305,12 +323,17 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         found: setup.found.clone(),
         options: *options,
     };
-    let mailbox = start_essential_as(env, entry, |me| Store::new(me, parts));
+    let id = entry.id;
+    let mailbox = start_essential_as(env, entry, |store| {
+        let apply = start_essential(env, id, name("apply"), |me| Apply::new(me, apply(store)));
+        Store::new(store, parts(apply))
+    });
     StoreHandle {
         id: ident.store,
         cluster: ident.cluster,
         mailbox,
         router,
+        ranges,
         engine: disks.engine.clone(),
         log: disks.log.clone(),
         read_pool: thread("read", options.read_threads),
@@ -341,5 +364,8 @@ pub fn create_system_region(
     store: StoreId,
     region: &troupe_types::Region,
 ) -> Result<(), StorageError> {
-    recovery::create_replicas(&*disks.engine, store, std::slice::from_ref(region)).map(|_| ())
+    let is_new = recovery::replica_state(&*disks.engine, region.id)?.is_none();
+    let Some(peer) = region.peer_on(store).filter(|_| is_new) else { return Ok(()) };
+    let changes = initial_rows(region, peer.id, false).to_vec();
+    disks.engine.write(WriteBatch { changes }, Durability::Synced)
 }

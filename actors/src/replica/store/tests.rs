@@ -1,9 +1,10 @@
 //! Tests of a Store's timetable, its handling of messages for unknown replicas, and recovery.
-use super::chores::decide_creation;
 use super::core::{
-    Addressee, Chore, ChoreTimes, LeaderTransfers, Timetable, Unrouted, addressee, unrouted,
+    Addressee, Chore, ChoreTimes, EarlyMessages, Known, LeaderTransfers, Timetable, Unrouted,
+    addressee, unrouted,
 };
-use super::recovery::{create_replicas, logs_of_destroyed, recover};
+use super::recovery::{logs_of_destroyed, recover};
+use crate::testing::create_replicas;
 use raft::eraftpb::{Entry, HardState};
 use std::time::Duration;
 use troupe_storage::StorageError;
@@ -12,7 +13,7 @@ use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
-use troupe_types::raft_message::{DiskRoom, RaftEnvelope, SnapshotManifest};
+use troupe_types::raft_message::{DiskRoom, RaftEnvelope};
 use troupe_types::{
     ClusterId, KeyRange, LogIndex, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId,
     StoreId, Term, codec,
@@ -186,61 +187,58 @@ fn a_message_for_a_newer_replica_implies_the_local_one_was_removed() {
 
 #[test]
 fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
-    let dead = ReplicaState::Tombstone { peer: PeerId(104) };
-    let manifest =
-        SnapshotManifest { region: shape(), index: LogIndex(9), term: Term(6), files: Vec::new() };
-    let reason = "broken".to_owned();
-    let peer = PeerId(101);
-    let born = ReplicaState::Uninitialised { peer };
-    let normal = ReplicaState::Normal { peer, region: shape() };
-    let applying = ReplicaState::Applying { peer, manifest, folder: "f".to_owned() };
-    let quarantined = ReplicaState::Quarantined { peer, region: shape(), reason };
+    let row = |row| Known { row: Some(row), ..Known::default() };
+    let removed = row(ReplicaState::Tombstone { peer: PeerId(104), merged: false });
+    let merged = row(ReplicaState::Tombstone { peer: PeerId(104), merged: true });
     let table = [
-        (None, 104, Unrouted::Create(PeerId(104))),
-        (Some(&dead), 103, Unrouted::Drop),
-        (Some(&dead), 104, Unrouted::Drop),
-        (Some(&dead), 105, Unrouted::Create(PeerId(105))),
-        // A stored replica that is not running is quarantined; a newer id means it was removed.
-        (Some(&born), 105, Unrouted::Replace(peer)),
-        (Some(&normal), 105, Unrouted::Replace(peer)),
-        (Some(&applying), 105, Unrouted::Replace(peer)),
-        (Some(&quarantined), 105, Unrouted::Replace(peer)),
-        (Some(&quarantined), 101, Unrouted::Drop),
-        (Some(&quarantined), 100, Unrouted::Drop),
+        (Known::default(), 104, Unrouted::Create),
+        (removed.clone(), 103, Unrouted::Drop),
+        (removed.clone(), 104, Unrouted::Drop),
+        (removed.clone(), 105, Unrouted::Create),
+        (Known { has_commits: true, ..removed }, 105, Unrouted::Create),
+        (merged, 105, Unrouted::Drop),
+        // The parent has yet to apply the split, or has just applied it.
+        (Known { is_start_held: true, ..Known::default() }, 104, Unrouted::Wait),
+        (Known { is_start_held: true, has_commits: true, row: None }, 104, Unrouted::Wait),
+        (row(ReplicaState::Normal { peer: PeerId(101), region: shape() }), 101, Unrouted::Wait),
+        // A crash undid the split, and the parent is gone.
+        (Known { has_commits: true, ..Known::default() }, 104, Unrouted::Remove),
     ];
-    for (state, to, expected) in table {
-        assert_eq!(unrouted(state, &envelope(to, false)), expected, "{state:?} for {to}");
-        assert_eq!(unrouted(state, &envelope(to, true)), Unrouted::Drop);
+    for (known, to, expected) in table {
+        assert_eq!(unrouted(&known, &envelope(to, false)), expected, "{known:?} for {to}");
+        assert_eq!(unrouted(&known, &envelope(to, true)), Unrouted::Drop);
     }
 }
 
-/// The worker handles one decision at a time, so the second message for a replica must see the row
-/// written for the first.
 #[test]
-fn a_replica_is_created_once() {
-    let disks = Disks::new();
-    let born = |peer, tombstone| {
-        decide_creation(&disks.engine, &envelope(peer, tombstone)) == Unrouted::Create(PeerId(peer))
+fn early_messages_are_limited_in_number_size_and_age() {
+    let mut early = EarlyMessages::default();
+    let to = |region, bytes| RaftEnvelope {
+        region: RegionId(region),
+        message: vec![1; bytes].into(),
+        ..envelope(101, false)
     };
-    assert!(!born(104, true), "a tombstone message creates no replica");
-    assert!(born(104, false));
-    assert!(!born(104, false));
-    assert!(!born(105, false), "the older replica must be removed first");
-    let dead = ReplicaState::Tombstone { peer: PeerId(104) };
-    disks.put(replica_key(REGION), &dead, Durability::Synced);
-    assert!(!born(104, false));
-    assert!(born(105, false));
+    early.keep(to(1, 2000), Moment(0));
+    assert_eq!(early.take(RegionId(1)), None);
+    (1..=2000).for_each(|region| early.keep(to(region, 10), Moment(0)));
+    early.keep(to(1, 20), Moment(5));
+    assert_eq!(early.take(RegionId(1025)), None);
+    assert_eq!(early.take(RegionId(1024)), Some(to(1024, 10)));
+    early.expire(Moment(10), Moment(10).since(Moment(0)));
+    assert_eq!((early.take(RegionId(1)), early.take(RegionId(2))), (Some(to(1, 20)), None));
 }
 
 /// A Store's engine and Raft log.
 struct Disks {
     engine: MemoryEngine,
     log: MemoryRaftLog,
+    /// The id of the replica if a message created it.
+    empty: Option<PeerId>,
 }
 
 impl Disks {
     fn new() -> Self {
-        Self { engine: MemoryEngine::new(), log: MemoryRaftLog::new() }
+        Self { engine: MemoryEngine::new(), log: MemoryRaftLog::new(), empty: None }
     }
 
     fn put<T: serde::Serialize>(&self, key: bytes::Bytes, row: &T, durability: Durability) {
@@ -268,7 +266,7 @@ impl Disks {
         self.engine.crash();
         self.log.crash();
         let before = self.log.figures();
-        let found = recover(REGION, STORE, &self.engine, &self.log)?;
+        let found = recover(REGION, (STORE, self.empty), &self.engine, &self.log)?;
         assert_eq!(self.log.figures(), before, "recovery must not block the actor thread on disk");
         if let Some(write) = found.new_log.clone() {
             self.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
@@ -349,9 +347,7 @@ fn a_log_that_starts_after_the_applied_index_is_rejected() {
 
 #[test]
 fn an_uninitialised_replica_keeps_its_vote() {
-    let disks = Disks::new();
-    let born = ReplicaState::Uninitialised { peer: PeerId(104) };
-    disks.put(replica_key(REGION), &born, Durability::Synced);
+    let disks = Disks { empty: Some(PeerId(104)), ..Disks::new() };
     let write = RegionLogWrite { hard_state: Some(state(9, 102, 0)), ..RegionLogWrite::default() };
     disks.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
     let found = disks.restart().unwrap();
@@ -365,10 +361,10 @@ fn an_uninitialised_replica_keeps_its_vote() {
 /// new replica adopted the old commit index and failed to start.
 #[test]
 fn a_new_replica_takes_nothing_from_the_log_of_an_earlier_one() {
-    let disks = Disks::new();
+    let disks = Disks { empty: Some(PeerId(104)), ..Disks::new() };
     disks.log(21..=38, 6, state(6, 101, 38));
-    let born = ReplicaState::Uninitialised { peer: PeerId(104) };
-    disks.put(replica_key(REGION), &born, Durability::Synced);
+    let removed = ReplicaState::Tombstone { peer: PeerId(101), merged: false };
+    disks.put(replica_key(REGION), &removed, Durability::Synced);
     let found = disks.restart().unwrap();
     assert_eq!(found.state.hard_state, HardState::default());
     // The new replica's own vote is kept, whatever else remains of the old log.
@@ -385,7 +381,7 @@ fn a_log_whose_replica_was_destroyed_is_found() {
     disks.log(21..=38, 6, state(6, 101, 38));
     disks.applied(38, 6, Durability::Synced);
     assert_eq!(left(), []);
-    let tombstone = ReplicaState::Tombstone { peer: PeerId(101) };
+    let tombstone = ReplicaState::Tombstone { peer: PeerId(101), merged: false };
     disks.put(replica_key(REGION), &tombstone, Durability::Synced);
     assert_eq!(left(), [REGION]);
     // The next replica has voted. Its vote was durable, but its creation was not.
@@ -399,7 +395,7 @@ fn destroyed_or_quarantined_replicas_do_not_start() {
     let peer = PeerId(101);
     let reason = "broken".to_owned();
     let rows = [
-        Some(ReplicaState::Tombstone { peer }),
+        Some(ReplicaState::Tombstone { peer, merged: false }),
         Some(ReplicaState::Quarantined { peer, region: shape(), reason }),
         None,
     ];
@@ -413,16 +409,9 @@ fn destroyed_or_quarantined_replicas_do_not_start() {
 }
 
 #[test]
-fn first_replicas_are_created_once_and_only_where_they_belong() {
+fn a_new_replica_starts_its_log_at_the_initial_index() {
     let disks = Disks::new();
-    let elsewhere = Region { id: RegionId(8), peers: vec![shape().peers[1]], ..shape() };
-    let dead = Region { id: RegionId(9), ..shape() };
-    let tombstone = ReplicaState::Tombstone { peer: PeerId(101) };
-    disks.put(replica_key(dead.id), &tombstone, Durability::Synced);
-    let regions = [shape(), elsewhere, dead];
-    let create = || create_replicas(&disks.engine, STORE, &regions).unwrap();
-    assert_eq!(create(), [REGION]);
-    assert_eq!(create(), []);
+    create_replicas(&disks.engine, STORE, &[shape()]);
     let found = disks.restart().unwrap().state;
     assert_eq!((found.applied, found.applied_term), (LogIndex(5), Term(5)));
     assert_eq!(found.truncated, (LogIndex(5), Term(5)));
@@ -430,22 +419,28 @@ fn first_replicas_are_created_once_and_only_where_they_belong() {
 }
 
 /// Regression: bootstrap overwrote a vote with a new log, so the replica voted twice in one term. A
-/// replica created by a message has a durable vote but an unsynced row.
+/// replica created by a message has a durable vote but no row.
 #[test]
 fn a_vote_from_before_the_bootstrap_is_kept() {
     let disks = Disks::new();
-    assert_eq!(
-        decide_creation(&disks.engine, &envelope(101, false)),
-        Unrouted::Create(PeerId(101))
-    );
     let vote = RegionLogWrite { hard_state: Some(state(6, 102, 0)), ..RegionLogWrite::default() };
     disks.log.append(LogBatch { regions: vec![(REGION, vote)] }).unwrap();
     disks.engine.crash();
     disks.log.crash();
-    assert_eq!(create_replicas(&disks.engine, STORE, &[shape()]).unwrap(), [REGION]);
+    create_replicas(&disks.engine, STORE, &[shape()]);
     for start in 0..2 {
         let found = disks.restart().unwrap().state;
         assert_eq!(found.hard_state, state(6, 102, 5), "start {start}");
         assert_eq!((found.truncated, found.last_index), ((LogIndex(5), Term(5)), LogIndex(5)));
     }
+}
+
+/// B10: a crash undid the split, and the parent has repeated it.
+#[test]
+fn a_child_that_is_created_again_continues_with_its_log() {
+    let disks = Disks::new();
+    disks.log(6..=9, 5, state(6, 102, 8));
+    create_replicas(&disks.engine, STORE, &[shape()]);
+    let found = disks.restart().unwrap().state;
+    assert_eq!((found.hard_state, found.last_index), (state(6, 102, 8), LogIndex(9)));
 }

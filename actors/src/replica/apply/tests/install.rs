@@ -1,20 +1,25 @@
 //! Tests of snapshot installation: crashes, damaged files, a full disk, and the progress of other
 //! Regions in the meantime.
 use super::*;
-use crate::replica::apply::install::{InstallError, Installation, install};
+use crate::replica::apply::install::{InstallError, Installation};
 use crate::replica::apply::{Apply, ApplyMessage, ApplyParts};
 use crate::replica::router::Router;
 use crate::replica::snapshot::folders::FoldersInUse;
 use crate::replica::store::recovery::recover;
-use crate::runtime::cell::Mailbox;
-use crate::runtime::env::{Env, NoFaults, Worker};
+use crate::runtime::cell::{Mailbox, Port};
+use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::start_essential;
 use crate::testing::{FaultyEngine, InjectedFailure, InlineWorker, run, until};
 use troupe_storage::engine::{Durability, Modify, WriteBatch};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
-use troupe_storage::region_state::replica_key;
 use troupe_types::raft_message::SnapshotManifest;
+
+/// Installs a snapshot in a process that has just started on `engine`.
+fn install(engine: Arc<dyn KvEngine>, task: &Installation) -> Result<(), InstallError> {
+    let executor = SharedExecutor::new(executor(engine.clone()));
+    crate::replica::apply::install::install(&*engine, &executor, task)
+}
 
 /// Writes a snapshot containing row `b` to `folder`.
 fn snapshot_of_b(folder: &std::path::Path) -> SnapshotManifest {
@@ -43,10 +48,6 @@ impl Scene {
         std::fs::create_dir(&files).unwrap();
         let manifest = snapshot_of_b(&files);
         let mut bench = Bench::new();
-        let normal = ReplicaState::Normal { peer: PeerId(101), region: seventh() };
-        let row = codec::encode(&normal).into();
-        let put_row = Modify::Put(Cf::Raft, replica_key(RegionId(7)), row);
-        bench.engine.write(WriteBatch { changes: vec![put_row] }, Durability::Buffered).unwrap();
         bench.executor.run(vec![task(7, vec![alone(entry(6, vec![put("c", "old")]))])]);
         bench.engine.make_durable().unwrap();
         let task = Installation { peer: PeerId(101), manifest, folder: files };
@@ -60,7 +61,7 @@ impl Scene {
     /// Runs the installation with a power cut after `steps` steps.
     fn install_cut_short(&self, steps: u32) {
         let failing = self.failing(steps, InjectedFailure::PowerCut);
-        let install = || install(&failing, &self.task);
+        let install = || install(Arc::new(failing), &self.task);
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(install));
         assert_eq!(ended.is_ok(), steps == 3);
         self.bench.engine.crash();
@@ -95,7 +96,7 @@ fn an_interrupted_installation_completes_before_the_replica_restarts() {
         let unfinished = scene.unfinished();
         assert_eq!(unfinished.is_some(), steps < 3);
         if let Some(task) = unfinished {
-            install(&*scene.bench.engine, &task).unwrap();
+            install(scene.bench.engine.clone(), &task).unwrap();
         }
         let bench = &scene.bench;
         assert!(bench.has("b") && !bench.has("c"), "after {steps} steps");
@@ -115,7 +116,7 @@ fn damaged_or_missing_files_cost_nothing_but_the_snapshot() {
     let missing = Scene::new();
     std::fs::remove_dir_all(&missing.task.folder).unwrap();
     for scene in [damaged, missing] {
-        let refused = install(&*scene.bench.engine, &scene.task);
+        let refused = install(scene.bench.engine.clone(), &scene.task);
         assert!(matches!(refused, Err(InstallError::Unusable(_))), "{refused:?}");
         assert!(scene.has_old_data());
         scene.bench.engine.crash();
@@ -130,10 +131,10 @@ fn a_half_installed_replica_with_lost_files_never_starts() {
         scene.install_cut_short(steps);
         scene.damage_files();
         let task = scene.unfinished().unwrap();
-        let refused = install(&*scene.bench.engine, &task);
+        let refused = install(scene.bench.engine.clone(), &task);
         assert!(matches!(refused, Err(InstallError::Unusable(_))), "{refused:?}");
         let log = MemoryRaftLog::new();
-        let found = recover(RegionId(7), StoreId(1), &*scene.bench.engine, &log);
+        let found = recover(RegionId(7), (StoreId(1), None), &*scene.bench.engine, &log);
         assert!(found.is_err(), "{found:?}");
         assert!(scene.unfinished().is_some(), "a later restart can retry");
     }
@@ -144,31 +145,25 @@ fn a_half_installed_replica_with_lost_files_never_starts() {
 fn a_full_disk_interrupts_an_installation_without_aborting() {
     for steps in 0..3 {
         let scene = Scene::new();
-        let interrupted = install(&scene.failing(steps, InjectedFailure::DiskFull), &scene.task);
+        let interrupted =
+            install(Arc::new(scene.failing(steps, InjectedFailure::DiskFull)), &scene.task);
         assert!(matches!(interrupted, Err(InstallError::DiskFull)), "{interrupted:?}");
-        install(&*scene.bench.engine, &scene.task).unwrap();
+        install(scene.bench.engine.clone(), &scene.task).unwrap();
         assert!(scene.bench.has("b") && !scene.bench.has("c"));
     }
 }
 
 fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>) -> Mailbox<Apply> {
-    let figures = Arc::new(ApplyStats::default());
     let parts = ApplyParts {
-        executor: Executor::new(engine.clone(), Arc::new(NoFaults), StoreId(1), figures),
+        executor: executor(engine.clone()),
+        store: Port::from_fn(|_, _| Ok(())),
         engine,
         thread: Arc::new(InlineWorker::default()),
         installer,
         router: Arc::new(Router::default()),
         snapshots_in_use: FoldersInUse::default(),
     };
-    let apply = start_essential(env, ActorId(0), "apply".to_owned(), |me| Apply::new(me, parts));
-    for region in [seventh(), region(8, "n", "")] {
-        let (applied, applied_term) = (LogIndex(5), Term(5));
-        let generation = Generation(1);
-        let adopted = Adopted { generation, region, applied, applied_term, halted: None };
-        assert!(apply.tell(ApplyMessage::Task(Task::AdoptRegion(adopted))).is_ok());
-    }
-    apply
+    start_essential(env, ActorId(0), "apply".to_owned(), |me| Apply::new(me, parts))
 }
 
 fn install_message(installation: Installation) -> ApplyMessage {
@@ -216,7 +211,7 @@ fn an_installation_waiting_for_space_is_abandoned_when_its_replica_is_removed() 
         assert!(!scene.task.folder.exists());
         assert!(!scene.bench.has("b") && !scene.bench.has("c"));
         let row = read_replica_state(&*scene.bench.engine, region).unwrap();
-        assert_eq!(row, Some(ReplicaState::Tombstone { peer }));
+        assert_eq!(row, Some(ReplicaState::Tombstone { peer, merged: false }));
     });
 }
 
@@ -239,7 +234,7 @@ fn an_installation_never_blocks_in_a_write_on_a_full_disk() {
         let minute = std::time::Duration::from_secs(60);
         assert_eq!(tokio::time::timeout(minute, destroyed).await, Ok(Ok(())));
         let row = read_replica_state(&*scene.bench.engine, region).unwrap();
-        assert_eq!(row, Some(ReplicaState::Tombstone { peer }));
+        assert_eq!(row, Some(ReplicaState::Tombstone { peer, merged: false }));
     });
 }
 

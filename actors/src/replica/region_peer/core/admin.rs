@@ -1,9 +1,10 @@
-//! Membership changes and leader transfer.
+//! Admin commands, membership changes and leader transfer.
 use super::members::{after_entry, conf_change, refusal};
 use super::{Output, RegionCore};
 use std::time::Duration;
+use troupe_types::range_change::RangeChange;
 use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
-use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
+use troupe_types::{Merge, Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
 
 /// How long a stopping node takes, at most, to transfer its leaders and exit.
 const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(10);
@@ -22,19 +23,21 @@ impl<W> RegionCore<W> {
         }
         // A late order could add back a replica that has been removed and destroyed since.
         let is_stale = planned_for.is_some_and(|epoch| epoch != self.region().epoch);
+        let is_transfer = matches!(command, AdminCommand::TransferLeader { .. });
         let refused = match command {
             _ if is_stale => Some("the Region has changed since the command was planned"),
-            AdminCommand::ChangePeers { changes } => match self.change_peers(&changes) {
-                None => {
-                    self.conf_waiters.push(waiter);
-                    return;
-                }
-                Some(why) => Some(why),
-            },
+            AdminCommand::ChangePeers { changes } => self.change_peers(&changes),
             AdminCommand::TransferLeader { to } => self.transfer_leader(to, out),
-            _ => Some("not built yet"),
+            AdminCommand::Split { children } => {
+                self.propose_step(RangeChange::Split { children }, out)
+            }
+            AdminCommand::Merge { source } => self.merge(&source, out),
+            AdminCommand::CancelMerge => self.propose_step(RangeChange::Cancel, out),
         };
         let result = match refused {
+            None if !is_transfer && self.node.raft.has_pending_conf() => {
+                return self.conf_waiters.push(waiter);
+            }
             None => Ok(RegionReply::Admin(self.region().clone())),
             Some(why) => Err(RegionError::ChangeRefused { why: why.to_owned() }),
         };
@@ -44,6 +47,9 @@ impl<W> RegionCore<W> {
     fn change_peers(&mut self, changes: &[PeerChange]) -> Option<&'static str> {
         if let Some(why) = refusal(self.region(), changes) {
             return Some(why);
+        }
+        if self.region().merge != Merge::None {
+            return Some("a merge is in progress");
         }
         let demotes_me = changes.iter().any(|change| match change {
             PeerChange::AddLearner(peer) | PeerChange::Remove(peer) => peer.id == self.me.id,
@@ -104,6 +110,10 @@ impl<W> RegionCore<W> {
         }
         if member.is_none_or(|peer| peer.role != PeerRole::Voter) {
             return Some("the target is not a voter");
+        }
+        // Children campaign at once only beside a replica that leads when it applies the split.
+        if self.steps.pending.is_some() {
+            return Some("another change is in progress");
         }
         if self.is_peer_halted(to.id) {
             return Some("the target is halted");

@@ -1,4 +1,5 @@
 //! Inputs and outputs of a replica's core. See `mod.rs` for an overview.
+use crate::replica::ranges::Neighbours;
 use crate::replica::snapshot::{NoSnapshot, Receivers};
 use raft::eraftpb::Message;
 use std::path::PathBuf;
@@ -17,6 +18,8 @@ pub struct ApplyOutcome {
     pub applied_term: Term,
     /// Membership changes among the entries, in order.
     pub conf_changes: Vec<AppliedConfChange>,
+    /// The descriptor after a step of a split or merge, which is always a batch of its own.
+    pub range_change: Option<Region>,
     /// The replica cannot apply an entry and has stopped serving.
     pub halted: bool,
 }
@@ -71,13 +74,13 @@ pub enum Input<W> {
     ReadIndexQuery { deadline: Moment, waiter: W },
     /// Gateway → RegionPeer: reply once `index` is applied locally. Idempotent.
     AppliedQuery { index: LogIndex, deadline: Moment, waiter: W },
-    /// PD operator or administrator → RegionPeer: change the membership or transfer leadership. A
-    /// duplicate is rejected or harmless.
+    /// PD operator or administrator → RegionPeer: change the membership or range, or transfer
+    /// leadership. A duplicate is rejected or harmless.
     AdminRequest {
         command: AdminCommand,
         /// If set, the command is rejected unless the Region still has this epoch.
         planned_for: Option<RegionEpoch>,
-        /// Gets its reply once a membership change is applied, or a leader transfer has started.
+        /// Gets its reply once a change is applied, or a leader transfer has started.
         waiter: W,
     },
     /// Gateway → RegionPeer: report the replica's status. Idempotent.
@@ -131,6 +134,11 @@ pub enum Input<W> {
         /// An epoch older than the replica's own predates its addition and is ignored.
         epoch: RegionEpoch,
     },
+    /// Store → RegionPeer: the state of the replicas next to one that takes part in a merge. Best
+    /// effort; repeated by the sender.
+    NeighboursSeen(Box<Neighbours>),
+    /// Store → RegionPeer: a split gave this empty replica its data, so it restarts from disk.
+    StateCreated,
     /// End of a batch.
     Flush,
 }
@@ -159,6 +167,8 @@ impl<W> Input<W> {
             | Self::LogIsLarge
             | Self::StepAside { .. }
             | Self::Expelled { .. }
+            | Self::NeighboursSeen(_)
+            | Self::StateCreated
             | Self::Flush => None,
         }
     }
@@ -180,8 +190,8 @@ pub struct Delegate {
     pub term: Term,
     /// The current leader, if known.
     pub leader: Option<Peer>,
-    /// This replica is the leader and has applied an entry from its own term, so it may serve reads
-    /// while its lease is valid.
+    /// This replica is the leader and has applied an entry from its own term, and its Region is not
+    /// frozen. It may serve reads while its lease is valid.
     pub may_serve: bool,
     /// The replica cannot apply an entry and serves no requests.
     pub halted: bool,

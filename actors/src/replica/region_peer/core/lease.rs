@@ -45,6 +45,11 @@ impl Lease {
         Some(until)
     }
 
+    /// Ends the lease until it is next renewed.
+    pub fn suspend(&mut self) {
+        self.until = Moment(0);
+    }
+
     /// Gives up the lease for the rest of the term.
     pub fn forfeit(&mut self) {
         self.forfeited = true;

@@ -19,6 +19,7 @@
 //! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
 //! | `ready.rs` | turning raft-rs's Ready into outputs |
 //! | `admin.rs` | membership changes and leader transfer |
+//! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
 //! | `halted.rs` | a replica that cannot apply an entry |
 //! | `plausible.rs` | rejecting messages that no correct replica would send |
@@ -27,8 +28,6 @@
 //! | `room.rs` | replicas that are low on disk space |
 //! | `report.rs` | reports to PD and status queries |
 //! | `lease.rs`, `members.rs`, `storage.rs`, `outline.rs` | pure helpers |
-//!
-//! Not supported: hibernation, splits and merges.
 mod io;
 pub mod lease;
 pub mod members;
@@ -42,6 +41,7 @@ mod heard;
 mod outline;
 mod plausible;
 mod propose;
+mod ranges;
 mod read;
 mod ready;
 mod report;
@@ -57,6 +57,7 @@ use memory::EntryMemory;
 use propose::Proposals;
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
+use ranges::Steps;
 use read::{Reader, Reads};
 use room::Throttle;
 use snapshots::Snapshots;
@@ -66,8 +67,8 @@ use std::time::Duration;
 use storage::{DurableState, PeerStorage};
 use troupe_storage::raft_log::RaftLog;
 use troupe_types::{
-    LogIndex, Moment, Peer, PeerId, PeerRole, RAFT_INIT_TERM, Region, RegionEpoch, RegionError,
-    StoreId, Term,
+    Key, LogIndex, Merge, Moment, Peer, PeerId, PeerRole, RAFT_INIT_TERM, Region, RegionEpoch,
+    RegionError, StoreId, Term,
 };
 
 /// A replica's limits and timeouts.
@@ -119,7 +120,9 @@ impl CoreOptions {
         self.lease.min(self.tick * ticks * 9 / 10)
     }
 
-    fn election_timeout(&self) -> Duration {
+    /// Returns the minimum time before a silent leader can be replaced.
+    #[must_use]
+    pub fn election_timeout(&self) -> Duration {
         self.tick * u32::try_from(self.election_ticks).unwrap_or(u32::MAX)
     }
 }
@@ -150,6 +153,11 @@ pub struct RegionCore<W> {
     reads: Reads<W>,
     snapshots: Snapshots<W>,
     backlog: Backlog,
+    steps: Steps,
+    /// The commit index that this replica started with.
+    replay_to: LogIndex,
+    /// Until when a new child campaigns with every tick.
+    campaigns_until: Moment,
     /// Readies whose writes are not yet durable, oldest first.
     unpersisted: VecDeque<ready::Unpersisted>,
     persisted_number: u64,
@@ -244,6 +252,9 @@ impl<W> RegionCore<W> {
             reads: Reads::default(),
             snapshots: Snapshots::default(),
             backlog: Backlog::new(state.applied, &memory),
+            steps: Steps::default(),
+            replay_to: LogIndex(state.hard_state.commit),
+            campaigns_until: Moment(0),
             unpersisted: VecDeque::new(),
             persisted_number: 0,
             durable_term: Term(state.hard_state.term),
@@ -309,8 +320,8 @@ impl<W> RegionCore<W> {
             Input::SnapshotInstalled { index, term } => {
                 self.on_snapshot_installed(index, term, out)
             }
-            // raft-rs cannot undo accepting a snapshot, so the actor replaces this core instead.
-            Input::SnapshotUnusable => {}
+            // raft-rs cannot take over another state, so the actor replaces this core instead.
+            Input::SnapshotUnusable | Input::StateCreated => {}
             Input::SnapshotSent { to, index, ok } => self.on_snapshot_sent(to, index, ok),
             Input::StoreUnreachable { store } => self.on_unreachable(store),
             Input::LogMayBeCut { durable, is_nearly_full } => {
@@ -319,6 +330,7 @@ impl<W> RegionCore<W> {
             Input::LogIsLarge => self.node.mut_store().shorten_retention(),
             Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
+            Input::NeighboursSeen(neighbours) => self.on_neighbours(&neighbours, out),
             Input::Flush => self.on_flush(out),
         }
         self.spread_elections();
@@ -368,7 +380,12 @@ impl<W> RegionCore<W> {
     }
 
     fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
+        if self.has_left() && self.snapshots.installing.is_none() {
+            // The replica applied its own removal, but crashed before it was destroyed.
+            return self.destroy(out);
+        }
         self.set_priority();
+        self.campaign_early();
         if self.is_leader() || self.may_campaign() {
             self.node.tick();
         } else {
@@ -387,7 +404,9 @@ impl<W> RegionCore<W> {
     }
 
     fn tick_leader(&mut self, out: &mut Vec<Output<W>>) {
-        if self.now.since(self.last_report) >= self.options.report_interval {
+        // PD helps a merge along in its replies.
+        let is_merging = self.region().merge != Merge::None;
+        if is_merging || self.now.since(self.last_report) >= self.options.report_interval {
             self.report_due = true;
         }
         match self.node.raft.lead_transferee {
@@ -518,8 +537,10 @@ impl<W> RegionCore<W> {
 
     fn on_expelled(&mut self, epoch: RegionEpoch, out: &mut Vec<Output<W>>) {
         let is_newer = epoch.conf_ver > self.region().epoch.conf_ver;
+        // The log may hold a split that a crash undid, whose children are still members.
+        let has_replayed = self.halted || self.applied >= self.replay_to;
         // Apply finishes any snapshot installation before it removes the data.
-        if is_newer && !self.is_leader() {
+        if is_newer && has_replayed && !self.is_leader() {
             self.destroy(out);
         }
     }
@@ -540,10 +561,24 @@ impl<W> RegionCore<W> {
         let needed = self.needed_after_snapshots(kept, oldest, out);
         let needed = needed.filter(|_| !planted!(SnapshotsOutrun)).unwrap_or(durable);
         let through = durable.min(slowest.max(kept)).min(needed);
+        // A frozen replica must not need a snapshot: its target may be about to absorb it.
+        let frozen = self.region().merge.handover().map(|it| LogIndex(it.frozen_at.get() - 1));
+        let through = frozen.map_or(through, |last| through.min(last));
         let (truncated, _) = self.node.store().truncated();
         if through > truncated && self.node.mut_store().compact(through).is_ok() {
             out.push(Output::Compact(self.node.store().truncated()));
         }
+    }
+
+    /// Returns the Region's start key if `message` may be the first that its receiver's Store gets.
+    pub fn start_key_for(&self, message: &Message) -> Option<Key> {
+        let is_unheard = self.is_leader() && self.matched_by(PeerId(message.to)) == 0;
+        let is_first = is_vote_request(message) || (is_unheard && !is_response(message));
+        is_first.then(|| self.region().range.start.clone())
+    }
+
+    fn has_left(&self) -> bool {
+        self.region().peer(self.me.id).is_none() && !self.region().peers.is_empty()
     }
 
     fn is_leader(&self) -> bool {

@@ -26,6 +26,8 @@ struct Proposal<W> {
 /// A write waiting for the next flush.
 struct Pending<W> {
     command: WriteCommand,
+    /// The version that the command was checked against.
+    version: u64,
     /// If set, the write may be proposed only in this term.
     term: Option<Term>,
     waiter: W,
@@ -111,7 +113,7 @@ impl<W> RegionCore<W> {
             return;
         }
         self.proposals.in_flight += 1;
-        self.proposals.pending.push(Pending { command, term, waiter });
+        self.proposals.pending.push(Pending { command, version: epoch.version, term, waiter });
     }
 
     fn propose_refusal(&self, epoch: RegionEpoch, command: &WriteCommand) -> Option<RegionError> {
@@ -122,6 +124,9 @@ impl<W> RegionCore<W> {
         }
         if !self.is_leader() {
             return Some(self.not_leader());
+        }
+        if region.is_frozen() && !planted!(WritesBehindFreeze) {
+            return Some(self.merging());
         }
         if epoch.version != region.epoch.version {
             return Some(RegionError::epoch_not_match(region));
@@ -148,13 +153,10 @@ impl<W> RegionCore<W> {
 
     /// Batches the writes received since the last flush into entries and proposes them.
     pub(super) fn submit_proposals(&mut self, out: &mut Vec<Output<W>>) {
-        let term = self.term();
-        let (pending, stale): (Vec<_>, Vec<_>) = std::mem::take(&mut self.proposals.pending)
-            .into_iter()
-            .partition(|one| one.term.is_none_or(|only| only == term));
-        self.proposals.in_flight -= stale.len();
-        let refuse = |one: Pending<W>| Output::Reply(one.waiter, Err(RegionError::StaleCommand));
-        out.extend(stale.into_iter().map(refuse));
+        if self.steps.pending.is_some() {
+            return;
+        }
+        let pending = self.take_current_writes(out);
         let mut pending = pending.into_iter().peekable();
         while pending.peek().is_some() {
             let mut commands = Vec::new();
@@ -177,6 +179,24 @@ impl<W> RegionCore<W> {
             }
             self.submit_entry(commands, waiters, out);
         }
+    }
+
+    /// Takes the pending writes, and rejects those whose term or version has passed.
+    fn take_current_writes(&mut self, out: &mut Vec<Output<W>>) -> Vec<Pending<W>> {
+        let mut pending = std::mem::take(&mut self.proposals.pending);
+        let (term, version) = (self.term(), self.region().epoch.version);
+        let is_stale = |one: &mut Pending<W>| {
+            one.version != version || one.term.is_some_and(|only| only != term)
+        };
+        for stale in pending.extract_if(.., is_stale) {
+            self.proposals.in_flight -= 1;
+            let error = match stale.version == version {
+                true => RegionError::StaleCommand,
+                false => RegionError::epoch_not_match(self.region()),
+            };
+            out.push(Output::Reply(stale.waiter, Err(error)));
+        }
+        pending
     }
 
     fn submit_entry(

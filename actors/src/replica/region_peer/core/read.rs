@@ -54,10 +54,10 @@ impl<W> RegionCore<W> {
     pub(super) fn on_read_index(&mut self, reader: Reader<W>, out: &mut Vec<Output<W>>) {
         let refusal = if self.halted {
             Some(self.region_halted())
-        } else if self.is_leader() {
-            None
-        } else {
+        } else if !self.is_leader() {
             Some(self.not_leader())
+        } else {
+            (self.region().is_frozen() && !planted!(FrozenServes)).then(|| self.merging())
         };
         match refusal {
             Some(error) => out.push(Output::Reply(reader.waiter, Err(error))),
@@ -176,7 +176,8 @@ impl<W> RegionCore<W> {
     }
 
     pub(super) fn renew_lease(&mut self, term: Term, sent: Moment, out: &mut Vec<Output<W>>) {
-        if !self.is_leader() || self.halted {
+        let is_changing = self.steps.pending.is_some() && !planted!(LeaseKeptInSplit);
+        if !self.is_leader() || self.halted || is_changing {
             return;
         }
         if let Some(until) = self.lease.renew(term, sent, self.options.lease_length()) {

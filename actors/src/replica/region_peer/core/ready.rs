@@ -8,7 +8,13 @@
 //! 2. Entries, votes and terms are persisted.
 //! 3. Once they are durable, the responses that depend on them are sent and more entries commit.
 //! 4. Committed entries are applied. raft-rs 0.7 releases only those that are persisted locally.
-use super::{ApplyOutcome, CommittedEntry, Delegate, Input, Output, RegionCore, lease::Lease};
+//!
+//! A commit index is normally not worth a write, unless it may commit a step of a split or merge.
+//! That write is queued before the step is applied, and so before anything that a child logs. After a
+//! crash, the Store can therefore repeat the step without a leader.
+use super::{
+    ApplyOutcome, CommittedEntry, Delegate, Input, Output, RegionCore, Steps, lease::Lease,
+};
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
 use std::time::Duration;
@@ -30,6 +36,7 @@ pub(super) struct Unpersisted {
 impl<W> RegionCore<W> {
     pub(super) fn on_flush(&mut self, out: &mut Vec<Output<W>>) {
         self.throttle_full_disks();
+        self.seal_or_cancel(out);
         self.submit_proposals(out);
         self.submit_reads();
         self.drain_ready(out);
@@ -66,6 +73,7 @@ impl<W> RegionCore<W> {
         if planted!(SendBeforePersist) {
             self.send(std::mem::take(&mut answers), out);
         }
+        let committed_before = self.node.store().hard_state().commit;
         if let Some(hard_state) = ready.hs() {
             self.node.mut_store().set_hard_state(hard_state.clone());
         }
@@ -75,7 +83,11 @@ impl<W> RegionCore<W> {
             write.reset_to = self.accept_snapshot(&metadata, out);
         }
         self.respond_to_heartbeats(&mut answers, out);
-        let needs_sync = has_snapshot || ready.must_sync() || !ready.entries().is_empty();
+        let commits_step = self.node.store().hard_state().commit > committed_before
+            && self.node.store().may_have_step_after(committed_before)
+            && !planted!(ParentCommitVolatile);
+        let needs_sync =
+            has_snapshot || commits_step || ready.must_sync() || !ready.entries().is_empty();
         write.entries = ready.take_entries();
         self.node.mut_store().append(&write.entries);
         let reads = ready.take_read_states();
@@ -206,6 +218,13 @@ impl<W> RegionCore<W> {
         }
         self.applied = outcome.applied;
         self.applied_term = outcome.applied_term;
+        self.steps.pending.take_if(|step| *step <= outcome.applied);
+        if let Some(region) = outcome.range_change.filter(|_| !is_overtaken) {
+            self.node.mut_store().set_region(region);
+            self.report_due = true;
+            // Readers must see the new range before the lease is renewed.
+            self.publish(out);
+        }
         self.note_applied();
         self.permit_reads(out);
         if outcome.halted && !self.halted && !is_overtaken {
@@ -219,7 +238,7 @@ impl<W> RegionCore<W> {
                 out.push(Output::Reply(waiter, Ok(reply)));
             }
         }
-        if self.region().peer(self.me.id).is_none() && !self.region().peers.is_empty() {
+        if self.has_left() {
             self.destroy(out);
         }
     }
@@ -255,6 +274,7 @@ impl<W> RegionCore<W> {
         self.role = role;
         if was_leader {
             self.lease = Lease::default();
+            self.steps = Steps::default();
             out.push(Output::Lease(Moment(0)));
             self.fail_reads(out);
             self.stop_sending_snapshots(out);
@@ -278,7 +298,8 @@ impl<W> RegionCore<W> {
 
     fn publish(&mut self, out: &mut Vec<Output<W>>) {
         let has_applied = self.applied_term == self.term() || planted!(NoopSkipped);
-        let is_settled = has_applied && !self.halted;
+        let is_frozen = self.region().is_frozen() && !planted!(FrozenServes);
+        let is_settled = has_applied && !self.halted && !is_frozen;
         let delegate = Delegate {
             region: self.region().clone(),
             term: self.term(),

@@ -92,7 +92,7 @@ impl<W> RegionCore<W> {
             && self.is_far_behind(peer.id)
     }
 
-    fn pending(&self) -> Vec<PeerId> {
+    pub(super) fn pending(&self) -> Vec<PeerId> {
         let is_behind = |id: &PeerId| self.is_far_behind(*id) || self.withholds_entries_from(*id);
         self.region().peers.iter().map(|p| p.id).filter(is_behind).collect()
     }

@@ -37,6 +37,8 @@ pub struct PeerStorage {
     last_index: LogIndex,
     /// The last entry that may store client values. Entries from before a restart are assumed to.
     last_value: LogIndex,
+    /// No later entry is a step of a split or merge. Entries from before a restart may be.
+    last_step: LogIndex,
     cache: VecDeque<Entry>,
     held: Held,
     outline: Outline,
@@ -58,6 +60,15 @@ const FEW_ENTRIES: u64 = 8;
 
 /// Marks entries that store no client values, so that this is known without decoding them.
 const NO_VALUES: u8 = 1;
+
+/// Marks the steps of splits and merges.
+pub const RANGE_STEP: u8 = 2;
+
+/// Returns whether `entry` is a step of a split or merge.
+#[must_use]
+pub fn is_range_step(entry: &Entry) -> bool {
+    entry.context[..] == [RANGE_STEP]
+}
 
 /// Returns the context for an entry that contains writes.
 pub(super) fn entry_context(stores_values: bool) -> Vec<u8> {
@@ -92,6 +103,7 @@ impl PeerStorage {
             truncated: state.truncated,
             last_index: state.last_index,
             last_value: state.last_index,
+            last_step: state.last_index,
             cache: VecDeque::new(),
             held: Held::empty(memory),
             outline: Outline::new(size_step),
@@ -142,6 +154,11 @@ impl PeerStorage {
         self.last_value
     }
 
+    /// Returns whether the log may hold a step of a split or merge after `index`.
+    pub(super) fn may_have_step_after(&self, index: u64) -> bool {
+        self.last_step.get() > index
+    }
+
     /// Sets `last_value`, before proposing a value or to restore it after a rejected proposal.
     pub(super) fn note_value(&mut self, index: LogIndex) {
         self.last_value = index;
@@ -162,6 +179,9 @@ impl PeerStorage {
             self.cache.push_back(entry.clone());
         }
         self.outline.append(entries);
+        if let Some(step) = entries.iter().rfind(|entry| is_range_step(entry)) {
+            self.last_step = LogIndex(step.index);
+        }
         let last_value = entries.iter().rfind(|entry| may_store_values(entry));
         self.last_value = match last_value {
             Some(entry) => LogIndex(entry.index),

@@ -252,7 +252,13 @@ impl Node {
             conf_changes.push(AppliedConfChange { change, region: self.region.clone() });
         }
         let (applied, applied_term) = self.applied;
-        ApplyOutcome { applied, applied_term, conf_changes, halted: self.is_halted }
+        ApplyOutcome {
+            applied,
+            applied_term,
+            conf_changes,
+            range_change: None,
+            halted: self.is_halted,
+        }
     }
 
     fn perform(&mut self, output: Output<u64>, wire: &mut VecDeque<Packet>) {

@@ -11,7 +11,8 @@ use troupe_types::{RegionError, StoreId};
 pub(super) fn halt(cluster: &mut Cluster, store: u64) {
     let (applied, applied_term) = cluster.node(store).applied;
     let conf_changes = Vec::new();
-    let outcome = ApplyOutcome { applied, applied_term, conf_changes, halted: true };
+    let outcome =
+        ApplyOutcome { applied, applied_term, conf_changes, range_change: None, halted: true };
     cluster.node(store).is_halted = true;
     cluster.give(store, Input::EntriesApplied(outcome));
     cluster.settle();

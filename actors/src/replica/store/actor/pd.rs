@@ -1,14 +1,18 @@
 //! Sends a Store's reports to PD and carries out PD's instructions.
-use super::{Store, tell};
+use super::Store;
+use crate::replica::apply::ApplyMessage;
+use crate::replica::apply::executor::Task;
 use crate::replica::region_peer::PeerMessage;
-use crate::replica::store::{StoreMessage, chores};
+use crate::replica::store::core::Chore;
 use crate::runtime::cell::{Cx, ReplyTo};
 use std::time::Duration;
+use troupe_storage::engine::{Cf, Modify};
+use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
 use troupe_types::pd::{
-    Expulsion, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport, StoreInstructions,
-    StoreStats,
+    Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
+    StoreInstructions, StoreStats,
 };
-use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId};
+use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, codec};
 
 /// Minimum timeout for a call to PD.
 const PD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,9 +37,9 @@ impl Store {
         }
     }
 
-    /// Returns the replicas that may have been removed without knowing it: those that have long had
+    /// Returns the replicas that may have been removed or merged without knowing it: those that have long had
     /// no leader, and those that cannot receive messages.
-    fn orphans(&self, now: Moment) -> Vec<troupe_types::pd::Orphan> {
+    fn orphans(&self, now: Moment) -> Vec<Orphan> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
         let is_lost = |region: &RegionId| {
             self.led.get(region).is_some_and(|seen| now.since(*seen) > patience)
@@ -48,15 +52,14 @@ impl Store {
         let not_running = self.quarantined.iter().chain(starting);
         let not_running =
             not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
-        running
-            .chain(not_running)
-            .map(|(region, peer)| troupe_types::pd::Orphan {
-                region,
-                peer,
-                start: Default::default(),
-                version: 0,
-            })
-            .collect()
+        running.chain(not_running).filter_map(|(region, peer)| self.orphan(region, peer)).collect()
+    }
+
+    fn orphan(&self, region: RegionId, peer: Peer) -> Option<Orphan> {
+        let ranges = self.parts.ranges.lock();
+        let Some(holder) = ranges.get(region) else { return self.empty.get(&region).cloned() };
+        let (start, version) = (holder.keys.start.clone(), holder.region.epoch.version);
+        Some(Orphan { region, peer, start, version })
     }
 
     pub(super) fn ask_pd(
@@ -97,18 +100,28 @@ impl Store {
         for expulsion in instructions.destroy {
             self.expel(&expulsion, cx);
         }
+        for region in instructions.merged {
+            self.on_merged(region, cx);
+        }
         if !instructions.create.is_empty() && !self.bootstrapped && !self.bootstrapping {
             self.bootstrap(instructions.create, cx);
         }
     }
 
-    fn bootstrap(&mut self, regions: Vec<Region>, _cx: &mut Cx<'_, Self>) {
+    fn bootstrap(&mut self, regions: Vec<Region>, cx: &mut Cx<'_, Self>) {
         self.bootstrapping = true;
-        let p = &self.parts;
-        let (engine, ident, me) = (p.engine.clone(), p.ident.clone(), self.me.clone());
-        self.on_disk("the Store's chores", move || {
-            let created = chores::bootstrap(engine.as_ref(), &ident, &regions);
-            tell(&me, StoreMessage::Bootstrapped { created });
+        let ident = StoreIdent { bootstrapped: true, ..self.parts.ident.clone() };
+        let rows =
+            vec![Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(&ident).into())];
+        let (reply, created) = ReplyTo::channel();
+        let task = Task::CreateReplicas { regions, rows, reply };
+        let told = self.parts.apply.tell(ApplyMessage::Task(task));
+        assert!(told.is_ok(), "Apply outlives the Store's work");
+        cx.spawn(created, |store, _, cx| {
+            (store.bootstrapped, store.bootstrapping) = (true, false);
+            if let Some(timetable) = &mut store.timetable {
+                timetable.make_due(Chore::Heartbeat, cx.now());
+            }
         });
     }
 

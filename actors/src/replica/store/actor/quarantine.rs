@@ -7,9 +7,12 @@ use super::Store;
 use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
 use crate::replica::log_writer::LogMessage;
+use crate::replica::region_peer::Origin;
+use crate::replica::store::{chores, recovery};
 use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use bytes::Bytes;
+use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
@@ -17,12 +20,20 @@ use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
 impl Store {
     /// Quarantines a replica that can no longer run.
     pub(super) fn quarantine(&mut self, region: RegionId, reason: String, cx: &mut Cx<'_, Self>) {
-        self.set_quarantine(region, Some(reason), cx, move |store, replica, _| match replica {
-            Some(replica) => {
-                store.quarantined.insert(region, replica);
+        self.set_quarantine(region, Some(reason), cx, move |store, replica, _| {
+            let row = chores::or_fatal(recovery::replica_state(&*store.parts.engine, region));
+            let empty = store.empty.get(&region).map(|it| (it.peer.id, RegionEpoch::default()));
+            let lives = |(peer, _): &(_, _)| !row.as_ref().is_some_and(|row| row.has_ended(*peer));
+            match (replica.or(empty).filter(lives), row) {
+                // A replica without data has no row, so it stays here only until the node restarts.
+                (Some(replica), _) => drop(store.quarantined.insert(region, replica)),
+                // Its log must outlive a merge that is not yet durable.
+                (None, Some(ReplicaState::Tombstone { merged: true, .. })) => {
+                    store.forget_quarantined(region);
+                }
+                // The replica crashed while it was being destroyed.
+                (None, _) => store.forget_replica(region),
             }
-            // The replica crashed while it was being destroyed.
-            None => store.forget_replica(region),
         });
     }
 
@@ -113,12 +124,14 @@ impl Store {
     }
 
     /// Deletes a replica's log and actor registry entry once its data is durably gone.
-    fn forget_replica(&self, region: RegionId) {
+    fn forget_replica(&mut self, region: RegionId) {
+        self.empty.remove(&region);
+        self.led.remove(&region);
         let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
         self.forget_quarantined(region);
     }
 
-    fn forget_quarantined(&self, region: RegionId) {
+    pub(super) fn forget_quarantined(&self, region: RegionId) {
         let name = format!("store-{}/region-{region}", self.parts.ident.store);
         self.parts.env.registry.forget_quarantined(&name);
     }
@@ -139,7 +152,8 @@ impl Store {
             store.forget_quarantined(region);
             // If the Store is stopping, the replica starts when the node restarts.
             if store.stopping.is_none() {
-                store.start_peer(region, cx);
+                let empty = store.empty.get(&region).map(|it| Origin::Empty(it.peer.id));
+                store.start_peer(region, empty.unwrap_or(Origin::Stored), cx);
             }
             reply.send(Ok(RegionReply::Released));
         });

@@ -20,7 +20,6 @@ use crate::replica::deadlock::DetectorClient;
 use crate::replica::region_peer::core::CoreOptions;
 use crate::replica::store::core::ChoreTimes;
 use crate::replica::store::inbox::LocalStores;
-use crate::replica::store::recovery::create_replicas;
 use crate::replica::store::{
     self, StoreDisks, StoreHandle, StoreOptions, StoreSetup, find_replicas,
 };
@@ -30,6 +29,7 @@ use crate::runtime::cell::{Message, Port, ReplyTo};
 use crate::runtime::env::{Env, FaultPoint};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::Policy;
+use crate::testing::create_replicas;
 use crate::testing::{FakeTransport, InlineSpawner, InlineWorker, PlantedPanics, run, until};
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -51,7 +51,7 @@ fn message(kind: MessageType) -> Message {
 
 /// Starts a Store on `engine` with a follower of `REGION`.
 async fn following(env: Env, engine: Arc<dyn KvEngine>, log: Arc<MemoryRaftLog>) -> World {
-    create_replicas(&*engine, STORE, &[shared()]).unwrap();
+    create_replicas(&*engine, STORE, &[shared()]);
     let world = World::on_disks(env, tempfile::tempdir().unwrap(), engine, log);
     until("the replica runs", || world.store.router.get(REGION).is_some()).await;
     world
@@ -69,7 +69,7 @@ async fn expect_removal(world: &World, disk: &MemoryEngine, is_replaced_here: bo
         *world.pd.expels.lock().unwrap() = Some(Expulsion { region: REGION, peer, epoch });
     }
     let row = || read_replica_state(disk, REGION).unwrap();
-    let tombstone = Some(ReplicaState::Tombstone { peer: peer.id });
+    let tombstone = Some(ReplicaState::Tombstone { peer: peer.id, merged: false });
     until("the replica is removed", || row() == tombstone).await;
     let heartbeats = world.pd.heartbeats.lock().unwrap();
     let orphan = (REGION, Peer::learner(peer.id, STORE));

@@ -12,7 +12,7 @@ use troupe_types::raft_message::{DiskRoom, Room};
 fn with_quarantined(env: Env) -> (World, Arc<MemoryEngine>, Peer, RegionEpoch) {
     let regions = [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-    create_replicas(&*engine, STORE, &regions).unwrap();
+    create_replicas(&*engine, STORE, &regions);
     let [_, region] = regions;
     let (peer, epoch) = (region.peers[0], region.epoch);
     let reason = "it crashed too often".to_owned();
@@ -102,6 +102,6 @@ fn a_quarantined_replica_that_was_replaced_elsewhere_is_removed() {
         expel(epoch);
         let last = || pd.heartbeats.lock().unwrap().last().cloned();
         until("the Store holds one replica", || last() == Some((1, Vec::new()))).await;
-        assert_eq!(row(), Some(ReplicaState::Tombstone { peer: peer.id }));
+        assert_eq!(row(), Some(ReplicaState::Tombstone { peer: peer.id, merged: false }));
     });
 }

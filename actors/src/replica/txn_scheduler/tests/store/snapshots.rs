@@ -11,9 +11,9 @@ use troupe_types::{LogIndex, codec};
 /// Records that a snapshot with `files` is being installed for the replica of `REGION`.
 pub(super) fn promise(engine: &dyn KvEngine, files: Vec<SnapshotFile>) {
     let region = shape(REGION, KeyRange::txn_space());
-    let peer = region.peers[0].id;
+    let (peer, held) = (region.peers[0].id, region.range.clone());
     let manifest = SnapshotManifest { region, index: LogIndex(50), term: Term(6), files };
-    let state = ReplicaState::Applying { peer, manifest, folder: "recv-7-50-0".to_owned() };
+    let state = ReplicaState::Applying { peer, manifest, folder: "recv-7-50-0".to_owned(), held };
     let put = Modify::Put(Cf::Raft, replica_key(REGION), codec::encode(&state).into());
     engine.write(WriteBatch { changes: vec![put] }, Durability::Synced).unwrap();
 }
@@ -22,7 +22,7 @@ pub(super) fn promise(engine: &dyn KvEngine, files: Vec<SnapshotFile>) {
 fn interrupted(env: Env, files: Vec<SnapshotFile>) -> World {
     let regions = [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
     let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-    create_replicas(&*engine, STORE, &regions).unwrap();
+    create_replicas(&*engine, STORE, &regions);
     promise(&*engine, files);
     World::on_disks(env, tempfile::tempdir().unwrap(), engine, log)
 }
@@ -95,11 +95,12 @@ fn the_log_of_a_destroyed_replica_is_removed_at_the_next_start() {
         let regions =
             [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
         let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-        create_replicas(&*engine, STORE, &regions).unwrap();
+        create_replicas(&*engine, STORE, &regions);
         let hard_state = HardState { term: 6, commit: 5, ..HardState::default() };
         let write = RegionLogWrite { hard_state: Some(hard_state), ..RegionLogWrite::default() };
         log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
-        let tombstone = codec::encode(&ReplicaState::Tombstone { peer: regions[1].peers[0].id });
+        let tombstone =
+            codec::encode(&ReplicaState::Tombstone { peer: regions[1].peers[0].id, merged: false });
         let put = Modify::Put(Cf::Raft, replica_key(REGION), tombstone.into());
         engine.write(WriteBatch { changes: vec![put] }, Durability::Synced).unwrap();
         let _world = World::on_disks(env, tempfile::tempdir().unwrap(), engine, log.clone());

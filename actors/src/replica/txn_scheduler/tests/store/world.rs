@@ -138,7 +138,7 @@ impl World {
         let regions =
             [shape(SYSTEM_REGION, KeyRange::system()), shape(REGION, KeyRange::txn_space())];
         let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryRaftLog::new()));
-        create_replicas(&*engine, STORE, &regions).unwrap();
+        create_replicas(&*engine, STORE, &regions);
         let world = Self::on_disks(env, tempfile::tempdir().unwrap(), engine, log);
         world.until_led().await;
         world

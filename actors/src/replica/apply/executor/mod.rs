@@ -5,9 +5,16 @@
 //! An entry that panics again durably marks its Region as halted. That incarnation of the replica
 //! applies no more entries; other Regions continue. An entry that cannot be decoded also panics:
 //! a newer build may have written and applied it, so skipping it would make the replicas diverge.
+//!
+//! The executor is also the only writer of the rows that describe replicas, and of the range map.
+mod ranges;
+mod replicas;
+
 use super::ExpirySchedule;
+use crate::replica::ranges::{Phase, RangeEvent, Ranges};
 use crate::replica::region_peer::Waiter;
 use crate::replica::region_peer::core::members::after_entry;
+use crate::replica::region_peer::core::storage::is_range_step;
 use crate::replica::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
 use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{FaultPoint, Faults};
@@ -17,14 +24,14 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use troupe_storage::apply::ApplyBatch;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::failure;
+use troupe_storage::raft_log::RaftLog;
 use troupe_storage::region_state::{
-    ApplyState, Halt, ReplicaState, apply_key, may_expire, may_expire_key, read_replica_state,
-    replica_key,
+    ApplyState, Halt, ReplicaState, apply_key, may_expire_row, replica_row,
 };
 use troupe_types::command::EntryPayload;
 use troupe_types::request::{PeerChange, RegionReply, RegionResult};
@@ -40,22 +47,32 @@ const MAX_BATCH_BYTES: usize = 32 << 20;
 /// A unit of work for the apply thread.
 #[derive(Debug)]
 pub enum Task {
-    /// Starting RegionPeer → Apply: resume from this state.
-    AdoptRegion(Adopted),
+    /// Starting RegionPeer → Apply: resume from the stored state.
+    AdoptRegion {
+        region: RegionId,
+        generation: Generation,
+        /// The commit index in the replica's log.
+        committed: LogIndex,
+    },
     /// RegionPeer → Apply: apply these entries in order. The reply is `Applied`.
     ApplyCommitted {
         region: RegionId,
         generation: Generation,
         entries: Vec<CommittedEntry<Waiter>>,
     },
-    /// The replica's data was removed; ignore any entries that arrive later.
-    Forget(RegionId),
+    /// Store → Apply: create the cluster's first replicas, and reply once they are durable.
+    CreateReplicas {
+        regions: Vec<Region>,
+        /// Written together with the replicas.
+        rows: Vec<Modify>,
+        reply: ReplyTo<()>,
+    },
     /// Store → Apply: quarantine a replica, or release it.
     SetQuarantine {
         region: RegionId,
         /// The reason for the quarantine, or `None` to release the replica.
         reason: Option<String>,
-        /// Once the change is durable, receives the replica's id and epoch, if there is a replica.
+        /// Once the change is durable, receives the replica's id and epoch, if it has data.
         reply: ReplyTo<Option<(PeerId, RegionEpoch)>>,
     },
 }
@@ -65,24 +82,50 @@ impl Task {
     #[must_use]
     pub fn region(&self) -> RegionId {
         match self {
-            Self::AdoptRegion(adopted) => adopted.region.id,
-            Self::ApplyCommitted { region, .. }
-            | Self::Forget(region)
+            Self::AdoptRegion { region, .. }
+            | Self::ApplyCommitted { region, .. }
             | Self::SetQuarantine { region, .. } => *region,
+            Self::CreateReplicas { .. } => RegionId::default(),
         }
     }
 }
 
-/// State that a peer starts from.
+/// The applied state of a replica.
 #[derive(Clone, Debug)]
-pub struct Adopted {
-    pub generation: Generation,
+struct Replica {
+    generation: Generation,
+    peer: PeerId,
     /// The Region descriptor as of `applied`.
-    pub region: Region,
-    pub applied: LogIndex,
-    pub applied_term: Term,
+    region: Region,
+    applied: LogIndex,
+    applied_term: Term,
     /// The entry that halted the replica, if any.
-    pub halted: Option<Halt>,
+    halted: Option<Halt>,
+    /// The index that ends [`Phase::Replaying`].
+    replay_to: Option<LogIndex>,
+}
+
+impl Replica {
+    /// Nothing is applied after a replica's own removal: a later entry might absorb a Region that
+    /// this Store never had.
+    fn skips(&self, entry: &Entry) -> bool {
+        self.halted.is_some() || entry.index <= self.applied.get() || self.has_left()
+    }
+
+    fn has_left(&self) -> bool {
+        self.region.peer(self.peer).is_none()
+    }
+
+    fn replica_row(&self) -> Modify {
+        let state = ReplicaState::Normal { peer: self.peer, region: self.region.clone() };
+        replica_row(self.region.id, &state)
+    }
+
+    fn apply_row(&self) -> Modify {
+        let Self { applied, applied_term, .. } = *self;
+        let state = ApplyState { applied, applied_term, halted: self.halted.clone() };
+        Modify::Put(Cf::Raft, apply_key(self.region.id), codec::encode(&state).into())
+    }
 }
 
 /// The result of a round for one Region's peer.
@@ -106,10 +149,32 @@ pub struct ApplyStats {
 /// Applies committed entries to the engine and tracks each Region's applied state.
 pub struct Executor {
     engine: Arc<dyn KvEngine>,
+    log: Arc<dyn RaftLog>,
     faults: Arc<dyn Faults>,
     store: StoreId,
     figures: Arc<ApplyStats>,
-    regions: BTreeMap<RegionId, Adopted>,
+    regions: BTreeMap<RegionId, Replica>,
+    ranges: Ranges,
+    /// Changes to `ranges` that the Store has not been told about.
+    events: Vec<RangeEvent>,
+}
+
+/// The executor, as shared by the apply thread and the installer thread.
+#[derive(Clone)]
+pub struct SharedExecutor(Arc<Mutex<Executor>>);
+
+impl SharedExecutor {
+    /// Shares `executor` between threads.
+    #[must_use]
+    pub fn new(executor: Executor) -> Self {
+        Self(Arc::new(Mutex::new(executor)))
+    }
+
+    /// Waits until the executor is free. Never call this on an actor's thread.
+    pub fn lock(&self) -> MutexGuard<'_, Executor> {
+        let abort = |_| failure::abort_process("a panic left the apply executor inconsistent");
+        self.0.lock().unwrap_or_else(abort)
+    }
 }
 
 /// The result of applying a run of one Region's entries. Several runs may share a write batch, but
@@ -134,12 +199,14 @@ impl Executor {
     /// Creates an executor that writes to `engine` and has adopted no Regions.
     #[must_use]
     pub fn new(
-        engine: Arc<dyn KvEngine>,
+        (engine, log): (Arc<dyn KvEngine>, Arc<dyn RaftLog>),
+        ranges: Ranges,
         faults: Arc<dyn Faults>,
         store: StoreId,
         figures: Arc<ApplyStats>,
     ) -> Self {
-        Self { engine, faults, store, figures, regions: BTreeMap::new() }
+        let (regions, events) = (BTreeMap::new(), Vec::new());
+        Self { engine, log, faults, store, figures, regions, ranges, events }
     }
 
     /// Runs `tasks` in order. Consecutive entries share a write batch.
@@ -147,21 +214,21 @@ impl Executor {
         let mut done = Vec::new();
         let mut together = Vec::new();
         for task in tasks {
+            if !matches!(task, Task::ApplyCommitted { .. }) {
+                self.entries(std::mem::take(&mut together), &mut done);
+            }
             match task {
                 Task::ApplyCommitted { region, generation, entries } => {
-                    together.push((region, generation, entries));
+                    self.queue((region, generation, entries), &mut together, &mut done);
                 }
-                Task::AdoptRegion(adopted) => {
-                    self.entries(std::mem::take(&mut together), &mut done);
-                    self.adopt(adopted);
+                Task::AdoptRegion { region, generation, committed } => {
+                    self.adopt(region, generation, committed);
                 }
-                Task::Forget(region) => {
-                    self.entries(std::mem::take(&mut together), &mut done);
-                    self.regions.remove(&region);
-                    self.figures.expiry.forget(region);
+                Task::CreateReplicas { regions, rows, reply } => {
+                    self.create(regions, rows);
+                    reply.send(());
                 }
                 Task::SetQuarantine { region, reason, reply } => {
-                    self.entries(std::mem::take(&mut together), &mut done);
                     reply.send(self.set_quarantine(region, reason));
                 }
             }
@@ -170,20 +237,35 @@ impl Executor {
         done
     }
 
-    fn adopt(&mut self, adopted: Adopted) {
-        let region = adopted.region.id;
-        match may_expire(self.engine.as_ref(), region) {
-            Ok(true) => self.figures.expiry.note_unknown(region),
-            Ok(false) => {}
-            Err(error) => failure::fatal(&error),
+    /// Takes the changes to the range map since the last call.
+    pub fn take_events(&mut self) -> Vec<RangeEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Adds entries to the work that will share a batch. A step of a split or merge is applied on
+    /// its own, after everything before it has been written.
+    fn queue(
+        &mut self,
+        (region, generation, mut entries): EntriesOfRegion,
+        together: &mut Vec<EntriesOfRegion>,
+        done: &mut Vec<Done>,
+    ) {
+        while let Some(at) = entries.iter().position(|one| is_range_step(&one.entry)) {
+            if at > 0 {
+                together.push((region, generation, entries.drain(..at).collect()));
+            }
+            self.entries(std::mem::take(together), done);
+            self.apply_step((region, generation), &entries.remove(0).entry, done);
         }
-        self.regions.insert(region, adopted);
+        if !entries.is_empty() {
+            together.push((region, generation, entries));
+        }
     }
 
     fn entries(&mut self, mut work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
         while !work.is_empty() {
             let touched = work.iter().filter_map(|(region, ..)| self.regions.get(region).cloned());
-            let before: Vec<Adopted> = touched.collect();
+            let before: Vec<Replica> = touched.collect();
             let attempt = catch_unwind(AssertUnwindSafe(|| self.attempt(&work)));
             let Ok((batch, applied, count)) = attempt else {
                 self.regions.extend(before.into_iter().map(|state| (state.region.id, state)));
@@ -205,8 +287,7 @@ impl Executor {
         // Must precede the entries, since any of them may store an expiring value.
         for (region, ..) in work {
             if self.figures.expiry.take_none_expire(*region) {
-                let row = codec::encode(&false);
-                batch.put_raw_cf(Cf::Raft, may_expire_key(*region), row.into());
+                batch.push(may_expire_row(*region, false));
             }
         }
         let (mut all, mut count) = (Vec::with_capacity(work.len()), 0);
@@ -225,21 +306,19 @@ impl Executor {
                 if batch.bytes() >= MAX_BATCH_BYTES {
                     break;
                 }
-                if state.halted.is_some() || committed.entry.index <= state.applied.get() {
+                if state.skips(&committed.entry) {
                     round.push(Applied { commands: 0, results: Vec::new(), conf_change: None });
                     continue;
                 }
                 self.faults.hit(FaultPoint::Apply, *region);
-                round.push(apply_entry(state, committed, &mut batch, self.store));
+                round.push(apply_entry(state, committed, &mut batch));
             }
             count += round.len();
-            let row = codec::encode(&apply_state(state));
-            batch.put_raw_cf(Cf::Raft, apply_key(*region), row.into());
+            batch.push(state.apply_row());
             let (applied, applied_term) = (state.applied, state.applied_term);
             let first_end = batch.take_earliest_expiry();
             if first_end.is_some() {
-                let row = codec::encode(&true);
-                batch.put_raw_cf(Cf::Raft, may_expire_key(*region), row.into());
+                batch.push(may_expire_row(*region, true));
             }
             all.push(Some(Round { entries: round, applied, applied_term, first_end }));
         }
@@ -254,7 +333,12 @@ impl Executor {
     }
 
     /// Replies to the waiters and appends each Region's outcome to `done`.
-    fn finish(&self, work: Vec<EntriesOfRegion>, rounds: Vec<Option<Round>>, done: &mut Vec<Done>) {
+    fn finish(
+        &mut self,
+        work: Vec<EntriesOfRegion>,
+        rounds: Vec<Option<Round>>,
+        done: &mut Vec<Done>,
+    ) {
         for ((region, generation, entries), round) in work.into_iter().zip(rounds) {
             let Some(state) = self.regions.get(&region) else { continue };
             let Some(round) = round else { continue };
@@ -271,13 +355,18 @@ impl Executor {
                     waiter.send(result);
                 }
             }
+            if !conf_changes.is_empty() {
+                self.ranges.lock().update(&state.region);
+            }
             let outcome = ApplyOutcome {
                 applied: round.applied,
                 applied_term: round.applied_term,
                 conf_changes,
+                range_change: None,
                 halted: state.halted.is_some(),
             };
             done.push(Done { region, generation, outcome });
+            self.note_replayed(region);
         }
     }
 
@@ -285,9 +374,6 @@ impl Executor {
     fn one_by_one(&mut self, work: Vec<EntriesOfRegion>, done: &mut Vec<Done>) {
         for (region, generation, entries) in work {
             for committed in entries {
-                let index = LogIndex(committed.entry.index);
-                let term = Term(committed.entry.term);
-                let crc = crc32c::crc32c(&committed.entry.data);
                 let before = self.regions.get(&region).cloned();
                 let one = vec![(region, generation, vec![committed])];
                 match catch_unwind(AssertUnwindSafe(|| self.attempt(&one))) {
@@ -296,76 +382,54 @@ impl Executor {
                         self.finish(one, applied, done);
                     }
                     Err(panic) => {
-                        let message = panic_message(panic.as_ref());
-                        let halt = Halt { index, term, crc32c: crc, message };
                         if let Some(state) = before {
-                            self.halt(state, halt);
+                            self.halt(state, &one[0].2[0].entry, panic_message(panic.as_ref()));
                         }
-                        self.finish(one, Vec::new(), done);
-                        self.report_halt(region, generation, done);
+                        self.report((region, generation), None, done);
                     }
                 }
             }
         }
     }
 
-    fn halt(&mut self, mut state: Adopted, halt: Halt) {
+    fn halt(&mut self, mut state: Replica, entry: &Entry, message: String) {
+        let (index, term) = (LogIndex(entry.index), Term(entry.term));
+        let crc32c = crc32c::crc32c(&entry.data);
         tracing::error!(
-            region = %state.region.id, index = %halt.index, term = %halt.term, crc = halt.crc32c,
-            panic = %halt.message,
+            region = %state.region.id, %index, %term, crc = crc32c, panic = %message,
             "an entry cannot be applied: the Region is halted on this Store"
         );
-        state.halted = Some(halt);
-        let row = codec::encode(&apply_state(&state));
-        self.write_synced(vec![Modify::Put(Cf::Raft, apply_key(state.region.id), row.into())]);
+        state.halted = Some(Halt { index, term, crc32c, message });
+        self.write_synced(vec![state.apply_row()]);
         self.regions.insert(state.region.id, state);
     }
 
-    fn report_halt(&self, region: RegionId, generation: Generation, done: &mut Vec<Done>) {
+    /// Reports the Region's current state, after an entry that was not part of a shared batch.
+    fn report(
+        &mut self,
+        (region, generation): (RegionId, Generation),
+        range_change: Option<Region>,
+        done: &mut Vec<Done>,
+    ) {
         let Some(state) = self.regions.get(&region) else { return };
         let outcome = ApplyOutcome {
             applied: state.applied,
             applied_term: state.applied_term,
             conf_changes: Vec::new(),
-            halted: true,
+            range_change,
+            halted: state.halted.is_some(),
         };
         done.push(Done { region, generation, outcome });
+        self.note_replayed(region);
     }
 
-    /// Returns the Region's replica, if the Store has one. A replica that never had data gets no
-    /// quarantine row: it stays out of service until the node restarts.
-    fn set_quarantine(
-        &mut self,
-        region: RegionId,
-        reason: Option<String>,
-    ) -> Option<(PeerId, RegionEpoch)> {
-        self.regions.remove(&region);
-        let found = self.replica_state(region)?;
-        let member = found.member();
-        let (ReplicaState::Normal { peer, region: descriptor }
-        | ReplicaState::Quarantined { peer, region: descriptor, .. }) = found
-        else {
-            return member;
-        };
-        let state = match reason {
-            Some(reason) => {
-                tracing::warn!(%region, store = %self.store, reason, "replica quarantined");
-                ReplicaState::Quarantined { peer, region: descriptor, reason }
-            }
-            None => {
-                tracing::info!(%region, store = %self.store, "replica released from quarantine");
-                ReplicaState::Normal { peer, region: descriptor }
-            }
-        };
-        let row = codec::encode(&state);
-        self.write_synced(vec![Modify::Put(Cf::Raft, replica_key(region), row.into())]);
-        member
-    }
-
-    fn replica_state(&self, region: RegionId) -> Option<ReplicaState> {
-        match read_replica_state(self.engine.as_ref(), region) {
-            Ok(state) => state,
-            Err(error) => failure::fatal(&error),
+    /// Ends the Region's replay once it is complete, or can go no further.
+    fn note_replayed(&mut self, region: RegionId) {
+        let Some(state) = self.regions.get_mut(&region) else { return };
+        let Some(last) = state.replay_to else { return };
+        if state.applied >= last || state.halted.is_some() || state.has_left() {
+            state.replay_to = None;
+            self.ranges.lock().set_phase(region, Phase::Settled);
         }
     }
 
@@ -396,20 +460,11 @@ fn split_off(work: &mut Vec<EntriesOfRegion>, mut count: usize) -> Vec<EntriesOf
     later
 }
 
-fn apply_state(state: &Adopted) -> ApplyState {
-    ApplyState {
-        applied: state.applied,
-        applied_term: state.applied_term,
-        halted: state.halted.clone(),
-    }
-}
-
 /// Applies one entry to `state` and `batch`.
 fn apply_entry(
-    state: &mut Adopted,
+    state: &mut Replica,
     CommittedEntry { entry, waiters }: &CommittedEntry<Waiter>,
     batch: &mut ApplyBatch<'_>,
-    store: StoreId,
 ) -> Applied {
     assert!(entry.index == state.applied.get() + 1, "entries are applied without a gap");
     let applied = match entry.get_entry_type() {
@@ -423,7 +478,7 @@ fn apply_entry(
             Applied { commands, results, conf_change: None }
         }
         EntryType::EntryConfChangeV2 | EntryType::EntryConfChange => {
-            let conf_change = Some(members(state, entry, batch, store));
+            let conf_change = Some(members(state, entry, batch));
             Applied { commands: 0, results: Vec::new(), conf_change }
         }
     };
@@ -433,7 +488,7 @@ fn apply_entry(
 }
 
 fn normal(
-    state: &Adopted,
+    state: &Replica,
     data: &Bytes,
     batch: &mut ApplyBatch<'_>,
     result: impl FnMut(RegionResult),
@@ -441,10 +496,10 @@ fn normal(
     if data.is_empty() {
         return;
     }
-    let EntryPayload::Writes { epoch, commands } = codec::decode(data)
-        .unwrap_or_else(|error| panic!("this build cannot decode the entry: {error}"))
-    else {
-        return;
+    let (epoch, commands) = match codec::decode(data) {
+        Ok(EntryPayload::Writes { epoch, commands }) => (epoch, commands),
+        Ok(EntryPayload::Range { .. }) => panic!("a split or merge step is not marked as one"),
+        Err(error) => panic!("this build cannot decode the entry: {error}"),
     };
     let region = &state.region;
     let is_stale = epoch.version != region.epoch.version && !planted!(EpochUnchecked);
@@ -466,12 +521,7 @@ fn normal(
     commands.iter().map(one).for_each(result);
 }
 
-fn members(
-    state: &mut Adopted,
-    entry: &Entry,
-    batch: &mut ApplyBatch<'_>,
-    store: StoreId,
-) -> AppliedConfChange {
+fn members(state: &mut Replica, entry: &Entry, batch: &mut ApplyBatch<'_>) -> AppliedConfChange {
     let mut change = ConfChangeV2::default();
     if !entry.data.is_empty() {
         let merged = change.merge_from_bytes(&entry.data);
@@ -483,9 +533,6 @@ fn members(
         codec::decode(&change.context).expect("invariant: written by `conf_change`")
     };
     state.region = after_entry(&state.region, &changes);
-    if let Some(me) = state.region.peer_on(store) {
-        let row = ReplicaState::Normal { peer: me.id, region: state.region.clone() };
-        batch.put_raw_cf(Cf::Raft, replica_key(state.region.id), codec::encode(&row).into());
-    }
+    batch.push(state.replica_row());
     AppliedConfChange { change, region: state.region.clone() }
 }

@@ -1,0 +1,140 @@
+//! Starts and stops replicas as Regions split and merge, and creates replicas for incoming messages.
+use super::Store;
+use crate::replica::log_writer::LogMessage;
+use crate::replica::ranges::{Neighbours, RangeEvent};
+use crate::replica::region_peer::{Origin, PeerMessage};
+use crate::replica::store::core::{Addressee, Known, Unrouted, addressee, unrouted};
+use crate::replica::store::{chores, inbox, recovery};
+use crate::runtime::cell::Cx;
+use troupe_types::pd::Orphan;
+use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::{Key, RegionId};
+
+impl Store {
+    /// Handles a message for a Region whose replica was not running when it arrived.
+    pub(super) fn on_unrouted(&mut self, envelope: RaftEnvelope, cx: &mut Cx<'_, Self>) {
+        let region = envelope.region;
+        if let Some(handle) = self.parts.router.get(region) {
+            inbox::deliver(&handle, envelope);
+            return;
+        }
+        if self.reply_for_quarantined(&envelope) {
+            return;
+        }
+        // A Store holds one replica per Region, so a message for a newer one expels the old one.
+        let is_replaced = |(peer, _): &(_, _)| addressee(*peer, &envelope) == Addressee::Successor;
+        if self.starting.get(&region).is_some_and(is_replaced) {
+            self.stop_starting(region);
+        }
+        if self.changing.contains(&region) || self.stopping.is_some() {
+            return;
+        }
+        if let Some(replica) = self.quarantined.get(&region) {
+            if is_replaced(replica) {
+                self.remove_quarantined(region, replica.0, cx);
+            }
+            return;
+        }
+        if let Some(start) = envelope.start.clone() {
+            self.on_first_message(envelope, start, cx);
+        }
+    }
+
+    fn on_first_message(&mut self, envelope: RaftEnvelope, start: Key, cx: &mut Cx<'_, Self>) {
+        let (region, peer) = (envelope.region, envelope.to);
+        let decision = match self.children.contains_key(&region) {
+            true => Unrouted::Wait,
+            false => unrouted(&self.known(region, &start), &envelope),
+        };
+        match decision {
+            Unrouted::Drop => return,
+            Unrouted::Remove => return self.remove_expelled(region, peer.id, cx),
+            Unrouted::Wait => {}
+            Unrouted::Create => {
+                let version = envelope.epoch.version;
+                self.empty.insert(region, Orphan { region, peer, start, version });
+                self.start_peer(region, Origin::Empty(peer.id), cx);
+            }
+        }
+        self.early.keep(envelope, cx.now());
+    }
+
+    fn known(&self, region: RegionId, start: &Key) -> Known {
+        // Apply writes a row before it updates the map, so check in the opposite order.
+        let is_start_held = self.parts.ranges.lock().holder_of(start).is_some();
+        let row = chores::or_fatal(recovery::replica_state(&*self.parts.engine, region));
+        let log = chores::or_fatal(self.parts.log.state(region));
+        Known { row, is_start_held, has_commits: log.is_some_and(|log| log.hard_state.commit > 0) }
+    }
+
+    /// Delivers the message that arrived before the replica was running, if any.
+    pub(super) fn on_peer_started(&mut self, region: RegionId) {
+        if let Some((envelope, handle)) = self.early.take(region).zip(self.parts.router.get(region))
+        {
+            inbox::deliver(&handle, envelope);
+        }
+    }
+
+    pub(super) fn on_ranges_changed(&mut self, events: Vec<RangeEvent>, cx: &mut Cx<'_, Self>) {
+        for event in events {
+            match event {
+                RangeEvent::Created { region, parent } => self.on_created(region, parent, cx),
+                RangeEvent::Changed(region) => drop(self.empty.remove(&region)),
+                RangeEvent::Absorbed(region) => self.on_absorbed(region),
+            }
+        }
+        self.advance_merges();
+    }
+
+    fn on_created(&mut self, region: RegionId, parent: Option<RegionId>, cx: &mut Cx<'_, Self>) {
+        self.empty.remove(&region);
+        if let Some(handle) = self.parts.router.get(region) {
+            let _ = handle.mailbox.tell(PeerMessage::StateCreated);
+            return;
+        }
+        let is_taken = self.children.contains_key(&region)
+            || self.changing.contains(&region)
+            || self.quarantined.contains_key(&region);
+        // A snapshot may have displaced the replica already.
+        if is_taken || self.stopping.is_some() || self.parts.ranges.lock().get(region).is_none() {
+            return;
+        }
+        let parent = parent.and_then(|parent| self.parts.router.get(parent));
+        let leads = parent.is_some_and(|parent| parent.is_leader());
+        self.start_peer(region, if leads { Origin::ChildOfLeader } else { Origin::Stored }, cx);
+    }
+
+    fn on_absorbed(&mut self, region: RegionId) {
+        self.stop_peer(region);
+        self.quarantined.remove(&region);
+        self.forget_quarantined(region);
+        self.absorbed.insert(region);
+        if planted!(SourceLogForgottenEarly) {
+            let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
+        }
+    }
+
+    /// Shows each replica that takes part in a merge how far the other Region has come.
+    pub(super) fn advance_merges(&self) {
+        let merging = self.parts.ranges.lock().merging();
+        for region in merging {
+            self.show_neighbours(region, false);
+        }
+    }
+
+    /// Handles PD's notice that an orphan's Region was merged.
+    pub(super) fn on_merged(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
+        match self.quarantined.get(&region) {
+            Some((peer, _)) => self.remove_quarantined(region, *peer, cx),
+            None => self.show_neighbours(region, true),
+        }
+    }
+
+    fn show_neighbours(&self, region: RegionId, is_merged: bool) {
+        if let Some(handle) = self.parts.router.get(region) {
+            let neighbours =
+                Neighbours { is_merged, ..self.parts.ranges.lock().neighbours(region) };
+            let _ = handle.mailbox.tell(PeerMessage::NeighboursSeen(Box::new(neighbours)));
+        }
+    }
+}
