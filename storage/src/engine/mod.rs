@@ -272,6 +272,16 @@ pub trait KvEngine: Send + Sync + 'static {
         Ok(0)
     }
 
+    /// Frees some of the space that deleted rows still occupy, without filling the disk. Returns
+    /// whether to call again soon. Slow; call it only while the disk is low on space. Does nothing
+    /// until some deletes are durable.
+    ///
+    /// # Errors
+    /// Any error except [`StorageError::DiskFull`] is fatal for the Store.
+    fn reclaim_space(&self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// Returns named statistics for the metrics page and checks for background errors. Polled
     /// every second.
     ///

@@ -40,6 +40,7 @@ use troupe_types::{KeyRange, Timestamp};
 mod collect;
 mod files;
 mod options;
+mod reclaim;
 mod snapshot;
 mod stalls;
 
@@ -300,6 +301,11 @@ impl KvEngine for RocksEngine {
 
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {
         self.adapt_stalls()
+    }
+
+    fn reclaim_space(&self) -> Result<bool, StorageError> {
+        let _call = StorageCall::enter();
+        self.reclaim()
     }
 
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {

@@ -328,6 +328,10 @@ impl Store {
 
     fn on_logs_durable(&mut self, indexes: Vec<(RegionId, LogIndex)>) {
         self.truncating = false;
+        // The flush may have written deletes, and nothing else compacts them on a full disk.
+        if self.parts.space.room() != Room::Enough {
+            self.collector.request();
+        }
         let is_nearly_full = self.parts.space.is_nearly_full();
         for (region, durable) in indexes {
             if let Some(handle) = self.parts.router.get(region) {

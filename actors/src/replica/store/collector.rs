@@ -4,6 +4,8 @@
 //! when the last run left work undone, and otherwise at long intervals, to pick up garbage that
 //! compactions have exposed. After each run the Store waits for as long as the run took, so that it
 //! spends at most half of its time on garbage collection.
+//!
+//! While the disk is low on space, the Store requests extra runs, which also reclaim deleted data.
 use std::time::Duration;
 use troupe_types::{Moment, Timestamp};
 
@@ -27,6 +29,7 @@ pub struct Collector {
     /// The safe point and start time of the current run.
     running: Option<(Timestamp, Moment)>,
     has_more: bool,
+    is_requested: bool,
     not_before: Moment,
     ended: Moment,
 }
@@ -41,6 +44,7 @@ impl Collector {
             collected: Timestamp::ZERO,
             running: None,
             has_more: false,
+            is_requested: false,
             not_before: Moment(0),
             ended: Moment(0),
         }
@@ -51,15 +55,23 @@ impl Collector {
         self.safe_point = self.safe_point.max(safe_point);
     }
 
+    /// Requests a run, even if there is no safe point.
+    pub fn request(&mut self) {
+        self.is_requested = true;
+    }
+
     /// Returns whether a run is due, and if so marks it as started.
     pub fn begin(&mut self, now: Moment) -> bool {
         let is_idle = self.running.is_none() && now >= self.not_before;
-        let is_worth_it = self.has_more
+        let is_worth_it = self.is_requested
+            || self.has_more
             || self.safe_point > self.collected
-            || now.since(self.ended) >= self.options.again_after;
-        if self.safe_point == Timestamp::ZERO || !is_idle || !is_worth_it {
+            || self.safe_point != Timestamp::ZERO
+                && now.since(self.ended) >= self.options.again_after;
+        if !is_idle || !is_worth_it {
             return false;
         }
+        self.is_requested = false;
         self.running = Some((self.safe_point, now));
         true
     }

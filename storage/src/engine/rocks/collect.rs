@@ -242,11 +242,7 @@ impl RocksEngine {
     }
 
     /// Returns whether there is enough free space to compact the records from `start` to `end`.
-    ///
-    /// A compaction temporarily needs as much space as the files it replaces. The same amount again
-    /// is left for flushes and the Raft log, which would block on a full disk. That margin is
-    /// capped at what [`RocksEngine::adapt_stalls`] keeps free; otherwise garbage collection could
-    /// stall on a disk that still accepts new values.
+    /// A compaction temporarily needs as much space as the files it replaces.
     fn has_space_to_compact(&self, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
         let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
         let files = files.filter(|file| {
@@ -254,9 +250,7 @@ impl RocksEngine {
                 && file.start_key.as_deref().is_some_and(|first| first < end)
                 && file.end_key.as_deref().is_some_and(|last| last >= start)
         });
-        let replaced: u64 = files.map(|file| file.size as u64).sum();
-        let bytes = replaced + self.property_sum(properties::SIZE_ALL_MEM_TABLES)?;
-        Ok(self.free_bytes() >= bytes + bytes.min(self.options.memtable_bytes()))
+        self.fits_compaction(files.map(|file| file.size as u64).sum())
     }
 
     /// Returns the key about `chunk_bytes` after `start`, or `None` if less data remains.

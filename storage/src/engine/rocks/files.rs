@@ -213,7 +213,7 @@ fn used_families(engine: &RocksEngine, range: &KeyRange) -> Result<Vec<Cf>, Stor
 }
 
 /// Returns whether a snapshot older than `sequence` is open. Dropping files would remove its rows.
-fn has_older_views(engine: &RocksEngine, sequence: u64) -> Result<bool, StorageError> {
+pub(super) fn has_older_views(engine: &RocksEngine, sequence: u64) -> Result<bool, StorageError> {
     let oldest = engine.db.property_int_value(OLDEST_VIEW).map_err(StorageError::engine)?;
     Ok(oldest.is_some_and(|oldest| oldest != 0 && oldest < sequence))
 }

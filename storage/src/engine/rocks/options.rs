@@ -11,7 +11,7 @@ const MIB: u64 = 1024 * 1024;
 /// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 16 * 1024;
-const TARGET_FILE_BYTES: u64 = 32 * MIB;
+pub(super) const TARGET_FILE_BYTES: u64 = 32 * MIB;
 /// Maximum size of the level that level 0 is merged into.
 pub(super) const LEVEL_BASE_BYTES: u64 = 256 * MIB;
 /// Maximum number of memtables per column family.
@@ -102,6 +102,8 @@ impl RocksOptions {
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_target_file_size_base(TARGET_FILE_BYTES);
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
+        // The default of 25 files exceeds the space that `stalls` keeps free for a compaction.
+        options.set_max_compaction_bytes(LEVEL_BASE_BYTES);
         options
     }
 

@@ -9,6 +9,7 @@
 //!
 //! This state must not last, because only compactions reclaim deleted data. The engine reports how
 //! much free space they need. Below that, the Store rejects new values and releases its reserve.
+//! It also has the engine compact deleted data away; see [`super::reclaim`].
 use super::options::LEVEL_BASE_BYTES;
 use super::{Cf, RocksEngine};
 use crate::error::StorageError;
@@ -59,6 +60,16 @@ impl RocksEngine {
         Ok(wanted)
     }
 
+    /// Returns whether there is enough free space for a manual compaction that writes `output` bytes.
+    ///
+    /// The same amount again is left for flushes and the Raft log, which would block on a full
+    /// disk. That margin is capped at what [`RocksEngine::adapt_stalls`] keeps free; otherwise
+    /// garbage collection could stall on a disk that still accepts new values.
+    pub(super) fn fits_compaction(&self, output: u64) -> Result<bool, StorageError> {
+        let bytes = output + self.property_sum(SIZE_ALL_MEM_TABLES)?;
+        Ok(self.free_bytes() >= bytes + bytes.min(self.options.memtable_bytes()))
+    }
+
     pub(super) fn free_bytes(&self) -> u64 {
         space_of(self.db.path()).map_or(u64::MAX, |(_, free)| free)
     }
@@ -79,11 +90,12 @@ impl RocksEngine {
         // Space used by a running compaction, which frees the same amount when it finishes.
         let taken: u64 = passing.into_values().sum();
         let memtables = self.property_sum(SIZE_ALL_MEM_TABLES)?;
-        let next = next_compaction(&levels);
+        // Merging level 0 may be cheap, but RocksDB continues with the levels below it.
+        let next = largest_compaction(&levels);
         let lacks_room = next > 0 && free + taken < next + memtables;
         // Memtable data needs space twice: once to be flushed and once to be compacted.
         let spare = 2 * memtables + self.options.memtable_bytes();
-        Ok((lacks_room, (largest_compaction(&levels) + spare).saturating_sub(taken)))
+        Ok((lacks_room, (next + spare).saturating_sub(taken)))
     }
 }
 

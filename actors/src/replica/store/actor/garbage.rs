@@ -1,5 +1,6 @@
 //! Garbage collection of old versions: fetches the safe points from PD and drives the engine.
 use super::{Store, tell};
+use crate::replica::store::space::Room;
 use crate::replica::store::{StoreMessage, chores};
 use crate::runtime::cell::Cx;
 use crate::runtime::env::essential;
@@ -42,8 +43,13 @@ impl Store {
             return;
         }
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
+        let is_short = self.parts.space.room() != Room::Enough;
         self.parts.gc_worker.run(essential("the Store's garbage collection", move || {
-            let collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
+            let mut collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
+            if is_short {
+                collected.has_more |=
+                    chores::unless_full(engine.reclaim_space()).unwrap_or_default();
+            }
             tell(&me, StoreMessage::GarbageCollected(collected));
         }));
     }

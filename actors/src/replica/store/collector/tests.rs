@@ -20,6 +20,17 @@ fn nothing_is_collected_before_a_safe_point_is_received() {
 }
 
 #[test]
+fn a_request_triggers_one_run_without_a_safe_point() {
+    let mut one = collector();
+    one.request();
+    assert!(one.begin(at(0)));
+    one.ended(at(0), true);
+    assert!(one.begin(at(5)), "the last run left work undone");
+    one.ended(at(5), false);
+    assert!(!one.begin(at(9999)));
+}
+
+#[test]
 fn each_safe_point_triggers_one_run() {
     let mut one = collector();
     one.heard(Timestamp(7));

@@ -286,12 +286,92 @@ fn old_versions_are_collected_while_values_are_accepted() {
     assert!(engine.garbage.dropped() >= 16_000, "{} were collected", engine.garbage.dropped());
 }
 
+/// Opens an engine with 16 MiB of rows in the last level, and returns it with those rows' keys.
+fn settled(folder: &Path) -> (RocksEngine, Vec<Bytes>) {
+    let options = RocksOptions { write_buffer_bytes: MIB, ..RocksOptions::default() };
+    let engine = RocksEngine::open(&folder.join("kv"), &options).unwrap();
+    engine.write(rows(0, 16_000), Durability::Synced).unwrap();
+    engine.db.compact_range_cf(engine.cf(Cf::Default), None::<&[u8]>, None::<&[u8]>);
+    (engine, (0..16_000).map(|n| format!("z{n:08}").into()).collect())
+}
+
+fn delete_all<'a>(engine: &RocksEngine, keys: impl IntoIterator<Item = &'a Bytes>) {
+    let changes = keys.into_iter().map(|key| Modify::Delete(Cf::Default, key.clone())).collect();
+    engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
+}
+
+fn leave_free(folder: &Path, bytes: u64) {
+    let ballast = std::fs::File::create(folder.join("ballast")).unwrap();
+    let excess = space_of(folder).unwrap().1 - bytes;
+    rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, excess).unwrap();
+}
+
+/// Does what a Store does on a full disk. Returns the remaining size of the rows in MiB.
+fn reclaim(engine: &RocksEngine) -> u64 {
+    engine.adapt_to_disk().unwrap();
+    while engine.reclaim_space().unwrap() {}
+    assert_eq!(engine.property(properties::BACKGROUND_ERRORS).unwrap(), 0, "the disk filled up");
+    engine.property_sum(properties::LIVE_SST_FILES_SIZE).unwrap() / MIB
+}
+
+/// Regression test: the tombstones stayed in one small file, which triggers no compaction.
+#[test]
+fn deleted_rows_are_reclaimed_without_further_writes() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("deleted_rows_are_reclaimed_without_further_writes");
+    };
+    let (engine, keys) = settled(&folder);
+    delete_all(&engine, keys.iter().step_by(2));
+    let options = engine.options.clone();
+    drop(engine);
+    let engine = RocksEngine::open(&folder.join("kv"), &options).unwrap();
+    leave_free(&folder, 22 * MIB);
+    assert_eq!(reclaim(&engine), 7, "deletes are found after a restart");
+    let range = KeyRange::new(keys[8_000].clone(), Bytes::new());
+    let changes = vec![Modify::DeleteRange(Cf::Default, range)];
+    engine.write(WriteBatch { changes }, Durability::Synced).unwrap();
+    assert_eq!(reclaim(&engine), 3);
+    assert!(engine.get(Cf::Default, &keys[7_999]).unwrap().is_some());
+}
+
+/// Regression test: a compaction required space for all of its input, even if that was all deleted.
+#[test]
+fn reclaiming_needs_space_only_for_the_surviving_rows() {
+    let Some(folder) = child_dir() else {
+        return run_in_small_disk("reclaiming_needs_space_only_for_the_surviving_rows");
+    };
+    let (engine, keys) = settled(&folder);
+    leave_free(&folder, 6 * MIB);
+    delete_all(&engine, &keys[..4_000]);
+    assert_eq!(reclaim(&engine), 15, "the surviving rows do not fit");
+    let snapshot = engine.snapshot();
+    delete_all(&engine, &keys[4_000..14_500]);
+    assert_eq!(reclaim(&engine), 15, "the rows that the snapshot sees do not fit");
+    drop(snapshot);
+    assert_eq!(reclaim(&engine), 1);
+    assert!(engine.get(Cf::Default, &keys[14_500]).unwrap().is_some());
+}
+
+/// Regression test: with RocksDB's default limit, merging tombstones filled the disk repeatedly.
+#[test]
+fn a_compaction_is_limited_to_the_space_kept_free_for_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let _engine = RocksEngine::open(folder.path(), &RocksOptions::default()).unwrap();
+    let kept_free = largest_compaction(&levels(&[("default", 5, 1), ("default", 6, 10_000)]));
+    let limit = format!("max_compaction_bytes={kept_free}\n");
+    assert_eq!(latest_options(folder.path()).matches(&limit).count(), Cf::ALL.len());
+}
+
 /// Counts the column families with compactions disabled in the latest options file.
 fn without_compactions(path: &Path) -> usize {
+    latest_options(path).matches("disable_auto_compactions=true").count()
+}
+
+fn latest_options(path: &Path) -> String {
     let files = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
     let is_options = |path: &PathBuf| path.to_string_lossy().contains("OPTIONS-");
     let newest = files.filter(is_options).max().unwrap();
-    std::fs::read_to_string(newest).unwrap().matches("disable_auto_compactions=true").count()
+    std::fs::read_to_string(newest).unwrap()
 }
 
 /// Fills the file system to its last block.
