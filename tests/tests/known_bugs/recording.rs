@@ -10,7 +10,7 @@ use troupe_actors::testing;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, ExportedFile, KvEngine, KvSnapshot, WriteBatch};
 use troupe_storage::region_state::read_replica_state;
-use troupe_types::{Generation, KeyRange, Region, StoreId, Term};
+use troupe_types::{Generation, KeyRange, Region, StoreId};
 
 type BeforeWrite = Box<dyn Fn(usize) + Send + Sync>;
 

@@ -317,6 +317,10 @@ impl Store {
         for region in absorbed {
             let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
         }
+        // The flush may have written deletes, and nothing else compacts them on a full disk.
+        if self.parts.space.room() != Room::Enough {
+            self.collector.request();
+        }
         let is_nearly_full = self.parts.space.is_nearly_full();
         for (region, durable) in indexes {
             if let Some(handle) = self.parts.router.get(region) {
