@@ -3,7 +3,6 @@
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
-use troupe_tests::sim::older_shape;
 use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
@@ -27,8 +26,6 @@ const PROMISES: [&str; 11] = [
 enum World {
     /// Random faults, biased towards these kinds.
     Random(&'static [Kind]),
-    /// Regions whose descriptor changes between log entries.
-    OlderShape,
 }
 
 /// Runs a seed on its own thread, with or without a mutant. Returns the failure, if any.
@@ -40,10 +37,6 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
                 let options = RunOptions { likes, ..RunOptions::of_seed(seed) };
                 let result = try_run(options);
                 result.err().map(|violation| violation.verdict)
-            }
-            World::OlderShape => {
-                let replayed = older_shape::run(seed);
-                (replayed == 0).then(|| format!("seed {seed} replays nothing"))
             }
         }
     });
@@ -131,7 +124,7 @@ fn noop_skipped_is_caught() {
 /// Every seed replays entries with a stale epoch.
 #[test]
 fn epoch_unchecked_is_caught() {
-    is_caught(Mutant::EpochUnchecked, World::OlderShape, 3);
+    is_caught(Mutant::EpochUnchecked, World::Random(&[Kind::Transfer, Kind::Heal]), 50);
 }
 
 /// The lost vote is visible on disk after any restart in the same term.

@@ -29,8 +29,8 @@ pub struct Clients {
 /// Number of keys used by regular clients.
 pub const KEYS: u32 = 8;
 
-/// Number of keys used by the crowd, all in one Region.
-const CROWDED_KEYS: u32 = 6;
+/// Number of keys used by the crowd, which start out in one Region.
+pub const CROWDED_KEYS: u32 = 6;
 /// First client number in the crowd.
 const CROWD: u32 = 100;
 

@@ -1,5 +1,7 @@
 //! A simulated disk: the in-memory engine and Raft log, with faults injected into their writes.
+use super::checkers::state::holders;
 use super::log::EventLog;
+use super::rows::Rows;
 use bytes::Bytes;
 use raft::eraftpb::Entry;
 use std::path::Path;
@@ -62,6 +64,7 @@ pub struct Disk {
     /// Maximum latency added to each job, to simulate a slow disk.
     pub slow_ms: AtomicU64,
     events: Arc<EventLog>,
+    rows: Arc<Rows>,
     state: Mutex<State>,
 }
 
@@ -80,13 +83,14 @@ struct State {
 impl Disk {
     /// Creates an empty disk.
     #[must_use]
-    pub fn new(node: NodeId, events: Arc<EventLog>) -> Arc<Self> {
+    pub fn new(node: NodeId, events: Arc<EventLog>, rows: Arc<Rows>) -> Arc<Self> {
         Arc::new(Self {
             node,
             engine: Arc::new(MemoryEngine::new()),
             log: Arc::new(MemoryRaftLog::new()),
             slow_ms: AtomicU64::new(0),
             events,
+            rows,
             state: Mutex::default(),
         })
     }
@@ -273,7 +277,15 @@ impl KvEngine for Mounted {
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
-        Mounted::write(self, "engine write", || self.disk.engine.write(batch, durability))
+        let Disk { node, engine, rows, .. } = &*self.disk;
+        Mounted::write(self, "engine write", || {
+            let before = Rows::are_changed_by(&batch).then(|| holders(&**engine));
+            engine.write(batch, durability)?;
+            if let Some(before) = before {
+                rows.written(*node, &before, &holders(&**engine));
+            }
+            Ok(())
+        })
     }
 
     fn make_durable(&self) -> Result<(), StorageError> {

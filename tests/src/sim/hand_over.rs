@@ -33,7 +33,8 @@ impl World {
     }
 
     /// Returns the leader of `region` with the highest term, with or without a lease.
-    fn newest_leader_of(&self, region: RegionId) -> Option<Claim> {
+    #[must_use]
+    pub fn newest_leader_of(&self, region: RegionId) -> Option<Claim> {
         let claims = self.claims().into_iter();
         claims.filter(|claim| claim.region == region && claim.leads).max_by_key(|claim| claim.term)
     }
@@ -86,21 +87,14 @@ impl World {
 
     async fn isolate_until_replaced(&self, leader: &Claim) {
         let node = NodeId(leader.store.get());
-        let others: Vec<NodeId> = self.ids().into_iter().filter(|id| *id != node).collect();
-        for other in &others {
-            self.net.cut((node, *other));
-            self.net.cut((*other, node));
-        }
+        self.set_isolated(node, true);
         let end = Instant::now() + REPLACED;
         let is_replaced =
             || self.newest_leader_of(leader.region).is_some_and(|now| now.term > leader.term);
         while !is_replaced() && Instant::now() < end {
             tokio::time::sleep(POLL).await;
         }
-        for other in &others {
-            self.net.mend((node, *other));
-            self.net.mend((*other, node));
-        }
+        self.set_isolated(node, false);
     }
 
     /// Tries to make `peer` the leader of `region` in a term after `former`.

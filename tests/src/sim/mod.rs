@@ -25,13 +25,15 @@
 //! | [`faults`] | fault kinds, generated from the seed |
 //! | [`hand_over`] | forced leader changes |
 //! | [`rage`] | injecting, recording and healing faults |
+//! | [`admin`], [`reshape`] | splits and merges: on request; at random, with faults aimed at them |
+//! | [`rows`], [`settled`] | observing replica rows; the state in which a run must end |
 //! | [`planted`] | injecting panics into a node's actors |
 //! | [`run`] | one seed from start to verdict |
-//! | [`older_shape`] | replaying entries that have a stale epoch |
 //! | [`campaign`], [`summary`] | running many seeds in child processes; aggregate results |
 //! | [`checkers`] | invariant checks |
 //! | [`log`] | the event log and its hash |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
+pub mod admin;
 pub mod campaign;
 pub mod checkers;
 pub mod clients;
@@ -46,11 +48,13 @@ pub mod holds;
 pub mod log;
 pub mod net;
 pub mod node;
-pub mod older_shape;
 pub mod plan;
 pub mod planted;
 pub mod rage;
+pub mod reshape;
+pub mod rows;
 pub mod run;
+pub mod settled;
 pub mod space;
 pub mod summary;
 pub mod transport;

@@ -6,6 +6,7 @@ use super::gate::{Death, Gate};
 use super::holds::Holds;
 use super::net::{Net, millis};
 use super::planted::Planted;
+use super::rows::Rows;
 use super::space;
 use super::transport::{Endpoint, SimTransport, address};
 
@@ -79,13 +80,13 @@ impl SimNode {
     pub fn new(
         id: NodeId,
         plan: &Plan,
-        (net, deaths): (&Net, &UnboundedSender<Death>),
+        (net, deaths, rows): (&Net, &UnboundedSender<Death>, &Arc<Rows>),
         folder: PathBuf,
     ) -> Self {
         Self {
             id,
             store: StoreId(id.get()),
-            disk: Disk::new(id, net.log().clone()),
+            disk: Disk::new(id, net.log().clone(), rows.clone()),
             clock: Arc::new(SimClock::new(net.log().start())),
             planted: Arc::default(),
             holds: Arc::default(),

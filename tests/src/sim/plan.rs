@@ -1,5 +1,6 @@
 //! World configuration: the numbers of nodes, Regions and replicas, and the limits of all actors.
 use super::net::millis;
+use super::reshape::Reshaping;
 use super::space::space_of;
 use std::time::Duration;
 use troupe_actors::client::txn_session::SessionOptions;
@@ -96,6 +97,7 @@ pub struct Plan {
     pub keep_received: Duration,
     /// Whether disks occasionally run low on space.
     pub has_full_disks: bool,
+    pub reshaping: Reshaping,
 }
 
 impl Plan {
@@ -131,6 +133,7 @@ impl Plan {
             snapshot_transfer: Duration::ZERO,
             keep_received: SnapshotOptions::default().keep_received,
             has_full_disks: false,
+            reshaping: Reshaping::NONE,
         }
     }
 
@@ -169,6 +172,7 @@ impl Plan {
                 rng,
                 &[plain.memory_bytes, plain.memory_bytes, plain.memory_bytes, LITTLE_MEMORY],
             ),
+            reshaping: Reshaping::draw(rng),
             ..plain
         }
     }
@@ -313,7 +317,7 @@ const DRIFT_WITH_FREEZES_PPM: u64 = 15_000;
 /// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);
 
-fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.between(0, choices.len() as u64)).unwrap()]
 }
 

@@ -63,6 +63,17 @@ impl FaultInjector {
         self.ledger.borrow()
     }
 
+    /// Returns whether the faults have been healed for good.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.get()
+    }
+
+    /// Logs and counts a fault that has just been injected.
+    pub(super) fn record(&self, kind: &'static str, line: String) {
+        self.world.log.note(Place::World, format_args!("fault: {line}"));
+        self.count(kind, line);
+    }
+
     fn count(&self, kind: &'static str, line: String) {
         let mut ledger = self.ledger.borrow_mut();
         *ledger.counts.entry(kind).or_default() += 1;
@@ -104,6 +115,7 @@ impl FaultInjector {
             world.with_node(id, |node| {
                 node.planted.clear();
                 node.disk.mend();
+                node.holds.release("apply");
                 node.set_room(None);
             });
         }
@@ -113,13 +125,10 @@ impl FaultInjector {
     }
 
     fn apply(self: &Rc<Self>, fault: Fault, draw: &mut Draw) {
-        let world = &self.world;
         let (kind, line) = (fault.kind(), fault.to_string());
-        if !self.begin(fault, draw) {
-            return;
+        if self.begin(fault, draw) {
+            self.record(kind, line);
         }
-        world.log.note(Place::World, format_args!("fault: {line}"));
-        self.count(kind, line);
     }
 
     /// Starts `fault`. Returns `false` if it does not currently apply.
@@ -203,7 +212,7 @@ impl FaultInjector {
         true
     }
 
-    fn later(&self, time: Duration, act: impl FnOnce(&World) + 'static) {
+    pub(super) fn later(&self, time: Duration, act: impl FnOnce(&World) + 'static) {
         let world = self.world.clone();
         actix_rt::spawn(async move {
             tokio::time::sleep(time).await;
@@ -224,8 +233,7 @@ impl FaultInjector {
             let bytes = [None, Some(0), Some(rng.between(0, 64 << 10))][pick(&mut *rng, 3)];
             self.world.with_node(node, |node| node.set_room(bytes));
             let line = format!("free space on node {node} is limited to {bytes:?} bytes");
-            self.world.log.note(Place::World, format_args!("fault: {line}"));
-            self.count("disk: little room for snapshots", line);
+            self.record("disk: little room for snapshots", line);
         }
     }
 
@@ -302,7 +310,7 @@ impl FaultInjector {
         })
     }
 
-    fn ask_pd(&self, request: PdRequest) -> bool {
+    pub(super) fn ask_pd(&self, request: PdRequest) -> bool {
         let Some(node) = self.world.up().first().copied() else { return false };
         let Some((service, _)) = self.world.door(node) else { return false };
         let deadline = service.env().now().after(TIMEOUT);

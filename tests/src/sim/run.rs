@@ -2,6 +2,7 @@
 use super::checkers::linear;
 use super::checkers::logs::LogWatch;
 use super::checkers::order::{Claim, LeaderWatch, timestamps};
+use super::checkers::ranges::Changes;
 use super::checkers::state::{differences, have_converged};
 use super::checkers::txn::book::{Counts, Verdict};
 use super::clients::{Clients, KEYS};
@@ -10,6 +11,7 @@ use super::log::Place;
 use super::net::millis;
 use super::plan::Plan;
 use super::rage::FaultInjector;
+use super::reshape::Reshaper;
 use super::txn::TxnClients;
 use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
@@ -35,6 +37,8 @@ pub struct RunOptions {
     pub clients: u32,
     /// Fault kinds to favour.
     pub likes: &'static [Kind],
+    /// Adjusts the seed's plan, to aim a run at something.
+    pub adjust: fn(Plan) -> Plan,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -43,7 +47,14 @@ impl RunOptions {
     /// Returns the default options for `seed`.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
-        Self { seed, rage: Duration::from_secs(30), clients: 5, likes: &[], is_printing: false }
+        Self {
+            seed,
+            rage: Duration::from_secs(30),
+            clients: 5,
+            likes: &[],
+            adjust: |plan| plan,
+            is_printing: false,
+        }
     }
 }
 
@@ -58,6 +69,7 @@ pub struct Report {
     /// Operation counts: succeeded, not applied, unknown.
     pub operations: (usize, usize, usize),
     pub transactions: Transactions,
+    pub changes: Changes,
     /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
@@ -85,12 +97,13 @@ impl Transactions {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (answered, failed, unknown) = self.operations;
+        let Changes { splits, merges, cancelled } = self.changes;
         let faults: u64 = self.faults.values().sum();
         write!(
             f,
             "seed {} hash {:016x}: {} events, {faults} faults, {} terms, {} timestamp requests; \
              operations: {answered} succeeded, {failed} not applied, {unknown} unknown; \
-             transactions: {}, {} write skews",
+             transactions: {}, {} write skews; {splits} splits, {merges} merges, {cancelled} cancelled",
             self.seed,
             self.hash,
             self.events,
@@ -153,6 +166,8 @@ pub fn run(options: RunOptions) -> Report {
 thread_local! {
     /// Location of this thread's last panic.
     static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    /// The first panic on this thread that the simulator did not cause. Supervision would hide it.
+    static OWN_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Silences panic output for this process, since panics are injected as faults. Violation reports
@@ -160,6 +175,9 @@ thread_local! {
 pub fn quiet_panics() {
     std::panic::set_hook(Box::new(|info| {
         LAST_PANIC.set(info.location().map(ToString::to_string));
+        if info.location().is_some_and(|place| !place.file().starts_with("tests/")) {
+            OWN_PANIC.set(OWN_PANIC.take().or_else(|| Some(info.to_string())));
+        }
     }));
 }
 
@@ -171,7 +189,9 @@ fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {
 /// Runs one seed, returning any violation as an error.
 pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
-        let world = Rc::new(World::new(Plan::wild(options.seed), options.is_printing));
+        OWN_PANIC.set(None);
+        let plan = (options.adjust)(Plan::wild(options.seed));
+        let world = Rc::new(World::new(plan, options.is_printing));
         let rage = FaultInjector::new(&world);
         let result = AssertUnwindSafe(inside(&world, &rage, options)).catch_unwind().await;
         let result = result.map_err(|panic| verdict_of(panic.as_ref()));
@@ -214,8 +234,11 @@ async fn under_load(
     let txns = TxnClients::start(world, None).await;
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
+    let reshaper = Reshaper::start(world, rage);
+    tokio::time::sleep(world.plan.reshaping.prelude).await;
     rage.run(options.rage, options.likes).await;
     check_liveness(world, rage, &clients).await;
+    reshaper.stop();
     clients.stop();
     txns.stop().await;
     rage.finish_leaving(PLACEMENT).await;
@@ -235,6 +258,7 @@ async fn under_load(
         events,
         operations: clients.counts(),
         transactions: Transactions::of(&txns, &verdict),
+        changes: world.rows.watch().changes(),
         timestamps: clients.given().len(),
         terms,
         faults: faults(world, rage),
@@ -264,6 +288,10 @@ impl Watch {
         let leaders = self.leaders.wrong();
         assert_eq!(leaders, &[] as &[String], "one leader per term, one lease at a time");
         assert_eq!(self.logs.wrong(), &[] as &[String], "logs match and committed entries persist");
+        let wrong = world.rows.watch().wrong().to_vec();
+        assert_eq!(wrong, Vec::<String>::new(), "every key has one owner");
+        assert_eq!(OWN_PANIC.take(), None, "only injected faults cause panics");
+        assert_eq!(world.halted_without_cause(), Vec::new(), "no replica halts without cause");
     }
 }
 
@@ -273,6 +301,7 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
         watch.borrow_mut().check_logs(world);
         for _ in 0..10 {
             watch.borrow_mut().leaders.look(&world.claims());
+            world.shapes().values().for_each(|shape| world.rows.watch().leased(shape));
             tokio::time::sleep(millis(10)).await;
         }
         watch.borrow().check(world);
@@ -354,7 +383,15 @@ fn check_claims(world: &World, clients: &Clients) {
 }
 
 async fn check_replicas(world: &World) {
-    world.until("placement to converge", PLACEMENT, || std::future::ready(world.is_placed())).await;
+    let start = Instant::now();
+    loop {
+        let unsettled = world.unsettled();
+        if unsettled.is_empty() {
+            break;
+        }
+        assert!(start.elapsed() < PLACEMENT, "the cluster settles: {unsettled:#?}");
+        tokio::time::sleep(millis(200)).await;
+    }
     let is_level = || std::future::ready(have_converged(&world.replicas()));
     world.until("all replicas to catch up", LIVENESS, is_level).await;
     assert_eq!(differences(&world.replicas()), Vec::<String>::new(), "replicas are equal");

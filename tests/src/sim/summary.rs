@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 11] = [
+const SUMMED: [&str; 14] = [
     "events",
     "answered",
     "failed",
@@ -33,6 +33,9 @@ const SUMMED: [&str; 11] = [
     "txn_failed",
     "txn_unknown",
     "txn_write_skews",
+    "splits",
+    "merges",
+    "cancelled_merges",
     "timestamps",
     "terms",
     "virtual_ms",
@@ -114,6 +117,8 @@ impl fmt::Display for Summary {
             sum("txn_unknown"),
             sum("txn_write_skews"),
         )?;
+        let (splits, merges, cancelled) = (sum("splits"), sum("merges"), sum("cancelled_merges"));
+        writeln!(f, "Regions: {splits} splits, {merges} merges, {cancelled} cancelled merges")?;
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(
             f,

@@ -6,6 +6,7 @@ use super::gate::{self, Death, Gate};
 use super::log::EventLog;
 use super::net::{Net, millis};
 use super::node::{Life, Plan, SimNode};
+use super::rows::Rows;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -27,7 +28,7 @@ use troupe_types::{
     Key, KeyRange, NodeId, PeerRole, Region, RegionId, SYSTEM_REGION, StoreId, TraceTags,
 };
 
-/// Raw keys whose numbers are congruent modulo this value are in the same Region.
+/// Raw keys whose numbers are congruent modulo this value start out in the same Region.
 pub const REGIONS: u32 = 4;
 
 /// Virtual time allowed for a new cluster to become ready.
@@ -38,6 +39,7 @@ pub struct World {
     pub log: Arc<EventLog>,
     pub net: Net,
     pub plan: Plan,
+    pub rows: Arc<Rows>,
     /// RNGs for everything outside the nodes.
     pub rngs: SeededRngs,
     /// The node, if any, that the crowd is flooding with requests.
@@ -71,7 +73,8 @@ impl World {
         let nodes = RefCell::default();
         actix_rt::spawn(net.clone().run());
         let rushed = Cell::default();
-        let world = Self { log, net, plan, rngs, rushed, nodes, deaths, folder };
+        let rows = Rows::new(log.clone());
+        let world = Self { log, net, plan, rows, rngs, rushed, nodes, deaths, folder };
         for _ in 0..world.plan.nodes {
             let _ = world.add_node();
         }
@@ -84,7 +87,7 @@ impl World {
         let id = nodes.last_key_value().map_or(NodeId(1), |(last, _)| last.next());
         let path = self.folder.path().join(format!("node-{id}"));
         std::fs::create_dir_all(path.join("snap")).expect("create snapshot directory");
-        let node = SimNode::new(id, &self.plan, (&self.net, &self.deaths.0), path);
+        let node = SimNode::new(id, &self.plan, (&self.net, &self.deaths.0, &self.rows), path);
         self.net.settle(node.store, id);
         nodes.insert(id, node);
         id
@@ -181,6 +184,17 @@ impl World {
         } else {
             gate.open();
             self.net.release(id);
+        }
+    }
+
+    /// Cuts or mends all links to and from a node.
+    pub fn set_isolated(&self, id: NodeId, is_isolated: bool) {
+        let others = self.ids().into_iter().filter(|other| *other != id);
+        for link in others.flat_map(|other| [(id, other), (other, id)]) {
+            match is_isolated {
+                true => self.net.cut(link),
+                false => self.net.mend(link),
+            }
         }
     }
 
@@ -297,26 +311,18 @@ impl World {
     /// Returns the newest descriptor that any replica has for the Region containing `key`.
     #[must_use]
     pub fn shape_of(&self, key: &Key) -> Option<Region> {
+        self.newest_shape(|shape| shape.range.contains(key))
+    }
+
+    /// Returns the newest of the running replicas' descriptors that satisfy `is_wanted`.
+    pub(super) fn newest_shape(&self, is_wanted: impl Fn(&Region) -> bool) -> Option<Region> {
         let nodes = self.nodes.borrow();
         let lives = nodes.values().filter(|node| node.is_up()).filter_map(|n| n.life.as_ref());
         let handles = lives.flat_map(|life| life.store.router.list());
-        let shapes = handles.filter_map(|(_, handle)| Some(handle.view.delegate()?.region.clone()));
-        let of_key = shapes.filter(|shape| shape.range.contains(key));
-        of_key.max_by_key(|shape| (shape.epoch.version, shape.epoch.conf_ver))
-    }
-
-    /// Returns whether each Region has enough voters, and data on exactly its members' Stores.
-    #[must_use]
-    pub fn is_placed(&self) -> bool {
-        let (shapes, nodes) = (self.shapes(), self.nodes.borrow());
-        shapes.len() == 2 * self.plan.regions as usize + 1
-            && shapes.iter().all(|(region, shape)| {
-                let wanted: BTreeSet<StoreId> = shape.peers.iter().map(|peer| peer.store).collect();
-                let found = nodes.values().filter(|n| state::has_data(&*n.disk.engine, *region));
-                let found: BTreeSet<StoreId> = found.map(|node| node.store).collect();
-                let are_voters = shape.peers.iter().all(|peer| peer.role == PeerRole::Voter);
-                are_voters && wanted == found && wanted.len() >= self.plan.replicas as usize
-            })
+        let delegates = handles.filter_map(|(_, handle)| handle.view.delegate());
+        let wanted = delegates.filter(|d| !d.region.peers.is_empty() && is_wanted(&d.region));
+        let newest = wanted.max_by_key(|d| (d.region.epoch.version, d.region.epoch.conf_ver));
+        newest.map(|delegate| delegate.region.clone())
     }
 
     /// Returns the nodes that repeatedly fail to start.
@@ -369,6 +375,14 @@ impl World {
         found
     }
 
+    /// Returns the replicas that are out of service on nodes where no fault aims at that.
+    #[must_use]
+    pub fn halted_without_cause(&self) -> Vec<(NodeId, String)> {
+        let mut found = self.out_of_service();
+        found.retain(|(node, _)| self.plan.ailing != Some(*node));
+        found
+    }
+
     /// Returns the Raft logs of all replicas that have data, including those on nodes that are
     /// down. Returns `None` while an aborted node has yet to lose its unsynced writes.
     #[must_use]
@@ -385,7 +399,7 @@ impl World {
         Some(nodes.values().flat_map(of_node).collect())
     }
 
-    /// Encodes workload key `number`. Consecutive numbers map to different Regions.
+    /// Encodes workload key `number`. Consecutive numbers start out in different Regions.
     #[must_use]
     pub fn key(number: u32) -> Key {
         const FIRST_BYTES: [u8; REGIONS as usize] = [0x30, 0x41, 0x7a, 0xc3];

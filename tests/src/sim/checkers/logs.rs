@@ -239,7 +239,10 @@ impl LogWatch {
         let voters = first.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let voters: BTreeSet<PeerId> = voters.map(|peer| peer.id).collect();
         let holders = views.iter().filter(is_held).filter(|view| voters.contains(&view.peer));
-        let holders = holders.count();
+        // A voter may have the entry without having a row: a crash has undone its split, or it has
+        // been absorbed.
+        let is_unseen = |voter: &&PeerId| views.iter().all(|view| view.peer != **voter);
+        let holders = holders.count() + voters.iter().filter(is_unseen).count();
         if index > behind && holders * 2 <= voters.len() {
             self.tell(first, &format!("entry {index} is committed but on only {holders} disks"));
         }

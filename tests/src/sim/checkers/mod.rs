@@ -6,9 +6,11 @@
 //! | [`state`] | replicas that applied the same entries hold the same data |
 //! | [`logs`] | Raft logs match; committed entries persist on a majority |
 //! | [`order`] | timestamps follow real time; one leader and vote per term; one lease at a time |
+//! | [`ranges`] | one holder per key and Store; one serving leader per key; versions grow |
 //! | [`txn`] | transaction isolation, ordering, bank balances and idempotency |
 pub mod linear;
 pub mod logs;
 pub mod order;
+pub mod ranges;
 pub mod state;
 pub mod txn;

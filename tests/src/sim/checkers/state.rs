@@ -1,4 +1,5 @@
 //! Replicas that applied the same entries hold the same data.
+use super::ranges::Holder;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use troupe_pd_actor::core::rows::GC;
@@ -53,6 +54,29 @@ pub(crate) fn regions(engine: &dyn KvEngine) -> Vec<RegionId> {
         });
     scanned.expect("in-memory reads succeed");
     found
+}
+
+/// Returns the replicas that hold keys in `engine`.
+#[must_use]
+pub fn holders(engine: &dyn KvEngine) -> Vec<Holder> {
+    let holder = |region| {
+        let state = read_replica_state(engine, region).expect("the row decodes")?;
+        let range = match &state {
+            ReplicaState::Normal { region, .. } | ReplicaState::Quarantined { region, .. } => {
+                region.range.clone()
+            }
+            ReplicaState::Applying { manifest, .. } => manifest.region.range.clone(),
+            _ => return None,
+        }; // RANGE
+        let shape = match state {
+            ReplicaState::Normal { region, .. } | ReplicaState::Quarantined { region, .. } => {
+                Some(region)
+            }
+            _ => None,
+        };
+        Some(Holder { region, range, shape })
+    };
+    regions(engine).into_iter().filter_map(holder).collect()
 }
 
 /// Returns whether [`replicas`] would list a replica of `region` in `engine`, without hashing it.

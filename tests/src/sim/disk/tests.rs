@@ -8,6 +8,11 @@ use troupe_storage::raft_log::RegionLogWrite;
 
 const REGION: RegionId = RegionId(7);
 
+fn empty_disk() -> Arc<Disk> {
+    let log = Arc::new(EventLog::new(Instant::now(), false));
+    Disk::new(NodeId(1), log.clone(), Rows::new(log))
+}
+
 fn append(index: u64) -> LogBatch {
     let entry = Entry { index, term: 1, ..Entry::default() };
     LogBatch {
@@ -22,7 +27,7 @@ fn append(index: u64) -> LogBatch {
 /// (`None` if the process died), the last index after a restart, and any violations.
 fn meet(mishap: DiskFault) -> (Option<bool>, u64, Vec<String>) {
     failure::intercept_abort(|_| {});
-    let disk = Disk::new(NodeId(1), Arc::new(EventLog::new(Instant::now(), false)));
+    let disk = empty_disk();
     let life = disk.mount(&Power::default());
     life.append(append(1)).unwrap();
     disk.plan(mishap, 0);
@@ -60,7 +65,7 @@ async fn writing_after_a_failed_sync_is_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_process_writes_nothing() {
-    let disk = Disk::new(NodeId(1), Arc::new(EventLog::new(Instant::now(), false)));
+    let disk = empty_disk();
     let power = Power::default();
     let life = disk.mount(&power);
     power.cut();

@@ -17,7 +17,7 @@ use troupe_types::{Key, NodeId, Timestamp};
 /// Initial balance of each account.
 const INITIAL_BALANCE: i64 = 100;
 
-fn account(number: u32) -> Key {
+pub(super) fn account(number: u32) -> Key {
     key("account", number)
 }
 

@@ -44,7 +44,7 @@ use std::time::Duration;
 use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError};
 use troupe_actors::runtime::env::Rngs;
 use troupe_actors::runtime::supervision::life::panic_message;
-use troupe_types::key::txn_key;
+use troupe_types::key::{COORDINATOR_KEYSPACE, LEASE_BINDINGS, txn_key};
 use troupe_types::request::Consistency;
 use troupe_types::txn::session::{TxnMode, TxnSettings};
 use troupe_types::{Class, Key, NodeId, Timestamp};
@@ -55,10 +55,17 @@ const FIRST_BYTES: [u8; 4] = [0x30, 0x41, 0x7a, 0xc3];
 /// Number of clients that compete to insert the same keys.
 const SEAT_CLIENTS: u32 = 2;
 
-/// Returns key `number` for a kind of data. The number determines the Region.
+/// Returns key `number` for a kind of data. The number determines the initial Region.
 fn key(kind: &str, number: u32) -> Key {
     let first = FIRST_BYTES[number as usize % FIRST_BYTES.len()];
     txn_key(0, &[&[first][..], format!("-{kind}-{number:03}").as_bytes()].concat())
+}
+
+/// Returns keys that the workloads use often, for splitting Regions between them.
+pub(super) fn busy_keys() -> Vec<Key> {
+    let lists = (0..8).map(lists::list_key);
+    let accounts = (0..6).map(bank::account);
+    lists.chain(accounts).chain([txn_key(COORDINATOR_KEYSPACE, LEASE_BINDINGS)]).collect()
 }
 
 /// A seed's workload mix: the numbers of lists, accounts and clients of each kind.
