@@ -96,6 +96,7 @@ fn every_kind_of_event_once() {
     assert_eq!(report.events.len(), Kind::ROUND.len());
     assert_eq!((report.history.lost, report.history.undecided), (0, 0));
     assert!(report.answered > 1_000, "too few requests completed");
+    assert!(report.reshaped.merges > 0, "no Region was split and merged again");
     assert!(report.replicas >= 3 * 7, "three replicas of each Region were compared");
 }
 

@@ -1,20 +1,24 @@
 //! Deliberate bugs that the simulator must catch: `make mutants`. A mutant that survives all its
 //! seeds means that a fault, workload or checker is missing.
+use std::time::Duration;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
 use troupe_tests::sim::faults::Kind;
+use troupe_tests::sim::reshape::{Blow, Move, Reshaping};
 use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 11] = [
+const PROMISES: [&str; 13] = [
     "is not linearizable",
     "logs match",
     "one vote per term",
     "one leader per term",
     "replicas are equal",
     "timestamps grow",
-    "entries with an old epoch took effect",
+    "every key has one owner",
+    "no replica halts without cause",
+    "only injected faults cause panics",
     "transaction guarantees hold",
     "clients see no unexpected replies",
     "replicas catch up under write load",
@@ -24,21 +28,33 @@ const PROMISES: [&str; 11] = [
 /// The kind of scenario generated from a seed.
 #[derive(Clone, Copy, Debug)]
 enum World {
-    /// Random faults, biased towards these kinds.
+    /// Random faults, biased towards these kinds, on a fixed set of Regions.
     Random(&'static [Kind]),
+    /// Splits and merges in quick succession, with no faults other than those aimed at them.
+    Reshaped(Reshaping),
+}
+
+/// The base for [`World::Reshaped`].
+const BUSY: Reshaping =
+    Reshaping { pause_ms: 300, rest_ms: 500, prelude: Duration::from_secs(25), ..Reshaping::NONE };
+
+/// Returns a world in which `blows` are aimed at `moves` in the raw key space.
+fn raw(moves: &'static [Move], blows: &'static [Blow]) -> World {
+    World::Reshaped(Reshaping { raw: moves, blows, ..BUSY })
 }
 
 /// Runs a seed on its own thread, with or without a mutant. Returns the failure, if any.
 fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let running = std::thread::spawn(move || {
         plant(mutant);
-        match world {
-            World::Random(likes) => {
-                let options = RunOptions { likes, ..RunOptions::of_seed(seed) };
-                let result = try_run(options);
-                result.err().map(|violation| violation.verdict)
+        let usual = RunOptions::of_seed(seed);
+        let options = match world {
+            World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
+            World::Reshaped(plan) => {
+                RunOptions { rage: Duration::ZERO, reshaping: Some(plan), ..usual }
             }
-        }
+        };
+        try_run(options).err().map(|violation| violation.verdict)
     });
     running.join().unwrap_or_else(|panic| Some(panic_message(panic.as_ref())))
 }
@@ -121,10 +137,14 @@ fn noop_skipped_is_caught() {
     );
 }
 
-/// Every seed replays entries with a stale epoch.
+/// Needs a new leader to take writes before it has applied its predecessor's split.
 #[test]
 fn epoch_unchecked_is_caught() {
-    is_caught(Mutant::EpochUnchecked, World::Random(&[Kind::Transfer, Kind::Heal]), 50);
+    is_caught(
+        Mutant::EpochUnchecked,
+        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Transfer]),
+        20,
+    );
 }
 
 /// The lost vote is visible on disk after any restart in the same term.
@@ -204,4 +224,125 @@ fn commit_overlooked_is_caught() {
 #[test]
 fn readers_unvalidated_is_caught() {
     is_caught(Mutant::ReadersUnvalidated, World::Random(&[Kind::Heal]), 25);
+}
+
+/// Needs the leader's apply thread to hang until the child has a leader elsewhere.
+#[test]
+fn lease_kept_in_split_is_caught() {
+    is_caught(Mutant::LeaseKeptInSplit, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
+}
+
+/// Needs a client with the parent's route to read a key that the child has changed elsewhere.
+#[test]
+fn version_unchecked_is_caught() {
+    is_caught(
+        Mutant::VersionUnchecked,
+        raw(&[Move::SplitThenMerge], &[Blow::Transfer, Blow::SlowApply]),
+        10,
+    );
+}
+
+/// Needs the source's leader to apply Absorb later than the target's leader.
+#[test]
+fn frozen_serves_is_caught() {
+    is_caught(
+        Mutant::FrozenServes,
+        raw(&[Move::SplitThenMerge], &[Blow::Transfer, Blow::SlowApply]),
+        10,
+    );
+}
+
+/// Needs a crash to undo a split after the child has voted.
+#[test]
+fn child_log_reset_is_caught() {
+    is_caught(
+        Mutant::ChildLogReset,
+        raw(&[Move::SplitThenMerge], &[Blow::Crash, Blow::PowerCut]),
+        10,
+    );
+}
+
+/// Needs a crash to undo a step that the Store cannot learn of again from its leader.
+#[test]
+fn parent_commit_volatile_is_caught() {
+    is_caught(
+        Mutant::ParentCommitVolatile,
+        raw(&[Move::SplitThenMerge], &[Blow::Crash, Blow::PowerCut]),
+        10,
+    );
+}
+
+/// Needs a message for a child to reach a Store that lags behind the split.
+#[test]
+fn newcomer_under_parent_is_caught() {
+    is_caught(
+        Mutant::NewcomerUnderParent,
+        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Strand]),
+        10,
+    );
+}
+
+/// Needs a child's snapshot to reach a Store that still has older Regions in its place.
+#[test]
+fn overlap_unchecked_is_caught() {
+    is_caught(Mutant::OverlapUnchecked, raw(Move::ALL, &[Blow::SlowApply, Blow::Strand]), 10);
+}
+
+/// Needs a Store to miss Freeze, and then to apply Absorb.
+#[test]
+fn seal_by_majority_is_caught() {
+    is_caught(Mutant::SealByMajority, raw(&[Move::SplitThenMerge], &[Blow::Strand]), 10);
+}
+
+/// Needs a crash to undo Absorb.
+#[test]
+fn source_log_forgotten_early_is_caught() {
+    is_caught(Mutant::SourceLogForgottenEarly, raw(&[Move::SplitThenMerge], &[Blow::Crash]), 10);
+}
+
+/// Any merge removes a source before its target has absorbed it.
+#[test]
+fn source_removed_early_is_caught() {
+    is_caught(Mutant::SourceRemovedEarly, raw(&[Move::SplitThenMerge], &[]), 10);
+}
+
+/// Needs the source to apply Cancel before its target applies Absorb.
+#[test]
+fn cancel_after_seal_is_caught() {
+    is_caught(Mutant::CancelAfterSeal, raw(&[Move::SplitThenMerge], &[]), 10);
+}
+
+/// Needs a write to reach a frozen source, with the frozen epoch.
+#[test]
+fn writes_behind_freeze_is_caught() {
+    is_caught(
+        Mutant::WritesBehindFreeze,
+        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Transfer]),
+        10,
+    );
+}
+
+/// Needs a read at the source, and a prewrite at a target that is led elsewhere, right after Absorb.
+#[test]
+fn max_ts_kept_in_merge_is_caught() {
+    is_caught(
+        Mutant::MaxTsKeptInMerge,
+        World::Reshaped(Reshaping {
+            txn: &[Move::Split],
+            under_commits: 100,
+            blows: &[Blow::Transfer],
+            ..BUSY
+        }),
+        10,
+    );
+}
+
+/// Needs a locked key to be split off, written at the child, and merged back in the same term.
+#[test]
+fn memory_locks_kept_is_caught() {
+    is_caught(
+        Mutant::MemoryLocksKept,
+        World::Reshaped(Reshaping { under_commits: 100, ..BUSY }),
+        10,
+    );
 }

@@ -16,6 +16,7 @@
 //! | [`api`], [`text`] | raw operations over HTTP and their outcomes; value encoding |
 //! | [`load`] | clients and history windows |
 //! | [`txn_api`], [`txns`] | transactional clients and their history |
+//! | [`reshape`] | splits and merges throughout a run |
 //! | [`event`] | fault events, generated from the seed |
 //! | [`inject`] | injecting and healing faults |
 //! | [`snapshots`], [`moment`] | events that force snapshots; stages of snapshot installation |
@@ -41,6 +42,7 @@ pub mod options;
 pub mod recovery;
 pub mod regions;
 pub mod report;
+pub mod reshape;
 pub mod run;
 pub mod snapshots;
 pub mod text;

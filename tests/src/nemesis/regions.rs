@@ -76,25 +76,38 @@ pub async fn region(nodes: &Nodes, node: usize, id: u64) -> Option<Shape> {
 
 /// Returns the id of the Region that contains a raw key.
 pub async fn region_of(nodes: &Nodes, node: usize, key: &[u8]) -> Option<u64> {
+    region_in(nodes, node, "raw", key).await
+}
+
+/// Returns the id of the Region that contains a key of `space`.
+pub async fn region_in(nodes: &Nodes, node: usize, space: &str, key: &[u8]) -> Option<u64> {
     let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    let path = format!("/v1/regions?space=raw&kenc=hex&key={key}");
+    let path = format!("/v1/regions?space={space}&kenc=hex&key={key}");
     get(nodes, node, &path).await?["items"][0]["id"].as_u64()
 }
 
-/// Waits, for each Region, until all replicas reach the highest applied index first observed.
+/// Lists all Regions, retrying until `deadline`.
+///
+/// # Errors
+/// Fails if `node` has not replied by then.
+pub async fn list(nodes: &Nodes, node: usize, deadline: Instant) -> Result<Vec<Json>, String> {
+    loop {
+        match get(nodes, node, &format!("/v1/regions?limit={MAX_REGIONS}")).await {
+            Some(all) => return Ok(all["items"].as_array().cloned().unwrap_or_default()),
+            None if Instant::now() > deadline => return Err("cannot list Regions".to_owned()),
+            None => tokio::time::sleep(POLL).await,
+        }
+    }
+}
+
+/// Waits, for each Region, until all replicas reach the highest applied index first observed, or
+/// the Region has been merged away.
 ///
 /// # Errors
 /// Fails on timeout, naming the lagging Region.
 pub async fn until_caught_up(nodes: &Nodes, node: usize, patience: Duration) -> Result<(), String> {
     let deadline = Instant::now() + patience;
-    let all = loop {
-        match get(nodes, node, &format!("/v1/regions?limit={MAX_REGIONS}")).await {
-            Some(all) => break all,
-            None if Instant::now() > deadline => return Err("cannot list Regions".to_owned()),
-            None => tokio::time::sleep(POLL).await,
-        }
-    };
-    for id in all["items"].as_array().into_iter().flatten().filter_map(|one| one["id"].as_u64()) {
+    for id in list(nodes, node, deadline).await?.iter().filter_map(|one| one["id"].as_u64()) {
         let mut target = None;
         loop {
             let now = region(nodes, node, id).await;
@@ -105,6 +118,8 @@ pub async fn until_caught_up(nodes: &Nodes, node: usize, patience: Duration) -> 
                 if target.is_some() && level == now.replicas.len() {
                     break;
                 }
+            } else if list(nodes, node, deadline).await?.iter().all(|one| one["id"] != id) {
+                break;
             }
             if Instant::now() > deadline {
                 let limit = patience.as_secs();

@@ -1,6 +1,7 @@
 //! Text and JSON reports for a run.
 use super::event::Kind;
 use super::load::Window;
+use super::reshape::Reshaped;
 use super::verdict::WindowVerdict;
 use crate::sim::checkers::txn::book::{Counts, Verdict};
 use crate::workload::Record;
@@ -50,6 +51,7 @@ pub struct Report {
     pub codes: BTreeMap<String, u64>,
     /// Number of snapshots installed.
     pub snapshots: usize,
+    pub reshaped: Reshaped,
     /// Replicas that were compared at the end.
     pub replicas: usize,
     /// Number of replica pairs with the same applied index.
@@ -87,6 +89,7 @@ impl Report {
             txn_codes: BTreeMap::new(),
             codes: BTreeMap::new(),
             snapshots: 0,
+            reshaped: Reshaped::default(),
             replicas: 0,
             level_pairs: 0,
             wrong: Vec::new(),
@@ -146,7 +149,8 @@ impl Report {
     pub fn judgement(&self) -> Judgement {
         let shows_little = self.answers_per_s() < MIN_OPS_PER_S
             || self.unknown_share() > MAX_UNKNOWN_SHARE
-            || self.history.undecided > 0;
+            || self.history.undecided > 0
+            || self.reshaped.merges == 0;
         match (self.wrong.is_empty(), shows_little) {
             (false, _) => Judgement::Violated,
             (true, true) => Judgement::Void,
@@ -187,6 +191,8 @@ impl Report {
             "acknowledged_lost": self.history.lost,
             "large_values_written": self.history.large,
             "snapshots_installed": self.snapshots,
+            "splits": self.reshaped.splits,
+            "merges": self.reshaped.merges,
             "windows": self.windows,
             "keys_linearizable": self.history.linearizable,
             "keys_undecided": self.history.undecided,
@@ -272,6 +278,8 @@ impl fmt::Display for Report {
         let (lost, written, large) = (history.lost, history.acknowledged, history.large);
         writeln!(f, "lost writes         {lost} of {written} acknowledged ({large} large)")?;
         writeln!(f, "snapshots installed {}", self.snapshots)?;
+        let Reshaped { splits, merges } = self.reshaped;
+        writeln!(f, "Regions             {splits} splits, {merges} merges")?;
         writeln!(
             f,
             "history             {} keys linearizable, {} undecided, in {} windows; at most {} \
@@ -291,7 +299,7 @@ impl fmt::Display for Report {
             Judgement::Void => write!(
                 f,
                 "void (seed {}): a run needs {MIN_OPS_PER_S} operations/s, at most {} % unknown \
-                 outcomes and no undecided keys; logs are in {}",
+                 outcomes, no undecided keys and a completed merge; logs are in {}",
                 self.seed,
                 MAX_UNKNOWN_SHARE * 100.0,
                 self.folder.display()

@@ -6,6 +6,7 @@ use super::load::{KEYS, Load, Window};
 use super::recovery::{LIVENESS, read_all, until_level, until_serving};
 use super::regions::until_caught_up;
 use super::report::{CompletedEvent, Report};
+use super::reshape::Reshaper;
 use super::snapshots::shorten_logs;
 use super::txns::TxnLoad;
 use super::verdict::{WindowVerdict, check_replicas, check_window, level_pairs, stored};
@@ -18,7 +19,7 @@ use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_config::Config;
 
 const NODES: usize = 3;
-/// Number of Regions per key space.
+/// Initial number of Regions per key space.
 const REGIONS: u32 = 6;
 /// A window closes after this many events.
 const WINDOW_EVENTS: usize = 10;
@@ -70,6 +71,8 @@ pub async fn run(options: RunOptions) -> Report {
 impl Run {
     async fn everything(&mut self) {
         let mut clients = self.load.start();
+        let reshaper = Reshaper::new(self.cluster.urls()).await;
+        clients.extend(reshaper.start(&SeededRngs::new(self.options.seed)));
         match self.txns.start().await {
             Ok(more) => clients.extend(more),
             Err(why) => self.report.wrong.push(why),
@@ -79,6 +82,7 @@ impl Run {
         {
             self.report.wrong.push(why);
         }
+        reshaper.stop();
         self.load.stop();
         self.txns.stop();
         for client in clients {
@@ -89,6 +93,12 @@ impl Run {
         self.report.load_time = self.started.elapsed();
         self.windows.push(self.load.current());
         // If the cluster has failed, skip the final reads and check the history recorded so far.
+        if self.report.wrong.is_empty() {
+            match reshaper.settle().await {
+                Ok(reshaped) => self.report.reshaped = reshaped,
+                Err(why) => self.report.wrong.push(why),
+            }
+        }
         if self.report.wrong.is_empty() {
             self.report.wrong.extend(self.txns.final_checks().await.err());
         }

@@ -95,14 +95,14 @@ async fn until_logs_are_truncated(load: &Load, others: &[usize]) -> Result<(), S
         async move {
             let id = region_of(nodes, others[0], &key).await?;
             let now = region(nodes, others[0], id).await?;
-            (now.standings.len() == others.len()).then_some(now.standings)
+            (now.standings.len() == others.len()).then_some((id, now.standings))
         }
     };
-    // For each key, the highest log index that the down node can have.
-    let mut marks: BTreeMap<u32, u64> = BTreeMap::new();
-    let mut cut: BTreeSet<u32> = BTreeSet::new();
+    // For each Region, the highest log index that the down node can have.
+    let mut marks: BTreeMap<u64, u64> = BTreeMap::new();
+    let (mut marked, mut cut) = (BTreeSet::new(), BTreeSet::new());
     while cut.len() < PROBES as usize {
-        let puts = (KEYS..KEYS + PROBES).filter(|key| marks.contains_key(key)).map(|key| {
+        let puts = (KEYS..KEYS + PROBES).filter(|key| marked.contains(key)).map(|key| {
             let node = others[usize::try_from(key).unwrap() % others.len()];
             let put = Op::Put(large(load.value(), BULK_KIB));
             load.ask(&window, PROBER, node, (key, put), Freshness::Leader, Duration::from_secs(5))
@@ -110,9 +110,10 @@ async fn until_logs_are_truncated(load: &Load, others: &[usize]) -> Result<(), S
         join_all(puts).await;
         let found = join_all((KEYS..KEYS + PROBES).map(logs)).await;
         for (key, logs) in (KEYS..).zip(found) {
-            let Some(logs) = logs else { continue };
+            let Some((region, logs)) = logs else { continue };
             let last = logs.iter().map(|log| log.last).max().unwrap();
-            let mark = *marks.entry(key).or_insert(last);
+            let mark = *marks.entry(region).or_insert(last);
+            marked.insert(key);
             if logs.iter().all(|log| log.first > mark + 1) {
                 cut.insert(key);
             }

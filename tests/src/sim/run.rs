@@ -11,7 +11,7 @@ use super::log::Place;
 use super::net::millis;
 use super::plan::Plan;
 use super::rage::FaultInjector;
-use super::reshape::Reshaper;
+use super::reshape::{Reshaper, Reshaping};
 use super::txn::TxnClients;
 use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
@@ -37,8 +37,8 @@ pub struct RunOptions {
     pub clients: u32,
     /// Fault kinds to favour.
     pub likes: &'static [Kind],
-    /// Adjusts the seed's plan, to aim a run at something.
-    pub adjust: fn(Plan) -> Plan,
+    /// Replaces the splits and merges that the seed would choose.
+    pub reshaping: Option<Reshaping>,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -52,7 +52,7 @@ impl RunOptions {
             rage: Duration::from_secs(30),
             clients: 5,
             likes: &[],
-            adjust: |plan| plan,
+            reshaping: None,
             is_printing: false,
         }
     }
@@ -190,7 +190,8 @@ fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {
 pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
         OWN_PANIC.set(None);
-        let plan = (options.adjust)(Plan::wild(options.seed));
+        let mut plan = Plan::wild(options.seed);
+        plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
         let world = Rc::new(World::new(plan, options.is_printing));
         let rage = FaultInjector::new(&world);
         let result = AssertUnwindSafe(inside(&world, &rage, options)).catch_unwind().await;

@@ -69,7 +69,7 @@ fn stored_number(row: Option<bytes::Bytes>) -> u64 {
     row.map_or(0, |stored| number(&RawValue::decode(&stored).unwrap().value))
 }
 
-fn number(value: &[u8]) -> u64 {
+pub fn number(value: &[u8]) -> u64 {
     std::str::from_utf8(value).unwrap().parse().unwrap()
 }
 

@@ -139,9 +139,6 @@ impl RangeWatch {
 
     /// Checks a descriptor whose leader holds a lease right now.
     pub fn leased(&mut self, now: &Region) {
-        if now.is_frozen() {
-            return;
-        }
         let is_same =
             |other: &Region| (other.id, other.epoch.version) == (now.id, now.epoch.version);
         let is_later = |other: &&Region| {

@@ -37,6 +37,8 @@ pub struct Reshaping {
     pub pause_ms: u64,
     /// Percentage of changes that PD carries out. The others go straight to a leader.
     pub by_pd: u64,
+    /// Percentage of slow transactions whose keys change their Region between two commands.
+    pub under_commits: u64,
     /// Faults to aim at steps. Empty for none.
     pub blows: &'static [Blow],
     /// Maximum pause between two blows.
@@ -53,6 +55,7 @@ impl Reshaping {
         txn: &[],
         pause_ms: 1_000,
         by_pd: 0,
+        under_commits: 0,
         blows: &[],
         rest_ms: 2_000,
         prelude: Duration::ZERO,
@@ -69,6 +72,7 @@ impl Reshaping {
             txn: Move::ALL,
             pause_ms: one_of(rng, &[200, 1_000, 1_000, 3_000]),
             by_pd: one_of(rng, &[0, 30, 30, 100]),
+            under_commits: one_of(rng, &[0, 20, 50]),
             blows: one_of(rng, &[&[], Blow::ALL, Blow::ALL, &Blow::ALL[one..=one]]),
             rest_ms: one_of(rng, &[2_000, 6_000]),
             prelude: Duration::from_secs(one_of(rng, &[3, 12])),

@@ -1,5 +1,5 @@
 //! Slow coordinators that send commands directly to one Region at a time. Between commands, locks
-//! expire, readers push commit timestamps, leaders change and resolvers intervene. Some
+//! expire, readers push commit timestamps, leaders change, Regions merge and resolvers intervene. Some
 //! coordinators disappear midway, and duplicates arrive seconds late. All guarantees must still hold.
 use super::draw::Draw;
 use super::lists::{from_bytes, list_key, list_of};
@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::time::Instant;
 use troupe_actors::client::kv_service::{CallOptions, KvService};
+use troupe_types::request::AdminCommand;
 use troupe_types::txn::session::CommitProtocol;
 use troupe_types::txn::{
     Assertion, Mutation, MutationOp, PessimisticAction, PessimisticLock, Prewrite, TxnCommand,
@@ -54,6 +55,9 @@ enum Pace {
     /// A read of the keys to be written, then a leader change. The next command is the first that
     /// the new leader receives.
     Transfer,
+    /// A read of the keys to be written, then a merge that moves the key to another Region. The next
+    /// command is the first that the target receives for it. A locked key is split off first.
+    Merge,
 }
 
 /// Outcome of the prewrite phase.
@@ -135,7 +139,10 @@ impl TxnClients {
             protocol,
             for_update_ts: if is_pessimistic { start_ts } else { Timestamp::ZERO },
             lock_ttl_ms,
-            pace: draw.one_of(&[Pace::Brisk, Pace::Slow, Pace::Slow, Pace::Transfer]),
+            pace: match draw.below(100) < self.world.plan.reshaping.under_commits {
+                true => Pace::Merge,
+                false => draw.one_of(&[Pace::Brisk, Pace::Slow, Pace::Slow, Pace::Transfer]),
+            },
             committed: Rc::default(),
         })
     }
@@ -285,6 +292,7 @@ impl TxnClients {
                 tokio::time::sleep(draw.ms(1, high)).await;
             }
             Pace::Transfer => self.hand_over(draw, plan, key).await,
+            Pace::Merge => self.merge_away(draw, plan, key).await,
         }
     }
 
@@ -299,6 +307,29 @@ impl TxnClients {
         let is_same =
             || self.newest_leader(key).is_none_or(|newest_leader| newest_leader.term <= led.term);
         while is_same() && Instant::now() < end {
+            tokio::time::sleep(millis(2)).await;
+        }
+    }
+
+    async fn merge_away(&self, draw: &mut Draw, plan: &Plan, key: &Key) {
+        let world = &self.world;
+        let keys = std::slice::from_ref(key);
+        if plan.for_update_ts > Timestamp::ZERO
+            && let Some(parent) = world.shape_of(key)
+            && let Some(split) = world.plan_split(&parent, keys).await
+        {
+            world.order(&parent, split);
+            // Other clients may write the key at the child meanwhile.
+            tokio::time::sleep(draw.ms(100, 2_000)).await;
+        }
+        let _ = self.snapshot_lists(draw, plan.client, &plan.lists).await;
+        let start = world.shape_of(key).map(|source| source.range.start);
+        let Some((target, source)) = start.and_then(|start| world.neighbours_at(&start)) else {
+            return;
+        };
+        let (id, end) = (source.id, Instant::now() + draw.ms(200, 1_500));
+        world.order(&target, AdminCommand::Merge { source: Box::new(source) });
+        while world.shape_of(key).is_some_and(|owner| owner.id == id) && Instant::now() < end {
             tokio::time::sleep(millis(2)).await;
         }
     }
@@ -334,7 +365,7 @@ impl TxnClients {
         command: &TxnCommand,
     ) -> CommandOutcome {
         let tries = draw.one_of(&[1, TRIES]);
-        if let Pace::Transfer = plan.pace {
+        if let Pace::Transfer | Pace::Merge = plan.pace {
             return self.send_with_retries(key, command, (tries * EAGER, millis(3))).await;
         }
         self.send_with_backoff(key, command, tries).await
