@@ -89,7 +89,7 @@ pub enum TxnCommand {
         generation: u64,
     },
     /// Replicates the Region's in-memory pessimistic locks and stops keeping new ones in memory,
-    /// because the leader is about to step down. Returns [`TxnReply::Done`].
+    /// because the leader is about to step down or give up keys. Returns [`TxnReply::Done`].
     PersistLocks {
         /// The leader's term. The command has no effect in any other term.
         term: Term,

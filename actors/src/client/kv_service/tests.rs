@@ -1,6 +1,8 @@
 //! Tests of the service layer against scripted Regions and a scripted PD (`fake.rs`). Its pure
 //! parts have table-driven tests (`tables.rs`).
 mod fake;
+mod layout;
+mod range_changes;
 mod raw_cas;
 mod tables;
 mod txn;

@@ -12,13 +12,14 @@ use crate::replica::snapshot::{
 };
 use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{Store, StoreMessage};
-use crate::replica::txn_scheduler::SchedulerMessage;
-use crate::replica::txn_scheduler::core::Input as SchedulerInput;
+use crate::replica::txn_scheduler::core::{Input as SchedulerInput, Tenure};
+use crate::replica::txn_scheduler::{SchedulerMessage, Waiter as SchedulerWaiter};
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
 use crate::runtime::env::FaultPoint;
 use crate::runtime::trace;
 use crate::transport::{OutgoingSnapshot, Transport};
 use bytes::Bytes;
+use hand_over::HandOvers;
 use protobuf::Message as _;
 use raft::eraftpb;
 use std::collections::BTreeMap;
@@ -29,7 +30,7 @@ use troupe_storage::failure::RegionScope;
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{AdminCommand, RegionReply};
-use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, Term, TraceTags};
+use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, TraceTags};
 
 mod hand_over;
 mod traces;
@@ -57,10 +58,9 @@ pub struct RegionPeer {
     core: RegionCore<Waiter>,
     view: Arc<RegionView>,
     parts: PeerParts,
-    /// The term in which this replica serves as leader, as last reported to the scheduler.
-    serves: Option<Term>,
-    /// Number of leader transfers waiting for locks to be replicated; see `hand_over.rs`.
-    pending_transfers: usize,
+    /// The tenure in which this replica serves as leader, as last reported to the scheduler.
+    serves: Option<Tenure>,
+    hand_overs: HandOvers,
     traces: EntryTraces,
     out: Vec<Output<Waiter>>,
 }
@@ -85,7 +85,7 @@ impl RegionPeer {
             view,
             parts,
             serves: None,
-            pending_transfers: 0,
+            hand_overs: HandOvers::default(),
             traces: EntryTraces::default(),
             out: Vec::new(),
         }
@@ -140,8 +140,9 @@ impl RegionPeer {
             Output::Publish(delegate) => {
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
-                self.view.publish(delegate.clone());
+                // In this order, the scheduler hears of a tenure before any command that ran in it.
                 self.notify_leader_change(&delegate);
+                self.view.publish(delegate);
             }
             Output::Lease(until) => self.view.set_lease(until),
             Output::Compact(through) => {
@@ -168,23 +169,23 @@ impl RegionPeer {
         }
     }
 
-    /// Notifies the scheduler of a leadership change, for transactional Regions only.
+    /// Tells the scheduler when a transactional Region's tenure begins or ends.
     fn notify_leader_change(&mut self, delegate: &Delegate) {
-        let serves = delegate.may_serve.then_some(delegate.term);
+        let serves = delegate.may_serve.then(|| Tenure::of(&delegate.region, delegate.term));
         let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
-        if is_txn && serves != self.serves {
-            self.serves = serves;
-            self.tell_scheduler(delegate.leader);
+        if !is_txn || serves == self.serves {
+            return;
         }
+        self.serves = serves;
+        let Delegate { region, term, leader, .. } = delegate.clone();
+        self.tell_scheduler(match serves {
+            Some(_) => SchedulerInput::Led { region: Box::new(region), term },
+            None => SchedulerInput::LeadLost { region: region.id, leader },
+        });
     }
 
-    /// Tells the scheduler whether this replica serves as leader, and otherwise which replica does.
-    fn tell_scheduler(&self, leader: Option<Peer>) {
-        let region = self.region;
-        self.parts.scheduler.cast(SchedulerMessage::Core(match self.serves {
-            Some(term) => SchedulerInput::Led { region, term },
-            None => SchedulerInput::LeadLost { region, leader },
-        }));
+    fn tell_scheduler(&self, input: SchedulerInput<SchedulerWaiter>) {
+        self.parts.scheduler.cast(SchedulerMessage::Core(input));
     }
 
     fn envelope(&self, to: Peer, message: &eraftpb::Message) -> RaftEnvelope {
@@ -302,6 +303,11 @@ impl ActorBehavior for RegionPeer {
             Input::AdminRequest { command: AdminCommand::TransferLeader { .. }, .. } => {
                 return self.hand_over(input, cx);
             }
+            Input::AdminRequest { command: AdminCommand::Split { .. }, .. }
+                if !planted!(MemoryLocksKept) =>
+            {
+                return self.hand_over(input, cx);
+            }
             Input::StepAside { require_free_space } => {
                 return self.step_aside(*require_free_space, cx);
             }
@@ -315,12 +321,13 @@ impl ActorBehavior for RegionPeer {
 
     fn started(&mut self, _cx: &mut Cx<'_, Self>) {
         // A previous incarnation may have crashed while leader and left locks in memory.
-        self.tell_scheduler(None);
+        self.tell_scheduler(SchedulerInput::LeadLost { region: self.region, leader: None });
         self.core.campaign_if_alone();
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
+        self.reopen_lock_table();
         self.traces.end_flush();
     }
 }

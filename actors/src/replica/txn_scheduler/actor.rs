@@ -233,9 +233,9 @@ impl ActorBehavior for TxnScheduler {
                 }
             }
             SchedulerMessage::Core(input) => self.step(input, cx),
-            SchedulerMessage::Premature { id, region, term } => {
+            SchedulerMessage::Premature { id, region, tenure } => {
                 self.step(Input::NoEffect(id), cx);
-                self.step(Input::NotSynced { region, term }, cx);
+                self.step(Input::NotSynced { region, tenure }, cx);
             }
             SchedulerMessage::InDoubt(_) if self.doubt_check_scheduled => {}
             SchedulerMessage::InDoubt(_) => self.check_doubts(cx),
@@ -248,9 +248,10 @@ impl ActorBehavior for TxnScheduler {
 
     /// Picks up replicas that became leader before this incarnation started.
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
-        for (region, handle) in self.parts.router.list() {
+        for (_, handle) in self.parts.router.list() {
             let delegate = handle.view.delegate();
             if let Some(delegate) = delegate.filter(|delegate| delegate.may_serve) {
+                let region = Box::new(delegate.region.clone());
                 self.step(Input::Led { region, term: delegate.term }, cx);
             }
         }

@@ -7,14 +7,19 @@
 //! are applied. The proposal is valid only in *T*, so no other leader's entry can intervene. A
 //! command that changes nothing proposes nothing, so its result must be confirmed another way: by a
 //! lease that covers the snapshot, or by a subsequent ReadIndex in *T*.
+//!
+//! The same goes for the Region's version. The engine can be ahead of the replica's view, so the
+//! snapshot may already lie behind a split. A proposal then has no effect, because it names the old
+//! version; there is no lease; and after a ReadIndex the view shows the new version.
 use super::concurrency::ConcurrencyManager;
 use super::core::max_ts::may_choose_commit_ts;
 use super::core::waiting::locked;
-use super::core::{CommandId, Effects, Input, LockRelease, MemoryView, Task};
+use super::core::{CommandId, Effects, Input, LockRelease, MemoryView, Task, Tenure};
 use super::flights::{Flight, Flights, InDoubtCommand};
 use super::messages::SchedulerMessage::{self, Core, InDoubt, Premature};
 use super::messages::Waiter;
 use crate::replica::region_peer::PeerMessage;
+use crate::replica::region_peer::core::Delegate;
 use crate::replica::router::{PeerHandle, Router};
 use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{SafePointRefusal, TxnSafePoint};
@@ -35,7 +40,7 @@ use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::{
     LockInfo, LockKind, Mutation, MutationOp, Prewrite, TxnCommand, TxnError, TxnReply,
 };
-use troupe_types::{Key, RegionError, StoreId, Term, Timestamp, WriteCommand};
+use troupe_types::{Key, RegionError, StoreId, Timestamp, WriteCommand};
 
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
@@ -85,10 +90,10 @@ impl Drop for Publication {
     }
 }
 
-/// The replica, term and snapshot that a command executes on.
+/// The replica, tenure and snapshot that a command executes on.
 struct Place {
     handle: PeerHandle,
-    term: Term,
+    tenure: Tenure,
     snapshot: Arc<dyn KvSnapshot>,
     /// Whether reads from the snapshot are known to be linearizable.
     is_confirmed: bool,
@@ -105,7 +110,7 @@ struct Attempt {
 enum Refusal {
     Region(RegionError),
     Txn(TxnError),
-    NotSynced(Term),
+    NotSynced(Tenure),
 }
 
 impl From<RegionError> for Refusal {
@@ -143,9 +148,9 @@ impl Executor {
                 let answer = Ok(RegionReply::Txn(Box::new(Err(error))));
                 self.end(job.task.waiter, Core(Input::NoEffect(job.id)), answer);
             }
-            Ok(Err(Refusal::NotSynced(term))) => {
+            Ok(Err(Refusal::NotSynced(tenure))) => {
                 let error = RegionError::MaxTimestampNotSynced { region };
-                self.end(job.task.waiter, Premature { id: job.id, region, term }, Err(error));
+                self.end(job.task.waiter, Premature { id: job.id, region, tenure }, Err(error));
             }
             Err(panic) => {
                 // Nothing was proposed, so only this command fails. Do not log its keys.
@@ -170,22 +175,23 @@ impl Executor {
         let handle = self.router.get(target.region);
         let handle = handle
             .ok_or(RegionError::RegionNotFound { region: target.region, store: self.store })?;
-        let term = self.leading_term(&handle, &job.task)?;
-        if chooses_commit_ts(command) && !may_choose_commit_ts(job.memory.synced, term) {
-            return Err(Refusal::NotSynced(term));
+        let tenure = self.admit(&handle, &job.task)?;
+        let term = tenure.term;
+        if chooses_commit_ts(command) && !may_choose_commit_ts(job.memory.synced, tenure) {
+            return Err(Refusal::NotSynced(tenure));
         }
         self.concurrency.raise(command.read_ts());
         let publication = self.publish_provisional(command);
         // This must come after publishing; see `concurrency.rs`.
         let max_ts = self.concurrency.max_ts();
-        let place = self.snapshot(handle, term);
+        let place = self.snapshot(handle, tenure)?;
         let nothing = BTreeMap::new();
         let memory = if job.memory.term == term { &job.memory.locks } else { &nothing };
         let context = TxnContext {
             snapshot: &*place.snapshot,
             memory,
             max_ts,
-            may_remember: job.memory.may_remember && job.memory.sealed != Some(term),
+            may_remember: job.memory.may_remember && job.memory.closed != Some(term),
             gc_safe_point: self.safe_point.gc(),
         };
         let mut executed = match (self.execute)(command, &context) {
@@ -204,9 +210,24 @@ impl Executor {
         Ok(Attempt { place, executed, publication })
     }
 
-    /// Checks leadership, epoch and key range, and returns the leader's term.
-    fn leading_term(&self, handle: &PeerHandle, task: &Task<Waiter>) -> Result<Term, RegionError> {
-        let region = task.target.region;
+    /// Checks leadership, epoch and key range, and returns the leader's tenure.
+    fn admit(&self, handle: &PeerHandle, task: &Task<Waiter>) -> Result<Tenure, RegionError> {
+        let delegate = self.serving(handle, task.target.epoch.version)?;
+        if !task.command.is_inside(&delegate.region.range) {
+            return Err(RegionError::KeyNotInRegion { region: handle.region });
+        }
+        Ok(Tenure::of(&delegate.region, delegate.term))
+    }
+
+    /// Checks that the replica still serves in `tenure`.
+    fn check_tenure(&self, handle: &PeerHandle, tenure: Tenure) -> Result<(), RegionError> {
+        let delegate = self.serving(handle, tenure.version)?;
+        if delegate.term == tenure.term { Ok(()) } else { Err(RegionError::StaleCommand) }
+    }
+
+    /// Returns the replica's delegate, provided that it serves as leader at `version`.
+    fn serving(&self, handle: &PeerHandle, version: u64) -> Result<Arc<Delegate>, RegionError> {
+        let region = handle.region;
         let not_ready = |why| RegionError::NotReady { region, why };
         let delegate = handle.view.delegate().ok_or(not_ready(NotReadyReason::Restarting))?;
         if delegate.halted {
@@ -216,15 +237,14 @@ impl Executor {
             return Err(RegionError::NotLeader { region, leader: delegate.leader });
         }
         if !delegate.may_serve {
-            return Err(not_ready(NotReadyReason::NewTerm));
+            let is_frozen = delegate.region.is_frozen();
+            let why = if is_frozen { NotReadyReason::Merging } else { NotReadyReason::NewTerm };
+            return Err(not_ready(why));
         }
-        if delegate.region.epoch.version != task.target.epoch.version {
+        if delegate.region.epoch.version != version {
             return Err(RegionError::epoch_not_match(&delegate.region));
         }
-        if !task.command.is_inside(&delegate.region.range) {
-            return Err(RegionError::KeyNotInRegion { region });
-        }
-        Ok(delegate.term)
+        Ok(delegate)
     }
 
     /// Rejects a commit that finds no lock below the safe point: GC may have removed its record.
@@ -272,12 +292,13 @@ impl Executor {
         Publication { concurrency: self.concurrency.clone(), keys }
     }
 
-    fn snapshot(&self, handle: PeerHandle, term: Term) -> Place {
+    fn snapshot(&self, handle: PeerHandle, tenure: Tenure) -> Result<Place, RegionError> {
         let by_lease = handle.view.lease_snapshot(&*self.engine, &*self.env.clock);
-        let is_same_term = handle.view.delegate().is_some_and(|delegate| delegate.term == term);
-        let is_confirmed = by_lease.is_some() && is_same_term;
+        let is_confirmed = by_lease.is_some();
         let snapshot = by_lease.unwrap_or_else(|| self.engine.snapshot());
-        Place { handle, term, snapshot, is_confirmed }
+        // The lease may belong to a later tenure.
+        self.check_tenure(&handle, tenure)?;
+        Ok(Place { handle, tenure, snapshot, is_confirmed })
     }
 
     fn conclude(self: &Arc<Self>, job: Job, attempt: Attempt) {
@@ -295,7 +316,7 @@ impl Executor {
             }
             (None, None) => unreachable!("a command either finishes or waits"),
         };
-        let effects = effects_of(&task, place.term, &result, &mut executed);
+        let effects = effects_of(&task, place.tenure, &result, &mut executed);
         let answer = Ok(RegionReply::Txn(Box::new(result)));
         task.wait_until = None;
         let landing = PendingCompletion {
@@ -316,7 +337,7 @@ impl Executor {
             return;
         }
         let command = WriteCommand::Txn { changes: executed.changes, stores_values };
-        let (epoch, term) = (task.target.epoch, Some(place.term));
+        let (epoch, term) = (task.target.epoch, Some(place.tenure.term));
         let waiter = ReplyTo::calling(move |outcome| landing.on_outcome(outcome, answer));
         let proposal = PeerMessage::ProposeWrite { epoch, term, command, waiter };
         if let Err((refused, proposal)) = place.handle.mailbox.tell_by(proposal, task.deadline) {
@@ -368,7 +389,7 @@ impl PendingCompletion {
     }
 
     fn in_doubt(self, why: UnknownReason) {
-        let Effects { region, term, .. } = *self.effects;
+        let (region, term) = (self.effects.region, self.effects.tenure.term);
         let published = self.publication.keep();
         self.executor.flights.doubt(InDoubtCommand { id: self.id, region, term, published });
         let answer = Err(RegionError::OutcomeUnknown { why });
@@ -376,7 +397,7 @@ impl PendingCompletion {
     }
 
     fn without_changes(self, place: Place, answer: RegionResult, deadline: troupe_types::Moment) {
-        let Place { handle, term, snapshot, is_confirmed } = place;
+        let Place { handle, tenure, snapshot, is_confirmed } = place;
         drop(snapshot);
         if is_confirmed {
             self.with_effect(answer);
@@ -384,16 +405,12 @@ impl PendingCompletion {
         }
         let region = self.effects.region;
         let executor = self.executor.clone();
-        let view = handle.view.clone();
+        let replica = handle.clone();
         let waiter = ReplyTo::calling(move |permit| match permit {
-            Some(Ok(_)) => {
-                let delegate = view.delegate();
-                if delegate.is_some_and(|d| d.may_serve && d.term == term) {
-                    self.with_effect(answer);
-                } else {
-                    self.without_effect(RegionError::StaleCommand);
-                }
-            }
+            Some(Ok(_)) => match self.executor.check_tenure(&replica, tenure) {
+                Ok(()) => self.with_effect(answer),
+                Err(error) => self.without_effect(error),
+            },
             Some(Err(error)) => self.without_effect(error),
             None => {
                 let why = NotReadyReason::Restarting;
@@ -438,13 +455,13 @@ fn provisional(prewrite: &Prewrite) -> Vec<LockInfo> {
 
 fn effects_of(
     task: &Task<Waiter>,
-    term: Term,
+    tenure: Tenure,
     result: &Result<TxnReply, TxnError>,
     executed: &mut Executed,
 ) -> Box<Effects> {
     Box::new(Effects {
         region: task.target.region,
-        term,
+        tenure,
         start_ts: task.command.start_ts().unwrap_or_default(),
         remembered: std::mem::take(&mut executed.remembered),
         forgotten: std::mem::take(&mut executed.forgotten),

@@ -96,11 +96,10 @@ impl Flights {
         over.into_iter().map(|doubt| doubt.id).collect()
     }
 
-    /// Returns the in-doubt commands of `region`.
+    /// Returns the in-doubt commands.
     #[must_use]
-    pub fn doubts_of(&self, region: RegionId) -> BTreeSet<CommandId> {
-        let state = self.lock();
-        state.doubts.iter().filter(|doubt| doubt.region == region).map(|doubt| doubt.id).collect()
+    pub fn doubts(&self) -> BTreeSet<CommandId> {
+        self.lock().doubts.iter().map(|doubt| doubt.id).collect()
     }
 
     /// Waits until nothing is in flight.

@@ -1,12 +1,12 @@
 //! The messages that a TxnScheduler accepts: its core's inputs, and a few that the actor handles.
-use super::core::{CommandId, Input, Task};
+use super::core::{CommandId, Input, Task, Tenure};
 use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::trace::Current;
 use troupe_types::request::{RegionResult, RegionTarget};
 use troupe_types::txn::deadlock::LockWait;
 use troupe_types::txn::{LockInfo, TxnCommand};
-use troupe_types::{KeyRange, Moment, RegionError, RegionId, Term, Timestamp};
+use troupe_types::{KeyRange, Moment, RegionError, RegionId, Timestamp};
 
 /// A command's reply slot and trace context.
 #[derive(Debug)]
@@ -22,11 +22,11 @@ pub struct Waiter {
 pub enum SchedulerMessage {
     Core(Input<Waiter>),
     /// Worker → TxnScheduler: a command had no effect, because it must choose a commit timestamp and
-    /// that is not yet allowed in `term`.
+    /// that is not yet allowed in `tenure`.
     Premature {
         id: CommandId,
         region: RegionId,
-        term: Term,
+        tenure: Tenure,
     },
     /// RegionPeer, Apply → TxnScheduler: a command's outcome is unknown; see `flights.rs`.
     InDoubt(CommandId),
@@ -68,8 +68,9 @@ impl Message for SchedulerMessage {
             Self::Core(Input::Blocked(..)) => ("CommandExecuted", Must),
             Self::Premature { .. } => ("CommandExecuted", Must),
             Self::InDoubt(_) => ("CommandExecuted", Must),
-            Self::Core(Input::Led { .. }) => ("LeadChanged", Droppable),
-            Self::Core(Input::LeadLost { .. }) => ("LeadChanged", Droppable),
+            Self::Core(Input::Led { .. }) => ("LeadChanged", Must),
+            Self::Core(Input::LeadLost { .. }) => ("LeadChanged", Must),
+            Self::Core(Input::Reopen(_)) => ("ReopenLockTable", Must),
             Self::Core(Input::Deadlock(_)) => ("DeadlockFound", Droppable),
             Self::RememberedLocksQuery { .. } => ("RememberedLocksQuery", Ask),
             Self::LockWaitsQuery { .. } => ("LockWaitsQuery", Ask),
@@ -103,8 +104,8 @@ impl Message for SchedulerMessage {
             Self::Premature { id, .. } => [*id, 2],
             Self::Core(Input::Blocked(id, ..)) => [*id, 3],
             Self::InDoubt(id) => [*id, 4],
-            Self::Core(Input::Led { region, term }) => [region.get(), term.get()],
-            Self::Core(Input::LeadLost { region, .. }) => [region.get(), 0],
+            Self::Core(Input::Led { region, term }) => [region.id.get(), term.get()],
+            Self::Core(Input::LeadLost { region, .. } | Input::Reopen(region)) => [region.get(), 0],
             _ => [0, 0],
         }
     }

@@ -24,15 +24,16 @@
 //! | [`flights`] | in-flight commands and unknown outcomes |
 //! | `messages.rs`, `actor.rs` | messages, and the thin actor |
 //!
-//! Pessimistic locks may be held only in memory. They are replicated before a leader transfer
-//! (`region_peer/actor/hand_over.rs`), but lost if the leader or this actor crashes. At worst, a lost
-//! lock causes a conflict: the prewrite recreates it if the key has no newer commit.
+//! Pessimistic locks may be held only in memory. They are replicated before a leader transfer, split
+//! or merge (`region_peer/actor/hand_over.rs`), but lost if the leader or this actor crashes. At worst,
+//! a lost lock causes a conflict: the prewrite recreates it if the key has no newer commit.
 //!
 //! | to change | see |
 //! |---|---|
 //! | which commands run concurrently | `core/latches.rs` |
 //! | which waiter a released lock wakes | `core/waiting.rs`, the commands' `Executed::released` |
 //! | when a commit timestamp may be chosen | `core/max_ts.rs`, `concurrency.rs` |
+//! | what a split or merge does to locks and waits | `core/tenures.rs` |
 //! | how a Region error affects latches | `execute.rs::PendingCompletion`, `flights.rs` |
 mod actor;
 pub mod concurrency;
@@ -49,7 +50,6 @@ pub use messages::{SchedulerMessage, Waiter};
 use crate::runtime::cell::Port;
 use crate::runtime::env::Env;
 use std::sync::Arc;
-use troupe_types::RegionId;
 
 /// A handle to a Store's scheduler. It remains valid across restarts.
 #[derive(Clone, Debug)]
@@ -59,12 +59,13 @@ pub struct SchedulerHandle {
 }
 
 impl SchedulerHandle {
-    /// Waits until every command now executing or proposed in `region` has either been applied here
-    /// or can no longer take effect in a term that this Store leads.
-    pub async fn until_drained(&self, region: RegionId, env: &Env) {
+    /// Waits until every command now executing or proposed has either been applied here or can no
+    /// longer take effect in a term that this Store leads. Covers all Regions, because a command
+    /// names the Region that held its keys when it began.
+    pub async fn until_drained(&self, env: &Env) {
         self.flights.until_earlier_drained().await;
-        let doubtful = self.flights.doubts_of(region);
-        while self.flights.doubts_of(region).iter().any(|id| doubtful.contains(id)) {
+        let doubtful = self.flights.doubts();
+        while !self.flights.doubts().is_disjoint(&doubtful) {
             env.spawner.sleep(actor::DOUBT_CHECK_INTERVAL).await;
         }
     }

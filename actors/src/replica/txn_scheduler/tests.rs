@@ -3,22 +3,26 @@ mod commands;
 mod concurrency;
 mod max_ts;
 mod memory;
+mod range_changes;
 mod store;
 mod waits;
 
 use super::core::{
     CommandId, Effects, Input, LockRelease, MemoryView, Output, SchedulerCore, SchedulerOptions,
-    Task,
+    Task, Tenure,
 };
 use std::time::Duration;
 use troupe_types::key::txn_key;
 use troupe_types::request::{RegionReply, RegionTarget};
 use troupe_types::txn::deadlock::WaitChange;
 use troupe_types::txn::{LockInfo, LockKind, PessimisticLock, TxnCommand, TxnError};
-use troupe_types::{Key, Moment, RegionEpoch, RegionError, RegionId, Term, Timestamp};
+use troupe_types::{
+    Key, KeyRange, Merge, Moment, Region, RegionEpoch, RegionError, RegionId, Term, Timestamp,
+};
 
 const REGION: RegionId = RegionId(7);
 const TERM: Term = Term(6);
+const TENURE: Tenure = Tenure { term: TERM, version: 1 };
 
 fn key(name: &str) -> Key {
     txn_key(0, name.as_bytes())
@@ -78,6 +82,14 @@ fn target() -> RegionTarget {
     RegionTarget { region: REGION, epoch: RegionEpoch::INITIAL }
 }
 
+/// Announces that the Store leads the Region at `version`, with the keys below `end`.
+fn led(term: Term, version: u64, end: &str) -> Input<&'static str> {
+    let epoch = RegionEpoch { version, ..RegionEpoch::INITIAL };
+    let range = KeyRange::new(KeyRange::txn_space().start, key(end));
+    let region = Region { id: REGION, range, epoch, peers: Vec::new(), merge: Merge::None };
+    Input::Led { region: Box::new(region), term }
+}
+
 /// Drives a scheduler core and records each output as a line of text.
 struct Script {
     core: SchedulerCore<&'static str>,
@@ -92,6 +104,15 @@ struct Script {
 impl Script {
     fn new() -> Self {
         Self::with(SchedulerOptions::default())
+    }
+
+    /// Creates a scheduler that leads the Region in [`TENURE`] and may choose commit timestamps.
+    fn leading() -> Self {
+        let mut script = Self::new();
+        script.step(led(TERM, 1, "z"));
+        script.step(Input::TimestampAnswered { is_raised: true });
+        script.saw(&["ask PD"]);
+        script
     }
 
     fn with(options: SchedulerOptions) -> Self {
@@ -187,12 +208,15 @@ fn short(answer: &Result<RegionReply, RegionError>) -> String {
         Err(RegionError::ServerIsBusy { .. }) => "busy".to_owned(),
         Err(RegionError::DeadlineExceeded) => "too late".to_owned(),
         Err(RegionError::NotLeader { .. }) => "not the leader".to_owned(),
+        Err(RegionError::EpochNotMatch { current, .. }) => {
+            format!("now at {}", current.epoch.version)
+        }
         Err(other) => other.to_string(),
     }
 }
 
 fn effects(start_ts: u64) -> Effects {
-    Effects { region: REGION, term: TERM, start_ts: Timestamp(start_ts), ..Effects::default() }
+    Effects { region: REGION, tenure: TENURE, start_ts: Timestamp(start_ts), ..Effects::default() }
 }
 
 fn releasing(names: &[&str], start_ts: u64) -> Effects {

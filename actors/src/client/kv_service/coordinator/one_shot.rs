@@ -225,6 +225,10 @@ impl Coordinator {
             Ok(Execution::Fresh(stored)) => {
                 let Finished { outcome: committed, cleanup } =
                     self.commit(&txn, Timestamp::ZERO, options).await;
+                if txn.may_lock_late {
+                    // An unanswered take may have locked rows that its retry did not reach.
+                    self.clean_up(Cleanup::unused_locks(&txn));
+                }
                 let outcome = committed.map(|Committed { commit_ts, by }| {
                     stored.map(|done| response(done, commit_ts, Some(by)))
                 });

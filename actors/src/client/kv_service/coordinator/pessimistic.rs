@@ -56,7 +56,7 @@ impl Coordinator {
         let mut groups =
             self.client.group_keys(&keys, (0..keys.len()).collect(), options, &mut causes).await?;
         groups.make_contiguous().sort_by_key(|group| group[0]);
-        while let Some(group) = groups.pop_front() {
+        while let Some(mut group) = groups.pop_front() {
             let part = group.iter().map(|i| keys[*i].clone());
             let was_read =
                 |key: &Key| txn.snapshot_reads.contains(key) && !planted!(ReadsForgotten);
@@ -64,8 +64,9 @@ impl Coordinator {
             let is_locked = self.lock_part(txn, &unread, false, &mut budget, options).await?
                 && self.lock_part(txn, &read, true, &mut budget, options).await?;
             if !is_locked {
-                let again = self.client.group_keys(&keys, group, options, &mut causes).await?;
-                again.into_iter().rev().for_each(|group| groups.push_front(group));
+                group.retain(|i| !txn.locked.contains_key(&keys[*i]));
+                groups.extend(self.client.group_keys(&keys, group, options, &mut causes).await?);
+                groups.make_contiguous().sort_by_key(|group| group[0]);
             }
         }
         if txn.for_update_ts > for_update_ts {

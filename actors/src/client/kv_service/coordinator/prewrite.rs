@@ -11,8 +11,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::VecDeque;
 use std::time::Duration;
-use troupe_types::txn::{LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply};
-use troupe_types::{Code, Key, Moment, Timestamp};
+use troupe_types::txn::{
+    CheckTxnStatus, LockInfo, Mutation, Prewrite, TxnCommand, TxnError, TxnReply, TxnStatus,
+};
+use troupe_types::{Key, Moment, Timestamp};
 
 /// Number of `MaxTimestampNotSynced` rejections after which the commit falls back to two phases.
 const MAX_UNSYNCED_REJECTIONS: u32 = 6;
@@ -54,7 +56,7 @@ enum BatchOutcome {
         one_pc: Timestamp,
     },
     Moved,
-    /// A new leader has not yet synced its maximum read timestamp.
+    /// The leader has not synced its maximum read timestamp since its election or last range change.
     Unsynced,
     Failed(ServiceError),
 }
@@ -85,13 +87,13 @@ impl Coordinator {
             }
         };
         protocol.one_phase &= batches.len() == 1;
-        let is_alone = batches.len() == 1;
+        let mut is_alone = batches.len() == 1;
         if batches.len() > MAX_CONCURRENT_COMMANDS {
             // Heartbeats can keep the transaction alive only once its primary is locked.
             let has_primary = |batch: &Batch| batch.mutations.iter().any(|m| m.key == plan.primary);
             batches.swap(0, batches.iter().position(has_primary).unwrap_or(0));
         }
-        let mut latest = Timestamp::ZERO;
+        let (mut latest, mut may_have_committed) = (Timestamp::ZERO, false);
         let mut running = FuturesUnordered::new();
         loop {
             while running.len() < MAX_CONCURRENT_COMMANDS
@@ -115,20 +117,15 @@ impl Coordinator {
                     protocol = Protocol::TWO_PHASE;
                     batches.push_back(batch);
                 }
-                BatchOutcome::Moved if batch.may_be_in_flight && protocol.one_phase => {
-                    // It may already have committed, so it must not be split up and retried.
-                    let error = ServiceError::new(
-                        Code::TxnRolledBack,
-                        "the transaction was rolled back because a Region moved; begin again",
-                    );
-                    return Prewritten::failed(plan, error, false, is_alone);
-                }
                 BatchOutcome::Moved => {
                     let may_be_in_flight = batch.may_be_in_flight;
+                    may_have_committed |= may_be_in_flight && protocol.one_phase;
                     match self.batches(plan, batch.mutations, may_be_in_flight, options).await {
                         Ok(parts) => {
                             protocol.one_phase &= parts.len() == 1;
-                            batches.extend(parts);
+                            is_alone &= parts.len() == 1;
+                            // The parts go first, because one of them may hold the primary.
+                            parts.into_iter().rev().for_each(|part| batches.push_front(part));
                         }
                         Err(error) => {
                             return Prewritten::failed(plan, error, !may_be_in_flight, false);
@@ -141,7 +138,40 @@ impl Coordinator {
                 }
             }
         }
-        if protocol.asynchronous { Prewritten::Async(latest) } else { Prewritten::Locked }
+        if protocol.asynchronous {
+            return Prewritten::Async(latest);
+        }
+        if may_have_committed {
+            let checked = self.check_one_phase(txn, plan, options).await;
+            return checked.unwrap_or_else(|error| Prewritten::failed(plan, error, false, false));
+        }
+        Prewritten::Locked
+    }
+
+    /// Finds out whether an unanswered one-phase prewrite committed before its Region split. The
+    /// two-phase prewrites of its parts succeed either way, and once they have, it no longer can.
+    async fn check_one_phase(
+        &self,
+        txn: &Transaction,
+        plan: &Plan,
+        options: &CallOptions,
+    ) -> Result<Prewritten, ServiceError> {
+        let check = CheckTxnStatus {
+            primary: plan.primary.clone(),
+            start_ts: txn.start_ts,
+            caller_start_ts: Timestamp::ZERO,
+            // No lock has expired by then, so the check changes nothing.
+            current_ts: txn.start_ts,
+            rollback_if_not_exist: false,
+            force_sync_commit: false,
+            resolving_pessimistic_lock: false,
+            verify_is_primary: false,
+        };
+        Ok(match self.resolver.check_status(&check, options).await?? {
+            TxnStatus::Committed { commit_ts } => Prewritten::OnePhase(commit_ts),
+            // The commit of the primary reports a rollback.
+            TxnStatus::Alive { .. } | TxnStatus::RolledBack { .. } => Prewritten::Locked,
+        })
     }
 
     /// Splits `mutations` into per-Region batches of bounded size.

@@ -195,7 +195,7 @@ impl Coordinator {
                 txn.take_row(key, locked, taken);
             }
         }
-        if txn.primary.as_ref().is_some_and(|primary| keys.contains(primary)) {
+        if !is_moved && txn.primary.as_ref().is_some_and(|primary| keys.contains(primary)) {
             txn.last_heartbeat = now;
         }
         if !causes.may_have_arrived() {

@@ -104,17 +104,16 @@ impl RegionClient {
     ) -> Result<Read, ServiceError> {
         let mut backoff = RetryBackoff::default();
         loop {
-            let index =
-                match self.read_index(anchor, &read_index_request(command), options, causes).await?
-                {
-                    ReadIndexOutcome::At(index) => index,
-                    ReadIndexOutcome::Blocked(lock) => return Ok(Read::Blocked(lock)),
-                    ReadIndexOutcome::Moved => return Ok(Read::Moved),
-                };
             let route = self.route_or_wait(anchor, options, causes).await?;
             if !command.is_inside(&route.region.range) {
                 return Ok(Read::Moved);
             }
+            let request = read_index_request(command);
+            let index = match self.read_index(anchor, &route, &request, options, causes).await? {
+                ReadIndexOutcome::At(index) => index,
+                ReadIndexOutcome::Blocked(lock) => return Ok(Read::Blocked(lock)),
+                ReadIndexOutcome::Moved => return Ok(Read::Moved),
+            };
             for peer in self.replicas(&route) {
                 let Some((read, applied)) =
                     self.read_at(&route, peer, command, index, options, causes).await?
@@ -124,7 +123,10 @@ impl RegionClient {
                 if applied <= index {
                     return Ok(read);
                 }
-                match self.read_index(anchor, &RegionBody::ReadIndex, options, causes).await? {
+                match self
+                    .read_index(anchor, &route, &RegionBody::ReadIndex, options, causes)
+                    .await?
+                {
                     ReadIndexOutcome::At(index) if applied <= index => return Ok(read),
                     ReadIndexOutcome::At(_) | ReadIndexOutcome::Blocked(_) => {}
                     ReadIndexOutcome::Moved => return Ok(Read::Moved),
@@ -138,17 +140,20 @@ impl RegionClient {
         }
     }
 
-    /// Returns the leader's applied index at the time a majority confirmed its leadership.
+    /// Returns the leader's applied index at the time a majority confirmed its leadership. An
+    /// index from any Region but that of `route` counts in another log, and is reported as `Moved`.
     async fn read_index(
         &self,
         anchor: &Key,
+        route: &Route,
         body: &RegionBody,
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<ReadIndexOutcome, ServiceError> {
         match self.send_to_leader(anchor, body, options, causes).await? {
-            RequestOutcome::Reply(RegionReply::ReadIndex(index), _) => {
-                Ok(ReadIndexOutcome::At(index))
+            RequestOutcome::Reply(RegionReply::ReadIndex(index), served_by) => {
+                let is_same_log = served_by.region == route.region.id;
+                Ok(if is_same_log { ReadIndexOutcome::At(index) } else { ReadIndexOutcome::Moved })
             }
             RequestOutcome::Reply(RegionReply::ReadBlocked(lock), _) => {
                 Ok(ReadIndexOutcome::Blocked(lock))
@@ -183,11 +188,13 @@ impl RegionClient {
             Ok(other) => return Err(ServiceError::unexpected(&other)),
             Err(failure) => failure,
         };
-        match failure.record(route.region.id, peer.store, false, causes) {
+        let action = failure.record(route.region.id, peer.store, false, causes);
+        match action.routed_by(route.region.epoch) {
             RetryAction::Fail(code) => Err(failure.to_error(code, causes)),
-            RetryAction::NewDescriptor(descriptor) => {
-                self.learn_descriptor(descriptor);
-                Ok(None)
+            RetryAction::NewDescriptor { current, siblings } => {
+                let leader_store = route.leader.map(|leader| leader.store);
+                self.replace_route(&route.region, (&current, &siblings), leader_store);
+                Ok(Some((Read::Moved, index)))
             }
             RetryAction::TryLeader(_)
             | RetryAction::NextReplica

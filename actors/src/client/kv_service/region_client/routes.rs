@@ -8,7 +8,7 @@ use crate::runtime::trace;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
-use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId};
+use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId, StoreId};
 
 /// Number of routes fetched per request to PD: neighbouring Regions are likely to be needed next.
 const ROUTES_PER_FETCH: u32 = 64;
@@ -183,8 +183,15 @@ impl RegionClient {
         Ok(routes)
     }
 
-    pub(super) fn learn_descriptor(&self, region: Region) {
-        self.cache_mut().insert(region, None);
+    /// See [`RegionCache::replace`].
+    pub(super) fn replace_route(
+        &self,
+        stale: &Region,
+        (current, siblings): (&Region, &[Region]),
+        leader_store: Option<StoreId>,
+    ) {
+        let regions = std::iter::once(current).chain(siblings).cloned().collect();
+        self.cache_mut().replace(stale, regions, leader_store);
     }
 
     pub(super) fn learn_leader(&self, region: RegionId, leader: Option<Peer>) {

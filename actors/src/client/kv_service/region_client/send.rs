@@ -17,7 +17,8 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The outcome of a request to one Region.
 pub(crate) enum RequestOutcome {
     Reply(RegionReply, ServedBy),
-    /// The keys are no longer in a single Region. The request had no effect.
+    /// The keys are no longer in a single Region. The request had no effect, unless
+    /// [`Causes::may_have_arrived`].
     Moved,
 }
 
@@ -64,6 +65,8 @@ impl Failure {
 /// Selects the replica to try next.
 #[derive(Default)]
 struct ReplicaPicker {
+    /// The Region that the other fields refer to.
+    region: RegionId,
     hint: Option<Peer>,
     /// Number of replicas tried so far.
     tried: usize,
@@ -71,6 +74,9 @@ struct ReplicaPicker {
 
 impl ReplicaPicker {
     fn pick(&mut self, route: &Route) -> Option<Peer> {
+        if self.region != route.region.id {
+            *self = Self { region: route.region.id, ..Self::default() };
+        }
         let peers = &route.region.peers;
         let rotated = || peers.get(self.tried % peers.len().max(1)).copied();
         self.hint.take().or(route.leader).or_else(rotated)
@@ -122,6 +128,7 @@ impl RegionClient {
                 Err(failure) => failure,
             };
             let action = failure.record(route.region.id, peer.store, is_write, causes);
+            let action = action.routed_by(route.region.epoch);
             if let RetryAction::Fail(code) = &action {
                 return Err(failure.to_error(*code, causes));
             }
@@ -160,9 +167,8 @@ impl RegionClient {
                     self.forget_route(region.id, region.epoch);
                 }
             }
-            RetryAction::NewDescriptor(descriptor) => {
-                self.forget_route(region.id, region.epoch);
-                self.learn_descriptor(descriptor.clone());
+            RetryAction::NewDescriptor { current, siblings } => {
+                self.replace_route(region, (current, siblings), Some(peer.store));
             }
             RetryAction::RefreshRoute => {
                 self.forget_route(region.id, region.epoch);
@@ -219,7 +225,7 @@ impl RegionClient {
             RetryAction::BackOff { .. } => Code::ServerBusy,
             RetryAction::TryLeader(_)
             | RetryAction::NextReplica
-            | RetryAction::NewDescriptor(_) => Code::RegionUnavailable,
+            | RetryAction::NewDescriptor { .. } => Code::RegionUnavailable,
         };
         Err(failure.to_error(code, &causes))
     }

@@ -14,7 +14,8 @@ use troupe_types::txn::{TxnCommand, TxnResult};
 pub(crate) enum CommandOutcome {
     /// The Region executed or rejected the command.
     Answer(TxnResult),
-    /// The keys are no longer in a single Region. The command had no effect.
+    /// The keys are no longer in a single Region. The command had no effect, unless
+    /// [`Causes::may_have_arrived`].
     Moved,
 }
 

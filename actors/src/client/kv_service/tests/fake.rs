@@ -1,4 +1,5 @@
 //! Scripted Regions and a scripted PD for testing the service.
+use super::layout::{Churn, Layout};
 use super::*;
 use crate::client::txn_session::Sessions;
 use crate::node::SessionService;
@@ -7,7 +8,10 @@ use troupe_types::UnixMillis;
 
 /// Regions, their data, and the scripted replies that they give before serving requests normally.
 pub(super) struct World {
-    pub(super) regions: Vec<(Region, Option<Peer>)>,
+    pub(super) regions: Layout,
+    pub(super) churn: Churn,
+    /// Outdated routes that PD returns first, one set per request.
+    pub(super) pd_lags: VecDeque<Layout>,
     pub(super) store: MemoryStore,
     /// Total size of the values returned by point reads.
     pub(super) bytes_read: usize,
@@ -35,9 +39,11 @@ pub(super) enum Scripted {
 pub(super) struct Fake(pub(super) Arc<Mutex<World>>);
 
 impl Fake {
-    pub(super) fn new(regions: Vec<(Region, Option<Peer>)>) -> Self {
+    pub(super) fn new(regions: Layout) -> Self {
         Self(Arc::new(Mutex::new(World {
             regions,
+            churn: Churn::default(),
+            pd_lags: VecDeque::new(),
             store: MemoryStore::default(),
             bytes_read: 0,
             script: VecDeque::new(),
@@ -130,16 +136,8 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
 impl World {
     pub(super) fn serve(&mut self, request: &RegionRequest) -> RegionResult {
         let id = request.target.region;
-        let found = self.regions.iter().find(|(region, _)| region.id == id).cloned();
-        let Some((region, leader)) = found else {
-            return Err(RegionError::RegionNotFound { region: id, store: request.store });
-        };
-        if request.target.epoch != region.epoch {
-            return Err(RegionError::EpochNotMatch {
-                siblings: Vec::new(),
-                current: Box::new(region),
-            });
-        }
+        self.churn.step(&mut self.regions);
+        let (region, leader) = layout::find(&self.regions, request.target, request.store)?;
         let anywhere = matches!(request.body, RegionBody::ReadAt { .. });
         if anywhere && region.peers.iter().all(|peer| peer.store != request.store) {
             return Err(RegionError::RegionNotFound { region: id, store: request.store });
@@ -207,7 +205,8 @@ impl PdCaller for Fake {
         let PdRequest::Regions { range, limit } = request else {
             return std::future::ready(Err(PdError::NotLeader { leader: None })).boxed();
         };
-        let inside = world.regions.iter().filter(|(r, _)| r.range.intersect(&range).is_some());
+        let known = world.pd_lags.pop_front().unwrap_or_else(|| world.regions.clone());
+        let inside = known.iter().filter(|(r, _)| r.range.intersect(&range).is_some());
         let found = inside.take(limit as usize).cloned();
         let routes = found.map(|(region, leader)| route(region, leader)).collect();
         std::future::ready(Ok(PdReply::Routes(routes))).boxed()

@@ -75,7 +75,10 @@ fn all_region_errors() -> Vec<(RegionError, RetryAction)> {
             RegionError::RegionNotFound { region: region_id, store: StoreId(1) },
             RetryAction::RefreshRoute,
         ),
-        (RegionError::epoch_not_match(&shape), RetryAction::NewDescriptor(shape)),
+        (
+            RegionError::epoch_not_match(&shape),
+            RetryAction::NewDescriptor { current: shape, siblings: Vec::new() },
+        ),
         (RegionError::KeyNotInRegion { region: region_id }, RetryAction::RefreshRoute),
         (busy(70), RetryAction::BackOff { at_least_ms: 70 }),
         (RegionError::StaleCommand, RetryAction::BackOff { at_least_ms: 0 }),
@@ -141,6 +144,20 @@ fn backoff_grows_and_only_two_hints_skip_it() {
     assert_eq!(waits, [2, 4, 8, 16, 32, 64, 128, 200, 200]);
     let busy = RetryAction::BackOff { at_least_ms: 700 };
     assert_eq!(pauses.next(&busy), Duration::from_millis(700));
+}
+
+#[test]
+fn a_new_descriptor_restarts_the_backoff_a_few_times() {
+    let mut pauses = RetryBackoff::default();
+    let changed = RetryAction::NewDescriptor { current: region(2, "", "m", 2), siblings: vec![] };
+    let mut round = || {
+        [&RetryAction::NextReplica, &RetryAction::NextReplica, &changed]
+            .map(|action| pauses.next(action).as_millis())
+    };
+    for _ in 0..4 {
+        assert_eq!(round(), [2, 4, 0]);
+    }
+    assert_eq!(round(), [2, 4, 8]);
 }
 
 #[test]

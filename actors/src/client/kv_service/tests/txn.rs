@@ -15,6 +15,7 @@ mod locks;
 mod many_locks;
 mod oracle;
 mod owner;
+mod range_changes;
 mod session_client;
 mod sessions;
 mod slow;

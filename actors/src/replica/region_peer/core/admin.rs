@@ -125,6 +125,11 @@ impl<W> RegionCore<W> {
         self.is_leader() && self.lease.is_forfeited()
     }
 
+    /// Returns whether this leader has yet to apply a change of its members or range.
+    pub fn has_unapplied_change(&self) -> bool {
+        self.is_leader() && self.node.raft.has_pending_conf()
+    }
+
     fn hand_over(&mut self, to: Peer, out: &mut Vec<Output<W>>) {
         self.lease.forfeit();
         out.push(Output::Lease(Moment(0)));

@@ -183,9 +183,9 @@ impl StoreHandle {
     ///
     /// A command that takes locks is already in flight when it reads the engine, and checks the
     /// safe point afterwards. So once this Store knows the safe point, only commands already in
-    /// flight can leave a lock below it. By the time this replica serves, earlier leaders' commands
-    /// have been applied here or never will be. Later leaders either know the safe point or no
-    /// longer trust an older one, because the caller has waited for that.
+    /// flight can leave a lock below it. By the time this replica serves, the commands of earlier
+    /// leaders, its parent and its sources have been applied here or never will be. Later leaders either
+    /// know the safe point or no longer trust an older one, because the caller has waited for that.
     pub(super) async fn last_locks(
         &self,
         target: RegionTarget,
@@ -197,7 +197,7 @@ impl StoreHandle {
             let why = NotReadyReason::SafePointUnknown;
             return Err(RegionError::NotReady { region, why });
         }
-        let landed = self.scheduler.until_drained(region, &self.env);
+        let landed = self.scheduler.until_drained(&self.env);
         self.within(deadline, landed).await.ok_or(RegionError::DeadlineExceeded)?;
         let max_ts = Timestamp(safe_point.get().saturating_sub(1));
         self.all_locks(target, (range, max_ts, limit), deadline).await

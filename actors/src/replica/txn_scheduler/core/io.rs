@@ -4,10 +4,26 @@ use troupe_storage::mvcc::Lock;
 use troupe_types::request::{RegionResult, RegionTarget};
 use troupe_types::txn::deadlock::{WaitChange, WaitEdge};
 use troupe_types::txn::{LockInfo, TxnCommand};
-use troupe_types::{Key, Moment, Peer, RegionId, Term, Timestamp};
+use troupe_types::{Key, Moment, Peer, Region, RegionId, Term, Timestamp};
 
 /// Identifies a command. Never reused on a Store while the node is running.
 pub type CommandId = u64;
+
+/// A period in which a leader serves one unchanging range. Later tenures compare greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tenure {
+    pub term: Term,
+    /// The version in the Region's epoch.
+    pub version: u64,
+}
+
+impl Tenure {
+    /// Returns the tenure of a replica that leads `region` in `term`.
+    #[must_use]
+    pub fn of(region: &Region, term: Term) -> Self {
+        Self { term, version: region.epoch.version }
+    }
+}
 
 /// A command and the caller waiting for its result.
 #[derive(Debug)]
@@ -33,17 +49,17 @@ pub struct MemoryView {
     /// Whether there is capacity for more in-memory locks.
     pub may_remember: bool,
     /// The term in which no more in-memory locks may be added.
-    pub sealed: Option<Term>,
-    /// The term in which a commit timestamp may be chosen.
-    pub synced: Option<Term>,
+    pub closed: Option<Term>,
+    /// The tenure in which a commit timestamp may be chosen.
+    pub synced: Option<Tenure>,
 }
 
 /// The effects of a finished command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     pub region: RegionId,
-    /// The leader term in which the command ran.
-    pub term: Term,
+    /// The tenure in which the command ran.
+    pub tenure: Tenure,
     pub start_ts: Timestamp,
     /// Pessimistic locks to hold in memory.
     pub remembered: Vec<(Key, Lock)>,
@@ -82,13 +98,15 @@ pub enum Input<W> {
     /// Deadlock detector → TxnScheduler: the first of these waits closes a cycle. If this is lost,
     /// it is sent again the next time the wait is reported.
     Deadlock(Vec<WaitEdge>),
-    /// RegionPeer → TxnScheduler: the replica is leader, may serve, and is not about to give up
-    /// leadership. If this is lost, the scheduler detects the change when it needs to.
-    Led { region: RegionId, term: Term },
-    /// A command was rejected because commit timestamps cannot be chosen in this term yet.
-    NotSynced { region: RegionId, term: Term },
-    /// RegionPeer → TxnScheduler: the replica no longer serves as leader. If this is lost, the
-    /// scheduler detects the change when it needs to.
+    /// RegionPeer → TxnScheduler: the replica serves as leader, in a new term or after a step of a
+    /// split or merge. Sent for every step, before any command can see its result.
+    Led { region: Box<Region>, term: Term },
+    /// RegionPeer → TxnScheduler: the change that locks were replicated for is over, so new locks
+    /// may stay in memory again.
+    Reopen(RegionId),
+    /// A command was rejected because commit timestamps cannot be chosen in this tenure yet.
+    NotSynced { region: RegionId, tenure: Tenure },
+    /// RegionPeer → TxnScheduler: the replica has lost its leadership, or is frozen for a merge.
     LeadLost {
         region: RegionId,
         /// The new leader, if known.

@@ -1,7 +1,7 @@
 //! Pessimistic locks that a leader holds only in memory. They are lost if the leader or this actor
 //! crashes. A prewrite recreates a missing lock if the key has no newer commit, so a lost lock can
-//! cause a conflict but never breaks atomicity. Before a leader transfer, the locks are replicated
-//! and the Region is *sealed*; see `region_peer/actor/hand_over.rs`.
+//! cause a conflict but never breaks atomicity. Before a leader transfer, split or merge, the locks
+//! are replicated and the Region is *closed* to new ones; see `region_peer/actor/hand_over.rs`.
 use std::collections::BTreeMap;
 use troupe_storage::mvcc::Lock;
 use troupe_types::txn::LockInfo;
@@ -23,7 +23,7 @@ struct RegionLocks {
 pub struct MemoryLocks {
     regions: BTreeMap<RegionId, RegionLocks>,
     /// Regions that must replicate all their locks in the given term.
-    sealed: BTreeMap<RegionId, Term>,
+    closed: BTreeMap<RegionId, Term>,
     bytes: usize,
     region_limit: usize,
     store_limit: usize,
@@ -37,8 +37,8 @@ impl MemoryLocks {
     /// Creates a table with byte limits per Region and per Store. Locks beyond them are replicated.
     #[must_use]
     pub fn new(region_limit: usize, store_limit: usize) -> Self {
-        let (regions, sealed) = (BTreeMap::new(), BTreeMap::new());
-        Self { regions, sealed, bytes: 0, region_limit, store_limit }
+        let (regions, closed) = (BTreeMap::new(), BTreeMap::new());
+        Self { regions, closed, bytes: 0, region_limit, store_limit }
     }
 
     /// Returns whether `region` has capacity for more in-memory locks.
@@ -49,21 +49,27 @@ impl MemoryLocks {
     }
 
     /// Forbids new in-memory locks in `region` during `term`.
-    pub fn seal(&mut self, region: RegionId, term: Term) {
-        self.sealed.insert(region, term);
+    pub fn close(&mut self, region: RegionId, term: Term) {
+        self.closed.insert(region, term);
     }
 
-    /// Returns the term in which `region` is sealed, if any.
+    /// Returns the term in which `region` is closed, if any.
     #[must_use]
-    pub fn sealed(&self, region: RegionId) -> Option<Term> {
-        self.sealed.get(&region).copied()
+    pub fn closed(&self, region: RegionId) -> Option<Term> {
+        self.closed.get(&region).copied()
     }
 
-    /// Unseals `region` and drops locks from earlier terms. Called when the local replica leads in
-    /// `term` with no leader transfer pending.
-    pub fn open(&mut self, region: RegionId, term: Term) {
-        self.sealed.remove(&region);
-        self.enter_term(region, term);
+    /// Allows new in-memory locks in `region` again.
+    pub fn reopen(&mut self, region: RegionId) {
+        self.closed.remove(&region);
+    }
+
+    /// Drops the locks of `region` that lie outside `range`.
+    pub fn keep_inside(&mut self, region: RegionId, range: &KeyRange) {
+        let Some(term) = self.regions.get(&region).map(|held| held.term) else { return };
+        let left: Vec<Key> =
+            self.keys(region).filter(|key| !range.contains(key)).cloned().collect();
+        self.forget(region, term, &left);
     }
 
     /// Returns the locked keys in `region`.
@@ -140,15 +146,15 @@ impl MemoryLocks {
     }
 
     /// Drops the locks from terms before `term`.
-    fn enter_term(&mut self, region: RegionId, term: Term) {
+    pub fn enter_term(&mut self, region: RegionId, term: Term) {
         if self.regions.get(&region).is_some_and(|held| held.term < term) {
             self.lose(region);
         }
     }
 
-    /// Drops a Region's locks and seal after its leader or term has changed.
+    /// Drops a Region's locks once its replica no longer serves as leader.
     pub fn drop_region(&mut self, region: RegionId) {
-        self.sealed.remove(&region);
+        self.closed.remove(&region);
         self.lose(region);
     }
 

@@ -15,23 +15,26 @@
 //! | `latches.rs` | ordering of commands that share keys |
 //! | `waits.rs`, `waiting.rs` | lock-wait queues; wake-ups, timeouts, deadlocks |
 //! | `memory_locks.rs` | pessimistic locks that are not replicated |
-//! | `max_ts.rs` | the terms in which a commit timestamp may be chosen |
+//! | `max_ts.rs` | the tenures in which a commit timestamp may be chosen |
+//! | `tenures.rs` | what elections, splits and merges change |
 //!
 //! `W` is an opaque handle to the caller. It is passed to the executor along with the command.
 mod io;
 pub mod latches;
 pub mod max_ts;
 pub mod memory_locks;
+mod tenures;
 pub mod waiting;
 pub mod waits;
 
-pub use io::{CommandId, Effects, Input, LockRelease, MemoryView, Output, Task};
+pub use io::{CommandId, Effects, Input, LockRelease, MemoryView, Output, Task, Tenure};
 
 use latches::{Latches, Slots, slots_of, slots_of_command};
 use max_ts::MaxTsSync;
 use memory_locks::MemoryLocks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+use tenures::LedRegion;
 use troupe_types::error::BusyReason;
 use troupe_types::request::RegionResult;
 use troupe_types::txn::TxnCommand;
@@ -126,6 +129,7 @@ pub struct SchedulerCore<W> {
     resend_at: Option<Moment>,
     memory: MemoryLocks,
     max_ts: MaxTsSync,
+    led: BTreeMap<RegionId, LedRegion>,
     /// Total size of the commands in `entries`.
     bytes: usize,
 }
@@ -147,6 +151,7 @@ impl<W> SchedulerCore<W> {
             resend_at: None,
             memory: MemoryLocks::new(options.region_lock_bytes, options.store_lock_bytes),
             max_ts: MaxTsSync::default(),
+            led: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -163,11 +168,9 @@ impl<W> SchedulerCore<W> {
                 self.on_blocked(id, task, SeenLock { lock, at: now }, out);
             }
             Input::Deadlock(cycle) => self.on_deadlock(&cycle, out),
-            Input::Led { region, term } => {
-                self.max_ts.on_led(region, term);
-                self.memory.open(region, term);
-            }
-            Input::NotSynced { region, term } => self.max_ts.on_led(region, term),
+            Input::Led { region, term } => self.on_led(*region, term, out),
+            Input::Reopen(region) => self.memory.reopen(region),
+            Input::NotSynced { region, tenure } => self.max_ts.on_led(region, tenure),
             Input::LeadLost { region, leader } => self.on_lead_lost(region, leader, out),
             Input::TimestampAnswered { is_raised } => self.max_ts.on_answer(now, is_raised),
             Input::Wake => self.on_wake(out),
@@ -206,7 +209,7 @@ impl<W> SchedulerCore<W> {
 
     fn on_submit(&mut self, task: Task<W>, out: &mut Vec<Output<W>>) {
         if let TxnCommand::PersistLocks { term } = *task.command {
-            self.memory.seal(task.target.region, term);
+            self.memory.close(task.target.region, term);
         }
         let bytes = task.command.approximate_bytes();
         let held = self.entries.len();
@@ -292,8 +295,8 @@ impl<W> SchedulerCore<W> {
             _ => self.memory.view(region, task.command.keys()),
         };
         let may_remember = self.memory.has_room(region);
-        let (sealed, synced) = (self.memory.sealed(region), self.max_ts.synced(region));
-        MemoryView { term, locks, may_remember, sealed, synced }
+        let (closed, synced) = (self.memory.closed(region), self.max_ts.synced(region));
+        MemoryView { term, locks, may_remember, closed, synced }
     }
 
     /// Removes a command and releases its latches.
@@ -312,10 +315,21 @@ impl<W> SchedulerCore<W> {
     }
 
     fn on_done(&mut self, id: CommandId, effects: Effects, out: &mut Vec<Output<W>>) {
-        let Effects { region, term, start_ts, remembered, forgotten, released, locked, given_up } =
-            effects;
-        self.memory.remember(region, term, remembered);
-        self.memory.forget(region, term, &forgotten);
+        let Effects {
+            region,
+            tenure,
+            start_ts,
+            mut remembered,
+            forgotten,
+            released,
+            locked,
+            given_up,
+        } = effects;
+        // The range may have changed while the command was running.
+        let led = self.led.get(&region);
+        remembered.retain(|(key, _)| led.is_some_and(|led| led.has_held(key, tenure)));
+        self.memory.remember(region, tenure.term, remembered);
+        self.memory.forget(region, tenure.term, &forgotten);
         let entry = self.leave(id);
         self.end_requests(start_ts, &given_up, out);
         if self.waits.is_empty() {
@@ -358,24 +372,6 @@ impl<W> SchedulerCore<W> {
         out.push(Output::Answer(task.waiter, answer));
         if let Some(key) = entry.woken_on {
             self.wake_oldest(&key, out);
-        }
-    }
-
-    fn on_lead_lost(
-        &mut self,
-        region: RegionId,
-        leader: Option<troupe_types::Peer>,
-        out: &mut Vec<Output<W>>,
-    ) {
-        self.memory.drop_region(region);
-        // A proposal stays undecided while its Region has no quorum. Its data is in the Raft log by
-        // now, and must not use up the capacity that other Regions need.
-        for entry in self.entries.values_mut().filter(|entry| entry.is_running_in(region)) {
-            self.bytes -= std::mem::take(&mut entry.bytes);
-        }
-        for id in self.waits.in_region(region) {
-            let error = RegionError::NotLeader { region, leader };
-            self.end_wait(id, Err(error), out);
         }
     }
 }

@@ -50,6 +50,10 @@ impl<W> SchedulerCore<W> {
         if let Some(key) = entry.woken_on.filter(|key| *key != held_by.lock.key) {
             self.wake_oldest(&key, out);
         }
+        if let Some(error) = self.outdated_route(&task) {
+            out.push(Output::Answer(task.waiter, Err(error)));
+            return;
+        }
         let wait = task.command.lock_wait().unwrap_or_default();
         let until = task.wait_until.unwrap_or_else(|| self.now.after(wait).min(task.deadline));
         task.wait_until = Some(until);

@@ -41,7 +41,7 @@ fn locks_are_valid_only_in_their_term() {
     assert_eq!(starts(&locks, &["a", "b"]), (TERM, vec![2]));
     locks.remember(REGION, Term(7), vec![(key("c"), held(3))]);
     assert_eq!(starts(&locks, &["a", "b", "c"]), (Term(7), vec![3]));
-    locks.open(REGION, Term(8));
+    locks.enter_term(REGION, Term(8));
     assert_eq!(locks.bytes(), 0);
 }
 
@@ -65,7 +65,7 @@ fn lock_memory_is_bounded_per_region_and_per_store() {
 
 #[test]
 fn a_command_sees_the_locks_of_its_keys() {
-    let mut script = Script::new();
+    let mut script = Script::leading();
     script.submit("lock", lock(&["k"], 3, None));
     script.done("lock", remembering(&["k"], 3));
     for (names, locks) in [(["k", "l"], 1), (["l", "m"], 0)] {
@@ -76,7 +76,7 @@ fn a_command_sees_the_locks_of_its_keys() {
 }
 
 /// Returns effects that add in-memory locks on `names`.
-fn remembering(names: &[&str], start_ts: u64) -> Effects {
+pub(super) fn remembering(names: &[&str], start_ts: u64) -> Effects {
     let remembered = keys(names).into_iter().map(|key| (key, held(start_ts))).collect();
     Effects { remembered, ..locking(names, start_ts) }
 }
@@ -93,7 +93,7 @@ fn told(script: &Script) -> Vec<Key> {
 
 #[test]
 fn locks_are_persisted_after_running_commands_and_before_later_ones() {
-    let mut script = Script::new();
+    let mut script = Script::leading();
     for (name, start_ts) in [("a", 1), ("b", 2)] {
         script.submit(name, lock(&[name], start_ts, None));
         script.done(name, remembering(&[name], start_ts));
@@ -116,35 +116,39 @@ fn locks_are_persisted_after_running_commands_and_before_later_ones() {
 }
 
 #[test]
-fn a_region_is_sealed_while_a_leader_transfer_is_pending() {
-    let mut script = Script::new();
-    let sealed = |script: &mut Script| {
+fn a_region_is_closed_while_a_hand_over_is_pending() {
+    let mut script = Script::leading();
+    let closed = |script: &mut Script| {
         script.submit("lock", lock(&["k"], 3, None));
         script.no_effect("lock");
-        script.memory.sealed
+        script.memory.closed
     };
-    assert_eq!(sealed(&mut script), None);
+    assert_eq!(closed(&mut script), None);
     persist(&mut script, TERM);
-    assert_eq!(sealed(&mut script), Some(TERM));
+    assert_eq!(closed(&mut script), Some(TERM));
     script.done("persist", effects(0));
-    // `NotSynced` is unrelated to the leader transfer and must not unseal the Region.
-    script.step(Input::NotSynced { region: REGION, term: TERM });
-    assert_eq!(sealed(&mut script), Some(TERM));
-    script.step(Input::Led { region: REGION, term: TERM });
-    assert_eq!(sealed(&mut script), None, "the transfer was rejected");
+    // Neither input says that the hand-over has ended.
+    script.step(Input::NotSynced { region: REGION, tenure: TENURE });
+    script.step(led(TERM, 2, "z"));
+    assert_eq!(closed(&mut script), Some(TERM));
+    script.step(Input::Reopen(REGION));
+    assert_eq!(closed(&mut script), None, "the transfer was rejected");
     persist(&mut script, TERM);
     script.step(Input::LeadLost { region: REGION, leader: None });
-    assert_eq!(sealed(&mut script), None);
+    assert_eq!(closed(&mut script), None);
 }
 
 /// The command arrives after the replica has lost and regained leadership. Other transactions may have
 /// locked the keys since, and its latches may not cover the new term's commands.
 #[test]
 fn locks_of_another_term_are_not_persisted() {
-    let mut script = Script::new();
+    let mut script = Script::leading();
     let later = Term(TERM.get() + 1);
     script.submit("lock", lock(&["k"], 3, None));
-    script.done("lock", Effects { term: later, ..remembering(&["k"], 3) });
+    script.done(
+        "lock",
+        Effects { tenure: Tenure { term: later, ..TENURE }, ..remembering(&["k"], 3) },
+    );
     persist(&mut script, TERM);
     assert!(told(&script).is_empty());
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
-use troupe_types::{Key, KeyRange, Peer, Region, RegionEpoch, RegionId};
+use troupe_types::{Key, KeyRange, Peer, Region, RegionEpoch, RegionId, StoreId};
 
 /// A Region and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +65,18 @@ impl RegionCache {
         let start = region.range.start.clone();
         self.by_start.insert(start, Arc::new(Route { region, leader }));
         true
+    }
+
+    /// Replaces the route `stale` with the Regions that have taken its place. Those without a known
+    /// leader are assumed to have it on `leader_store`: a child campaigns beside its parent's leader.
+    pub fn replace(&mut self, stale: &Region, regions: Vec<Region>, leader_store: Option<StoreId>) {
+        // Evict it even if the cache already knows better than `regions`, and rejects them.
+        self.invalidate(stale.id, stale.epoch);
+        for region in regions {
+            let known = self.by_id(region.id).and_then(|known| known.leader);
+            let leader = known.or_else(|| region.peer_on(leader_store?));
+            self.insert(region, leader);
+        }
     }
 
     fn overlapping(&self, range: &KeyRange) -> Vec<Arc<Route>> {

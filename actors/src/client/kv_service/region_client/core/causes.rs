@@ -84,6 +84,7 @@ impl Causes {
         }
         let kind = match error {
             RegionError::NotReady { why: NotReadyReason::TimestampUnchecked, .. } => CauseKind::Pd,
+            RegionError::NotReady { why: NotReadyReason::Merging, .. } => CauseKind::Transient,
             RegionError::NotLeader { leader: Some(_), .. }
             | RegionError::NotReady { why: NotReadyReason::Lagging, .. } => CauseKind::Unanswered,
             RegionError::NotLeader { .. } | RegionError::NotReady { .. } => CauseKind::Leaderless,

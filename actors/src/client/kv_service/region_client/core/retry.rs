@@ -2,7 +2,7 @@
 use crate::transport::TransportError;
 use std::time::Duration;
 use troupe_types::error::NotReadyReason;
-use troupe_types::{Code, Peer, Region, RegionError};
+use troupe_types::{Code, Peer, Region, RegionEpoch, RegionError};
 
 /// What to do after a failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,8 +11,8 @@ pub enum RetryAction {
     TryLeader(Peer),
     /// Retry on another replica.
     NextReplica,
-    /// Retry with this new descriptor.
-    NewDescriptor(Region),
+    /// The Region has changed. Retry with its descriptor and those of the Regions it split off.
+    NewDescriptor { current: Region, siblings: Vec<Region> },
     /// The route is stale: fetch it from PD.
     RefreshRoute,
     /// Retry on the same replica after a delay.
@@ -22,6 +22,20 @@ pub enum RetryAction {
     },
     /// Retrying is pointless or unsafe.
     Fail(Code),
+}
+
+impl RetryAction {
+    /// Adjusts the action for a request that was routed by `epoch`. A replica that lags behind
+    /// rejects the request with an older descriptor, which must not replace the newer one.
+    #[must_use]
+    pub fn routed_by(self, epoch: RegionEpoch) -> Self {
+        match self {
+            Self::NewDescriptor { current, .. } if !epoch.is_stale(current.epoch) => {
+                Self::NextReplica
+            }
+            other => other,
+        }
+    }
 }
 
 /// Returns how to handle an error from a Region.
@@ -36,8 +50,8 @@ pub fn on_region_error(error: &RegionError, is_write: bool) -> RetryAction {
         RegionError::NotLeader { leader: None, .. }
         | RegionError::RegionHalted { .. }
         | RegionError::NotReady { .. } => RetryAction::NextReplica,
-        RegionError::EpochNotMatch { current, .. } => {
-            RetryAction::NewDescriptor(current.as_ref().clone())
+        RegionError::EpochNotMatch { current, siblings } => {
+            RetryAction::NewDescriptor { current: (**current).clone(), siblings: siblings.clone() }
         }
         RegionError::RegionNotFound { .. }
         | RegionError::KeyNotInRegion { .. }
@@ -77,6 +91,7 @@ pub fn on_transport_error(error: &TransportError, is_write: bool) -> RetryAction
 pub struct RetryBackoff {
     failures: u32,
     hints: u32,
+    descriptors: u32,
 }
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -84,6 +99,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// Maximum number of leader hints followed without backoff. Replicas that point at each other would
 /// otherwise cause a busy loop.
 const MAX_IMMEDIATE_HINTS: u32 = 2;
+/// Maximum number of new descriptors that restart the backoff. A merge takes a few steps, but a
+/// lagging PD could make a request learn the same descriptor again and again.
+const MAX_RESTARTS: u32 = 4;
 
 impl RetryBackoff {
     /// Returns the delay before the next attempt, which doubles with each failure.
@@ -96,10 +114,14 @@ impl RetryBackoff {
                 self.failures -= 1;
                 Duration::ZERO
             }
-            RetryAction::NewDescriptor(_) if self.failures == 1 => Duration::ZERO,
+            // Earlier failures say nothing about the Region that now holds the keys.
+            RetryAction::NewDescriptor { .. } if self.descriptors < MAX_RESTARTS => {
+                *self = Self { descriptors: self.descriptors + 1, ..Self::default() };
+                Duration::ZERO
+            }
             RetryAction::BackOff { at_least_ms } => grown.max(Duration::from_millis(*at_least_ms)),
             RetryAction::TryLeader(_)
-            | RetryAction::NewDescriptor(_)
+            | RetryAction::NewDescriptor { .. }
             | RetryAction::NextReplica
             | RetryAction::RefreshRoute
             | RetryAction::Fail(_) => grown,

@@ -1,5 +1,6 @@
 //! Regions that execute real commands on a shared in-memory engine, and clients on several nodes.
 //! Each node can be paused or killed at any of its commands.
+use super::layout::{Churn, Layout};
 use super::*;
 use crate::client::kv_service::ServiceError;
 use crate::testing::{FakeTransport, MemoryStore, route};
@@ -46,6 +47,8 @@ pub(super) type Instead = Box<dyn FnMut(&mut Engine, &TxnCommand) -> Option<Regi
 pub(super) struct Engine {
     store: MemoryStore,
     clock: u64,
+    regions: Layout,
+    pub(super) churn: Churn,
     /// Stores that PD knows.
     pub(super) members: Vec<StoreId>,
     /// Commands with these names take effect, but their replies are lost.
@@ -80,7 +83,7 @@ pub(super) fn k(text: &str) -> Key {
     txn_key(0, text.as_bytes())
 }
 
-fn regions() -> Vec<Region> {
+fn regions() -> Layout {
     let space = KeyRange::txn_space();
     let cuts = [space.start.clone(), k("m"), txn_key(1, b""), space.end.clone()];
     let region = |(i, cut): (usize, &[Key])| Region {
@@ -90,7 +93,7 @@ fn regions() -> Vec<Region> {
         peers: vec![peer(1)],
         merge: Merge::None,
     };
-    cuts.windows(2).enumerate().map(region).collect()
+    cuts.windows(2).enumerate().map(|cut| (region(cut), Some(peer(1)))).collect()
 }
 
 impl Engine {
@@ -186,6 +189,8 @@ impl World {
         let engine = Engine {
             store: MemoryStore::default(),
             clock: 1 << 30,
+            regions: regions(),
+            churn: Churn::default(),
             members: Vec::new(),
             lose: Vec::new(),
             log: Vec::new(),
@@ -360,7 +365,10 @@ impl Engine {
         }
     }
 
-    fn serve(&mut self, body: &RegionBody) -> RegionResult {
+    fn serve(&mut self, request: &RegionRequest) -> RegionResult {
+        self.churn.step(&mut self.regions);
+        layout::find(&self.regions, request.target, request.store)?;
+        let body = &request.body;
         self.log.push(fake::kind(body));
         match body {
             RegionBody::Read { command, .. } => Ok(RegionReply::Read(self.read(command))),
@@ -381,8 +389,8 @@ impl RegionService for World {
     }
 
     fn serve(&self, request: RegionRequest, _: Moment) -> BoxFuture<'static, RegionResult> {
-        let (world, engine, body) = (self.clone(), self.engine.clone(), request.body);
-        let arrival = engine.lock().unwrap().arrival(self.node, &body);
+        let (world, engine) = (self.clone(), self.engine.clone());
+        let arrival = engine.lock().unwrap().arrival(self.node, &request.body);
         async move {
             match arrival {
                 Arrival::Goes => {}
@@ -392,14 +400,14 @@ impl RegionService for World {
                 }
                 Arrival::Dies(takes_effect) => {
                     if takes_effect {
-                        let _lost = engine.lock().unwrap().serve(&body);
+                        let _lost = engine.lock().unwrap().serve(&request);
                     }
                     std::future::pending::<()>().await;
                 }
             }
-            let answer = engine.lock().unwrap().serve(&body);
+            let answer = engine.lock().unwrap().serve(&request);
             let takes = engine.lock().unwrap().takes;
-            let ms = takes(&body, &answer);
+            let ms = takes(&request.body, &answer);
             if ms > 0 {
                 world.pass(ms);
                 tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -464,7 +472,8 @@ impl World {
             PdRequest::Cluster => PdReply::Cluster(Box::new(cluster(&world.members))),
             _ => {
                 world.route_requests += 1;
-                let routes = regions().into_iter().map(|region| route(region, Some(peer(1))));
+                let routes =
+                    world.regions.iter().map(|(region, leader)| route(region.clone(), *leader));
                 PdReply::Routes(routes.collect())
             }
         })

@@ -395,7 +395,7 @@ fn in_memory_locks_are_dropped_when_the_leader_crashes() {
 /// After a rejected leader transfer, the existing locks have been replicated and new locks are held in
 /// memory again.
 #[test]
-fn a_leader_transfer_replicates_locks_and_unseals_the_region_if_rejected() {
+fn a_leader_transfer_replicates_locks_and_reopens_the_region_if_rejected() {
     run(|env| async {
         let world = World::with_real_commands(env).await;
         assert!(world.txn(lock(&["a", "b"], 10, None)).await.starts_with("Locked"));
