@@ -56,7 +56,7 @@ async fn a_write_outlasts_a_frozen_source_and_a_lagging_pd() {
 
 /// A replica of the child may have applied the parent's read index and still miss recent writes.
 #[actix::test]
-async fn a_follower_read_never_uses_the_index_of_another_region() {
+async fn a_follower_read_gets_a_new_read_index_after_a_split() {
     let (world, service) = one_known_region().await;
     world.0.lock().unwrap().churn = Churn { after: 1, gap: 0, cuts: [key("m")].into() };
     let o = CallOptions { consistency: Consistency::Follower, ..options(&service, 5000) };
