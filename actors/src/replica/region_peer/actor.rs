@@ -308,6 +308,9 @@ impl ActorBehavior for RegionPeer {
             {
                 return self.hand_over(input, cx);
             }
+            Input::NeighboursSeen(neighbours) if self.core.would_freeze(neighbours) => {
+                return self.freeze(input, cx);
+            }
             Input::StepAside { require_free_space } => {
                 return self.step_aside(*require_free_space, cx);
             }

@@ -200,6 +200,14 @@ impl StoreHandle {
         if handle.is_leader() && self.space.refuses(command.stores_values()) {
             return Err(RegionError::DiskFull { store: self.id });
         }
+        // A source stops as soon as it is absorbed, and a write in its mailbox would have an unknown outcome.
+        let is_frozen = handle.view.delegate().is_some_and(|it| it.region.is_frozen());
+        if is_frozen && !planted!(WritesBehindFreeze) {
+            return Err(RegionError::NotReady {
+                region: target.region,
+                why: NotReadyReason::Merging,
+            });
+        }
         let epoch = target.epoch;
         let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await

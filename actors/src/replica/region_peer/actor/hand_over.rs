@@ -61,6 +61,13 @@ impl RegionPeer {
         }
     }
 
+    /// Acts on `neighbours_seen`, which tells a source to freeze. The Store repeats it with every tick.
+    pub(super) fn freeze(&mut self, neighbours_seen: PeerMessage, cx: &mut Cx<'_, Self>) {
+        if self.hand_overs.waiting == 0 {
+            self.hand_over(neighbours_seen, cx);
+        }
+    }
+
     /// Replicates the in-memory locks, then executes `order`, which gives up leadership or keys.
     pub(super) fn hand_over(&mut self, order: PeerMessage, cx: &mut Cx<'_, Self>) {
         let Some(Tenure { term, .. }) =

@@ -6,6 +6,7 @@ mod full_disk;
 mod hot;
 mod model;
 mod quarantine;
+mod range_changes;
 mod reads;
 mod real;
 mod snapshots;
