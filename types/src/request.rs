@@ -2,7 +2,7 @@
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
-use crate::key::KeyRange;
+use crate::key::{Key, KeyRange};
 use crate::range_change::Child;
 use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::command::BoxedTxnResult;
@@ -91,6 +91,9 @@ pub enum RegionBody {
     /// Lists the commands waiting for locks on the Store. Returns [`RegionReply::Session`] with
     /// `Waits`.
     LockWaits,
+    /// Finds a key that divides the Region's data roughly in half. Leader only. Returns
+    /// [`RegionReply::MiddleKey`].
+    MiddleKey,
 }
 
 /// A change to a Raft group.
@@ -175,6 +178,8 @@ pub enum RegionReply {
     Session(Box<SessionResult>),
     /// A transactional read was below the safe point or too far ahead of the oracle.
     ReadRefused(Box<crate::txn::TxnError>),
+    /// A stored key, or `None` if the Region holds fewer than two keys.
+    MiddleKey(Option<Key>),
 }
 
 /// The result of a [`RegionRequest`].

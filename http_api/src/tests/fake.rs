@@ -187,6 +187,7 @@ impl Fake {
             RegionBody::Detect(DetectRequest::List) => {
                 Ok(RegionReply::Detected(DetectReply::Waits { edges: vec![], recent: vec![] }))
             }
+            RegionBody::MiddleKey => Ok(RegionReply::MiddleKey(None)),
             RegionBody::LockWaits => {
                 Ok(RegionReply::Session(Box::new(Ok(SessionReply::Waits(vec![])))))
             }

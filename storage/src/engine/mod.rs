@@ -18,8 +18,10 @@ use troupe_types::{KeyRange, Timestamp};
 mod files;
 pub mod memory;
 pub mod rocks;
+mod survey;
 
 pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
+pub use survey::{RangeSize, Survey};
 
 #[cfg(test)]
 pub(crate) mod contract;
@@ -261,6 +263,17 @@ pub trait KvEngine: Send + Sync + 'static {
 
     /// Estimates the on-disk size of `range` across [`Cf::DATA`].
     fn approximate_bytes(&self, range: &KeyRange) -> u64;
+
+    /// Estimates how much data `range` holds and where. Unlike [`KvEngine::approximate_bytes`], it
+    /// takes stored keys, counts buffered writes and ignores deleted rows. It reads some of the
+    /// rows, which takes tens of milliseconds, or longer if many were deleted one by one.
+    ///
+    /// # Errors
+    /// See [`KvSnapshot::get`].
+    fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {
+        let snapshot = self.snapshot();
+        Survey::take(range, |tally, rows| tally.scan(&*snapshot, rows, u64::MAX).map(drop))
+    }
 
     /// Adapts the engine to the free disk space. Call periodically from a thread that nothing else
     /// blocks. Returns the free space, in bytes, that the engine needs to reclaim deleted data, or

@@ -20,7 +20,8 @@
 //! space every five seconds and resumes automatically. Until then, writes block and flushes return
 //! [`StorageError::DiskFull`].
 use super::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Visit, WriteBatch,
+    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Modify, Survey, Visit,
+    WriteBatch,
 };
 use crate::error::StorageError;
 use crate::failure::StorageCall;
@@ -42,6 +43,7 @@ mod files;
 mod options;
 mod snapshot;
 mod stalls;
+mod survey;
 
 pub use options::RocksOptions;
 
@@ -163,6 +165,14 @@ impl RocksEngine {
             Err(_) => return Err(StorageError::Background { errors }),
         }
         Ok(())
+    }
+
+    /// Estimates the size of the rows from `start` to `end` in files, including deleted rows.
+    fn file_bytes(&self, cf: Cf, start: &[u8], end: &[u8]) -> u64 {
+        if start >= end {
+            return 0;
+        }
+        self.db.get_approximate_sizes_cf(self.cf(cf), &[Range::new(start, end)]).iter().sum()
     }
 
     fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
@@ -290,12 +300,12 @@ impl KvEngine for RocksEngine {
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        if range.is_empty() {
-            return 0;
-        }
-        let range = [Range::new(&range.start, end_of(range))];
-        let bytes = |cf| self.db.get_approximate_sizes_cf(self.cf(cf), &range).iter().sum::<u64>();
-        Cf::DATA.into_iter().map(bytes).sum()
+        Cf::DATA.into_iter().map(|cf| self.file_bytes(cf, &range.start, end_of(range))).sum()
+    }
+
+    fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {
+        let snapshot = OwnedSnapshot::new(Arc::clone(&self.db));
+        Survey::take(range, |tally, rows| self.sample(&snapshot, tally, rows))
     }
 
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {

@@ -28,6 +28,7 @@ use troupe_types::request::{
 use troupe_types::{LogIndex, Moment, ReadCommand, RegionError, RegionId, StoreId, WriteCommand};
 
 mod locks;
+mod middle;
 mod txn;
 
 #[cfg(test)]
@@ -84,6 +85,7 @@ impl RegionService for LocalStores {
                     store.last_locks(target, (range, safe_point, limit), deadline).await
                 }
                 RegionBody::LockWaits => store.lock_waits(target, deadline).await,
+                RegionBody::MiddleKey => store.middle_key(target, deadline).await,
             }
         };
         Box::pin(trace::scoped(trace::current().tags, served))

@@ -294,6 +294,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::ReadIndex
         | RegionBody::Release
         | RegionBody::Detect(_)
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => 0,
     };
     BASE + body

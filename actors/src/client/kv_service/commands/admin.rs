@@ -1,9 +1,10 @@
 //! Administrative requests to single replicas and to PD.
 use super::KvService;
+use crate::client::kv_service::region_client::{Causes, RequestOutcome};
 use crate::client::kv_service::{CallOptions, ServiceError};
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply};
-use troupe_types::{Moment, RegionId, StoreId};
+use troupe_types::{Key, Moment, RegionId, StoreId};
 
 impl KvService {
     /// Returns the status of the replica of `region` on `store`. Makes a single attempt, because no
@@ -30,6 +31,21 @@ impl KvService {
         match self.client.send_to_replica(region, store, RegionBody::Release, options).await? {
             RegionReply::Released => Ok(()),
             other => Err(ServiceError::unexpected(&other)),
+        }
+    }
+
+    /// Returns a stored key that divides the data of the Region containing `key` roughly in half,
+    /// or `None` if the Region holds fewer than two keys.
+    pub async fn middle_key(
+        &self,
+        key: &Key,
+        options: &CallOptions,
+    ) -> Result<Option<Key>, ServiceError> {
+        let (body, mut causes) = (RegionBody::MiddleKey, Causes::default());
+        match self.client.send_to_leader(key, &body, options, &mut causes).await? {
+            RequestOutcome::Reply(RegionReply::MiddleKey(middle), _) => Ok(middle),
+            RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            RequestOutcome::Moved => unreachable!("a request without keys fits any Region"),
         }
     }
 

@@ -268,6 +268,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::SnapshotReadIndex { .. }
         | RegionBody::Detect(_)
         | RegionBody::LastLocks { .. }
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => false,
     }
 }
@@ -290,6 +291,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Release
         | RegionBody::Detect(_)
         | RegionBody::Session(_)
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => true,
     }
 }

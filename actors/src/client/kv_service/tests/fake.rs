@@ -124,6 +124,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last_locks",
         RegionBody::LockWaits => "lock_waits",
+        RegionBody::MiddleKey => "middle_key",
     }
 }
 
@@ -173,6 +174,7 @@ impl World {
             | RegionBody::LastLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_)
+            | RegionBody::MiddleKey
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }
