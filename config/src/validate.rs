@@ -3,7 +3,7 @@
 use crate::error::{ConfigError, Finding};
 use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
-    RaftConfig, SnapshotConfig, StorageConfig,
+    RaftConfig, RegionsConfig, SnapshotConfig, StorageConfig,
 };
 use crate::units::ByteSize;
 use std::collections::BTreeSet;
@@ -68,6 +68,7 @@ impl Config {
         limits(&self.limits, &mut findings);
         actors(&self.actors, &mut findings);
         pd(&self.pd, &mut findings);
+        regions(&self.regions, &mut findings);
         gc(&self.gc, &self.pd, &self.limits, &mut findings);
         http(&self.http, &mut findings);
         if findings.0.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(findings.0)) }
@@ -292,6 +293,14 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
     findings.positive("pd.tso-window", pd.tso_window);
+}
+
+fn regions(regions: &RegionsConfig, findings: &mut Findings) {
+    findings.size("regions.split-size", regions.split_size, ByteSize::kib(4)..=ByteSize(1 << 50));
+    findings.require(regions.split_keys >= 10, "regions.split-keys", "must be at least 10");
+    let long_enough = regions.split_load_for >= Duration::from_secs(1);
+    let problem = "must be at least 1s, to tell steady load from a scan";
+    findings.require(long_enough, "regions.split-load-for", problem);
 }
 
 fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findings) {

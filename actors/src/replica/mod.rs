@@ -13,6 +13,7 @@
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
+//! | [`split_check`] | measures size and load, and asks PD for splits |
 //! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
 //! | [`deadlock`] | cluster-wide deadlock detection |
 pub mod apply;
@@ -21,5 +22,6 @@ pub mod log_writer;
 pub mod region_peer;
 pub mod router;
 pub mod snapshot;
+pub mod split_check;
 pub mod store;
 pub mod txn_scheduler;

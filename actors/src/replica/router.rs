@@ -5,6 +5,7 @@
 //! reading. A leader that stalled past its lease in between fails the second check.
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::region_peer::{PeerMessage, RegionPeer};
+use crate::replica::split_check::Meter;
 use crate::runtime::cell::Mailbox;
 use crate::runtime::env::Clock;
 use arc_swap::ArcSwapOption;
@@ -19,6 +20,7 @@ use troupe_types::{Generation, Moment, Peer, RegionId};
 pub struct RegionView {
     delegate: ArcSwapOption<Delegate>,
     lease_until: AtomicU64,
+    pub meter: Meter,
 }
 
 impl RegionView {

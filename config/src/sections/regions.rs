@@ -6,16 +6,17 @@ use std::time::Duration;
 section! {
     /// When Regions are split, merged and checked.
     RegionsConfig as "regions" {
-        /// A Region that holds more data than this is split.
+        /// A Region that holds more data than this is split. Counts uncompressed keys and values,
+        /// including old versions. At least 4KiB.
         split_size: ByteSize = ByteSize::mib(256),
-        /// A Region that holds more keys than this is split.
+        /// A Region that holds more keys than this is split. At least 10.
         split_keys: u64 = 2_560_000,
         /// A Region that receives more requests per second than this for `split-load-for` is split.
         /// 0 turns this off.
         split_requests: u64 = 3000,
         /// Like `split-requests`, for the bytes read and written per second.
         split_traffic: ByteSize = ByteSize::mib(30),
-        /// How long a Region must be busy before it is split.
+        /// How long a Region must be busy before it is split. At least 1s.
         #[serde(with = "crate::units::duration")]
         split_load_for: Duration = Duration::from_secs(10),
         /// Whether small, idle neighbours are merged automatically.

@@ -5,6 +5,7 @@ use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::{GcOptions, SWEEP_ROWS};
 use troupe_actors::replica::region_peer::core::CoreOptions;
 use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::split_check::SplitOptions;
 use troupe_actors::replica::store::StoreOptions;
 use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
@@ -113,6 +114,14 @@ fn store(config: &Config) -> StoreOptions {
         collect: CollectOptions {
             rest: Duration::from_secs(1),
             again_after: config.gc.compact_interval,
+        },
+        split: SplitOptions {
+            bytes: config.regions.split_size.bytes(),
+            keys: config.regions.split_keys,
+            requests: config.regions.split_requests,
+            traffic: config.regions.split_traffic.bytes(),
+            load_for: config.regions.split_load_for,
+            tick: Duration::from_millis(500),
         },
     }
 }

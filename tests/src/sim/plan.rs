@@ -6,6 +6,7 @@ use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::GcOptions;
 use troupe_actors::replica::region_peer::core::CoreOptions;
 use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::split_check::SplitOptions;
 use troupe_actors::replica::store::StoreOptions;
 use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
@@ -283,6 +284,7 @@ impl Plan {
             txn_threads: 1,
             trust: TRUST,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
+            split: SplitOptions::NEVER,
         }
     }
 

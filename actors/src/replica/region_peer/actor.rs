@@ -10,6 +10,7 @@ use crate::replica::router::RegionView;
 use crate::replica::snapshot::{
     GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, SnapshotMessage, folders,
 };
+use crate::replica::split_check::SplitCheckHandle;
 use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{Store, StoreMessage};
 use crate::replica::txn_scheduler::SchedulerMessage;
@@ -43,6 +44,7 @@ pub struct PeerParts {
     pub apply: Mailbox<Apply>,
     pub snapshots: Port<SnapshotMessage>,
     pub scheduler: Port<SchedulerMessage>,
+    pub split_check: SplitCheckHandle,
     pub transport: Arc<dyn Transport>,
     pub space: Arc<DiskSpace>,
 }
@@ -141,6 +143,7 @@ impl RegionPeer {
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
                 self.view.publish(delegate.clone());
+                self.parts.split_check.published(self.me.id, &delegate);
                 self.notify_leader_change(&delegate);
             }
             Output::Lease(until) => self.view.set_lease(until),
@@ -296,7 +299,10 @@ impl ActorBehavior for RegionPeer {
     fn on(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
         match &input {
             Input::ProposeWrite { waiter, .. } if waiter.is_abandoned() => return,
-            Input::ProposeWrite { .. } => self.traces.add_write(),
+            Input::ProposeWrite { command, .. } => {
+                self.parts.split_check.record_write(self.region, &self.view.meter, command);
+                self.traces.add_write();
+            }
             Input::ReadIndexQuery { .. } => self.traces.add_read(),
             Input::RaftReceived { message, .. } => self.traces.add_received(message),
             Input::AdminRequest { command: AdminCommand::TransferLeader { .. }, .. } => {

@@ -38,6 +38,7 @@ impl Message for PeerMessage {
             Self::PeerTick => ("PeerTick", Droppable),
             Self::LogMayBeCut { .. } => ("LogMayBeCut", Droppable),
             Self::LogIsLarge => ("LogIsLarge", Droppable),
+            Self::ReportNow => ("ReportNow", Droppable),
             Self::StoreUnreachable { .. } => ("StoreUnreachable", Droppable),
             Self::StepAside { .. } => ("StepAside", Droppable),
             Self::Expelled { .. } => ("Expelled", Droppable),

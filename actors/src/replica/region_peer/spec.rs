@@ -169,6 +169,7 @@ impl ChildSpec for PeerSpec {
         self.led = led.map(|delegate| delegate.term);
         life.view.close();
         self.router.remove(self.region, life.generation);
+        self.parts.split_check.forget(self.region);
     }
 
     fn restarts_after_stop(&self) -> bool {

@@ -132,6 +132,7 @@ impl Store {
                 apply: p.apply.clone(),
                 snapshots: p.snapshots.clone(),
                 scheduler: p.scheduler.clone(),
+                split_check: p.split_check.clone(),
                 transport: p.transport.clone(),
                 space: p.space.clone(),
             },
@@ -192,12 +193,9 @@ impl Store {
     fn measure_reports(&mut self) {
         self.reporting = true;
         let mut reports: Vec<_> = std::mem::take(&mut self.reports).into_values().collect();
-        let (engine, me) = (self.parts.engine.clone(), self.me.clone());
+        let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
-            for report in &mut reports {
-                report.approximate_bytes =
-                    engine.approximate_bytes(&report.region.range.data_range());
-            }
+            reports.iter_mut().for_each(|report| split_check.measure(report));
             tell(&me, StoreMessage::RegionsMeasured { reports });
         });
     }

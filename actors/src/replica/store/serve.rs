@@ -207,6 +207,7 @@ impl StoreHandle {
         if let Some(refusal) = self.refuse_read(target, ts).await? {
             return Ok(RegionReply::ReadRefused(Box::new(refusal)));
         }
+        self.split_check.record_read(target.region, &handle.view.meter, &command);
         let blocking_locks = self.note_read(&command);
         let asked = (!blocking_locks.is_empty()).then(|| command.clone());
         let by_lease = match consistency {
@@ -221,6 +222,7 @@ impl StoreHandle {
             }
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
+        self.split_check.record_reply(target.region, &handle.view.meter, &reply);
         let reply = match asked {
             Some(command) => blocking_locks.merge(&command, reply),
             None => reply,

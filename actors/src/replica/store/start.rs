@@ -15,6 +15,7 @@ use crate::replica::region_peer::core::CoreOptions;
 use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::snapshot::folders::FoldersInUse;
+use crate::replica::split_check::{self, SplitCheckHandle, SplitCheckParts, SplitOptions};
 use crate::replica::txn_scheduler;
 use crate::replica::txn_scheduler::{
     ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
@@ -68,6 +69,7 @@ pub struct StoreOptions {
     /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
     pub trust: Duration,
     pub collect: CollectOptions,
+    pub split: SplitOptions,
 }
 
 /// Garbage collection statistics since the Store started.
@@ -129,6 +131,7 @@ pub struct StoreParts {
     pub(super) log_writer: Mailbox<LogWriter>,
     pub(super) apply: Mailbox<Apply>,
     pub(super) scheduler: Port<SchedulerMessage>,
+    pub(super) split_check: SplitCheckHandle,
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
@@ -172,6 +175,7 @@ pub struct StoreHandle {
     pub oracle_time: Arc<OracleTime>,
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
+    pub split_check: SplitCheckHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -279,6 +283,16 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let split_check = SplitCheckParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        engine: disks.engine.clone(),
+        pd: setup.pd.clone(),
+        worker: thread("survey", 1),
+        options: options.split,
+    };
+    let split_check = split_check::start(split_check, entry.id);
     let parts = StoreParts {
         env: env.clone(),
         ident: ident.clone(),
@@ -293,6 +307,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log_writer,
         apply,
         scheduler: scheduler.port.clone(),
+        split_check: split_check.clone(),
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
         router: router.clone(),
@@ -325,6 +340,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         safe_point,
         oracle_time,
         scheduler,
+        split_check,
         concurrency,
         deadlocks: Arc::default(),
         siblings,

@@ -119,6 +119,9 @@ pub enum Input<W> {
     /// Store → RegionPeer: this Region's old entries are pinning disk space, so the next `CutLog`
     /// keeps only a few. Sent with every purge.
     LogIsLarge,
+    /// SplitChecker → RegionPeer: report to PD now, because the Region's size or load has changed
+    /// a lot. If it is dropped, the next periodic report carries the change.
+    ReportNow,
     /// Store → RegionPeer: transfer leadership to another voter, because the node is stopping or low
     /// on disk space. Best effort; repeated by the sender.
     StepAside {
@@ -157,6 +160,7 @@ impl<W> Input<W> {
             | Self::StoreUnreachable { .. }
             | Self::LogMayBeCut { .. }
             | Self::LogIsLarge
+            | Self::ReportNow
             | Self::StepAside { .. }
             | Self::Expelled { .. }
             | Self::Flush => None,

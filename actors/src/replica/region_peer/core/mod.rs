@@ -317,6 +317,7 @@ impl<W> RegionCore<W> {
                 self.on_cut_log(durable, is_nearly_full, out);
             }
             Input::LogIsLarge => self.node.mut_store().shorten_retention(),
+            Input::ReportNow => self.report_again(),
             Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::Flush => self.on_flush(out),

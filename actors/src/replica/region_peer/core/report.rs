@@ -65,7 +65,7 @@ impl<W> RegionCore<W> {
         }));
     }
 
-    /// Makes the next report due immediately, because the last one was rejected.
+    /// Makes the next report due immediately.
     pub fn report_again(&mut self) {
         self.report_due = true;
     }

@@ -53,6 +53,7 @@ impl Store {
         self.parts.garbage.runs.fetch_add(1, Relaxed);
         self.parts.garbage.records.fetch_add(collected.records, Relaxed);
         if collected.records > 0 {
+            self.parts.split_check.versions_removed();
             tracing::debug!(records = collected.records, "garbage-collected old versions");
         }
     }

@@ -1,5 +1,6 @@
 //! The Store under test, with fakes for its disks, threads, network and PD.
 use super::*;
+use crate::replica::split_check::SplitOptions;
 use std::cell::Cell;
 use troupe_storage::engine::KvEngine;
 use troupe_types::pd::{Expulsion, StoreInstructions};
@@ -114,6 +115,7 @@ pub(super) fn store_options() -> StoreOptions {
             rest: Duration::from_millis(1),
             again_after: long,
         },
+        split: SplitOptions::NEVER,
     }
 }
 

@@ -1,0 +1,433 @@
+//! Decides when to survey a Region, when to report it and when to ask for a split. Pure.
+//!
+//! Surveys run one at a time, in the order in which they are due:
+//!
+//! | reason | due |
+//! |---|---|
+//! | writes may have taken the Region over a limit, or deleted a range | before all others |
+//! | this Store has begun to lead the Region, or its range has changed | now |
+//! | garbage collection has run, and the Region had many old versions | now |
+//! | writes may have changed the size by an eighth | when they pause, or after [`BUSY_TICKS`] |
+//! | PD was asked for a split by size, but the range is unchanged | after the backoff |
+//! | none | after [`MAX_SURVEY_AGE`] |
+mod load;
+
+pub use load::Sample;
+
+use load::Busy;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use troupe_storage::engine::{RangeSize, Survey};
+use troupe_types::range_change::{MAX_SPLIT_KEYS, RegionLoad, SplitCause};
+use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION};
+
+/// Ticks between the surveys of a Region that is written continuously but is not near a limit.
+pub const BUSY_TICKS: u32 = 60;
+/// Catches changes that nothing announces, such as a compaction that drops expired values.
+pub const MAX_SURVEY_AGE: Duration = Duration::from_secs(6 * 3600);
+/// Ticks until a survey that may have missed writes is repeated.
+const RETRY_TICKS: u32 = 10;
+/// The backoff starts at two ticks and doubles this many times.
+const MAX_DOUBLINGS: u32 = 6;
+/// After a survey, the worker rests for this many times as long as the survey took.
+const REST_FACTOR: u32 = 3;
+/// Number of requests to sample per tick from a busy Region.
+pub const SAMPLES_PER_TICK: u64 = 48;
+
+/// The limits above which a Region is split.
+#[derive(Clone, Copy, Debug)]
+pub struct SplitOptions {
+    pub bytes: u64,
+    pub keys: u64,
+    /// Requests per second; 0 for no limit.
+    pub requests: u64,
+    /// Bytes read and written per second; 0 for no limit.
+    pub traffic: u64,
+    /// How long `requests` or `traffic` must be exceeded.
+    pub load_for: Duration,
+    /// The interval at which meters are read.
+    pub tick: Duration,
+}
+
+impl SplitOptions {
+    /// Measures Regions but never splits one.
+    pub const NEVER: Self = Self {
+        bytes: u64::MAX,
+        keys: u64::MAX,
+        requests: 0,
+        traffic: 0,
+        load_for: Duration::from_secs(10),
+        tick: Duration::from_millis(500),
+    };
+
+    fn is_busy(&self, load: RegionLoad) -> bool {
+        let exceeds = |value, limit| limit > 0 && value > limit;
+        exceeds(load.reads + load.writes, self.requests) || exceeds(load.bytes, self.traffic)
+    }
+
+    /// Returns whether `written` may have taken a Region of `size` over a limit. Overwrites do not
+    /// add to the size, so a Region just below a limit is allowed some before each survey.
+    fn may_exceed(&self, size: RangeSize, written: Written) -> bool {
+        let may = |size: u64, more: u64, limit: u64| more > limit / 16 && size + more > limit;
+        may(size.bytes, written.bytes, self.bytes) || may(size.keys, written.rows, self.keys)
+    }
+
+    /// Returns where to split a Region that exceeds a limit. The parts get between half and three
+    /// quarters of the limit.
+    fn split(&self, survey: &Survey) -> Option<(Vec<Key>, SplitCause)> {
+        let RangeSize { bytes, keys, .. } = survey.size();
+        let parts = |size: u64, limit: u64| match size > limit {
+            true => (size.saturating_mul(2) / limit.max(1)).min(MAX_SPLIT_KEYS as u64 + 1),
+            false => 1,
+        };
+        let by_size = survey.split_keys(parts(bytes, self.bytes), |size| size.bytes);
+        let by_keys = survey.split_keys(parts(keys, self.keys), |size| size.keys);
+        let (at, cause) = match by_size.len() >= by_keys.len() {
+            true => (by_size, SplitCause::Size { bytes, limit: self.bytes }),
+            false => (by_keys, SplitCause::Keys { keys, limit: self.keys }),
+        };
+        (!at.is_empty()).then_some((at, cause))
+    }
+}
+
+/// Proposed writes, which bound how much a Region's size has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Written {
+    pub bytes: u64,
+    /// Rows stored or deleted.
+    pub rows: u64,
+    pub deleted_ranges: u64,
+}
+
+/// A Region's requests during one tick.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    pub reads: u64,
+    pub read_bytes: u64,
+    pub writes: u64,
+    pub written: Written,
+    /// Oldest first.
+    pub samples: Vec<Sample>,
+}
+
+/// What a leader reports to PD about `range`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Figures {
+    pub range: KeyRange,
+    /// `None` until the first survey.
+    pub size: Option<RangeSize>,
+    pub load: RegionLoad,
+}
+
+/// An event for the core.
+#[derive(Debug)]
+pub enum Input {
+    /// This Store leads the Region, which has this range. May be repeated.
+    Led(RegionId, KeyRange),
+    /// This Store does not lead the Region. May be repeated.
+    NotLed(RegionId),
+    GarbageCollected,
+    /// The activity of the Regions that had any since the last tick.
+    Tick(BTreeMap<RegionId, Activity>),
+    /// The result of [`Output::Survey`].
+    Surveyed {
+        survey: Survey,
+        took: Duration,
+        /// Whether some proposed writes were not applied in time to be seen.
+        missed_writes: bool,
+    },
+    /// The delay of [`Output::WakeAfter`] has passed.
+    Wake,
+}
+
+/// An action for the actor to perform.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Discard what the Region's meter has counted and published, and stop its sampling.
+    ResetMeter(RegionId),
+    /// Sample one in this many of the Region's requests; 0 for none.
+    SampleEvery(RegionId, u64),
+    /// Use these figures in the Region's reports from now on.
+    Publish(RegionId, Figures),
+    /// Make the leader report to PD now.
+    Report(RegionId),
+    /// Wait for the Region's proposed writes, then survey the range.
+    Survey(RegionId, KeyRange),
+    Split {
+        region: RegionId,
+        keys: Vec<Key>,
+        cause: SplitCause,
+    },
+    WakeAfter(Duration),
+}
+
+/// A Region that this Store leads. All of it starts afresh when the range changes.
+#[derive(Debug)]
+struct Led {
+    figures: Figures,
+    /// The figures at the last [`Output::Report`].
+    reported: Figures,
+    /// Writes since the last survey began.
+    written: Written,
+    survey_due: Option<Moment>,
+    busy: Option<Busy>,
+    /// Number of splits requested. Whether PD refused one or failed to complete it, the range is
+    /// unchanged, so the next request waits until `not_before`.
+    attempts: u32,
+    not_before: Moment,
+}
+
+impl Led {
+    fn publish(&mut self, region: RegionId, out: &mut Vec<Output>) {
+        out.push(Output::Publish(region, self.figures.clone()));
+        if differ_much(&self.figures, &self.reported) {
+            self.reported = self.figures.clone();
+            out.push(Output::Report(region));
+        }
+    }
+
+    fn back_off(&mut self, now: Moment, tick: Duration) {
+        self.not_before = now.after(tick * (2 << self.attempts.min(MAX_DOUBLINGS)));
+        self.attempts = self.attempts.saturating_add(1);
+    }
+}
+
+/// Returns whether the change is worth a report ahead of time.
+fn differ_much(a: &Figures, b: &Figures) -> bool {
+    let by_an_eighth = |a: u64, b: u64| a.abs_diff(b) > a.max(b) / 8;
+    // Low rates fluctuate a lot, hence the margin.
+    let twofold = |a: u64, b: u64, margin: u64| a.max(b) > 2 * a.min(b) + margin;
+    let sizes_differ = match (a.size, b.size) {
+        (Some(a), Some(b)) => by_an_eighth(a.bytes, b.bytes) || by_an_eighth(a.keys, b.keys),
+        (a, b) => a != b,
+    };
+    let (a, b) = (a.load, b.load);
+    sizes_differ
+        || twofold(a.reads + a.writes, b.reads + b.writes, 10)
+        || twofold(a.bytes, b.bytes, 64 << 10)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Worker {
+    IdleFrom(Moment),
+    Surveying(RegionId),
+    /// Surveying a range that this Store no longer leads.
+    Outdated,
+}
+
+/// The state machine of a Store's SplitChecker.
+#[derive(Debug)]
+pub struct SplitCore {
+    options: SplitOptions,
+    regions: BTreeMap<RegionId, Led>,
+    /// Invariant: holds each [`Led::survey_due`].
+    queue: BTreeSet<(Moment, RegionId)>,
+    /// Regions that the next tick must visit even if they had no requests.
+    active: BTreeSet<RegionId>,
+    /// Regions that garbage collection will shrink noticeably.
+    with_garbage: BTreeSet<RegionId>,
+    worker: Worker,
+    last_tick: Moment,
+}
+
+impl SplitCore {
+    /// Creates a core that leads no Regions.
+    #[must_use]
+    pub fn new(options: SplitOptions, now: Moment) -> Self {
+        Self {
+            options,
+            regions: BTreeMap::new(),
+            queue: BTreeSet::new(),
+            active: BTreeSet::new(),
+            with_garbage: BTreeSet::new(),
+            worker: Worker::IdleFrom(now),
+            last_tick: now,
+        }
+    }
+
+    /// Handles one input.
+    pub fn step(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
+        match input {
+            Input::Led(region, range) => self.on_led(now, region, range, out),
+            Input::NotLed(region) => self.forget(region, out),
+            Input::GarbageCollected => {
+                for region in std::mem::take(&mut self.with_garbage) {
+                    self.survey_by(region, now);
+                }
+            }
+            Input::Tick(activities) => self.on_tick(now, activities, out),
+            Input::Surveyed { survey, took, missed_writes } => {
+                let rest = took * REST_FACTOR;
+                let worker = std::mem::replace(&mut self.worker, Worker::IdleFrom(now.after(rest)));
+                if let Worker::Surveying(region) = worker {
+                    self.on_surveyed(now, region, &survey, out);
+                    if missed_writes {
+                        self.survey_by(region, now.after(self.options.tick * RETRY_TICKS));
+                    }
+                }
+                out.push(Output::WakeAfter(rest));
+            }
+            Input::Wake => {}
+        }
+        self.start_survey(now, out);
+    }
+
+    fn on_led(&mut self, now: Moment, region: RegionId, range: KeyRange, out: &mut Vec<Output>) {
+        if self.regions.get(&region).is_some_and(|led| led.figures.range == range) {
+            return;
+        }
+        self.remove(region);
+        let figures = Figures { range, size: None, load: RegionLoad::default() };
+        let led = Led {
+            reported: figures.clone(),
+            figures,
+            written: Written::default(),
+            survey_due: None,
+            busy: None,
+            attempts: 0,
+            not_before: now,
+        };
+        self.regions.insert(region, led);
+        out.push(Output::ResetMeter(region));
+        self.survey_by(region, now);
+    }
+
+    fn forget(&mut self, region: RegionId, out: &mut Vec<Output>) {
+        if self.remove(region) {
+            out.push(Output::ResetMeter(region));
+        }
+    }
+
+    fn remove(&mut self, region: RegionId) -> bool {
+        let Some(led) = self.regions.remove(&region) else { return false };
+        if let Some(due) = led.survey_due {
+            self.queue.remove(&(due, region));
+        }
+        self.active.remove(&region);
+        self.with_garbage.remove(&region);
+        if self.worker == Worker::Surveying(region) {
+            self.worker = Worker::Outdated;
+        }
+        true
+    }
+
+    /// Schedules a survey, unless an earlier one is scheduled.
+    fn survey_by(&mut self, region: RegionId, due: Moment) {
+        let Some(led) = self.regions.get_mut(&region) else { return };
+        if led.survey_due.is_some_and(|scheduled| scheduled <= due) {
+            return;
+        }
+        if let Some(later) = led.survey_due.replace(due) {
+            self.queue.remove(&(later, region));
+        }
+        self.queue.insert((due, region));
+    }
+
+    fn start_survey(&mut self, now: Moment, out: &mut Vec<Output>) {
+        let is_idle = matches!(self.worker, Worker::IdleFrom(from) if from <= now);
+        let Some(&(due, region)) = self.queue.first().filter(|(due, _)| is_idle && *due <= now)
+        else {
+            return;
+        };
+        self.queue.remove(&(due, region));
+        let led = self.regions.get_mut(&region).expect("invariant: queued Regions are led");
+        (led.survey_due, led.written) = (None, Written::default());
+        self.worker = Worker::Surveying(region);
+        out.push(Output::Survey(region, led.figures.range.clone()));
+    }
+
+    fn on_surveyed(
+        &mut self,
+        now: Moment,
+        region: RegionId,
+        found: &Survey,
+        out: &mut Vec<Output>,
+    ) {
+        let led = self.regions.get_mut(&region).expect("invariant: or the survey is outdated");
+        let size = found.size();
+        led.figures.size = Some(size);
+        led.publish(region, out);
+        if size.old_versions > size.keys / 8 {
+            self.with_garbage.insert(region);
+        }
+        let mut next = now.after(MAX_SURVEY_AGE);
+        if let Some((keys, cause)) = self.options.split(found).filter(|_| region != SYSTEM_REGION) {
+            if now >= led.not_before {
+                led.back_off(now, self.options.tick);
+                out.push(Output::Split { region, keys, cause });
+            }
+            next = led.not_before;
+        }
+        self.survey_by(region, next);
+    }
+
+    fn on_tick(
+        &mut self,
+        now: Moment,
+        mut activities: BTreeMap<RegionId, Activity>,
+        out: &mut Vec<Output>,
+    ) {
+        let elapsed = now.since(std::mem::replace(&mut self.last_tick, now));
+        for region in std::mem::take(&mut self.active) {
+            activities.entry(region).or_default();
+        }
+        for (region, activity) in activities {
+            self.note_writes(now, region, activity.written);
+            self.note_load(now, region, (activity, elapsed), out);
+        }
+    }
+
+    fn note_writes(&mut self, now: Moment, region: RegionId, more: Written) {
+        let Some(led) = self.regions.get_mut(&region) else { return };
+        let (size, written) = (led.figures.size.unwrap_or_default(), &mut led.written);
+        written.bytes += more.bytes;
+        written.rows += more.rows;
+        let due = if more.deleted_ranges > 0 {
+            Moment(0)
+        } else if self.options.may_exceed(size, *written) {
+            if now >= led.not_before { Moment(0) } else { led.not_before }
+        } else if written.bytes <= size.bytes / 8 && written.rows <= size.keys / 8 {
+            return;
+        } else if more.rows == 0 {
+            now
+        } else {
+            now.after(self.options.tick * BUSY_TICKS)
+        };
+        self.survey_by(region, due);
+    }
+
+    fn note_load(
+        &mut self,
+        now: Moment,
+        region: RegionId,
+        (activity, elapsed): (Activity, Duration),
+        out: &mut Vec<Output>,
+    ) {
+        let Some(led) = self.regions.get_mut(&region) else { return };
+        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
+        let rate = |count: u64| count.saturating_mul(1000).div_ceil(millis);
+        let Activity { reads, read_bytes, writes, written, samples } = activity;
+        let bytes = rate(read_bytes + written.bytes);
+        let load = RegionLoad { reads: rate(reads), writes: rate(writes), bytes };
+        led.figures.load = load;
+        led.publish(region, out);
+        if self.options.is_busy(load) && region != SYSTEM_REGION {
+            let every = ((reads + writes) / SAMPLES_PER_TICK).max(1);
+            out.push(Output::SampleEvery(region, every));
+            let busy = led.busy.get_or_insert_with(|| Busy::new(now));
+            let key = busy.add(now, samples, self.options.load_for);
+            // Requests that were routed by an older range are sampled before they are rejected.
+            let range = &led.figures.range;
+            let key = key.filter(|key| range.contains(key) && *key != range.start);
+            if let Some(key) = key.filter(|_| now >= led.not_before) {
+                led.back_off(now, self.options.tick);
+                out.push(Output::Split { region, keys: vec![key], cause: SplitCause::Load(load) });
+            }
+        } else if led.busy.take_if(|busy| std::mem::replace(&mut busy.has_paused, true)).is_some() {
+            out.push(Output::SampleEvery(region, 0));
+        }
+        if load != RegionLoad::default() || led.busy.is_some() {
+            self.active.insert(region);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! SplitChecker: measures the Regions that a Store leads, and asks PD to split the large and the busy.
+//!
+//! Place: store → split-check. Always restarted after a crash: it measures everything again.
+//!
+//! ```text
+//! request ─► the replica's Meter ─ every tick, if it was used ─► core ─┬─► survey the engine
+//!                 │    ▲                                               ├─► PD: split at these keys
+//!  reports to PD ◄┘    └──────────────── size and load ────────────────┘
+//! ```
+//! An idle Region costs nothing between surveys. `docs/REGIONS.md` gives the rules.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`core`] | pure: when to survey, report and split; `core/load.rs` picks the key for a busy Region |
+//! | [`meter`] | counts and samples requests, on any thread |
+//! | [`actor`] | the shell, its messages, and the handle that the Store's other parts use |
+pub mod actor;
+pub mod core;
+pub mod meter;
+
+pub use actor::{SplitCheckHandle, SplitCheckParts, start};
+pub use core::SplitOptions;
+pub use meter::Meter;
+
+#[cfg(test)]
+mod tests;
