@@ -66,6 +66,23 @@ macro_rules! contract_tests {
             $crate::engine::contract::a_mark_never_resurrects_a_collected_record(&engine);
         }
         #[test]
+        fn a_survey_follows_writes_and_deletes() {
+            let (engine, _dir) = $open();
+            $crate::engine::contract::a_survey_follows_writes_and_deletes(&engine);
+        }
+        #[test]
+        fn split_keys_make_similar_parts() {
+            let (engine, _dir) = $open();
+            $crate::engine::contract::split_keys_make_similar_parts(&engine);
+        }
+        #[test]
+        fn a_survey_keeps_versions_together_until_they_are_collected() {
+            let (engine, _dir) = $open();
+            $crate::engine::contract::a_survey_keeps_versions_together_until_they_are_collected(
+                &engine,
+            );
+        }
+        #[test]
         fn batches_act_like_a_map() {
             let (engine, _dir) = $open();
             $crate::engine::contract::batches_act_like_a_map(&engine);
@@ -75,10 +92,16 @@ macro_rules! contract_tests {
 pub(crate) use contract_tests;
 
 mod collect;
+mod survey;
 
 pub(crate) use collect::{
     a_mark_never_resurrects_a_collected_record, assert_gc_preserves_reads,
     garbage_collection_never_drops_a_live_value,
+};
+
+pub(crate) use survey::{
+    a_survey_follows_writes_and_deletes, a_survey_keeps_versions_together_until_they_are_collected,
+    split_keys_make_similar_parts,
 };
 
 pub(crate) fn put(cf: Cf, key: &str, value: &str) -> Modify {

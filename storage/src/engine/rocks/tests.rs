@@ -27,6 +27,30 @@ fn open() -> (RocksEngine, tempfile::TempDir) {
 
 contract::contract_tests!(open);
 
+/// With small memtables, the contract's rows never stay in memory for long.
+#[test]
+fn a_survey_sees_large_memtables() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+    contract::a_survey_follows_writes_and_deletes(&engine);
+}
+
+#[test]
+fn a_survey_reads_a_fraction_of_a_large_range() {
+    const ROWS: u64 = 50_000;
+    let (engine, _dir) = open();
+    let row = |n| put(Cf::Default, &format!("r/documents/{n:08}"), &"v".repeat(1000));
+    buffered(&engine, (0..ROWS).map(row).collect());
+    engine.make_durable().unwrap();
+    rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
+    let mut perf = rocksdb::PerfContext::default();
+    perf.reset();
+    let size = engine.survey(&KeyRange::prefix(b"r")).unwrap().size();
+    let read = perf.metric(rocksdb::PerfMetric::IterReadBytes);
+    assert!(size.keys.abs_diff(ROWS) < ROWS / 10, "{size:?}");
+    assert!((1..size.bytes / 4).contains(&read), "read {read} bytes");
+}
+
 /// Simulates applying entry `index`: writes a row to two column families, and the applied index.
 fn apply(engine: &RocksEngine, index: u64) {
     let key = format!("{index:06}");

@@ -9,6 +9,7 @@ mod quarantine;
 mod reads;
 mod real;
 mod snapshots;
+mod splits;
 mod world;
 
 use model::with_model;

@@ -2,13 +2,16 @@
 use super::*;
 use crate::replica::split_check::SplitOptions;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use troupe_storage::engine::KvEngine;
-use troupe_types::pd::{Expulsion, StoreInstructions};
+use troupe_types::pd::{Expulsion, OperatorRequest, RegionReport, StoreInstructions};
 
 pub(super) const STORE: StoreId = StoreId(1);
 
 /// Capacity of the Store's disk in bytes.
 pub(super) const DISK: u64 = 1 << 40;
+
+pub(super) const SPLIT_KEYS: u64 = 1000;
 
 thread_local! {
     /// Free bytes on the disk.
@@ -28,6 +31,10 @@ pub(super) struct FakePd {
     pub(super) expels: Mutex<Option<Expulsion>>,
     /// The heartbeats that PD responded to.
     pub(super) heartbeats: Mutex<Vec<Heartbeat>>,
+    /// The latest report of each Region.
+    pub(super) reports: Mutex<BTreeMap<RegionId, RegionReport>>,
+    /// The operators that PD was asked for. It runs none of them.
+    pub(super) operators: Mutex<Vec<(RegionId, OperatorRequest)>>,
 }
 
 impl PdCaller for FakePd {
@@ -48,6 +55,17 @@ impl PdCaller for FakePd {
                 let destroy = self.expels.lock().unwrap().iter().cloned().collect();
                 let instructions = StoreInstructions { destroy, ..StoreInstructions::default() };
                 Ok(PdReply::StoreHeartbeat(instructions))
+            }
+            PdRequest::RegionHeartbeat { reports } => {
+                self.reports
+                    .lock()
+                    .unwrap()
+                    .extend(reports.into_iter().map(|it| (it.region.id, it)));
+                Ok(PdReply::RegionHeartbeat(Vec::new()))
+            }
+            PdRequest::AddOperator { region, request } => {
+                self.operators.lock().unwrap().push((region, request));
+                Err(PdError::Unavailable { why: "not in this test".to_owned() })
             }
             _ => Err(PdError::Unavailable { why: "not in this test".to_owned() }),
         };
@@ -115,7 +133,7 @@ pub(super) fn store_options() -> StoreOptions {
             rest: Duration::from_millis(1),
             again_after: long,
         },
-        split: SplitOptions::NEVER,
+        split: SplitOptions { keys: SPLIT_KEYS, ..SplitOptions::NEVER },
     }
 }
 

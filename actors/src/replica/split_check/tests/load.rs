@@ -1,0 +1,121 @@
+//! Splits by load, with requests passing through a real meter.
+use super::*;
+use troupe_types::command::{RawRow, TxnCf, TxnChange};
+use troupe_types::key::{encode_ordered, txn_key};
+use troupe_types::{ReadCommand, ReadReply, Timestamp, WriteCommand};
+
+const RATE: u64 = 1000;
+
+fn get(meter: &Meter, keys: &[u64]) {
+    meter
+        .read(&ReadCommand::RawGet { keys: keys.iter().copied().map(key).collect(), max_bytes: 1 });
+}
+
+/// Scans from `first` to the end of the Region, and gets two rows.
+fn scan(meter: &Meter, first: u64, value_bytes: usize) {
+    let range = KeyRange::new(key(first), KeyRange::raw_space().end);
+    let (limit, max_bytes) = (2, u64::MAX);
+    meter.read(&ReadCommand::RawScan { range, limit, max_bytes, reverse: false, keys_only: false });
+    let row = |n| RawRow { key: key(n), value: vec![0; value_bytes].into(), expires_at: None };
+    meter.returned(&ReadReply::Rows { rows: vec![row(first), row(first + 1)], rest: None });
+}
+
+/// Sends numbered requests at these rates, one rate per second.
+fn run(region: RegionId, rates: &[u64], request: impl Fn(&Meter, u64)) -> Rig {
+    let (mut rig, mut sent) = (Rig::leading(region, Survey::default()), 0);
+    for rate in rates {
+        (sent..sent + rate).for_each(|n| request(&rig.meter, n));
+        sent += rate;
+        rig.tick(region, rig.meter.take());
+    }
+    rig
+}
+
+fn first_key(request: impl Fn(&Meter, u64)) -> Option<Key> {
+    run(REGION, &[RATE; 20], request).splits.first().map(|(keys, _)| keys[0].clone())
+}
+
+fn spread(meter: &Meter, n: u64) {
+    get(meter, &[n * 37 % 100]);
+}
+
+#[test]
+fn steady_load_is_split_at_its_median() {
+    assert_eq!(run(REGION, &[RATE; 5], spread).splits, []);
+    let splits = run(REGION, &[RATE; 6], spread).splits;
+    let [(keys, cause)] = &splits[..] else { panic!("{splits:?}") };
+    assert!((key(40)..key(60)).contains(&keys[0]), "{keys:?}");
+    assert_eq!(*cause, SplitCause::Load(RegionLoad { reads: RATE, writes: 0, bytes: 0 }));
+    let skewed = first_key(|meter, n| get(meter, &[if n % 5 == 0 { 5000 + n } else { n % 16 }]));
+    assert!((key(7)..key(14)).contains(&skewed.unwrap()));
+    assert_eq!(first_key(|meter, n| get(meter, &[n % 2])), Some(key(1)), "two hot keys");
+}
+
+#[test]
+fn load_must_exceed_the_limit_for_the_whole_time() {
+    let splits = |region, rates: &[u64]| run(region, rates, spread).splits.len();
+    assert_eq!(splits(REGION, &[500; 20]), 0);
+    assert_eq!(splits(REGION, &[RATE, RATE, RATE, RATE, 0, 0].repeat(5)), 0);
+    assert_eq!(splits(REGION, &[RATE, RATE, 0, RATE, RATE, RATE]), 1, "one slow tick is tolerated");
+    assert_eq!(splits(SYSTEM_REGION, &[RATE; 20]), 0);
+}
+
+#[test]
+fn load_that_a_split_would_not_spread_is_left_alone() {
+    assert_eq!(first_key(|meter, _| get(meter, &[5])), None, "one hot key");
+    let mostly_one = |meter: &Meter, n| get(meter, &[if n % 7 == 0 { n % 100 } else { 50 }]);
+    assert_eq!(first_key(mostly_one), None);
+    assert_eq!(first_key(|meter, n| get(meter, &[n])), None, "ascending");
+    assert_eq!(first_key(|meter, n| scan(meter, 900_000 - 2 * n, 1)), None, "descending");
+    let wide = |meter: &Meter, n| get(meter, &[n % 50, 99 - n % 47]);
+    assert_eq!(first_key(wide), None, "each request would become two");
+}
+
+#[test]
+fn two_streams_of_appends_are_separated() {
+    let found = first_key(|meter, n| get(meter, &[n % 2 * 500_000 + n]));
+    assert!(found.is_some_and(|found| (key(4000)..key(503_000)).contains(&found)));
+}
+
+#[test]
+fn a_few_large_scans_count_as_load() {
+    let splits = run(REGION, &[20; 6], |meter, n| scan(meter, n * 37 % 100, 50_000)).splits;
+    let [(keys, SplitCause::Load(load))] = &splits[..] else { panic!("{splits:?}") };
+    assert!((key(40)..key(60)).contains(&keys[0]) && load.bytes > 2_000_000, "{splits:?}");
+}
+
+#[test]
+fn load_is_reported_when_it_rises_and_when_it_ends() {
+    let mut rig = run(REGION, &[5, 0, 400, 300, 450], spread);
+    assert_eq!(rig.reports, 2, "the first survey, and the rise to 400");
+    rig.idle(5);
+    assert_eq!((rig.reports, rig.figures.unwrap().load), (3, RegionLoad::default()));
+}
+
+#[test]
+fn keys_are_sampled_only_while_the_region_is_busy() {
+    let sampled = |rates: &[u64], requests| {
+        let rig = run(REGION, rates, spread);
+        (0..requests).for_each(|n| spread(&rig.meter, n));
+        rig.meter.take().samples.len()
+    };
+    assert_eq!(sampled(&[400], RATE), 0);
+    assert!((24..96).contains(&sampled(&[RATE], RATE)));
+    assert_eq!(sampled(&[RATE], 20 * RATE), 192);
+    assert_eq!(sampled(&[RATE, 0, 0], RATE), 0);
+}
+
+#[test]
+fn transactional_writes_are_sampled_by_stored_key_and_background_scans_not_at_all() {
+    let (meter, first, last) = (Meter::default(), txn_key(0, b"a"), txn_key(0, b"b"));
+    meter.sample_every(1);
+    let change = |cf, key| TxnChange { cf, key, value: None, if_present: false };
+    let record = troupe_storage::mvcc::keys::versioned(&last, Timestamp(9));
+    let changes = vec![change(TxnCf::Write, record), change(TxnCf::Lock, encode_ordered(&first))];
+    meter.write(&WriteCommand::Txn { changes, stores_values: false });
+    let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
+    meter.read(&ReadCommand::ScanLocks { range, max_ts, limit: 1 });
+    let activity = meter.take();
+    assert_eq!((activity.reads, activity.writes, activity.written.rows), (0, 1, 2));
+    assert_eq!(activity.samples, [Sample { first, last }]);
+}

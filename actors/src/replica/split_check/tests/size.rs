@@ -1,0 +1,144 @@
+//! When Regions are surveyed, reported and split by size.
+use super::*;
+
+fn wrote(bytes: u64, rows: u64) -> Activity {
+    let written = Written { bytes, rows, deleted_ranges: 0 };
+    Activity { writes: 1, written, ..Activity::default() }
+}
+
+fn deleted_range() -> Activity {
+    let written = Written { bytes: 20, rows: 0, deleted_ranges: 1 };
+    Activity { writes: 1, written, ..Activity::default() }
+}
+
+#[test]
+fn the_number_of_parts_follows_the_excess() {
+    let splits = |data| Rig::leading(REGION, data).splits;
+    assert_eq!(splits(pieces(100, 1000, 100)), []);
+    let cause = SplitCause::Size { bytes: 102_000, limit: 100_000 };
+    assert_eq!(splits(pieces(102, 1000, 1)), [(vec![key(51)], cause)]);
+    let cause = SplitCause::Keys { keys: 20_000, limit: 10_000 };
+    assert_eq!(splits(pieces(100, 1010, 200)), [(vec![key(25), key(50), key(75)], cause)]);
+    assert_eq!(splits(pieces(1000, 50_000, 1))[0].0.len(), 64);
+    assert_eq!(splits(pieces(1, 500_000, 1)), [], "a single key");
+    assert_eq!(Rig::leading(SYSTEM_REGION, pieces(500, 1000, 1)).splits, []);
+}
+
+#[test]
+fn a_new_leader_surveys_and_reports_once() {
+    let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
+    rig.step(Input::Led(REGION, KeyRange::raw_space()));
+    rig.step(Input::GarbageCollected);
+    rig.idle(1000);
+    assert_eq!((rig.surveys.len(), rig.reports, rig.size().bytes), (1, 1, 10_000));
+    rig.now = rig.now.after(MAX_SURVEY_AGE);
+    rig.idle(1);
+    assert_eq!((rig.surveys.len(), rig.reports), (2, 1));
+}
+
+#[test]
+fn writes_cause_a_survey_as_soon_as_they_may_exceed_a_limit() {
+    for tenth in [wrote(10_000, 1), wrote(1, 1000)] {
+        let mut rig = Rig::leading(REGION, pieces(50, 1000, 100));
+        (0..5).for_each(|_| rig.tick(REGION, tenth.clone()));
+        assert_eq!(rig.surveys.len(), 1);
+        rig.data = pieces(110, 1000, 100);
+        rig.tick(REGION, tenth);
+        assert_eq!((rig.surveys.len(), rig.splits.len()), (2, 1));
+    }
+}
+
+#[test]
+fn other_writes_are_surveyed_when_they_pause_and_rarely_before() {
+    let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
+    rig.tick(REGION, wrote(100, 1));
+    rig.idle(100);
+    assert_eq!(rig.surveys.len(), 1, "too few to matter");
+    (0..=BUSY_TICKS + 5).for_each(|_| rig.tick(REGION, wrote(500, 20)));
+    assert_eq!(rig.surveys.len(), 2);
+    rig.data = pieces(1, 1000, 10);
+    rig.idle(1);
+    assert_eq!((rig.surveys.len(), rig.size().keys, rig.reports), (3, 10, 2));
+}
+
+#[test]
+fn a_deleted_range_is_reported_at_the_next_tick() {
+    let mut rig = Rig::leading(REGION, pieces(90, 1000, 10));
+    rig.data = Survey::default();
+    rig.tick(REGION, deleted_range());
+    assert_eq!((rig.size(), rig.reports), (RangeSize::default(), 2));
+}
+
+#[test]
+fn garbage_collection_causes_surveys_until_the_old_versions_are_gone() {
+    let size = RangeSize { bytes: 5000, keys: 0, old_versions: 100 };
+    let mut rig = Rig::leading(REGION, Survey { pieces: [(key(0), size)].into() });
+    rig.step(Input::GarbageCollected);
+    rig.data = Survey::default();
+    rig.step(Input::GarbageCollected);
+    rig.step(Input::GarbageCollected);
+    assert_eq!((rig.surveys.len(), rig.size().bytes), (3, 0));
+}
+
+#[test]
+fn requests_for_a_split_back_off_until_the_range_changes() {
+    let mut rig = Rig::leading(REGION, pieces(110, 1000, 1));
+    let mut asked_at = Vec::new();
+    for second in 1..=400 {
+        let before = rig.splits.len();
+        rig.tick(REGION, wrote(50_000, 1));
+        asked_at.extend((rig.splits.len() > before).then_some(second));
+    }
+    assert_eq!(asked_at, [2, 6, 14, 30, 62, 126, 254, 382]);
+    assert_eq!(rig.surveys.len(), 9);
+    rig.step(Input::Led(REGION, KeyRange::new(key(0), key(200))));
+    assert_eq!(rig.splits.len(), 10);
+}
+
+#[test]
+fn nothing_remains_of_a_region_that_is_no_longer_led() {
+    let size = RangeSize { bytes: 500_000, keys: 1, old_versions: 100 };
+    let mut rig = Rig::leading(REGION, Survey { pieces: [(key(0), size), (key(1), size)].into() });
+    rig.tick(REGION, wrote(50_000, 1));
+    assert!(format!("{:?}", rig.core).contains(&format!("{REGION:?}")));
+    assert_eq!(rig.outputs(Input::NotLed(REGION)), [Output::ResetMeter(REGION)]);
+    rig.tick(REGION, deleted_range());
+    assert!(!format!("{:?}", rig.core).contains(&format!("{REGION:?}")), "{:?}", rig.core);
+}
+
+#[test]
+fn surveys_run_one_at_a_time_with_rests_and_urgent_ones_first() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    let (a, b, range) = (RegionId(2), RegionId(3), KeyRange::raw_space);
+    assert!(rig.outputs(Input::Led(a, range())).contains(&Output::Survey(a, range())));
+    assert_eq!(rig.outputs(Input::Led(b, range())), [Output::ResetMeter(b)]);
+    rig.tick(REGION, deleted_range());
+    let out = rig.outputs(rig.surveyed(TICK));
+    assert_eq!(out.last(), Some(&Output::WakeAfter(3 * TICK)));
+    rig.idle(2);
+    assert_eq!(rig.surveys, [REGION]);
+    rig.idle(1);
+    assert_eq!(rig.surveys, [REGION, REGION, b]);
+}
+
+#[test]
+fn a_survey_of_an_older_range_is_ignored() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    let range = |end| KeyRange::new(key(0), key(end));
+    rig.outputs(Input::Led(REGION, range(900)));
+    rig.outputs(Input::Led(REGION, range(5)));
+    rig.data = pieces(900, 1000, 1);
+    let expected = [Output::WakeAfter(Duration::ZERO), Output::Survey(REGION, range(5))];
+    assert_eq!(rig.outputs(rig.surveyed(Duration::ZERO)), expected);
+}
+
+#[test]
+fn a_survey_that_missed_writes_is_repeated() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    rig.outputs(Input::Tick([(REGION, deleted_range())].into()));
+    let (survey, took) = (rig.data.clone(), Duration::ZERO);
+    rig.step(Input::Surveyed { survey, took, missed_writes: true });
+    rig.data = Survey::default();
+    rig.idle(10);
+    assert_eq!(rig.size().keys, 0);
+}
