@@ -1,5 +1,5 @@
 //! Finds the middle of a Region, for a split that a user requests without naming a key.
-use super::{Outcome, busy};
+use super::{Outcome, busy, check_version};
 use crate::replica::store::{StoreHandle, chores};
 use crate::runtime::cell::ReplyTo;
 use troupe_types::error::{BusyReason, NotReadyReason};
@@ -12,9 +12,7 @@ impl StoreHandle {
         self.read_index(&handle, deadline).await?;
         let restarting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
         let delegate = handle.view.delegate().ok_or(restarting)?;
-        if delegate.region.epoch.version != target.epoch.version {
-            return Err(RegionError::epoch_not_match(&delegate.region));
-        }
+        check_version(&delegate.region, target)?;
         // A survey delays scans as much as a checksum does, so they share a limit.
         let turn = self.checksums.clone().try_acquire_owned();
         let turn = turn.map_err(|_| busy(BusyReason::ReadPool))?;
