@@ -10,6 +10,7 @@ use crate::replica::router::RegionView;
 use crate::replica::snapshot::{
     GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, SnapshotMessage, folders,
 };
+use crate::replica::split_check::SplitCheckHandle;
 use crate::replica::store::space::DiskSpace;
 use crate::replica::store::{Store, StoreMessage};
 use crate::replica::txn_scheduler::core::{Input as SchedulerInput, Tenure};
@@ -44,6 +45,7 @@ pub struct PeerParts {
     pub apply: Mailbox<Apply>,
     pub snapshots: Port<SnapshotMessage>,
     pub scheduler: Port<SchedulerMessage>,
+    pub split_check: SplitCheckHandle,
     pub transport: Arc<dyn Transport>,
     pub space: Arc<DiskSpace>,
 }
@@ -140,6 +142,7 @@ impl RegionPeer {
             Output::Publish(delegate) => {
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
+                self.parts.split_check.published(self.me.id, &delegate);
                 // In this order, the scheduler hears of a tenure before any command that ran in it.
                 self.notify_leader_change(&delegate);
                 self.view.publish(delegate);
@@ -297,7 +300,10 @@ impl ActorBehavior for RegionPeer {
     fn on(&mut self, input: PeerMessage, cx: &mut Cx<'_, Self>) {
         match &input {
             Input::ProposeWrite { waiter, .. } if waiter.is_abandoned() => return,
-            Input::ProposeWrite { .. } => self.traces.add_write(),
+            Input::ProposeWrite { command, .. } => {
+                self.parts.split_check.record_write(self.region, &self.view.meter, command);
+                self.traces.add_write();
+            }
             Input::ReadIndexQuery { .. } => self.traces.add_read(),
             Input::RaftReceived { message, .. } => self.traces.add_received(message),
             Input::AdminRequest { command: AdminCommand::TransferLeader { .. }, .. } => {

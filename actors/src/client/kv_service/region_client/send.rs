@@ -274,6 +274,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::SnapshotReadIndex { .. }
         | RegionBody::Detect(_)
         | RegionBody::LastLocks { .. }
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => false,
     }
 }
@@ -296,6 +297,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Release
         | RegionBody::Detect(_)
         | RegionBody::Session(_)
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => true,
     }
 }

@@ -130,6 +130,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last_locks",
         RegionBody::LockWaits => "lock_waits",
+        RegionBody::MiddleKey => "middle_key",
     }
 }
 
@@ -171,6 +172,7 @@ impl World {
             | RegionBody::LastLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_)
+            | RegionBody::MiddleKey
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }

@@ -10,6 +10,7 @@ mod range_changes;
 mod reads;
 mod real;
 mod snapshots;
+mod splits;
 mod world;
 
 use model::with_model;
