@@ -49,7 +49,9 @@ impl Cluster {
     /// Returns the command that splits the current owner of `key` there.
     pub async fn split_command(&self, key: &Key) -> AdminCommand {
         for _ in 0..100 {
-            if let Some(command) = self.world.plan_split(&self.shape(key), &[key.clone()]).await {
+            if let Some(command) =
+                self.world.plan_split(&self.shape(key), std::slice::from_ref(key)).await
+            {
                 return command;
             }
             sleep(millis(100)).await;

@@ -61,13 +61,7 @@ pub(crate) fn regions(engine: &dyn KvEngine) -> Vec<RegionId> {
 pub fn holders(engine: &dyn KvEngine) -> Vec<Holder> {
     let holder = |region| {
         let state = read_replica_state(engine, region).expect("the row decodes")?;
-        let range = match &state {
-            ReplicaState::Normal { region, .. } | ReplicaState::Quarantined { region, .. } => {
-                region.range.clone()
-            }
-            ReplicaState::Applying { manifest, .. } => manifest.region.range.clone(),
-            _ => return None,
-        }; // RANGE
+        let range = state.range()?.clone();
         let shape = match state {
             ReplicaState::Normal { region, .. } | ReplicaState::Quarantined { region, .. } => {
                 Some(region)
