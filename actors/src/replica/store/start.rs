@@ -16,6 +16,7 @@ use crate::replica::region_peer::core::CoreOptions;
 use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::snapshot::folders::FoldersInUse;
+use crate::replica::split_check::{self, SplitCheckHandle, SplitCheckParts, SplitOptions};
 use crate::replica::txn_scheduler;
 use crate::replica::txn_scheduler::{
     ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
@@ -69,6 +70,7 @@ pub struct StoreOptions {
     /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
     pub trust: Duration,
     pub collect: CollectOptions,
+    pub split: SplitOptions,
 }
 
 /// Garbage collection statistics since the Store started.
@@ -132,6 +134,7 @@ pub struct StoreParts {
     pub(super) log_writer: Mailbox<LogWriter>,
     pub(super) apply: Mailbox<Apply>,
     pub(super) scheduler: Port<SchedulerMessage>,
+    pub(super) split_check: SplitCheckHandle,
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
@@ -177,6 +180,7 @@ pub struct StoreHandle {
     pub oracle_time: Arc<OracleTime>,
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
+    pub split_check: SplitCheckHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -296,6 +300,16 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let split_check = SplitCheckParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        engine: disks.engine.clone(),
+        pd: setup.pd.clone(),
+        worker: thread("survey", 1),
+        options: options.split,
+    };
+    let split_check = split_check::start(split_check, entry.id);
     let parts = |apply| StoreParts {
         env: env.clone(),
         ident: ident.clone(),
@@ -310,6 +324,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log_writer,
         apply,
         scheduler: scheduler.port.clone(),
+        split_check: split_check.clone(),
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
         router: router.clone(),
@@ -348,6 +363,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         safe_point,
         oracle_time,
         scheduler,
+        split_check,
         concurrency,
         deadlocks: Arc::default(),
         siblings,
