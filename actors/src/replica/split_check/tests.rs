@@ -14,7 +14,7 @@ use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION};
 mod load;
 mod size;
 
-const REGION: RegionId = RegionId(7);
+const REGION: RegionId = RegionId(4242);
 const TICK: Duration = Duration::from_secs(1);
 const OPTIONS: SplitOptions = SplitOptions {
     bytes: 100_000,

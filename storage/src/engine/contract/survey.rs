@@ -42,7 +42,7 @@ pub(crate) fn a_survey_follows_writes_and_deletes(engine: &dyn KvEngine) {
 
     // Unflushed rows in one spot, which the files know nothing about.
     let spot = KeyRange::new(key(11_000), key(11_001));
-    fill(engine, (0..5000).map(|n| (n, [&spot.start[..], &n.to_be_bytes()].concat().into())));
+    fill(engine, (0..5000_u64).map(|n| (n, [&spot.start[..], &n.to_be_bytes()].concat().into())));
     assert_holds(engine, &all, ROWS + 5000);
 
     let rest = KeyRange::new(key(6000), all.end.clone());
