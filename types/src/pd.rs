@@ -10,6 +10,12 @@ use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
+mod ranges;
+pub use ranges::{
+    KeepTogether, MAX_EVENT_KEY_BYTES, MAX_PINS, MAX_RANGE_EVENTS, MAX_RULE_BYTES, MAX_RULES,
+    MergeCause, RangeEvent, RangeEventKind,
+};
+
 /// A node's identity and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
@@ -303,6 +309,32 @@ pub enum PdRequest {
     GcRound,
     /// Reports the progress of the collector on the PD leader's node. Returns [`PdReply::Done`].
     ReportGcRound(GcRound),
+    /// Returns [`PdReply::RangeHistory`].
+    RangeHistory {
+        /// Only the events that involve this Region.
+        region: Option<RegionId>,
+        /// From 1 to [`MAX_RANGE_EVENTS`].
+        limit: u32,
+    },
+    /// Returns [`PdReply::Pins`] with the pinned boundaries in `range`. A requested split pins its
+    /// keys, which keeps automatic merges from removing them.
+    Pins {
+        range: KeyRange,
+        /// From 1 to 1,000.
+        limit: u32,
+    },
+    /// Lets automatic merges remove the boundary at `key`, if it is pinned. Returns
+    /// [`PdReply::Done`].
+    Unpin {
+        /// A stored key.
+        key: Key,
+    },
+    /// Returns [`PdReply::KeepTogether`].
+    KeepTogetherRules,
+    /// Adds a rule, or replaces the one with the same prefix. Returns [`PdReply::KeepTogether`].
+    SetKeepTogether(KeepTogether),
+    /// Removes the rule for `prefix`, if there is one. Returns [`PdReply::KeepTogether`].
+    RemoveKeepTogether { prefix: Key },
 }
 
 impl PdRequest {
@@ -316,7 +348,10 @@ impl PdRequest {
             | Self::RemoveStore { .. }
             | Self::AdvanceTxnSafePoint { .. }
             | Self::SetGcBarrier(_)
-            | Self::RemoveGcBarrier { .. } => true,
+            | Self::RemoveGcBarrier { .. }
+            | Self::Unpin { .. }
+            | Self::SetKeepTogether(_)
+            | Self::RemoveKeepTogether { .. } => true,
             Self::Join { .. }
             | Self::Register { .. }
             | Self::AllocateIds { .. }
@@ -331,7 +366,10 @@ impl PdRequest {
             | Self::GcState
             | Self::AdvanceGcSafePoint { .. }
             | Self::GcRound
-            | Self::ReportGcRound(_) => false,
+            | Self::ReportGcRound(_)
+            | Self::RangeHistory { .. }
+            | Self::Pins { .. }
+            | Self::KeepTogetherRules => false,
         }
     }
 }
@@ -408,6 +446,12 @@ pub enum PdReply {
     Gc(GcState),
     /// The latest garbage collection round, if one has started under the current PD leader.
     GcRound(Option<GcRound>),
+    /// Completed splits and merges, newest first.
+    RangeHistory(Vec<RangeEvent>),
+    /// Stored keys in ascending order.
+    Pins(Vec<Key>),
+    /// All rules, ordered by prefix.
+    KeepTogether(Vec<KeepTogether>),
 }
 
 /// An error from PD.

@@ -187,6 +187,7 @@ impl Serving {
                 self.gc_round = Some(round);
                 Ok(PdReply::Done)
             }
+            _ => refuse(Code::NotSupported, "not built yet"),
         };
         self.writer.answer(id, result, turn);
     }

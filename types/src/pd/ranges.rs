@@ -1,0 +1,66 @@
+//! Where users want Region boundaries, and the history of splits and merges.
+use crate::ids::{RegionId, UnixMillis};
+use crate::key::Key;
+use crate::range_change::SplitCause;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of pinned boundaries.
+pub const MAX_PINS: usize = 10_000;
+/// Maximum number of [`KeepTogether`] rules.
+pub const MAX_RULES: usize = 256;
+/// Maximum length of a rule's prefix, and of its delimiter.
+pub const MAX_RULE_BYTES: usize = 256;
+/// Number of splits and merges that PD remembers.
+pub const MAX_RANGE_EVENTS: usize = 500;
+/// Keys in the history are cut to this length.
+pub const MAX_EVENT_KEY_BYTES: usize = 128;
+
+/// Keeps automatic splits from separating related keys. A *group* is the set of keys that start with
+/// `prefix` and are equal up to and including the next `delimiter`. With prefix `user/` and
+/// delimiter `/`, all of `user/42/...` is one group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepTogether {
+    /// The start of a stored key, including its key space. It identifies the rule.
+    pub prefix: Key,
+    /// If empty, all keys with the prefix form one group.
+    pub delimiter: Bytes,
+}
+
+/// A completed split or merge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeEvent {
+    /// Counts the cluster's events, from 1.
+    pub number: u64,
+    /// When PD learned of it.
+    pub at: UnixMillis,
+    /// The parent or the target.
+    pub region: RegionId,
+    pub kind: RangeEventKind,
+}
+
+/// What happened in a [`RangeEvent`]. Keys are stored keys of at most [`MAX_EVENT_KEY_BYTES`]. The
+/// cause is `None` if PD no longer had the operator, for example because its leader had changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RangeEventKind {
+    Split {
+        /// Each child and its start key.
+        children: Vec<(RegionId, Key)>,
+        cause: Option<SplitCause>,
+    },
+    Merge {
+        source: RegionId,
+        /// The source's start key.
+        boundary: Key,
+        cause: Option<MergeCause>,
+    },
+}
+
+/// Why two Regions were merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MergeCause {
+    /// A user asked for it.
+    Requested,
+    /// Both were idle, and together they held only this much.
+    Small { bytes: u64, keys: u64 },
+}
