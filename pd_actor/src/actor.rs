@@ -11,7 +11,9 @@ use std::time::Duration;
 use troupe_actors::node::{RegionService, SharedDirectory};
 use troupe_actors::runtime::cell::{ActorBehavior, Cx, Delivery, Message, ReplyTo};
 use troupe_actors::runtime::env::Env;
+use troupe_actors::transport::Transport;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
+use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
 use troupe_types::{RegionEpoch, StoreId};
 
 /// [`crate::PdHandle`] → PdActor: handle a PD request. Replies with an error on expiry.
@@ -43,6 +45,8 @@ pub struct PdParts {
     pub system_stores: Vec<StoreId>,
     /// Serves requests to local Stores.
     pub regions: Arc<dyn RegionService>,
+    /// Reaches the Stores of other nodes.
+    pub transport: Arc<dyn Transport>,
     /// This node's copy of the cluster directory; updated here while the node leads PD.
     pub directory: SharedDirectory,
     pub options: PdOptions,
@@ -115,8 +119,21 @@ impl PdActor {
                     reply.send(result);
                 }
             }
+            Output::RequestReport { store, target } => self.request_report(store, target, cx),
             Output::UpdateDirectory(list) => self.parts.directory.update(&list),
             Output::Note(text) => tracing::info!(node = %self.parts.node.id, "pd: {text}"),
+        }
+    }
+
+    /// Ignores the outcome, because the core asks again on every tick.
+    fn request_report(&self, store: StoreId, target: RegionTarget, cx: &mut Cx<'_, Self>) {
+        let request =
+            RegionRequest { store, target, body: RegionBody::Admin(AdminCommand::Report) };
+        let deadline = cx.now().after(self.parts.options.tick * 2);
+        if self.parts.regions.has_store(store) {
+            cx.spawn(self.parts.regions.serve(request, deadline), |_, _, _| {});
+        } else {
+            cx.spawn(self.parts.transport.call_region(request, deadline), |_, _, _| {});
         }
     }
 

@@ -1,4 +1,4 @@
-//! The Placement Driver (PD): members, ids, timestamps, Region routes, placement.
+//! The Placement Driver (PD): members, ids, timestamps, Region routes, placement, splits and merges.
 //!
 //! PD stores its state as rows in the system Region, which is replicated by Raft like any other
 //! Region. Every node runs one supervised [`PdActor`]. The actor on the node that leads the system
@@ -21,13 +21,13 @@
 //!                    TsoOracle          RegionService: replica of Region 1 on a local Store
 //! ```
 //!
-//! Not supported: label-aware placement, load balancing, hot Region scheduling and merges.
+//! Not supported: label-aware placement, load balancing and hot Region scheduling.
 pub mod actor;
 pub mod core;
 pub mod handle;
 pub mod oracle;
 pub mod system_region;
 
-pub use crate::core::{BootstrapPlan, PdOptions};
+pub use crate::core::{BootstrapPlan, MergeLimits, PdOptions};
 pub use actor::{PdActor, PdCall, PdParts};
 pub use handle::{PdHandle, start};

@@ -381,7 +381,7 @@ pub struct Orphan {
     pub peer: Peer,
     /// The Region's start key.
     pub start: Key,
-    /// The Region's version, as far as the replica knows.
+    /// The Region's version, as far as the replica knows; 0 if it has no range yet.
     pub version: u64,
 }
 
@@ -403,7 +403,7 @@ pub struct StoreInstructions {
     /// Orphans that are no longer members. Destroy each one only if its own descriptor is older.
     pub destroy: Vec<Expulsion>,
     /// Orphans whose start key belongs to another Region at a higher version, which proves that
-    /// they were merged.
+    /// they were merged. Also orphans without a range whose merge is in PD's history.
     pub merged: Vec<RegionId>,
     /// All nodes and their Stores. Empty if the node's copy is up to date.
     pub directory: Vec<(NodeInfo, Vec<StoreId>)>,

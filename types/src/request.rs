@@ -104,6 +104,8 @@ pub enum AdminCommand {
     },
     /// Transfers leadership to a voter. Replies once the transfer has started.
     TransferLeader { to: Peer },
+    /// Makes the leader report to PD now, so that PD can reply with its next command.
+    Report,
     /// Splits off `children`. Replies once the split is applied.
     Split { children: Vec<Child> },
     /// Starts to absorb the right neighbour, `source`, and replies once the Region expects it.

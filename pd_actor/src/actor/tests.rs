@@ -12,7 +12,7 @@ use troupe_actors::node::{LocalPd, RegionService, SharedDirectory};
 use troupe_actors::runtime::env::{CellOptions, Env};
 use troupe_actors::runtime::real_env::real_env;
 use troupe_actors::runtime::registry::ActorId;
-use troupe_actors::testing::{PausedClock, run};
+use troupe_actors::testing::{FakeTransport, PausedClock, run};
 use troupe_types::command::RawRow;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
@@ -189,6 +189,7 @@ impl Node {
             node: node(id),
             system_stores: vec![StoreId(id)],
             regions: Arc::new(LocalRegions(region.clone(), env.clone())),
+            transport: Arc::new(FakeTransport::default()),
             directory: directory.clone(),
             options: PdOptions::for_tick(TICK),
             bootstrap: (id == 1).then(plan),

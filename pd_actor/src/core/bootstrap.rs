@@ -161,6 +161,9 @@ impl Serving {
             let region = self.new_region(range, &stores);
             self.writer.stage(put(initial_key(region.id), &region));
             self.routes.seed(&region);
+            if self.routes.left_of(&region).is_some() {
+                self.pin(region.range.start.clone());
+            }
             self.state.initial.insert(region.id, region);
         }
         self.put_cluster(ClusterRow { bootstrapped: true, ..cluster });
@@ -184,8 +187,25 @@ impl Serving {
         if self.state.stores.get(&store).is_none_or(|store| store.bootstrapped) {
             return Vec::new();
         }
-        let regions = self.state.initial.values();
-        regions.filter(|region| region.peer_on(store).is_some()).cloned().collect()
+        let regions = self.initial_regions_on(store);
+        regions.filter(|region| !self.is_outdated(region)).cloned().collect()
+    }
+
+    /// Returns whether `store` had initial Regions to create, and all of them are outdated.
+    pub(super) fn missed_bootstrap(&self, store: StoreId) -> bool {
+        let mut regions = self.initial_regions_on(store).peekable();
+        regions.peek().is_some() && regions.all(|region| self.is_outdated(region))
+    }
+
+    fn initial_regions_on(&self, store: StoreId) -> impl Iterator<Item = &Region> {
+        self.state.initial.values().filter(move |region| region.peer_on(store).is_some())
+    }
+
+    /// Returns whether an initial Region has since split or merged. A replica with its old range
+    /// would only block snapshots, and the Region's leader creates any replica that is missing.
+    fn is_outdated(&self, initial: &Region) -> bool {
+        let owner = self.routes.by_key(&initial.range.start).map(|route| &route.region);
+        owner.is_none_or(|it| it.range != initial.range || it.id != initial.id)
     }
 
     /// Records that `store` has created its replicas. Deletes the plan once every Store has.

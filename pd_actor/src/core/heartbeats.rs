@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{
-    Expulsion, PdReply, PdResult, RegionInstruction, RegionReport, StoreInfo, StoreInstructions,
-    StoreStats, StoreView, snapshot_fits,
+    Expulsion, Orphan, PdReply, PdResult, RegionInstruction, RegionReport, StoreInfo,
+    StoreInstructions, StoreStats, StoreView, snapshot_fits,
 };
-use troupe_types::{Moment, Peer, PeerId, RegionId, StoreId};
+use troupe_types::request::AdminCommand;
+use troupe_types::{Moment, PeerId, RegionId, StoreId};
 
 /// What Stores have reported during this leadership term.
 #[derive(Clone, Debug, Default)]
@@ -69,43 +70,50 @@ impl Serving {
     pub(super) fn on_store_heartbeat(
         &mut self,
         (store, stats, bootstrapped): (StoreId, StoreStats, bool),
-        orphans: &[troupe_types::pd::Orphan],
+        orphans: &[Orphan],
         known_directory: u64,
         turn: &mut Turn<'_>,
     ) -> PdResult {
         self.live_store(store)?;
-        let orphans = &orphans.iter().map(|it| (it.region, it.peer)).collect::<Vec<_>>();
         self.heard.stores.insert(store, (turn.now, Some(stats)));
         self.bootstrap_regions(turn);
         let is_planned = self.state.cluster.as_ref().is_some_and(|c| c.bootstrapped);
         // Ignore `bootstrapped` until the Store has been sent the Regions to create.
         let knows = self.regions_to_create(store).is_empty() || self.heard.told.contains(&store);
-        if bootstrapped && is_planned && knows {
+        if (bootstrapped && is_planned && knows) || self.missed_bootstrap(store) {
             self.on_bootstrapped(store);
         }
         let create = self.regions_to_create(store);
         if !create.is_empty() {
             self.heard.told.insert(store);
         }
-        let destroy = orphans.iter().filter(|(_, peer)| peer.store == store);
-        let destroy = destroy.filter_map(|orphan| self.expulsion(*orphan, turn.now)).collect();
+        let own = orphans.iter().filter(|orphan| orphan.peer.store == store);
+        let (merged, others): (Vec<_>, Vec<_>) = own.partition(|orphan| self.was_merged(orphan));
+        let merged = merged.into_iter().map(|orphan| orphan.region).collect();
+        let destroy = others.into_iter().filter_map(|it| self.expulsion(it, turn.now)).collect();
         self.note_orphans(store, orphans, turn.now);
         // A new PD leader cannot order the directory until the system Region has reported.
         let is_news = known_directory != self.directory_version
             && self.routes.reported(SYSTEM_REGION).is_some();
         let directory = if is_news { self.directory() } else { Vec::new() };
-        Ok(PdReply::StoreHeartbeat(StoreInstructions {
-            create,
-            destroy,
-            directory,
-            merged: Vec::new(),
-        }))
+        Ok(PdReply::StoreHeartbeat(StoreInstructions { create, destroy, directory, merged }))
+    }
+
+    /// Returns whether the orphan's Region has been absorbed. Only the history can tell for a
+    /// replica that never got a snapshot, because it knows no range.
+    fn was_merged(&self, orphan: &Orphan) -> bool {
+        if orphan.version == 0 {
+            return self.routes.get(orphan.region).is_none() && self.remembers_merge(orphan.region);
+        }
+        let owner = self.routes.by_key(&orphan.start).map(|route| &route.region);
+        owner.is_some_and(|it| it.id != orphan.region && it.epoch.version > orphan.version)
     }
 
     /// Returns an expulsion if the orphan is no longer a member: a Region report received after the
     /// orphan was first reported omits it, and no operator could be adding it. That report may have
     /// been delayed, so the expulsion carries its epoch for the orphan to check.
-    fn expulsion(&self, (region, peer): (RegionId, Peer), now: Moment) -> Option<Expulsion> {
+    fn expulsion(&self, orphan: &Orphan, now: Moment) -> Option<Expulsion> {
+        let Orphan { region, peer, .. } = *orphan;
         let named = self.heard.orphans.get(&peer.store).and_then(|o| o.get(&(region, peer.id)));
         let named = named.copied().unwrap_or(now);
         let is_newer = self.routes.reported(region).is_some_and(|at| at > named);
@@ -115,10 +123,10 @@ impl Serving {
     }
 
     /// Records when each orphan was first reported and forgets orphans that are no longer listed.
-    fn note_orphans(&mut self, store: StoreId, orphans: &[(RegionId, Peer)], now: Moment) {
+    fn note_orphans(&mut self, store: StoreId, orphans: &[Orphan], now: Moment) {
         let before = self.heard.orphans.remove(&store).unwrap_or_default();
-        let first_named = |(region, peer): &(RegionId, Peer)| {
-            let key = (*region, peer.id);
+        let first_named = |orphan: &Orphan| {
+            let key = (orphan.region, orphan.peer.id);
             (key, before.get(&key).copied().unwrap_or(now))
         };
         let named: BTreeMap<_, _> = orphans.iter().map(first_named).collect();
@@ -135,26 +143,33 @@ impl Serving {
     ) -> PdResult {
         let mut instructions = Vec::new();
         for report in reports {
-            self.heard.touch(report.leader.store, turn.now);
-            let before = self.routes.get(report.region.id).filter(|_| !report.pending.is_empty());
-            let before = before.cloned();
-            if !self.routes.report(&report, turn.now) {
-                continue;
-            }
-            self.placement.behind.note(&report, before.as_ref());
-            if report.region.id == SYSTEM_REGION {
-                self.update_directory(turn);
-            }
-            self.operators.on_report(&report);
-            self.place(&report, turn);
-            let command = self.move_leader_off_full_disk(&report, turn).or_else(|| {
-                let burden = |store| self.burden(&report, store);
-                self.operators.command(&report, &burden)
-            });
-            if let Some(command) = command {
+            if let Some(command) = self.on_report(&report, turn) {
                 instructions.push((report.region.id, RegionInstruction::Do(command)));
             }
         }
         Ok(PdReply::RegionHeartbeat(instructions))
+    }
+
+    fn on_report(&mut self, report: &RegionReport, turn: &mut Turn<'_>) -> Option<AdminCommand> {
+        let region = report.region.id;
+        self.heard.touch(report.leader.store, turn.now);
+        self.settle_split(report, turn);
+        let before = self.routes.get(region).filter(|_| !report.pending.is_empty()).cloned();
+        for (source, boundary) in self.routes.report(report, turn.now)? {
+            self.on_absorbed(source, &boundary, report, turn);
+        }
+        self.placement.behind.note(report, before.as_ref());
+        if region == SYSTEM_REGION {
+            self.update_directory(turn);
+        }
+        self.operators.on_report(report);
+        // In this order, a merge gives way to a repair and never starts ahead of one.
+        self.review_merge(region, turn);
+        self.place(report, turn);
+        self.consider_merge(&report.region, turn);
+        self.merge_command(report, turn)
+            .or_else(|| self.move_leader_off_full_disk(report, turn))
+            .or_else(|| self.split_command(&report.region))
+            .or_else(|| self.operators.command(report, &|store| self.burden(report, store)))
     }
 }

@@ -27,7 +27,7 @@ impl ReplicaLag {
     /// Records a report. `before` is the Region's previous route.
     pub fn note(&mut self, report: &RegionReport, before: Option<&RegionRoute>) {
         let region = report.region.id;
-        let known = self.forget(region);
+        let known = self.take(region);
         for peer in report.region.peers.iter().filter(|peer| report.pending.contains(&peer.id)) {
             let had_all = |route: &&RegionRoute| {
                 route.region.peer(peer.id).is_some() && !route.pending.contains(&peer.id)
@@ -42,7 +42,12 @@ impl ReplicaLag {
         }
     }
 
-    fn forget(&mut self, region: RegionId) -> BTreeMap<PeerId, Replica> {
+    /// Drops the estimates for `region`.
+    pub fn forget(&mut self, region: RegionId) {
+        self.take(region);
+    }
+
+    fn take(&mut self, region: RegionId) -> BTreeMap<PeerId, Replica> {
         let all = (region, PeerId(0))..=(region, PeerId(u64::MAX));
         let known = self.replicas.range(all).map(|((_, peer), replica)| (*peer, *replica));
         let known: BTreeMap<PeerId, Replica> = known.collect();

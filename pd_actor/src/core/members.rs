@@ -173,7 +173,7 @@ impl Serving {
     /// Removes a Store once every Region has reported having no replica on it.
     pub(super) fn on_remove_store(&mut self, id: StoreId, now: Moment) -> PdResult {
         let store = self.live_store(id)?.clone();
-        if !self.routes.are_complete() {
+        if !self.routes.are_complete(self.cluster()?.bootstrapped) {
             let why = "not all Regions have reported to the new leader of the Placement Driver yet; try again".to_owned();
             return Err(PdError::Unavailable { why });
         }

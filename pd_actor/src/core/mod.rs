@@ -14,6 +14,10 @@
 //! | [`routes`] | which Region holds a key, rebuilt from reports |
 //! | [`operators`], [`plan`] | step-by-step changes to a Region's replicas |
 //! | [`placement`] | operators that PD creates automatically |
+//! | [`splits`], [`merges`] | changes to a Region's range |
+//! | [`auto_merge`] | which neighbours PD merges by itself |
+//! | [`boundaries`] | pinned boundaries and keep-together rules |
+//! | [`history`] | completed splits and merges |
 //! | [`lag`] | how much data lagging replicas hold and are missing |
 //!
 //! ```text
@@ -21,23 +25,29 @@
 //!                          ▲                                                         │
 //!                          └──── Rejected, lost lead, unknown outcome ◄──────────────┘
 //! ```
+pub mod auto_merge;
 pub mod bootstrap;
+pub mod boundaries;
 pub mod gc;
 pub mod heartbeats;
+pub mod history;
 pub mod ids;
 pub(super) mod lag;
 pub mod leadership;
 pub mod members;
+pub mod merges;
 pub mod operators;
 pub mod placement;
 pub mod plan;
 pub mod routes;
 pub mod rows;
 pub mod serving;
+pub mod splits;
 pub mod store_counts;
 pub mod tso;
 pub mod writer;
 
+pub use auto_merge::MergeLimits;
 pub use bootstrap::BootstrapPlan;
 pub use leadership::{Core, LocalStatus};
 
@@ -45,6 +55,7 @@ use bytes::Bytes;
 use rows::RowChange;
 use std::time::Duration;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
+use troupe_types::request::RegionTarget;
 use troupe_types::{Key, KeyRange, Moment, StoreId, UnixMillis};
 
 /// Identifies a request within one incarnation of the actor.
@@ -114,6 +125,12 @@ pub enum Output {
         id: RequestId,
         result: PdResult,
     },
+    /// Ask the leader on `store` to report now, because PD can send commands only in its replies.
+    /// Best effort.
+    RequestReport {
+        store: StoreId,
+        target: RegionTarget,
+    },
     /// Publish the current nodes and their Stores.
     UpdateDirectory(Vec<(NodeInfo, Vec<StoreId>)>),
     /// Log a message.
@@ -142,6 +159,8 @@ pub struct PdOptions {
     pub operator_timeout: Duration,
     /// Maximum number of concurrent automatic operators, excluding leader transfers.
     pub max_concurrent_operators: usize,
+    /// `None` turns automatic merges off.
+    pub auto_merge: Option<MergeLimits>,
 }
 
 impl PdOptions {
@@ -157,7 +176,14 @@ impl PdOptions {
             learner_grace: Duration::from_secs(60),
             operator_timeout: Duration::from_secs(600),
             max_concurrent_operators: 4,
+            auto_merge: None,
         }
+    }
+
+    /// Returns the timeout of a split or merge that moves no replicas. It normally takes a few
+    /// ticks, and placement cannot repair the Region in the meantime.
+    fn range_timeout(&self) -> Duration {
+        self.operator_timeout.min(self.tick * 60)
     }
 }
 

@@ -5,22 +5,28 @@
 use super::plan::{LeaderCost, PlanError, Step, plan};
 use super::serving::{Serving, refuse};
 use super::store_counts::StoreCounts;
-use std::collections::{BTreeMap, VecDeque};
+use super::{Output, Turn};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_types::pd::{
     OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult, RegionReport,
     RegionRoute, StoreState,
 };
-use troupe_types::request::AdminCommand;
-use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionId, StoreId, Term};
+use troupe_types::request::{AdminCommand, RegionTarget};
+use troupe_types::{
+    Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId, Term,
+};
 
 /// Number of finished operators kept for display.
 const HISTORY: usize = 100;
 
+/// Maximum number of splits and merges under way. PD asks their Regions for a report on every tick.
+const MAX_RANGE_CHANGES: usize = 256;
+
 /// The slowest snapshot transfer that deadlines allow for, in bytes per second.
 const MIN_COPY_RATE: u64 = 8 << 20;
 
-fn time_to_copy(bytes: u64) -> Duration {
+pub(super) fn time_to_copy(bytes: u64) -> Duration {
     Duration::from_secs(bytes / MIN_COPY_RATE)
 }
 
@@ -36,16 +42,23 @@ fn members(region: &Region) -> Members {
 pub enum Origin {
     /// PD's placement, which can plan another one if this one fails.
     Placement,
+    /// An automatic split or merge, or a move that prepares a merge.
+    Ranges,
     /// An administrator.
     Manual,
 }
 
+/// A change to one Region, and its progress.
 #[derive(Clone, Debug)]
-struct Operator {
+pub struct Operator {
     id: u64,
     region: RegionId,
-    origin: Origin,
-    request: OperatorRequest,
+    pub origin: Origin,
+    pub request: OperatorRequest,
+    /// The epoch that the operator was planned for.
+    pub epoch: RegionEpoch,
+    /// Whether the leader has been told to split or merge, which cannot be taken back.
+    pub is_sent: bool,
     steps: Vec<Step>,
     done: usize,
     /// The members at the start of the current step.
@@ -59,6 +72,9 @@ struct Operator {
 impl Operator {
     /// Advances past the steps that `report` shows as done. Returns the final state, if reached.
     fn advance(&mut self, report: &RegionReport) -> Option<(OperatorState, Option<String>)> {
+        if self.changes_range() {
+            return None;
+        }
         let now = members(&report.region);
         let before = self.done;
         while self.steps.get(self.done).is_some_and(|step| step.is_done(report)) {
@@ -90,6 +106,26 @@ impl Operator {
         }
     }
 
+    fn changes_range(&self) -> bool {
+        matches!(self.request, OperatorRequest::Split { .. } | OperatorRequest::Merge { .. })
+    }
+
+    /// Returns the Region that the operator absorbs, if it is a merge.
+    #[must_use]
+    pub fn source(&self) -> Option<RegionId> {
+        match self.request {
+            OperatorRequest::Merge { source } => Some(source),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a manual request may pre-empt the operator. Other automatic operators than
+    /// these may already have a change in flight.
+    fn is_preemptible(&self) -> bool {
+        let moves_lead = matches!(self.request, OperatorRequest::TransferLeader { .. });
+        self.origin != Origin::Manual && (moves_lead || (self.changes_range() && !self.is_sent))
+    }
+
     /// Returns whether the operator counts towards [`super::PdOptions::max_concurrent_operators`].
     fn takes_slot(&self) -> bool {
         let changes_members = !matches!(self.request, OperatorRequest::TransferLeader { .. });
@@ -102,8 +138,7 @@ impl Operator {
             OperatorRequest::AddPeer { store: to } | OperatorRequest::MovePeer { to, .. } => {
                 Some(to)
             }
-            OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => None,
-            _ => todo!(),
+            _ => None,
         }
     }
 
@@ -137,14 +172,18 @@ fn own_peers(step: &Step) -> Vec<PeerId> {
         | Step::Demote(peer)
         | Step::Remove(peer) => vec![peer.id],
         Step::Swap(new, old) => vec![new.id, old.id],
+        Step::Split(_) | Step::Gather(_) | Step::Absorb(_) => Vec::new(),
     }
 }
 
 /// The running and recently finished operators.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Operators {
-    timeout: Duration,
     running: BTreeMap<RegionId, Operator>,
+    /// The Regions whose operator is a split or merge.
+    range_changes: BTreeSet<RegionId>,
+    /// The target of each merge, by source.
+    targets: BTreeMap<RegionId, RegionId>,
     /// Running operators by deadline and id.
     by_deadline: BTreeMap<(Moment, u64), RegionId>,
     /// Number of running operators that count towards the limit.
@@ -155,34 +194,60 @@ pub struct Operators {
 }
 
 impl Operators {
-    /// Creates an empty set. Each operator gets `timeout`, plus extra time to copy a large Region.
-    #[must_use]
-    pub fn new(timeout: Duration) -> Self {
-        Self {
-            timeout,
-            running: BTreeMap::new(),
-            by_deadline: BTreeMap::new(),
-            slots_taken: 0,
-            arriving: StoreCounts::default(),
-            ended: VecDeque::new(),
-        }
-    }
-
-    /// Returns whether `region` has a running operator.
+    /// Returns whether `region` has a running operator, or is the source of a merge.
     #[must_use]
     pub fn is_busy(&self, region: RegionId) -> bool {
-        self.running.contains_key(&region)
+        self.running.contains_key(&region) || self.targets.contains_key(&region)
     }
 
-    /// Returns the running operator of `region` if it matches `request`.
-    fn running_as(
-        &self,
+    /// Returns the running operator of `region`.
+    #[must_use]
+    pub fn get(&self, region: RegionId) -> Option<&Operator> {
+        self.running.get(&region)
+    }
+
+    /// Returns the target and source of the merge that `region` is part of.
+    #[must_use]
+    pub fn merge_of(&self, region: RegionId) -> Option<(RegionId, RegionId)> {
+        let as_source = self.targets.get(&region).map(|target| (*target, region));
+        as_source.or_else(|| Some((region, self.get(region)?.source()?)))
+    }
+
+    /// Returns the running splits and merges that no user asked for.
+    pub fn automatic_range_changes(&self) -> impl Iterator<Item = &Operator> {
+        let operators = self.range_changes.iter().map(|region| &self.running[region]);
+        operators.filter(|operator| operator.origin != Origin::Manual)
+    }
+
+    /// Returns the running operator of `region` if it matches `request`. An automatic merge becomes
+    /// a manual one, which goes on even if the Regions grow.
+    fn adopt(
+        &mut self,
         region: RegionId,
         request: &OperatorRequest,
         now: Moment,
     ) -> Option<OperatorView> {
-        let operator = self.running.get(&region)?;
-        (operator.request == *request).then(|| operator.view(now))
+        let operator = self.running.get_mut(&region).filter(|it| it.request == *request)?;
+        if operator.source().is_some() {
+            operator.origin = Origin::Manual;
+        }
+        Some(operator.view(now))
+    }
+
+    /// Records that the leader of `region` is told to split or merge, which is the last step.
+    pub fn mark_sent(&mut self, region: RegionId) {
+        if let Some(operator) = self.running.get_mut(&region) {
+            operator.is_sent = true;
+            operator.done = operator.steps.len() - 1;
+        }
+    }
+
+    /// Ends the split or merge of `region` successfully.
+    pub fn succeed(&mut self, region: RegionId) {
+        if let Some(operator) = self.running.get_mut(&region) {
+            operator.done = operator.steps.len();
+        }
+        self.end(region, OperatorState::Succeeded, None);
     }
 
     /// Returns the number of running automatic operators, excluding leader transfers.
@@ -235,16 +300,37 @@ impl Operators {
             Step::CatchUp(peer) => Some((*peer, from)),
             _ => None,
         });
-        new.filter(|_| operator.origin == Origin::Placement)
+        new.filter(|_| operator.origin != Origin::Manual)
     }
 
-    /// Returns whether a manual request may pre-empt the operator of `region`. Only automatic leader
-    /// transfers qualify: other operators may already have a membership change in flight.
-    fn is_preemptible(&self, region: RegionId) -> bool {
-        let moves_lead =
-            |it: &Operator| matches!(it.request, OperatorRequest::TransferLeader { .. });
-        let operator = self.running.get(&region).filter(|it| it.origin == Origin::Placement);
-        operator.is_some_and(moves_lead)
+    /// Frees `regions` for a new operator. A manual one pre-empts automatic ones where that is safe.
+    ///
+    /// # Errors
+    /// `OPERATOR_RUNNING`, in which case nothing is cancelled.
+    pub fn make_way(&mut self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
+        self.check_way(regions, origin)?;
+        for region in regions {
+            for owner in self.owners(*region).collect::<Vec<_>>() {
+                self.cancel(owner, "superseded by a manual operator".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that [`Operators::make_way`] would succeed.
+    pub fn check_way(&self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
+        let yields = |owner| origin == Origin::Manual && self.running[&owner].is_preemptible();
+        let Some(region) = regions.iter().find(|it| !self.owners(**it).all(yields)) else {
+            return Ok(());
+        };
+        let detail = format!("Region {region} is already being changed by another operator");
+        refuse(Code::OperatorRunning, detail)
+    }
+
+    /// Returns the Regions whose operators keep `region` busy.
+    fn owners(&self, region: RegionId) -> impl Iterator<Item = RegionId> {
+        let own = self.running.contains_key(&region).then_some(region);
+        own.into_iter().chain(self.targets.get(&region).copied())
     }
 
     /// Cancels the operator of `region`.
@@ -282,6 +368,12 @@ impl Operators {
         if let Some(store) = operator.target() {
             self.arriving.add(store);
         }
+        if operator.changes_range() {
+            self.range_changes.insert(operator.region);
+        }
+        if let Some(source) = operator.source() {
+            self.targets.insert(source, operator.region);
+        }
         self.running.insert(operator.region, operator);
         view
     }
@@ -293,6 +385,10 @@ impl Operators {
         self.slots_taken -= usize::from(operator.takes_slot());
         if let Some(store) = operator.target() {
             self.arriving.remove(store);
+        }
+        self.range_changes.remove(&region);
+        if let Some(source) = operator.source() {
+            self.targets.remove(&source);
         }
         if self.ended.len() == HISTORY {
             self.ended.pop_front();
@@ -321,29 +417,24 @@ fn as_report(route: &RegionRoute) -> Option<RegionReport> {
         pending: route.pending.clone(),
         lacks_room: false,
         approximate_bytes: route.approximate_bytes,
-        approximate_keys: 0,
-        load: Default::default(),
+        approximate_keys: route.approximate_keys,
+        load: route.load,
     })
 }
 
 impl Serving {
-    /// Starts a manual operator. A retry after a lost reply returns the one already running.
+    /// Starts a requested operator. A retry after a lost reply returns the one already running.
     pub(super) fn on_add_operator(
         &mut self,
         region: RegionId,
         request: OperatorRequest,
-        now: Moment,
+        turn: &mut Turn<'_>,
     ) -> PdResult {
-        if let Some(running) = self.operators.running_as(region, &request, now) {
+        let now = turn.now;
+        if let Some(running) = self.operators.adopt(region, &request, now) {
             return Ok(PdReply::Operator(running));
         }
-        let Some(route) = self.routes.get(region) else {
-            return refuse(Code::RegionNotFound, format!("there is no Region {region}"));
-        };
-        let Some(report) = as_report(route) else {
-            let detail = format!("Region {region} has no known leader yet");
-            return refuse(Code::RegionUnavailable, detail);
-        };
+        let report = self.last_report(region)?;
         match request {
             OperatorRequest::AddPeer { store } => self.check_target(&report, store, None, now)?,
             // Only placement may rebuild a replica in place, because it checks the free space first.
@@ -355,16 +446,56 @@ impl Serving {
                 self.check_target(&report, to, Some(from), now)?;
             }
             OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
-            _ => todo!(),
+            OperatorRequest::Split { keys, cause } => {
+                return self.start_split(&report, keys, cause, turn).map(PdReply::Operator);
+            }
+            OperatorRequest::Merge { source } => {
+                let started = self.start_merge(region, source, Origin::Manual, turn);
+                return started.map(PdReply::Operator);
+            }
         }
-        if self.operators.is_preemptible(region) {
-            self.operators.cancel(region, "superseded by a manual operator".to_owned());
-        }
+        self.operators.make_way(&[region], Origin::Manual)?;
         self.make_operator(&report, request, Origin::Manual, now).map(PdReply::Operator)
     }
 
+    /// Returns what PD knows about `region`, in the form of a report.
+    pub(super) fn last_report(&self, region: RegionId) -> Result<RegionReport, PdError> {
+        let Some(route) = self.routes.get(region) else {
+            return refuse(Code::RegionNotFound, format!("there is no Region {region}"));
+        };
+        let Some(report) = as_report(route) else {
+            let detail = format!("Region {region} has no known leader yet");
+            return refuse(Code::RegionUnavailable, detail);
+        };
+        Ok(report)
+    }
+
+    /// Asks the leader of `region` to report now. An idle one would otherwise stay silent for long.
+    pub(super) fn request_report(&self, region: RegionId, turn: &mut Turn<'_>) {
+        if let Some(RegionRoute { region, leader: Some(leader), .. }) = self.routes.get(region) {
+            let target = RegionTarget { region: region.id, epoch: region.epoch };
+            turn.out.push(Output::RequestReport { store: leader.store, target });
+        }
+    }
+
+    /// Keeps splits and merges going, even if a command is lost or refused.
+    pub(super) fn request_reports(&self, turn: &mut Turn<'_>) {
+        for region in self.operators.range_changes.iter().chain(self.operators.targets.keys()) {
+            self.request_report(*region, turn);
+        }
+    }
+
+    /// Checks that another split or merge may start.
+    pub(super) fn check_range_changes(&self) -> Result<(), PdError> {
+        if self.operators.range_changes.len() < MAX_RANGE_CHANGES {
+            return Ok(());
+        }
+        let detail = format!("{MAX_RANGE_CHANGES} splits and merges are under way; try again");
+        refuse(Code::ServerBusy, detail)
+    }
+
     /// Checks that `to` can take a replica of the Region, replacing the one on `from` if given.
-    fn check_target(
+    pub(super) fn check_target(
         &self,
         report: &RegionReport,
         to: StoreId,
@@ -392,10 +523,10 @@ impl Serving {
         Ok(())
     }
 
-    /// Plans and starts an operator for the reported Region.
+    /// Plans and starts a change to the replicas of the reported Region, which has no operator.
     ///
     /// # Errors
-    /// `OPERATOR_RUNNING`, or `OPERATOR_CONFLICT` with the reason.
+    /// `OPERATOR_CONFLICT` with the reason.
     pub(super) fn make_operator(
         &mut self,
         report: &RegionReport,
@@ -403,16 +534,24 @@ impl Serving {
         origin: Origin,
         now: Moment,
     ) -> Result<OperatorView, PdError> {
+        let deadline = now.after(self.options.operator_timeout);
+        self.make_operator_until(deadline, report, request, origin, now)
+    }
+
+    /// Like [`Serving::make_operator`], for any request. The time to copy the Region, if needed, is
+    /// added to `deadline`.
+    pub(super) fn make_operator_until(
+        &mut self,
+        deadline: Moment,
+        report: &RegionReport,
+        request: OperatorRequest,
+        origin: Origin,
+        now: Moment,
+    ) -> Result<OperatorView, PdError> {
         let region = report.region.id;
-        if self.operators.is_busy(region) {
-            let detail = format!("Region {region} is already being changed by another operator");
-            return refuse(Code::OperatorRunning, detail);
-        }
+        debug_assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
         let ids = self.take_ids(2);
-        let steps = match plan(&request, report, PeerId(ids + 1)) {
-            Ok(steps) => steps,
-            Err(error) => return refuse(Code::OperatorConflict, error.to_string()),
-        };
+        let steps = plan(&request, report, PeerId(ids + 1))?;
         let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
         let copying =
             if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
@@ -421,14 +560,22 @@ impl Serving {
             region,
             origin,
             request,
+            epoch: report.region.epoch,
+            is_sent: false,
             steps,
             done: 0,
             members: members(&report.region),
             made: now,
-            deadline: now.after(self.operators.timeout + copying),
+            deadline: deadline.after(copying),
             state: OperatorState::Running,
             reason: None,
         };
         Ok(self.operators.add(operator, now))
+    }
+}
+
+impl From<PlanError> for PdError {
+    fn from(error: PlanError) -> Self {
+        Self::Refused { code: Code::OperatorConflict, detail: error.to_string() }
     }
 }

@@ -13,9 +13,10 @@
 use super::Turn;
 use super::lag::ReplicaLag;
 use super::operators::Origin;
-use super::plan::{LeaderCost, healthy, next_leader};
+use super::plan::{LeaderCost, check_settled, healthy, next_leader};
 use super::serving::Serving;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{OperatorRequest, RegionReport, StoreInfo, StoreState};
@@ -89,6 +90,15 @@ impl Placement {
         }
     }
 
+    /// Drops everything about a Region that no longer exists.
+    pub(super) fn forget(&mut self, region: RegionId) {
+        let peers = (region, PeerId(0))..=(region, PeerId(u64::MAX));
+        remove_range(&mut self.down, peers.clone());
+        remove_range(&mut self.idle_learners, peers);
+        remove_range(&mut self.failed, (region, StoreId(0))..=(region, StoreId(u64::MAX)));
+        self.behind.forget(region);
+    }
+
     /// Returns whether the replica was reported down and no single leader has since seen it stay up.
     fn may_be_down(&self, region: RegionId, peer: PeerId) -> bool {
         self.down.contains_key(&(region, peer))
@@ -118,6 +128,12 @@ impl Placement {
     }
 }
 
+fn remove_range<K: Copy + Ord, V>(map: &mut BTreeMap<K, V>, range: RangeInclusive<K>) {
+    while let Some((&key, _)) = map.range(range.clone()).next() {
+        map.remove(&key);
+    }
+}
+
 /// Records when each peer in `present` first appeared, and forgets the other peers of `region`.
 fn remember(
     since: &mut BTreeMap<(RegionId, PeerId), Moment>,
@@ -142,7 +158,13 @@ impl Serving {
         let has_operator = self.operators.is_busy(region);
         self.placement.note(report, has_operator, self.options.silent_after, turn.now);
         self.give_up_on_dead_replica(report, turn);
-        let is_busy = self.operators.is_busy(region) || report.region.is_joint();
+        self.repair(report, turn);
+    }
+
+    /// Starts the operator that the Region needs, if any.
+    pub(super) fn repair(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
+        let region = report.region.id;
+        let is_busy = self.operators.is_busy(region) || check_settled(&report.region).is_err();
         if is_busy || self.state.cluster.is_none() {
             return;
         }
@@ -237,7 +259,7 @@ impl Serving {
         Some((OperatorRequest::RemovePeer { store: peer.store }, why))
     }
 
-    fn is_leaving(&self, store: StoreId) -> bool {
+    pub(super) fn is_leaving(&self, store: StoreId) -> bool {
         self.state.stores.get(&store).is_some_and(|store| store.state != StoreState::Up)
     }
 
@@ -291,7 +313,7 @@ impl Serving {
         report: &RegionReport,
         turn: &mut Turn<'_>,
     ) -> Option<AdminCommand> {
-        if !report.lacks_room || report.region.is_joint() {
+        if !report.lacks_room || check_settled(&report.region).is_err() {
             return None;
         }
         let (region, from) = (report.region.id, report.leader.store);

@@ -1,7 +1,7 @@
 //! Plans the steps of an operator, and defines what each step does and when it is complete.
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::request::{AdminCommand, PeerChange};
-use troupe_types::{Peer, PeerId, PeerRole, Region, StoreId};
+use troupe_types::{Merge, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
 
 /// A step of an operator. It is re-sent on every leader report until a report shows it done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,12 @@ pub enum Step {
     /// Turn a voter into a learner.
     Demote(Peer),
     Remove(Peer),
+    /// Split off this many children. Carried out by [`super::splits`].
+    Split(usize),
+    /// Move the replicas of a source to the target's Stores. Carried out by [`super::merges`], like
+    /// the next step.
+    Gather(RegionId),
+    Absorb(RegionId),
 }
 
 fn role(region: &Region, peer: Peer) -> Option<PeerRole> {
@@ -53,6 +59,7 @@ impl Step {
                 role(region, *peer) == Some(PeerRole::Learner) && !region.is_joint()
             }
             Self::Remove(peer) => role(region, *peer).is_none() && !region.is_joint(),
+            Self::Split(_) | Self::Gather(_) | Self::Absorb(_) => false,
         }
     }
 
@@ -75,7 +82,7 @@ impl Step {
         };
         match self {
             Self::AddLearner(peer) => change(vec![PeerChange::AddLearner(*peer)]),
-            Self::CatchUp(_) => None,
+            Self::CatchUp(_) | Self::Split(_) | Self::Gather(_) | Self::Absorb(_) => None,
             Self::Promote(peer) => change(vec![PeerChange::AddVoter(voter(*peer))]),
             Self::LeaveLead(peer) => away(peer),
             Self::Lead(peer) => Some(AdminCommand::TransferLeader { to: *peer }),
@@ -109,6 +116,9 @@ impl Step {
             ),
             Self::Demote(p) => format!("make {} on Store {} a learner", p.id, p.store),
             Self::Remove(p) => format!("remove {} from Store {}", p.id, p.store),
+            Self::Split(children) => format!("split into {} Regions", children + 1),
+            Self::Gather(source) => format!("move Region {source} to the same Stores"),
+            Self::Absorb(source) => format!("absorb Region {source}"),
         }
     }
 }
@@ -156,6 +166,8 @@ pub enum PlanError {
     /// The Region is in a joint configuration.
     #[error("the Region has a membership change in progress")]
     Joint,
+    #[error("the Region has a merge in progress")]
+    Merging,
     /// The Store has no replica to remove or move.
     #[error("the Region has no replica on Store {0}")]
     NoReplica(StoreId),
@@ -181,9 +193,7 @@ pub fn plan(
     new_peer: PeerId,
 ) -> Result<Vec<Step>, PlanError> {
     let region = &report.region;
-    if region.is_joint() {
-        return Err(PlanError::Joint);
-    }
+    check_settled(region)?;
     match request {
         OperatorRequest::AddPeer { store } => {
             let (mut steps, new) = plan_add(region, *store, new_peer)?;
@@ -205,7 +215,17 @@ pub fn plan(
             let done = Ok(vec![Step::Lead(peer)]);
             if is_healthy { done } else { Err(PlanError::NotHealthy(*store)) }
         }
-        _ => todo!(),
+        OperatorRequest::Split { keys, .. } => Ok(vec![Step::Split(keys.len())]),
+        OperatorRequest::Merge { source } => Ok(vec![Step::Gather(*source), Step::Absorb(*source)]),
+    }
+}
+
+/// Checks that no change is under way that would make the leader refuse another.
+pub fn check_settled(region: &Region) -> Result<(), PlanError> {
+    match region.merge {
+        _ if region.is_joint() => Err(PlanError::Joint),
+        Merge::None => Ok(()),
+        _ => Err(PlanError::Merging),
     }
 }
 

@@ -3,14 +3,43 @@ use super::store_counts::StoreCounts;
 use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{RegionReport, RegionRoute};
-use troupe_types::{Key, KeyRange, Moment, Region, RegionId, StoreId, Term};
+use troupe_types::range_change::RegionLoad;
+use troupe_types::{Key, KeyRange, Merge, Moment, Peer, Region, RegionId, StoreId, Term};
 
 #[derive(Clone, Debug)]
 struct Entry {
     route: RegionRoute,
     term: Term,
-    /// Time of the last report in this leadership term; `None` if known only from the bootstrap plan.
-    reported: Option<Moment>,
+    /// `None` if PD only inferred the route, from the bootstrap plan or from a split.
+    times: Option<Times>,
+}
+
+/// When PD's current leader saw things happen to a Region.
+#[derive(Clone, Copy, Debug)]
+pub struct Times {
+    pub reported: Moment,
+    /// The first report of the current version.
+    pub changed: Moment,
+    /// The last split, or the first report: a split may have happened just before it.
+    pub split: Moment,
+    /// When PD last tried to merge the Region into its left neighbour automatically.
+    pub merge_tried: Option<Moment>,
+}
+
+impl Entry {
+    fn inferred(region: Region, leader: Option<Peer>) -> Self {
+        let route = RegionRoute {
+            region,
+            leader,
+            down: Vec::new(),
+            without_room: Vec::new(),
+            pending: Vec::new(),
+            approximate_bytes: 0,
+            approximate_keys: 0,
+            load: RegionLoad::default(),
+        };
+        Self { route, term: Term(0), times: None }
+    }
 }
 
 /// The routing table. Invariant: no two Regions overlap, `by_start` lists each Region once, and the
@@ -35,57 +64,101 @@ impl Routes {
 
     /// Adds an initial Region, with no known leader.
     pub fn seed(&mut self, region: &Region) {
-        let route = RegionRoute {
-            region: region.clone(),
-            leader: None,
-            down: Vec::new(),
-            without_room: Vec::new(),
-            pending: Vec::new(),
-            approximate_bytes: 0,
-            approximate_keys: 0,
-            load: Default::default(),
-        };
-        self.insert(Entry { route, term: Term(0), reported: None });
+        self.insert(Entry::inferred(region.clone(), None));
     }
 
-    /// Records a leader's report and returns whether it was accepted. A report from a deposed leader
-    /// or with a stale epoch is ignored.
-    pub fn report(&mut self, report: &RegionReport, now: Moment) -> bool {
-        if let Some(known) = self.regions.get(&report.region.id) {
-            let is_older = report.region.epoch.is_stale(known.route.region.epoch);
-            if is_older || report.term < known.term {
-                return false;
+    /// Adds all `parts` of a split at once, so that no key is without a route until the last of
+    /// them reports. They are assumed to be equal in size, and to be led from `store`.
+    pub fn add_split(&mut self, parts: &[Region], store: StoreId) {
+        let count = parts.len() as u64;
+        let parent = parts.first().and_then(|parent| self.get(parent.id));
+        let (bytes, keys) = parent.map_or((0, 0), |it| (it.approximate_bytes, it.approximate_keys));
+        for part in parts {
+            let is_known = |it: &Entry| it.route.region.epoch.version >= part.epoch.version;
+            if self.in_order(&part.range).any(is_known) {
+                continue;
             }
+            let mut entry = Entry::inferred(part.clone(), part.peer_on(store));
+            entry.route.approximate_bytes = bytes / count;
+            entry.route.approximate_keys = keys / count;
+            self.insert(entry);
         }
-        let newer = |id: &RegionId| {
-            let other = &self.regions[id].route.region;
-            other.id != report.region.id && other.epoch.version > report.region.epoch.version
-        };
-        if self.overlapping_ids(&report.region.range).iter().any(newer) {
-            return false;
+    }
+
+    /// Records a leader's report. Returns the id and start key of each Region that it shows to have
+    /// been absorbed, or `None` if the report is stale or comes from a deposed leader.
+    pub fn report(&mut self, report: &RegionReport, now: Moment) -> Option<Vec<(RegionId, Key)>> {
+        if self.is_stale(report) {
+            return None;
+        }
+        let region = &report.region;
+        let absorbed = self.absorbed_by(region);
+        let mut times = Times { reported: now, changed: now, split: now, merge_tried: None };
+        if let Some(Entry { route, times: Some(before), .. }) = self.regions.get(&region.id)
+            && region.range.covers(&route.region.range)
+        {
+            let is_same = route.region.epoch.version == region.epoch.version;
+            let changed = if is_same { before.changed } else { now };
+            times = Times { reported: now, changed, ..*before };
         }
         let route = RegionRoute {
-            region: report.region.clone(),
+            region: region.clone(),
             leader: Some(report.leader),
             down: report.down.clone(),
             without_room: report.without_room.clone(),
             pending: report.pending.clone(),
             approximate_bytes: report.approximate_bytes,
-            approximate_keys: 0,
-            load: Default::default(),
+            approximate_keys: report.approximate_keys,
+            load: report.load,
         };
-        self.insert(Entry { route, term: report.term, reported: Some(now) });
-        true
+        self.insert(Entry { route, term: report.term, times: Some(times) });
+        Some(absorbed)
     }
 
-    fn insert(&mut self, entry: Entry) {
-        let id = entry.route.region.id;
-        let mut gone = self.overlapping_ids(&entry.route.region.range);
-        gone.push(id);
-        for old in gone {
-            self.remove(old);
+    fn is_stale(&self, report: &RegionReport) -> bool {
+        let epoch = report.region.epoch;
+        let is_behind =
+            |known: &Entry| epoch.is_stale(known.route.region.epoch) || report.term < known.term;
+        let is_newer = |other: &Entry| other.route.region.epoch.version > epoch.version;
+        self.regions.get(&report.region.id).is_some_and(is_behind)
+            || self.in_order(&report.region.range).any(is_newer)
+    }
+
+    /// Returns the older Regions whose start keys now belong to `region`.
+    fn absorbed_by(&self, region: &Region) -> Vec<(RegionId, Key)> {
+        // An initial Region that never reported may have been merged long before this term.
+        let known = self.in_order(&region.range).filter(|it| it.route.leader.is_some());
+        let mut absorbed: Vec<(RegionId, Key)> = known
+            .map(|entry| &entry.route.region)
+            .filter(|other| other.id != region.id && other.epoch.version < region.epoch.version)
+            .filter(|other| region.range.contains(&other.range.start))
+            .map(|other| (other.id, other.range.start.clone()))
+            .collect();
+        if let Some(RegionRoute { region: before, .. }) = self.get(region.id)
+            && let Merge::Expecting { source, .. } = before.merge
+            && region.range.contains(&before.range.end)
+            && absorbed.iter().all(|(id, _)| *id != source)
+        {
+            absorbed.push((source, before.range.end.clone()));
         }
-        self.by_start.insert(entry.route.region.range.start.clone(), id);
+        absorbed
+    }
+
+    /// Inserts `entry` in place of whatever it overlaps. A Region that starts further left has
+    /// split, and keeps the keys before the entry.
+    fn insert(&mut self, entry: Entry) {
+        let (id, range) = (entry.route.region.id, &entry.route.region.range);
+        self.remove(id);
+        for other in self.overlapping_ids(range) {
+            match self.regions.get_mut(&other) {
+                Some(parent) if parent.route.region.range.start < range.start => {
+                    parent.route.region.range.end = range.start.clone();
+                    parent.times = None;
+                }
+                _ => self.remove(other),
+            }
+        }
+        self.by_start.insert(range.start.clone(), id);
         entry.route.region.peers.iter().for_each(|peer| self.replicas.add(peer.store));
         entry.route.leader.iter().for_each(|leader| self.leaders.add(leader.store));
         self.regions.insert(id, entry);
@@ -131,7 +204,34 @@ impl Routes {
     /// Returns when the leader of Region `id` last reported.
     #[must_use]
     pub fn reported(&self, id: RegionId) -> Option<Moment> {
-        self.regions.get(&id)?.reported
+        self.times(id).map(|times| times.reported)
+    }
+
+    /// Returns `None` until the leader of Region `id` has reported its current range.
+    #[must_use]
+    pub fn times(&self, id: RegionId) -> Option<Times> {
+        self.regions.get(&id)?.times
+    }
+
+    /// Sets [`Times::merge_tried`].
+    pub fn note_merge_attempt(&mut self, source: RegionId, now: Moment) {
+        if let Some(times) = self.regions.get_mut(&source).and_then(|it| it.times.as_mut()) {
+            times.merge_tried = Some(now);
+        }
+    }
+
+    /// Returns the Region that ends where `region` starts.
+    #[must_use]
+    pub fn left_of(&self, region: &Region) -> Option<&RegionRoute> {
+        let (_, id) = self.by_start.range(..region.range.start.clone()).next_back()?;
+        self.get(*id).filter(|left| are_neighbours(&left.region, region))
+    }
+
+    /// Returns the Region that starts where `region` ends.
+    #[must_use]
+    pub fn right_of(&self, region: &Region) -> Option<&RegionRoute> {
+        let id = self.by_start.get(&region.range.end)?;
+        self.get(*id).filter(|right| are_neighbours(region, &right.region))
     }
 
     /// Returns up to `limit` Regions that overlap `range`, in key order.
@@ -167,24 +267,30 @@ impl Routes {
     /// Returns whether this term's reports cover the system Region and the whole raw and
     /// transactional spaces. Before bootstrap, only the system Region is required.
     #[must_use]
-    pub fn are_complete(&self) -> bool {
-        let Some(system) = self.regions.get(&SYSTEM_REGION) else { return false };
-        if system.reported.is_none() {
+    pub fn are_complete(&self, is_bootstrapped: bool) -> bool {
+        if self.reported(SYSTEM_REGION).is_none() {
             return false;
         }
         let spaces = [KeyRange::raw_space(), KeyRange::txn_space()];
-        self.regions.len() == 1 || spaces.iter().all(|space| self.is_reported(space))
+        (!is_bootstrapped && self.regions.len() == 1)
+            || spaces.iter().all(|space| self.is_reported(space))
     }
 
     fn is_reported(&self, space: &KeyRange) -> bool {
         let mut covered = space.start.clone();
         for entry in self.in_order(space) {
             let range = &entry.route.region.range;
-            if entry.reported.is_none() || range.start > covered {
+            if entry.times.is_none() || range.start > covered {
                 return false;
             }
             covered = range.end.clone();
         }
         covered.is_empty() || covered >= space.end
     }
+}
+
+/// Returns whether `right` follows `left` in the same key space. The raw space ends where the
+/// system Region starts.
+fn are_neighbours(left: &Region, right: &Region) -> bool {
+    left.range.end == right.range.start && left.range.start.first() == right.range.start.first()
 }

@@ -9,12 +9,17 @@
 //! s/node/<id>         NodeInfo            (ids: 8 bytes, big endian)
 //! s/store/<id>        StoreInfo
 //! s/initial/<id>      an initial Region, kept until every Store has created its replicas
+//! s/split/<id>        SplitOrder for a parent, kept until a report shows the outcome
+//! s/pin/<key>         a pinned boundary; no value
+//! s/together/<prefix> KeepTogether
+//! s/event/<number>    RangeEvent
 //! ```
+use super::splits::SplitOrder;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::codec::{self, CodecError};
-use troupe_types::pd::{NodeInfo, StoreInfo};
+use troupe_types::pd::{KeepTogether, NodeInfo, RangeEvent, StoreInfo};
 use troupe_types::txn::gc::GcState;
 use troupe_types::{ClusterId, Key, KeyRange, NodeId, Region, RegionId, StoreId};
 
@@ -31,6 +36,10 @@ pub const GC: &[u8] = b"s/gc";
 const NODE: &[u8] = b"s/node/";
 const STORE: &[u8] = b"s/store/";
 const INITIAL: &[u8] = b"s/initial/";
+const SPLIT: &[u8] = b"s/split/";
+const PIN: &[u8] = b"s/pin/";
+const TOGETHER: &[u8] = b"s/together/";
+const EVENT: &[u8] = b"s/event/";
 
 /// Identifies the PD leader. Every write is conditional on it, so a deposed leader's writes fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +89,30 @@ pub fn initial_key(id: RegionId) -> Key {
     id_key(INITIAL, id.get())
 }
 
+/// Returns the key of the row that orders a split of `parent`.
+#[must_use]
+pub fn split_key(parent: RegionId) -> Key {
+    id_key(SPLIT, parent.get())
+}
+
+/// Returns the key of the row that pins `boundary`.
+#[must_use]
+pub fn pin_key(boundary: &[u8]) -> Key {
+    [PIN, boundary].concat().into()
+}
+
+/// Returns the key of a keep-together rule's row.
+#[must_use]
+pub fn rule_key(prefix: &[u8]) -> Key {
+    [TOGETHER, prefix].concat().into()
+}
+
+/// Returns the key of a row in the history.
+#[must_use]
+pub fn event_key(number: u64) -> Key {
+    id_key(EVENT, number)
+}
+
 fn id_key(prefix: &[u8], id: u64) -> Key {
     [prefix, &id.to_be_bytes()].concat().into()
 }
@@ -122,6 +155,13 @@ pub struct State {
     pub tso_ms: u64,
     /// See [`GC`].
     pub gc: GcState,
+    /// By the parent's start key.
+    pub splits: BTreeMap<Key, SplitOrder>,
+    pub pins: BTreeSet<Key>,
+    /// By prefix.
+    pub rules: BTreeMap<Key, KeepTogether>,
+    /// By number.
+    pub history: BTreeMap<u64, RangeEvent>,
 }
 
 impl State {
@@ -153,6 +193,17 @@ impl State {
         } else if key.starts_with(INITIAL) {
             let region: Region = codec::decode(value)?;
             self.initial.insert(region.id, region);
+        } else if key.starts_with(SPLIT) {
+            let order: SplitOrder = codec::decode(value)?;
+            self.splits.insert(order.parent.range.start.clone(), order);
+        } else if key.starts_with(PIN) {
+            self.pins.insert(key.slice(PIN.len()..));
+        } else if key.starts_with(TOGETHER) {
+            let rule: KeepTogether = codec::decode(value)?;
+            self.rules.insert(rule.prefix.clone(), rule);
+        } else if key.starts_with(EVENT) {
+            let event: RangeEvent = codec::decode(value)?;
+            self.history.insert(event.number, event);
         }
         Ok(())
     }

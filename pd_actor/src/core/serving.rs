@@ -18,8 +18,8 @@ use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdRes
 use troupe_types::txn::gc::GcRound;
 use troupe_types::{Code, Moment, NodeId, StoreId};
 
-/// Maximum number of Regions per reply.
-const MAX_REGIONS: u32 = 1000;
+/// Maximum number of Regions or pins per reply.
+pub(super) const MAX_PAGE: usize = 1000;
 
 /// The leader's state. `state` is durable or being written; the rest is rebuilt from reports.
 #[derive(Debug)]
@@ -47,6 +47,14 @@ pub(super) fn refuse<T>(code: Code, detail: impl Into<String>) -> Result<T, PdEr
     Err(PdError::Refused { code, detail: detail.into() })
 }
 
+/// Checks the number of items that a request asks for.
+pub(super) fn check_limit(limit: u32, max: usize) -> Result<usize, PdError> {
+    if (1..=max).contains(&(limit as usize)) {
+        return Ok(limit as usize);
+    }
+    refuse(Code::BadParameter, format!("limit must be between 1 and {max}"))
+}
+
 impl Serving {
     /// Builds the leader's state from the loaded rows.
     #[must_use]
@@ -65,7 +73,7 @@ impl Serving {
             tso,
             heard: StoreReports::default(),
             routes: Routes::seeded(state.initial.values()),
-            operators: Operators::new(options.operator_timeout),
+            operators: Operators::default(),
             placement: Placement::default(),
             gc_round: None,
             directory_version: 0,
@@ -127,6 +135,7 @@ impl Serving {
         for (region, store) in self.operators.tick(turn.now) {
             self.note_late_replica(region, store, turn.now);
         }
+        self.request_reports(turn);
         self.bootstrap_regions(turn);
     }
 
@@ -161,15 +170,11 @@ impl Serving {
             PdRequest::RegionById { region } => {
                 Ok(PdReply::Routes(self.routes.get(region).cloned().into_iter().collect()))
             }
-            PdRequest::Regions { range, limit } if (1..=MAX_REGIONS).contains(&limit) => {
-                Ok(PdReply::Routes(self.routes.overlapping(&range, limit as usize)))
-            }
-            PdRequest::Regions { .. } => {
-                refuse(Code::BadParameter, format!("limit must be between 1 and {MAX_REGIONS}"))
-            }
+            PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
+                .map(|limit| PdReply::Routes(self.routes.overlapping(&range, limit))),
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
-                self.on_add_operator(region, request, turn.now)
+                self.on_add_operator(region, request, turn)
             }
             PdRequest::Operators => Ok(PdReply::Operators(self.operators.views(turn.now))),
             PdRequest::DrainStore { store } => self.on_drain_store(store),
@@ -187,7 +192,15 @@ impl Serving {
                 self.gc_round = Some(round);
                 Ok(PdReply::Done)
             }
-            _ => refuse(Code::NotSupported, "not built yet"),
+            PdRequest::RangeHistory { region, limit } => self.on_range_history(region, limit),
+            PdRequest::Pins { range, limit } => self.on_pins(&range, limit),
+            PdRequest::Unpin { key } => {
+                self.unpin(&key);
+                Ok(PdReply::Done)
+            }
+            PdRequest::KeepTogetherRules => Ok(self.rules()),
+            PdRequest::SetKeepTogether(rule) => self.on_set_rule(rule),
+            PdRequest::RemoveKeepTogether { prefix } => Ok(self.on_remove_rule(&prefix)),
         };
         self.writer.answer(id, result, turn);
     }

@@ -12,7 +12,7 @@ use troupe_actors::runtime::env::CellOptions;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
 use troupe_config::Config;
-use troupe_pd_actor::PdOptions;
+use troupe_pd_actor::{MergeLimits, PdOptions};
 use troupe_storage::engine::rocks::RocksOptions;
 use troupe_storage::raft_log::engine::RaftLogOptions;
 use troupe_storage::space::space_of;
@@ -157,6 +157,7 @@ fn pd(config: &Config) -> PdOptions {
         tso_window: config.pd.tso_window,
         silent_after: config.pd.store_silent_after,
         operator_timeout: config.pd.operator_timeout,
+        auto_merge: MergeLimits::from_config(&config.regions),
         ..PdOptions::for_tick(config.raft.tick)
     }
 }

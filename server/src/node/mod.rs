@@ -195,6 +195,7 @@ fn start_pd(parts: &NodeParts, stores: &LocalStores) -> PdHandle {
         node: parts.info.clone(),
         system_stores: parts.data.iter().map(|data| data.ident.store).collect(),
         regions: Arc::new(stores.clone()),
+        transport: parts.transport.clone(),
         directory: parts.directory.clone(),
         options: parts.options.pd,
         bootstrap: bootstrap_plan(parts),

@@ -24,6 +24,10 @@ impl<W> RegionCore<W> {
         let is_stale = planned_for.is_some_and(|epoch| epoch != self.region().epoch);
         let refused = match command {
             _ if is_stale => Some("the Region has changed since the command was planned"),
+            AdminCommand::Report => {
+                self.report_again();
+                None
+            }
             AdminCommand::ChangePeers { changes } => match self.change_peers(&changes) {
                 None => {
                     self.conf_waiters.push(waiter);

@@ -1,0 +1,230 @@
+//! Starts merges and sees them through.
+//!
+//! A merge is an operator of the target. It moves the source to the target's Stores, using ordinary
+//! operators of the source, and then tells the target to begin. From there the two leaders decide
+//! the outcome (`docs/REGIONS.md`). PD helps them based on their reports alone, so a merge also ends
+//! if its operator is lost.
+use super::Turn;
+use super::history::abridged;
+use super::operators::{Origin, time_to_copy};
+use super::plan::check_settled;
+use super::serving::{Serving, refuse};
+use troupe_types::pd::{
+    MergeCause, OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport, RegionRoute,
+};
+use troupe_types::request::AdminCommand;
+use troupe_types::{Code, Key, Merge, Moment, PeerRole, Region, RegionId, StoreId};
+
+/// How many ticks a target may wait for its source to freeze.
+const FREEZE_TICKS: u32 = 20;
+/// A merge begins only if the source has reported within this many ticks.
+const FRESH_TICKS: u32 = 5;
+
+/// Returns the Stores that hold a replica of `region` but none of `other`.
+fn only_in(region: &Region, other: &Region) -> impl Iterator<Item = StoreId> {
+    region.peers.iter().map(|peer| peer.store).filter(|store| other.peer_on(*store).is_none())
+}
+
+fn conflict<T>(region: RegionId, why: impl std::fmt::Display) -> Result<T, PdError> {
+    refuse(Code::OperatorConflict, format!("Region {region} cannot be merged: {why}"))
+}
+
+impl Serving {
+    /// Starts an operator that merges `source` into `target`.
+    pub(super) fn start_merge(
+        &mut self,
+        target: RegionId,
+        source: RegionId,
+        origin: Origin,
+        turn: &mut Turn<'_>,
+    ) -> Result<OperatorView, PdError> {
+        let (left, right) = (self.last_report(target)?, self.last_report(source)?);
+        if self.routes.right_of(&left.region).is_none_or(|it| it.region.id != source) {
+            let detail = format!(
+                "Region {source} does not directly follow Region {target} in the same key space"
+            );
+            return refuse(Code::BadParameter, detail);
+        }
+        self.operators.check_way(&[target, source], origin)?;
+        self.check_range_changes()?;
+        self.check_mergeable(&left, &right)?;
+        self.next_move(&left, &right, turn.now)?;
+        self.operators.make_way(&[target, source], origin)?;
+        let timeout = match only_in(&left.region, &right.region).count() as u64 {
+            0 => self.options.range_timeout(),
+            moves => self.options.operator_timeout + time_to_copy(moves * right.approximate_bytes),
+        };
+        self.request_report(target, turn);
+        self.request_report(source, turn);
+        let request = OperatorRequest::Merge { source };
+        self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)
+    }
+
+    /// Checks that the Region needs no repair, which a merge would hold up.
+    fn check_healthy(&self, report: &RegionReport) -> Result<(), PdError> {
+        let region = &report.region;
+        if let Some(peer) = region.peers.iter().find(|peer| report.down.contains(&peer.id)) {
+            return conflict(region.id, format!("its replica on Store {} is down", peer.store));
+        }
+        match region.peers.iter().find(|peer| self.is_leaving(peer.store)) {
+            Some(peer) => conflict(region.id, format!("Store {} is being drained", peer.store)),
+            None => Ok(()),
+        }
+    }
+
+    fn check_mergeable(&self, left: &RegionReport, right: &RegionReport) -> Result<(), PdError> {
+        for report in [left, right] {
+            let region = &report.region;
+            self.check_healthy(report)?;
+            check_settled(region).or_else(|error| conflict(region.id, error))?;
+            if region.peers.iter().any(|peer| peer.role != PeerRole::Voter) {
+                return conflict(region.id, "it has a learner");
+            }
+        }
+        if left.region.peers.len() != right.region.peers.len() {
+            return conflict(left.region.id, "its neighbour has a different number of replicas");
+        }
+        Ok(())
+    }
+
+    /// Returns the next move that takes the source to the target's Stores, or `None` if it is there.
+    fn next_move(
+        &self,
+        left: &RegionReport,
+        right: &RegionReport,
+        now: Moment,
+    ) -> Result<Option<OperatorRequest>, PdError> {
+        let (target, source) = (&left.region, &right.region);
+        let Some((to, spare)) = only_in(target, source).zip(only_in(source, target)).next() else {
+            return Ok(None);
+        };
+        // A node may hold only one replica of a Region.
+        let from = self.other_on_node(source, self.live_store(to)?, None).unwrap_or(spare);
+        self.check_target(right, to, Some(from), now)?;
+        Ok(Some(OperatorRequest::MovePeer { from, to }))
+    }
+
+    /// Advances the merge operator that `region` is part of, or cancels it if it cannot go on.
+    pub(super) fn review_merge(&mut self, region: RegionId, turn: &mut Turn<'_>) {
+        let Some((target, source)) = self.operators.merge_of(region) else { return };
+        if let Err(error) = self.advance_merge(target, source, turn.now) {
+            turn.note(format!("cancelled the merge of Regions {target} and {source}: {error}"));
+            self.operators.cancel(target, error.to_string());
+        }
+    }
+
+    fn advance_merge(
+        &mut self,
+        target: RegionId,
+        source: RegionId,
+        now: Moment,
+    ) -> Result<(), PdError> {
+        let (left, right) = (self.last_report(target)?, self.last_report(source)?);
+        let Some(operator) = self.operators.get(target) else { return Ok(()) };
+        if matches!(left.region.merge, Merge::Expecting { source: it, .. } if it == source) {
+            return Ok(());
+        }
+        if left.region.epoch.version != operator.epoch.version {
+            return match operator.is_sent {
+                true => conflict(source, "it changed or did not freeze in time"),
+                false => conflict(target, "its range has changed"),
+            };
+        }
+        // The source may report that it is frozen before the target reports that it expects it.
+        if right.region.merge.handover().is_some_and(|handover| handover.target == target) {
+            return Ok(());
+        }
+        if operator.origin != Origin::Manual && !self.are_small(target, source) {
+            return conflict(source, "the result would no longer be small and idle");
+        }
+        if self.operators.get(source).is_some() {
+            self.check_healthy(&left)?;
+            return self.check_healthy(&right);
+        }
+        self.check_mergeable(&left, &right)?;
+        if let Some(request) = self.next_move(&left, &right, now)? {
+            self.make_operator(&right, request, Origin::Ranges, now)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the command that begins a merge or helps it to end, if the Region needs one.
+    pub(super) fn merge_command(
+        &mut self,
+        report: &RegionReport,
+        turn: &mut Turn<'_>,
+    ) -> Option<AdminCommand> {
+        let region = &report.region;
+        let source = match region.merge {
+            Merge::Frozen(_) | Merge::Sealed(_) => return None,
+            Merge::Expecting { source, .. } => self.routes.get(source)?,
+            Merge::None if self.must_cancel(self.routes.get(region.id)?, turn.now) => {
+                return Some(AdminCommand::CancelMerge);
+            }
+            Merge::None => {
+                let source = self.ready_source(report, turn.now)?.region.clone();
+                self.operators.mark_sent(region.id);
+                return Some(AdminCommand::Merge { source: Box::new(source) });
+            }
+        };
+        if self.must_cancel(source, turn.now) {
+            self.request_report(source.region.id, turn);
+        }
+        Some(AdminCommand::Merge { source: Box::new(source.region.clone()) })
+    }
+
+    /// Returns whether `source` has not frozen for a target that cannot wait any longer.
+    fn must_cancel(&self, source: &RegionRoute, now: Moment) -> bool {
+        let Some(target) = self.routes.left_of(&source.region) else { return false };
+        let expecting = Merge::Expecting { source: source.region.id, epoch: source.region.epoch };
+        let times = self.routes.times(target.region.id);
+        let is_overdue =
+            times.is_some_and(|it| now.since(it.changed) > self.options.tick * FREEZE_TICKS);
+        target.region.merge == expecting
+            && (is_overdue || !target.down.is_empty() || !source.down.is_empty())
+    }
+
+    /// Returns the source of the reporting target's operator, if the merge can begin.
+    fn ready_source(&self, report: &RegionReport, now: Moment) -> Option<&RegionRoute> {
+        let id = self.operators.get(report.region.id)?.source()?;
+        let source = self.routes.get(id)?;
+        let is_ready = self.operators.get(id).is_none()
+            && now.since(self.routes.reported(id)?) <= self.options.tick * FRESH_TICKS
+            && source.region.merge == Merge::None
+            && report.pending.is_empty()
+            && source.pending.is_empty()
+            && only_in(&report.region, &source.region).next().is_none();
+        is_ready.then_some(source)
+    }
+
+    /// Records that the Region in `report` has taken over `source`, and drops all state about it.
+    pub(super) fn on_absorbed(
+        &mut self,
+        source: RegionId,
+        boundary: &Key,
+        report: &RegionReport,
+        turn: &mut Turn<'_>,
+    ) {
+        let target = report.region.id;
+        let operator = self.operators.get(target).filter(|it| it.source() == Some(source));
+        let cause = operator.map(|operator| match operator.origin {
+            Origin::Manual => MergeCause::Requested,
+            _ => {
+                MergeCause::Small { bytes: report.approximate_bytes, keys: report.approximate_keys }
+            }
+        });
+        if cause.is_some() {
+            self.operators.succeed(target);
+        }
+        self.operators.cancel(source, format!("the Region was merged into Region {target}"));
+        self.placement.forget(source);
+        self.drop_split_order(boundary);
+        self.unpin(boundary);
+        // A late report can bring the source back for a new PD leader.
+        if !self.remembers_merge(source) {
+            turn.note(format!("Region {target} has absorbed Region {source}"));
+            let boundary = abridged(boundary);
+            self.record(target, RangeEventKind::Merge { source, boundary, cause }, turn);
+        }
+    }
+}

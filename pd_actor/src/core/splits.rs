@@ -1,0 +1,220 @@
+//! Orders splits, and learns their outcome from reports.
+//!
+//! The order is a row that outlives its operator. A leader may apply a split after the operator has
+//! timed out or PD's leader has changed, and PD still knows all children and the cause.
+use super::Turn;
+use super::boundaries::is_data_key;
+use super::history::abridged;
+use super::operators::Origin;
+use super::plan::check_settled;
+use super::rows::{put, split_key};
+use super::serving::{Serving, refuse};
+use serde::{Deserialize, Serialize};
+use troupe_types::ids::SYSTEM_REGION;
+use troupe_types::pd::{OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport};
+use troupe_types::range_change::{Child, MAX_SPLIT_KEYS, SplitCause};
+use troupe_types::request::AdminCommand;
+use troupe_types::{Code, Key, KeyRange, Peer, PeerId, Region, RegionEpoch, RegionId};
+
+/// Maximum number of automatic splits under way.
+const MAX_AUTOMATIC: usize = 64;
+/// Maximum total size of an automatic split's keys, which must fit in one Raft entry.
+const MAX_KEY_BYTES: usize = 256 << 10;
+
+/// A split that a leader has been or will be told to make.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitOrder {
+    /// The split has no effect at any other epoch than this descriptor's.
+    pub parent: Region,
+    children: Vec<Child>,
+    cause: SplitCause,
+}
+
+impl SplitOrder {
+    fn keys(&self) -> Vec<Key> {
+        self.children.iter().map(|child| child.start.clone()).collect()
+    }
+
+    /// Returns whether `region` shows that the parent has left the epoch of the order.
+    fn is_decided_by(&self, region: &Region) -> bool {
+        match region.id == self.parent.id {
+            true => self.parent.epoch.is_stale(region.epoch),
+            false => {
+                self.parent.range.contains(&region.range.start)
+                    && region.epoch.version > self.parent.epoch.version
+            }
+        }
+    }
+
+    /// Returns whether `region` came out of this split.
+    fn has_produced(&self, region: &Region) -> bool {
+        let is_parent = region.id == self.parent.id
+            && region.epoch.version == self.parent.epoch.version + 1
+            && self.children.first().is_some_and(|first| first.start == region.range.end);
+        is_parent || self.children.iter().any(|child| child.id == region.id)
+    }
+
+    /// Returns the parent and the children as they are after the split.
+    fn parts(&self) -> Vec<Region> {
+        let parent = &self.parent;
+        let epoch = RegionEpoch { version: parent.epoch.version + 1, ..parent.epoch };
+        let mut parts = vec![Region { epoch, ..parent.clone() }];
+        for child in &self.children {
+            let peers = parent.peers.iter().zip(&child.peers);
+            let peers = peers.map(|(peer, id)| Peer { id: *id, ..*peer }).collect();
+            let range = KeyRange::new(child.start.clone(), parent.range.end.clone());
+            if let Some(previous) = parts.last_mut() {
+                previous.range.end = child.start.clone();
+            }
+            parts.push(Region { id: child.id, range, epoch, peers, merge: parent.merge });
+        }
+        parts
+    }
+}
+
+fn check_keys(region: &Region, keys: &[Key]) -> Result<(), PdError> {
+    let id = region.id;
+    let detail = if id == SYSTEM_REGION {
+        "the system Region cannot be split".to_owned()
+    } else if !(1..=MAX_SPLIT_KEYS).contains(&keys.len()) {
+        format!("a split needs between 1 and {MAX_SPLIT_KEYS} keys")
+    } else if !keys.iter().all(|key| is_data_key(key)) {
+        "a split key does not belong to a key space".to_owned()
+    } else if !keys.is_sorted_by(|a, b| a < b) {
+        "split keys must be distinct and in ascending order".to_owned()
+    } else if !keys.iter().all(|key| region.range.contains(key)) {
+        format!("a split key lies outside Region {id}")
+    } else if keys[0] == region.range.start {
+        format!("Region {id} already starts at a split key")
+    } else {
+        return Ok(());
+    };
+    refuse(Code::BadParameter, detail)
+}
+
+impl Serving {
+    /// Starts a split of the Region that `report` describes.
+    pub(super) fn start_split(
+        &mut self,
+        report: &RegionReport,
+        mut keys: Vec<Key>,
+        cause: SplitCause,
+        turn: &mut Turn<'_>,
+    ) -> Result<OperatorView, PdError> {
+        let region = &report.region;
+        let origin = if cause == SplitCause::Requested { Origin::Manual } else { Origin::Ranges };
+        check_keys(region, &keys)?;
+        self.operators.check_way(&[region.id], origin)?;
+        check_settled(region)?;
+        self.check_range_changes()?;
+        if origin == Origin::Manual {
+            self.check_pins(&keys)?;
+        } else {
+            keys = self.automatic_keys(region, &keys)?;
+            // A Store that keeps asking for a split must not starve a repair.
+            self.repair(report, turn);
+        }
+        self.operators.make_way(&[region.id], origin)?;
+        if origin == Origin::Manual {
+            keys.iter().for_each(|key| self.pin(key.clone()));
+        }
+        let order = self.order_split(region, keys, cause);
+        let request = OperatorRequest::Split { keys: order.keys(), cause: order.cause };
+        self.writer.stage(put(split_key(region.id), &order));
+        self.state.splits.insert(region.range.start.clone(), order);
+        self.request_report(region.id, turn);
+        let deadline = turn.now.after(self.options.range_timeout());
+        self.make_operator_until(deadline, report, request, origin, turn.now)
+    }
+
+    /// Applies the limits and rules for automatic splits to `keys`.
+    fn automatic_keys(&self, region: &Region, keys: &[Key]) -> Result<Vec<Key>, PdError> {
+        let running = self.operators.automatic_range_changes();
+        if running.filter(|operator| operator.source().is_none()).count() >= MAX_AUTOMATIC {
+            return refuse(Code::ServerBusy, "too many splits are under way; try again");
+        }
+        let mut keys = self.keep_together(keys, &region.range.start);
+        let mut bytes = 0;
+        keys.retain(|key| {
+            bytes += key.len();
+            bytes <= MAX_KEY_BYTES
+        });
+        if keys.is_empty() {
+            let detail = format!("a keep-together rule forbids this split of Region {}", region.id);
+            return refuse(Code::OperatorConflict, detail);
+        }
+        Ok(keys)
+    }
+
+    /// Returns the order for a split. An earlier one for the same epoch may still be in the
+    /// Region's log, so it is repeated if it serves the same purpose.
+    fn order_split(&mut self, parent: &Region, keys: Vec<Key>, cause: SplitCause) -> SplitOrder {
+        let earlier = self.state.splits.get(&parent.range.start).filter(|it| it.parent == *parent);
+        match earlier {
+            Some(order) if order.keys() == keys => return SplitOrder { cause, ..order.clone() },
+            Some(order)
+                if cause != SplitCause::Requested
+                    && self.keep_together(&order.keys(), &parent.range.start) == order.keys() =>
+            {
+                return order.clone();
+            }
+            _ => {}
+        }
+        let peers = u32::try_from(parent.peers.len()).expect("invariant: few replicas");
+        let child = |start| {
+            let id = self.take_ids(1 + peers);
+            let peers = (id + 1..=id + u64::from(peers)).map(PeerId).collect();
+            Child { id: RegionId(id), start, peers }
+        };
+        SplitOrder {
+            parent: parent.clone(),
+            children: keys.into_iter().map(child).collect(),
+            cause,
+        }
+    }
+
+    /// Returns the command of the Region's split operator, if it has one.
+    pub(super) fn split_command(&mut self, region: &Region) -> Option<AdminCommand> {
+        let order = self.state.splits.get(&region.range.start).filter(|it| it.parent == *region)?;
+        if !self.is_splitting(region.id) {
+            return None;
+        }
+        self.operators.mark_sent(region.id);
+        Some(AdminCommand::Split { children: order.children.clone() })
+    }
+
+    fn is_splitting(&self, region: RegionId) -> bool {
+        let operator = self.operators.get(region);
+        operator.is_some_and(|it| matches!(it.request, OperatorRequest::Split { .. }))
+    }
+
+    /// Closes the order whose outcome `report` shows, if any.
+    pub(super) fn settle_split(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
+        let region = &report.region;
+        let nearest = self.state.splits.range(..=region.range.start.clone()).next_back();
+        let decided = nearest.filter(|(_, order)| order.is_decided_by(region));
+        let Some(start) = decided.map(|(start, _)| start.clone()) else { return };
+        let Some(order) = self.drop_split_order(&start) else { return };
+        let parent = order.parent.id;
+        if !order.has_produced(region) {
+            if self.is_splitting(parent) {
+                self.operators.cancel(parent, "the Region changed before the split".to_owned());
+            }
+            return;
+        }
+        if self.is_splitting(parent) {
+            self.operators.succeed(parent);
+        }
+        self.routes.add_split(&order.parts(), report.leader.store);
+        turn.note(format!("Region {parent} has split into {} Regions", order.children.len() + 1));
+        let children = order.children.iter().map(|it| (it.id, abridged(&it.start))).collect();
+        self.record(parent, RangeEventKind::Split { children, cause: Some(order.cause) }, turn);
+    }
+
+    /// Removes and returns the order for the Region that starts at `start`.
+    pub(super) fn drop_split_order(&mut self, start: &Key) -> Option<SplitOrder> {
+        let order = self.state.splits.remove(start)?;
+        self.writer.stage((split_key(order.parent.id), None));
+        Some(order)
+    }
+}
