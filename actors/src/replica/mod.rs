@@ -9,17 +9,21 @@
 //! |---|---|
 //! | [`store`] | creates and destroys replicas, serves requests, reports to PD |
 //! | [`router`] | finds a Region's replica and its lease |
+//! | [`ranges`] | which replica holds which keys; the steps of splits and merges |
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
+//! | [`split_check`] | measures size and load, and asks PD for splits |
 //! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
 //! | [`deadlock`] | cluster-wide deadlock detection |
 pub mod apply;
 pub mod deadlock;
 pub mod log_writer;
+pub mod ranges;
 pub mod region_peer;
 pub mod router;
 pub mod snapshot;
+pub mod split_check;
 pub mod store;
 pub mod txn_scheduler;

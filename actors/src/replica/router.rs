@@ -5,6 +5,7 @@
 //! reading. A leader that stalled past its lease in between fails the second check.
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::region_peer::{PeerMessage, RegionPeer};
+use crate::replica::split_check::Meter;
 use crate::runtime::cell::Mailbox;
 use crate::runtime::env::Clock;
 use arc_swap::ArcSwapOption;
@@ -19,6 +20,7 @@ use troupe_types::{Generation, Moment, Peer, RegionId};
 pub struct RegionView {
     delegate: ArcSwapOption<Delegate>,
     lease_until: AtomicU64,
+    pub meter: Meter,
 }
 
 impl RegionView {
@@ -84,6 +86,15 @@ pub struct PeerHandle {
     pub generation: Generation,
     pub mailbox: Mailbox<RegionPeer>,
     pub view: Arc<RegionView>,
+}
+
+impl PeerHandle {
+    /// Returns whether the replica last considered itself the leader.
+    #[must_use]
+    pub fn is_leader(&self) -> bool {
+        let leader = self.view.delegate().and_then(|delegate| delegate.leader);
+        leader.is_some_and(|leader| leader.id == self.peer.id)
+    }
 }
 
 /// The replicas on a Store that currently accept messages.

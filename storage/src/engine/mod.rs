@@ -18,8 +18,10 @@ use troupe_types::{KeyRange, Timestamp};
 mod files;
 pub mod memory;
 pub mod rocks;
+mod survey;
 
 pub use files::{BYTES_PER_SYNC, delay_after_freeing, verify_files};
+pub use survey::{RangeSize, Survey};
 
 #[cfg(test)]
 pub(crate) mod contract;
@@ -262,6 +264,17 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Estimates the on-disk size of `range` across [`Cf::DATA`].
     fn approximate_bytes(&self, range: &KeyRange) -> u64;
 
+    /// Estimates how much data `range` holds and where. Unlike [`KvEngine::approximate_bytes`], it
+    /// takes stored keys, counts buffered writes and ignores deleted rows. It reads some of the
+    /// rows, which takes tens of milliseconds, or longer if many were deleted one by one.
+    ///
+    /// # Errors
+    /// See [`KvSnapshot::get`].
+    fn survey(&self, range: &KeyRange) -> Result<Survey, StorageError> {
+        let snapshot = self.snapshot();
+        Survey::take(range, |tally, rows| tally.scan(&*snapshot, rows, u64::MAX).map(drop))
+    }
+
     /// Adapts the engine to the free disk space. Call periodically from a thread that nothing else
     /// blocks. Returns the free space, in bytes, that the engine needs to reclaim deleted data, or
     /// 0 if there is clearly enough.
@@ -270,6 +283,16 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Any error is fatal for the Store.
     fn adapt_to_disk(&self) -> Result<u64, StorageError> {
         Ok(0)
+    }
+
+    /// Frees some of the space that deleted rows still occupy, without filling the disk. Returns
+    /// whether to call again soon. Slow; call it only while the disk is low on space. Does nothing
+    /// until some deletes are durable.
+    ///
+    /// # Errors
+    /// Any error except [`StorageError::DiskFull`] is fatal for the Store.
+    fn reclaim_space(&self) -> Result<bool, StorageError> {
+        Ok(false)
     }
 
     /// Returns named statistics for the metrics page and checks for background errors. Polled

@@ -1,11 +1,13 @@
 //! World configuration: the numbers of nodes, Regions and replicas, and the limits of all actors.
 use super::net::millis;
+use super::reshape::Reshaping;
 use super::space::space_of;
 use std::time::Duration;
 use troupe_actors::client::txn_session::SessionOptions;
 use troupe_actors::jobs::gc::GcOptions;
 use troupe_actors::replica::region_peer::core::CoreOptions;
 use troupe_actors::replica::snapshot::SnapshotOptions;
+use troupe_actors::replica::split_check::SplitOptions;
 use troupe_actors::replica::store::StoreOptions;
 use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
@@ -96,6 +98,7 @@ pub struct Plan {
     pub keep_received: Duration,
     /// Whether disks occasionally run low on space.
     pub has_full_disks: bool,
+    pub reshaping: Reshaping,
 }
 
 impl Plan {
@@ -131,6 +134,7 @@ impl Plan {
             snapshot_transfer: Duration::ZERO,
             keep_received: SnapshotOptions::default().keep_received,
             has_full_disks: false,
+            reshaping: Reshaping::NONE,
         }
     }
 
@@ -169,6 +173,7 @@ impl Plan {
                 rng,
                 &[plain.memory_bytes, plain.memory_bytes, plain.memory_bytes, LITTLE_MEMORY],
             ),
+            reshaping: Reshaping::draw(rng),
             ..plain
         }
     }
@@ -283,6 +288,7 @@ impl Plan {
             txn_threads: 1,
             trust: TRUST,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
+            split: SplitOptions::NEVER,
         }
     }
 
@@ -313,7 +319,7 @@ const DRIFT_WITH_FREEZES_PPM: u64 = 15_000;
 /// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);
 
-fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.between(0, choices.len() as u64)).unwrap()]
 }
 

@@ -38,9 +38,12 @@ impl Message for PeerMessage {
             Self::PeerTick => ("PeerTick", Droppable),
             Self::LogMayBeCut { .. } => ("LogMayBeCut", Droppable),
             Self::LogIsLarge => ("LogIsLarge", Droppable),
+            Self::ReportNow => ("ReportNow", Droppable),
             Self::StoreUnreachable { .. } => ("StoreUnreachable", Droppable),
             Self::StepAside { .. } => ("StepAside", Droppable),
             Self::Expelled { .. } => ("Expelled", Droppable),
+            Self::NeighboursSeen(_) => ("NeighboursSeen", Droppable),
+            Self::StateCreated => ("StateCreated", Must),
             Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)
             | Self::SnapshotSent { .. }

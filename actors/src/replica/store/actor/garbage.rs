@@ -1,5 +1,6 @@
 //! Garbage collection of old versions: fetches the safe points from PD and drives the engine.
 use super::{Store, tell};
+use crate::replica::store::space::Room;
 use crate::replica::store::{StoreMessage, chores};
 use crate::runtime::cell::Cx;
 use crate::runtime::env::essential;
@@ -42,8 +43,13 @@ impl Store {
             return;
         }
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
+        let is_short = self.parts.space.room() != Room::Enough;
         self.parts.gc_worker.run(essential("the Store's garbage collection", move || {
-            let collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
+            let mut collected = chores::unless_full(engine.collect_garbage()).unwrap_or_default();
+            if is_short {
+                collected.has_more |=
+                    chores::unless_full(engine.reclaim_space()).unwrap_or_default();
+            }
             tell(&me, StoreMessage::GarbageCollected(collected));
         }));
     }
@@ -53,6 +59,7 @@ impl Store {
         self.parts.garbage.runs.fetch_add(1, Relaxed);
         self.parts.garbage.records.fetch_add(collected.records, Relaxed);
         if collected.records > 0 {
+            self.parts.split_check.versions_removed();
             tracing::debug!(records = collected.records, "garbage-collected old versions");
         }
     }
