@@ -29,7 +29,7 @@ BUILD := cargo build --locked --workspace --bin troupe
 BUILD_WITH_BENCH := $(BUILD) --bin troupe-bench
 
 .PHONY: help setup run test check fmt fmt-check lint unit mutants scenarios scenario sim sim-one \
-	bench bench-txn bench-quick crash replace golden-update doctor deny
+	bench bench-txn bench-quick bench-split crash replace golden-update doctor deny
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -98,6 +98,10 @@ bench-quick: ## benchmark for a minute and print the results (ARGS="--targets tr
 	$(BUILD_WITH_BENCH)
 	mkdir -p "$(BENCH_DIR)"
 	$(BENCH) --quick $(ARGS)
+
+bench-split: ## measure a load before, while and after its Region splits into eight (a minute)
+	$(BUILD_WITH_BENCH)
+	"$(TROUPE_BENCH)" split --dir "$(BENCH_DIR)" $(ARGS)
 
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
 	$(BUILD) --bin nemesis

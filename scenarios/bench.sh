@@ -2,6 +2,7 @@
 # title: A short benchmark of a running cluster gives plausible results and loses no writes
 # nodes: 3
 # regions: 4
+# options: --fixed-regions
 # timeout: 90s
 source "$(dirname "$0")/lib.sh"
 

@@ -2,6 +2,7 @@
 # title: A fourth node joins and receives snapshots, an old node is drained and removed; the data is unchanged
 # nodes: 3
 # regions: 8
+# options: --fixed-regions
 # timeout: 5m
 source "$(dirname "$0")/lib.sh"
 

@@ -1,12 +1,12 @@
-//! A profile with shorter timeouts and intervals, for the demo and for tests.
+//! Profiles for the demo and for tests.
 use crate::sections::Config;
 use crate::units::ByteSize;
 use std::time::Duration;
 
 impl Config {
     /// Shortens timeouts and intervals: leaders are replaced within about two seconds, and a silent
-    /// Store is detected after three. Meant for nodes on one machine, where the network does not
-    /// stall.
+    /// Store is detected after three. Regions split at 16 MiB and may merge half a minute later, so
+    /// that both are easy to watch. Meant for nodes on one machine, where the network does not stall.
     #[must_use]
     pub fn fast_clock(mut self) -> Self {
         self.raft.tick = Duration::from_millis(100);
@@ -23,6 +23,20 @@ impl Config {
         self.pd.operator_timeout = Duration::from_secs(120);
         self.gc.interval = Duration::from_secs(5);
         self.gc.safe_point_trust = Duration::from_secs(10);
+        self.regions.split_size = ByteSize::mib(16);
+        self.regions.merge_after = Duration::from_secs(30);
+        self
+    }
+
+    /// Leaves Regions as they are unless a user splits or merges them, for measurements and tests that
+    /// depend on their number.
+    #[must_use]
+    pub fn fixed_regions(mut self) -> Self {
+        self.regions.split_size = ByteSize::mib(1 << 20);
+        self.regions.split_keys = 1 << 40;
+        self.regions.split_requests = 0;
+        self.regions.split_traffic = ByteSize(0);
+        self.regions.merge = false;
         self
     }
 }

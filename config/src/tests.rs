@@ -17,6 +17,7 @@ fn load(file: &str, variables: &[(&str, &str)]) -> Result<crate::Loaded, ConfigE
 fn defaults_and_the_fast_clock_are_valid() {
     Config::default().validate().unwrap();
     Config::default().fast_clock().validate().unwrap();
+    Config::default().fixed_regions().validate().unwrap();
 }
 
 #[test]

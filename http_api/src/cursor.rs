@@ -41,6 +41,8 @@ pub mod flags {
     pub const HISTORY: u8 = 32;
     /// A listing of leases, or of the keys attached to a lease.
     pub const LEASES: u8 = 64;
+    /// A listing of pinned boundaries.
+    pub const BOUNDARIES: u8 = 128;
 
     /// Returns the flags for a scan.
     #[must_use]

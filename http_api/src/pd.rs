@@ -3,7 +3,8 @@ use crate::error::Problem;
 use crate::gate::call::Call;
 use bytes::Bytes;
 use troupe_types::pd::{
-    ClusterView, OperatorRequest, OperatorView, PdReply, PdRequest, RegionRoute,
+    ClusterView, KeepTogether, OperatorRequest, OperatorView, PdReply, PdRequest, RangeEvent,
+    RegionRoute,
 };
 use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::{Code, KeyRange, Moment, RegionId, Timestamp};
@@ -105,6 +106,30 @@ pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
         return Err(other());
     };
     Ok(views)
+}
+
+/// Returns the latest splits and merges, newest first.
+pub async fn range_history(
+    call: &Call,
+    region: Option<RegionId>,
+    limit: u32,
+) -> Result<Vec<RangeEvent>, Problem> {
+    let reply = ask(call, PdRequest::RangeHistory { region, limit }).await?;
+    let PdReply::RangeHistory(events) = reply else { return Err(other()) };
+    Ok(events)
+}
+
+/// Returns up to `limit` pinned boundaries in `range`, as stored keys.
+pub async fn pins(call: &Call, range: KeyRange, limit: u32) -> Result<Vec<Bytes>, Problem> {
+    let reply = ask(call, PdRequest::Pins { range, limit }).await?;
+    let PdReply::Pins(keys) = reply else { return Err(other()) };
+    Ok(keys)
+}
+
+/// Sends a request about keep-together rules, and returns the resulting rules.
+pub async fn keep_together(call: &Call, request: PdRequest) -> Result<Vec<KeepTogether>, Problem> {
+    let PdReply::KeepTogether(rules) = ask(call, request).await? else { return Err(other()) };
+    Ok(rules)
 }
 
 /// Allocates `count` timestamps and returns the largest.

@@ -12,6 +12,7 @@ mod leases;
 mod malformed;
 mod node;
 mod problems;
+mod ranges;
 mod raw;
 mod reads;
 mod schema;

@@ -82,7 +82,12 @@ fn flags(layers: &mut Layers, args: &StartArgs) -> Result<(), CliError> {
     if args.insecure {
         layers.flag("--insecure", "node.insecure", "true")?;
     }
-    for setting in &args.set {
+    set(layers, &args.set)
+}
+
+/// Applies the values of `--set`.
+pub(crate) fn set(layers: &mut Layers, settings: &[String]) -> Result<(), CliError> {
+    for setting in settings {
         let Some((key, value)) = setting.split_once('=') else {
             return Err(CliError::Usage(format!("--set {setting}: expected SECTION.KEY=VALUE")));
         };

@@ -1,4 +1,5 @@
 //! Trace context: the traces that a message belongs to and the spans that caused it.
+use crate::ids::RegionId;
 use serde::{Deserialize, Serialize};
 
 /// Links a message to a trace and to the span that caused it.
@@ -17,6 +18,21 @@ pub const TRACE_HOPS: u8 = 24;
 
 /// Maximum number of tags per message. Further tags are dropped.
 pub const MAX_TAGS: usize = 16;
+
+/// Returns the id of the trace of the split whose leftmost new Region is `child`.
+///
+/// Splits and merges outlast any request, and most have none. Their trace ids are derived from Region
+/// ids, so that leaders and the history agree on them without passing them around.
+#[must_use]
+pub fn split_trace(child: RegionId) -> u64 {
+    (0xaaaa << 48) | child.get()
+}
+
+/// Returns the id of the trace of every attempt to absorb `source`. See [`split_trace`].
+#[must_use]
+pub fn merge_trace(source: RegionId) -> u64 {
+    (0xbbbb << 48) | source.get()
+}
 
 /// A message's trace tags. Almost always empty, in which case they cost nothing. Work that serves
 /// several messages has one tag per cause, even if the causes are in the same trace.

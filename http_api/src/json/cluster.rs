@@ -1,5 +1,6 @@
 //! Response bodies that describe the cluster: Stores, Regions and operators.
 use crate::json::bytes::{BytesOut, Enc};
+use crate::json::ranges::{LoadOut, MergeOut, RangeOut, explain_split, key_out};
 use crate::json::reply::Decimal;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use troupe_types::pd::{
     StoreStats, StoreView,
 };
 use troupe_types::request::PeerStatus;
-use troupe_types::{KeyRange, Peer, PeerId, PeerRole, RegionEpoch, StoreId};
+use troupe_types::{Peer, PeerId, PeerRole, RegionEpoch, StoreId};
 use utoipa::ToSchema;
 
 /// A node.
@@ -186,22 +187,6 @@ impl From<&Peer> for PeerOut {
     }
 }
 
-/// A range of stored keys, in hexadecimal. Stored keys include their key space prefix.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct RangeOut {
-    /// Start of the range, inclusive.
-    pub start: BytesOut,
-    /// End of the range, exclusive. Empty means no upper bound.
-    pub end: BytesOut,
-}
-
-impl From<&KeyRange> for RangeOut {
-    fn from(range: &KeyRange) -> Self {
-        let hex = |bytes: &bytes::Bytes| BytesOut::key(bytes.clone(), Enc::Hex);
-        Self { start: hex(&range.start), end: hex(&range.end) }
-    }
-}
-
 /// Version of a Region's membership and range.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EpochOut {
@@ -239,13 +224,20 @@ pub struct RegionOut {
     pub pending: Vec<u64>,
     /// Approximate size of its data in bytes.
     pub approximate_bytes: u64,
+    /// Approximate number of keys.
+    pub approximate_keys: u64,
+    pub load: LoadOut,
+    /// Its part in a merge; null if it is not merging.
+    pub merge: Option<MergeOut>,
 }
 
-impl From<&RegionRoute> for RegionOut {
-    fn from(route: &RegionRoute) -> Self {
+impl RegionOut {
+    /// Converts `route`, showing its keys in `enc`.
+    #[must_use]
+    pub fn new(route: &RegionRoute, enc: Enc) -> Self {
         Self {
             id: route.region.id.get(),
-            range: RangeOut::from(&route.region.range),
+            range: RangeOut::new(&route.region.range, enc),
             epoch: route.region.epoch.into(),
             peers: route.region.peers.iter().map(PeerOut::from).collect(),
             leader: route.leader.as_ref().map(PeerOut::from),
@@ -253,6 +245,9 @@ impl From<&RegionRoute> for RegionOut {
             without_room: ids(&route.without_room),
             pending: ids(&route.pending),
             approximate_bytes: route.approximate_bytes,
+            approximate_keys: route.approximate_keys,
+            load: route.load.into(),
+            merge: MergeOut::new(route.region.merge),
         }
     }
 }
@@ -372,11 +367,11 @@ pub struct OperatorStep {
 }
 
 /// The change that an operator makes.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub struct OperatorAsked {
-    /// `add-peer`, `remove-peer`, `move-peer` or `transfer-leader`.
+    /// `add-peer`, `remove-peer`, `move-peer`, `transfer-leader`, `split` or `merge`.
     pub kind: &'static str,
-    /// Id of the Store; absent for `move-peer`.
+    /// `add-peer`, `remove-peer` and `transfer-leader` only: id of the Store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store: Option<u64>,
     /// `move-peer` only: id of the source Store.
@@ -385,26 +380,39 @@ pub struct OperatorAsked {
     /// `move-peer` only: id of the destination Store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
+    /// `split` only: the first key of each new Region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Vec<BytesOut>>,
+    /// `split` only: `requested`, `size`, `keys` or `load`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<&'static str>,
+    /// `merge` only: id of the right neighbour that the Region absorbs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub with: Option<u64>,
 }
 
 impl From<&OperatorRequest> for OperatorAsked {
     fn from(request: &OperatorRequest) -> Self {
-        let one =
-            |kind, store: &StoreId| Self { kind, store: Some(store.get()), from: None, to: None };
+        let of = |kind| Self { kind, ..Self::default() };
+        let one = |kind, store: &StoreId| Self { store: Some(store.get()), ..of(kind) };
         match request {
             OperatorRequest::AddPeer { store } => one("add-peer", store),
             OperatorRequest::RemovePeer { store } => one("remove-peer", store),
             OperatorRequest::MovePeer { from, to } => {
-                let (from, to) = (Some(from.get()), Some(to.get()));
-                Self { kind: "move-peer", store: None, from, to }
+                Self { from: Some(from.get()), to: Some(to.get()), ..of("move-peer") }
             }
             OperatorRequest::TransferLeader { store } => one("transfer-leader", store),
-            _ => todo!(),
+            OperatorRequest::Split { keys, cause } => Self {
+                keys: Some(keys.iter().map(|key| key_out(key, Enc::Auto)).collect()),
+                cause: Some(explain_split(*cause).0),
+                ..of("split")
+            },
+            OperatorRequest::Merge { source } => Self { with: Some(source.get()), ..of("merge") },
         }
     }
 }
 
-/// An operator: a step-by-step change to a Region's replicas.
+/// An operator: a step-by-step change to a Region's replicas or range.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OperatorOut {
     pub id: u64,

@@ -10,6 +10,7 @@
 //! | [`reply`] | common response types; responses for the raw space |
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
+//! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 pub mod bytes;
 pub mod cluster;
@@ -18,6 +19,7 @@ pub mod formats;
 pub mod lines;
 pub mod node;
 mod objects;
+pub mod ranges;
 pub mod reply;
 pub mod request;
 pub mod strict;

@@ -19,9 +19,12 @@
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
 //! | [`cluster`] | `/v1/cluster`, `/v1/stores`, `/v1/ts` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
+//! | [`ranges`] | `/v1/regions/{id}/{split,merge}`, `/v1/regions/history` |
+//! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`system`], [`docs`] | health, metrics, limits, documentation |
 pub mod batch;
+pub mod boundaries;
 pub mod cas;
 pub mod cluster;
 pub mod docs;
@@ -37,6 +40,7 @@ pub mod operators;
 mod pages;
 mod params;
 pub mod range;
+pub mod ranges;
 pub mod regions;
 pub mod scan;
 pub mod system;
@@ -86,7 +90,9 @@ pub fn all() -> Vec<&'static Operation> {
         locks::OPERATIONS,
         gc::OPERATIONS,
         cluster::OPERATIONS,
+        ranges::OPERATIONS,
         regions::OPERATIONS,
+        boundaries::OPERATIONS,
         operators::OPERATIONS,
         node::OPERATIONS,
         traces::OPERATIONS,

@@ -1,4 +1,4 @@
-//! `/v1/operators`: running and recent replica changes.
+//! `/v1/operators`: running and recent changes to Regions.
 use super::operation::{Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_with, ok, path_id};
 use crate::error::Problem;
@@ -21,7 +21,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "operators",
         tag: "regions",
         summary: "List operators",
-        about: "Lists running and recent replica changes, newest first.",
+        about: "Lists running and recent changes to Regions, newest first.",
         params: &[query("region", ParamType::Number, "Only operators for this Region.")],
         replies: &[Reply::json::<OperatorsOut>(200, "The operators.")],
         errors: &[Code::PdUnavailable],

@@ -4,7 +4,7 @@ use super::operation::{
 };
 use super::operators::{added, wait_of};
 use super::pages::{CURSOR, LIMIT, Page};
-use super::params::QUERY_KENC;
+use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, json_rows, ok, path_id};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
@@ -47,8 +47,8 @@ const CHANGE_REPLIES: &[Reply] = &[
     Reply::json::<OperatorOut>(200, "The change has finished; only with `wait`."),
 ];
 
-/// Defaults shared by the operations that change replicas.
-const CHANGE: Operation = Operation {
+/// Defaults shared by the operations that change a Region.
+pub(super) const CHANGE: Operation = Operation {
     verb: Verb::Post,
     tag: "regions",
     about: "Creates an operator, which makes the change step by step and keeps running after the request ends.",
@@ -67,11 +67,11 @@ pub const OPERATIONS: &[Operation] = &[
         name: "regions",
         tag: "regions",
         summary: "List Regions",
-        about: "Regions are listed in key order. Their ranges are shown as stored keys: a 4-byte prefix \
-                followed by the user key.",
+        about: "Regions are listed in key order: the raw space, the system Region, then the transactional space.",
         params: &[
             query("start", ParamType::Text, "Start at the Region that contains this key."),
             QUERY_KENC,
+            ENC,
             LIMIT,
             CURSOR,
             query(
@@ -99,7 +99,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "regions",
         summary: "Get a Region",
         about: "Returns the Region and the current state of each replica.",
-        params: &[REGION],
+        params: &[REGION, ENC],
         replies: &[Reply::json::<RegionDetail>(200, "The Region.")],
         errors: &[Code::PdUnavailable, Code::RegionNotFound],
         curl: "curl localhost:20180/v1/regions/2",
@@ -163,9 +163,10 @@ pub const OPERATIONS: &[Operation] = &[
 
 async fn list(call: Call) -> HandlerResult {
     let space = call.query.choice("space", Space::NAMES, Space::from_name)?.unwrap_or(Space::Txn);
+    let enc = call.enc()?.or_auto();
     if let Some(key) = call.query_key("key")? {
         let found = pd::region_by_key(&call, space.key(&key)).await?;
-        let items = found.iter().map(RegionOut::from).collect();
+        let items = found.iter().map(|route| RegionOut::new(route, enc)).collect();
         return ok(&RegionsOut { items, next_cursor: None });
     }
     let store = call.query.number("store", 0, u64::MAX)?.map(StoreId);
@@ -175,7 +176,7 @@ async fn list(call: Call) -> HandlerResult {
     let (found, rest) = find(&call, (page.range(), store), page.limit).await?;
     let next_cursor = page.next_cursor(rest);
     let show = move |found: Vec<RegionRoute>| RegionsOut {
-        items: found.iter().map(RegionOut::from).collect(),
+        items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
         next_cursor,
     };
     json_rows(&call, HttpResponse::Ok(), found, show).await
@@ -214,7 +215,7 @@ async fn find(
     Ok((found, Some(range)))
 }
 
-fn region_id(request: &HttpRequest) -> Result<RegionId, Problem> {
+pub(super) fn region_id(request: &HttpRequest) -> Result<RegionId, Problem> {
     path_id(request, "id", Code::RegionNotFound).map(RegionId)
 }
 
@@ -230,7 +231,7 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
         Err(error) => ReplicaOut::Failed { store: store.get(), error: error.detail },
     };
     let replicas = join_all(route.region.peers.iter().map(|peer| ask(peer.store))).await;
-    ok(&RegionDetail { region: RegionOut::from(&route), replicas })
+    ok(&RegionDetail { region: RegionOut::new(&route, call.enc()?.or_auto()), replicas })
 }
 
 async fn add_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {

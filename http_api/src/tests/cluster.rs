@@ -61,7 +61,7 @@ async fn regions_are_listed_page_by_page() {
     };
     let all = send!(app, request("GET", "/v1/regions")).json();
     assert_eq!(ids(&all), [2, 3, 1, 4, 5]);
-    assert_eq!(all["items"][0]["range"]["end"], json!({"hex": "720000006d"}));
+    assert_eq!(all["items"][0]["range"], json!({"space": "raw", "start": null, "end": "m"}));
     assert_eq!(all["items"][0]["epoch"], json!({"conf_ver": 1, "version": "1"}));
     let first = send!(app, request("GET", "/v1/regions?limit=2")).json();
     assert_eq!(ids(&first), [2, 3]);

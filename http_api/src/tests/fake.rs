@@ -19,8 +19,8 @@ use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
 use troupe_types::key::{raw_key, txn_key};
 use troupe_types::pd::{
-    ClusterView, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest, PdResult,
-    RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
+    ClusterView, KeepTogether, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest,
+    PdResult, RangeEvent, RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
 };
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
@@ -69,6 +69,9 @@ pub struct Fake {
     pub panics: AtomicBool,
     pub store_state: Mutex<StoreState>,
     pub operators: Mutex<Vec<OperatorView>>,
+    pub events: Mutex<Vec<RangeEvent>>,
+    pub pins: Mutex<Vec<Key>>,
+    rules: Mutex<Vec<KeepTogether>>,
     pub pd_down: AtomicBool,
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,

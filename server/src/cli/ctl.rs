@@ -24,9 +24,15 @@ pub enum CtlCommand {
     Store(StoreCommand),
     /// List Regions in key order
     Regions(RegionsArgs),
-    /// Show a Region, or change its replicas
+    /// Show, split or merge a Region, or change its replicas
     #[command(subcommand)]
     Region(RegionCommand),
+    /// List or unpin the boundaries that automatic merges leave in place
+    #[command(subcommand)]
+    Boundary(BoundaryCommand),
+    /// Keep automatic splits from separating related keys
+    #[command(subcommand)]
+    KeepTogether(KeepTogetherCommand),
     /// List the actors on the node at --url
     Actors {
         /// Only actors of this kind, e.g. region_peer
@@ -229,13 +235,42 @@ pub struct RegionTarget {
     pub wait: Option<Duration>,
 }
 
-/// Show a Region, or change its replicas.
+/// Show, split or merge a Region, or change its replicas.
 #[derive(Debug, Subcommand)]
 pub enum RegionCommand {
     /// Show a Region and the state of each replica
     Show {
         /// Region id
         id: u64,
+    },
+    /// Split a Region, and pin the new boundaries
+    Split {
+        /// The Region to change.
+        #[command(flatten)]
+        target: RegionTarget,
+        /// First key of each new Region
+        #[arg(required = true, value_name = "KEY")]
+        keys: Vec<String>,
+        /// Interpret keys as hexadecimal
+        #[arg(long)]
+        hex: bool,
+    },
+    /// Merge a Region with a neighbour; the left one keeps its id
+    Merge {
+        /// The Region to change.
+        #[command(flatten)]
+        target: RegionTarget,
+        /// Left or right neighbour to merge with [default: the right one]
+        #[arg(long, value_name = "ID")]
+        with: Option<u64>,
+    },
+    /// List recent splits and merges, and why they happened
+    History {
+        /// Only changes that involve this Region
+        id: Option<u64>,
+        /// Maximum number of changes
+        #[arg(long)]
+        limit: Option<u64>,
     },
     /// Add a replica on a Store
     AddPeer {
@@ -283,6 +318,69 @@ pub enum RegionCommand {
         /// Store that holds the replica
         #[arg(long)]
         store: u64,
+    },
+}
+
+/// How to interpret the keys on the command line.
+#[derive(Debug, Args)]
+pub struct SpaceArgs {
+    /// Key space
+    #[arg(long, value_enum, default_value_t)]
+    pub space: SpaceName,
+    /// Interpret keys as hexadecimal
+    #[arg(long)]
+    pub hex: bool,
+}
+
+/// Manage pinned boundaries. `troupe ctl region split` creates them.
+#[derive(Debug, Subcommand)]
+pub enum BoundaryCommand {
+    /// List pinned boundaries in key order
+    List {
+        /// Only this key space
+        #[arg(long, value_enum)]
+        space: Option<SpaceName>,
+        /// Maximum number of boundaries
+        #[arg(long)]
+        limit: Option<u64>,
+        /// Resume from the cursor printed by a previous call
+        #[arg(long)]
+        cursor: Option<String>,
+    },
+    /// Allow the Regions on either side of a boundary to merge automatically
+    Unpin {
+        /// First key after the boundary
+        key: String,
+        /// How to interpret the key.
+        #[command(flatten)]
+        keys: SpaceArgs,
+    },
+}
+
+/// Manage the rules that keep related keys in one Region.
+#[derive(Debug, Subcommand)]
+pub enum KeepTogetherCommand {
+    /// List all rules
+    List,
+    /// Add a rule, or replace the one with the same prefix
+    Set {
+        /// Apply the rule to keys with this prefix, e.g. user/
+        prefix: String,
+        /// Keep keys together if they are equal up to the first delimiter after the prefix; without
+        /// it, keep all keys with the prefix together
+        #[arg(long)]
+        delimiter: Option<String>,
+        /// How to interpret the prefix and delimiter.
+        #[command(flatten)]
+        keys: SpaceArgs,
+    },
+    /// Remove a rule
+    Remove {
+        /// Prefix of the rule
+        prefix: String,
+        /// How to interpret the prefix.
+        #[command(flatten)]
+        keys: SpaceArgs,
     },
 }
 

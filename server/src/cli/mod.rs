@@ -10,8 +10,9 @@ mod txn;
 
 pub use client::{ClientArgs, OutputFormat};
 pub use ctl::{
-    BarrierCommand, ConfigCommand, CtlArgs, CtlCommand, GcCommand, KeyRangeArgs, LockListArgs,
-    LocksArgs, LocksCommand, RegionCommand, RegionTarget, RegionsArgs, StoreCommand,
+    BarrierCommand, BoundaryCommand, ConfigCommand, CtlArgs, CtlCommand, GcCommand,
+    KeepTogetherCommand, KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, RegionCommand,
+    RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
 pub use kv::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, KvArgs, KvCommand,

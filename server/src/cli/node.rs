@@ -52,8 +52,14 @@ pub struct DemoArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
     pub nodes: u32,
     /// Initial number of Regions in each of the two key spaces
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub regions: u32,
+    /// Do not split or merge Regions automatically
+    #[arg(long)]
+    pub fixed_regions: bool,
+    /// Set a configuration key on every node; may be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub set: Vec<String>,
     /// Keep data in this directory and reuse it next time; by default, data is temporary
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,
@@ -92,6 +98,8 @@ impl From<DemoArgs> for DemoOptions {
         Self {
             nodes: args.nodes,
             regions: args.regions,
+            fixed_regions: args.fixed_regions,
+            settings: args.set,
             keep: args.keep,
             processes: args.processes,
             http_port: args.http_port,

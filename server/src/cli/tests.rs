@@ -37,6 +37,7 @@ fn the_demo_has_three_nodes_in_one_process_unless_told_otherwise() {
     let Command::Demo(args) = parse("troupe demo").unwrap().command else { panic!("not `demo`") };
     let options: crate::demo::DemoOptions = args.into();
     assert_eq!((options.nodes, options.processes, options.keep), (3, false, None));
+    assert_eq!(options.regions, 1);
 }
 
 #[test]
@@ -58,6 +59,7 @@ fn invalid_command_lines_are_usage_errors() {
         "troupe kv get k -o xml",
         "troupe kv get k --timeout fast",
         "troupe ctl region move-peer 1 --from 2",
+        "troupe ctl region split 1",
         "troupe ctl traces --mermaid",
         "troupe kv get k --space other",
         "troupe txn",

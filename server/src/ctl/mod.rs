@@ -72,6 +72,9 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         )
         | CtlCommand::Region(
             RegionCommand::Show { .. }
+            | RegionCommand::Split { .. }
+            | RegionCommand::Merge { .. }
+            | RegionCommand::History { .. }
             | RegionCommand::AddPeer { .. }
             | RegionCommand::MovePeer { .. }
             | RegionCommand::TransferLeader { .. }
@@ -80,6 +83,8 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Cluster
         | CtlCommand::Stores
         | CtlCommand::Regions(_)
+        | CtlCommand::Boundary(_)
+        | CtlCommand::KeepTogether(_)
         | CtlCommand::Actors { .. }
         | CtlCommand::Actor { .. }
         | CtlCommand::Restarts

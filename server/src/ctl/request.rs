@@ -1,8 +1,9 @@
 //! Maps each `troupe ctl` command to its API request.
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
-    BarrierCommand, CtlCommand, GcCommand, KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand,
-    RangeArgs, RegionCommand, RegionTarget, SpaceName, StoreCommand,
+    BarrierCommand, BoundaryCommand, CtlCommand, GcCommand, KeepTogetherCommand, KeyRangeArgs,
+    LockListArgs, LocksArgs, LocksCommand, RangeArgs, RegionCommand, RegionTarget, SpaceArgs,
+    SpaceName, StoreCommand,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -22,6 +23,8 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
             .with_optional("limit", args.limit)
             .with_optional("cursor", args.cursor.as_deref()),
         CtlCommand::Region(command) => region(command),
+        CtlCommand::Boundary(command) => boundary(command),
+        CtlCommand::KeepTogether(command) => keep_together(command),
         CtlCommand::Actors { kind, state, sort, limit } => ApiRequest::get("/v1/actors")
             .with_optional("kind", kind.as_deref())
             .with_optional("state", state.as_deref())
@@ -66,8 +69,12 @@ fn locks(list: &LockListArgs) -> ApiRequest {
         .with_optional("cursor", list.cursor.as_deref())
 }
 
+fn key_json(text: &str, hex: bool) -> Value {
+    if hex { json!({ "hex": text }) } else { json!(text) }
+}
+
 fn resolve(range: &KeyRangeArgs) -> ApiRequest {
-    let bytes = |text: &String| if range.hex { json!({ "hex": text }) } else { json!(text) };
+    let bytes = |text: &String| key_json(text, range.hex);
     let fields = [
         ("prefix", range.keys.prefix.as_ref().map(bytes)),
         ("start", range.keys.start.as_ref().map(bytes)),
@@ -114,6 +121,16 @@ fn store(command: &StoreCommand) -> ApiRequest {
 fn region(command: &RegionCommand) -> ApiRequest {
     match command {
         RegionCommand::Show { id } => ApiRequest::get(format!("/v1/regions/{id}")),
+        RegionCommand::Split { target, keys, hex } => {
+            let keys: Vec<Value> = keys.iter().map(|key| key_json(key, *hex)).collect();
+            change(target, "split", json!({ "keys": keys }))
+        }
+        RegionCommand::Merge { target, with } => {
+            change(target, "merge", with.map_or_else(|| json!({}), |id| json!({ "with": id })))
+        }
+        RegionCommand::History { id, limit } => ApiRequest::get("/v1/regions/history")
+            .with_optional("region", *id)
+            .with_optional("limit", *limit),
         RegionCommand::AddPeer { target, store } => {
             change(target, "add-peer", json!({ "store": store }))
         }
@@ -136,4 +153,39 @@ fn region(command: &RegionCommand) -> ApiRequest {
 fn change(target: &RegionTarget, what: &str, body: Value) -> ApiRequest {
     ApiRequest::post(format!("/v1/regions/{}/{what}", target.id), body)
         .with_optional("wait", target.wait.map(to_text))
+}
+
+fn boundary(command: &BoundaryCommand) -> ApiRequest {
+    const PATH: &str = "/v1/boundaries";
+    match command {
+        BoundaryCommand::List { space, limit, cursor } => ApiRequest::get(PATH)
+            .with_optional("space", space.map(SpaceName::as_str))
+            .with_optional("limit", *limit)
+            .with_optional("cursor", cursor.as_deref()),
+        BoundaryCommand::Unpin { key, keys } => delete(PATH, keys).with_query("key", key),
+    }
+}
+
+fn keep_together(command: &KeepTogetherCommand) -> ApiRequest {
+    const PATH: &str = "/v1/keep-together";
+    match command {
+        KeepTogetherCommand::List => ApiRequest::get(PATH),
+        KeepTogetherCommand::Set { prefix, delimiter, keys } => {
+            let prefix = key_json(prefix, keys.hex);
+            let mut body = json!({ "space": keys.space.as_str(), "prefix": prefix });
+            if let Some(delimiter) = delimiter {
+                body["delimiter"] = key_json(delimiter, keys.hex);
+            }
+            ApiRequest::new(Method::PUT, PATH).with_body(Body::Json(body))
+        }
+        KeepTogetherCommand::Remove { prefix, keys } => {
+            delete(PATH, keys).with_query("prefix", prefix)
+        }
+    }
+}
+
+fn delete(path: &str, keys: &SpaceArgs) -> ApiRequest {
+    ApiRequest::new(Method::DELETE, path)
+        .with_query("space", keys.space.as_str())
+        .with_optional("kenc", keys.hex.then_some("hex"))
 }

@@ -1,5 +1,5 @@
 //! The table columns for each list.
-use crate::cli::{CtlCommand, LocksArgs, LocksCommand};
+use crate::cli::{BoundaryCommand, CtlCommand, LocksArgs, LocksCommand, RegionCommand};
 use crate::error::CliError;
 use crate::output::{Cell, Column, cell, column, table};
 use serde_json::Value;
@@ -21,6 +21,7 @@ const STORES: &[Column] = &[
 
 const REGIONS: &[Column] = &[
     column("ID", "/id", Cell::Plain),
+    column("SPACE", "/range/space", Cell::Plain),
     column("START", "/range/start", Cell::Plain),
     column("END", "/range/end", Cell::Plain),
     column("LEADER", "/leader", Cell::Peers),
@@ -28,6 +29,30 @@ const REGIONS: &[Column] = &[
     column("DOWN", "/down", Cell::Plain),
     column("NO SPACE", "/without_room", Cell::Plain),
     column("SIZE", "/approximate_bytes", Cell::Bytes),
+    column("KEYS", "/approximate_keys", Cell::Plain),
+    column("READS/S", "/load/reads_per_second", Cell::Plain),
+    column("WRITES/S", "/load/writes_per_second", Cell::Plain),
+    column("MERGE", "/merge/state", Cell::Plain),
+];
+
+const RANGE_HISTORY: &[Column] = &[
+    column("AT", "/at", Cell::Plain),
+    column("KIND", "/kind", Cell::Plain),
+    column("REGION", "/region", Cell::Plain),
+    column("OTHERS", "/others", Cell::Plain),
+    column("SPACE", "/space", Cell::Plain),
+    column("KEYS", "/keys", Cell::Plain),
+    column("TRACE", "/trace", Cell::Plain),
+    column("REASON", "/reason", Cell::Plain),
+];
+
+const BOUNDARIES: &[Column] =
+    &[column("SPACE", "/space", Cell::Plain), column("KEY", "/key", Cell::Plain)];
+
+const RULES: &[Column] = &[
+    column("SPACE", "/space", Cell::Plain),
+    column("PREFIX", "/prefix", Cell::Plain),
+    column("DELIMITER", "/delimiter", Cell::Plain),
 ];
 
 const ACTORS: &[Column] = &[
@@ -129,6 +154,9 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
     match command {
         CtlCommand::Stores => Some(STORES),
         CtlCommand::Regions(_) => Some(REGIONS),
+        CtlCommand::Region(RegionCommand::History { .. }) => Some(RANGE_HISTORY),
+        CtlCommand::Boundary(BoundaryCommand::List { .. }) => Some(BOUNDARIES),
+        CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
         CtlCommand::Traces { id: None, .. } => Some(TRACES),
@@ -139,6 +167,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         CtlCommand::Cluster
         | CtlCommand::Store(_)
         | CtlCommand::Region(_)
+        | CtlCommand::Boundary(BoundaryCommand::Unpin { .. })
         | CtlCommand::Actor { .. }
         | CtlCommand::Traces { id: Some(_), .. }
         | CtlCommand::Operators { id: Some(_), .. }

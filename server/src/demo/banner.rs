@@ -48,7 +48,7 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
     Err(answer.text().await.unwrap_or_default())
 }
 
-/// Prints URLs and the first three commands to try.
+/// Prints URLs and the first commands to try.
 pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     let Some(first) = urls.first() else { return };
     println!("\nTroupe is ready: {} nodes", urls.len());
@@ -62,6 +62,9 @@ pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     println!("  curl -X PUT {first}/v1/kv/keys/hello -d world");
     println!("  curl {first}/v1/kv/keys/hello");
     println!("  curl '{first}/v1/kv/scan?prefix=h'");
+    println!("\nRegions split as you add data, and merge when it is gone. To watch:");
+    println!("  curl {first}/v1/regions");
+    println!("  curl {first}/v1/regions/history");
     let folder = std::env::current_exe().ok();
     if let Some(folder) = folder.as_deref().and_then(std::path::Path::parent) {
         println!("\nTo use the CLI:");

@@ -23,6 +23,10 @@ pub struct DemoOptions {
     pub nodes: u32,
     /// Initial number of Regions in each key space; at least 1.
     pub regions: u32,
+    /// Whether to turn off automatic splits and merges.
+    pub fixed_regions: bool,
+    /// Overrides for every node, as `section.key=value`.
+    pub settings: Vec<String>,
     /// Directory in which to keep the nodes' data, configuration and logs. With `None`, a temporary
     /// directory is used and deleted on exit.
     pub keep: Option<PathBuf>,
@@ -51,6 +55,8 @@ pub(crate) enum DemoError {
         #[source]
         source: std::io::Error,
     },
+    #[error(transparent)]
+    Settings(#[from] crate::error::CliError),
     #[error("no free port at or above {from}; choose another with --http-port or --grpc-port")]
     NoPort {
         /// The first port tried.

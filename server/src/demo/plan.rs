@@ -1,8 +1,9 @@
 //! Ports, directories and configuration of each demo node.
 use super::{DemoError, DemoOptions};
+use crate::error::CliError;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use troupe_config::Config;
+use troupe_config::{Config, Layers};
 
 /// A node to start. The plan holds its ports until it starts.
 pub(super) struct NodePlan {
@@ -31,7 +32,7 @@ pub(super) fn make(options: &DemoOptions, folder: &Path) -> Result<Vec<NodePlan>
         let home = folder.join(format!("node-{number}"));
         std::fs::create_dir_all(&home)
             .map_err(|source| DemoError::Files { path: home.clone(), source })?;
-        let config = configure(options, (&http, &grpc), &home, first);
+        let config = configure(options, (&http, &grpc), &home, first)?;
         plans.push(NodePlan { number, folder: home, config, http, grpc });
     }
     Ok(plans)
@@ -55,7 +56,7 @@ fn configure(
     (http, grpc): (&TcpListener, &TcpListener),
     home: &Path,
     first: Option<String>,
-) -> Config {
+) -> Result<Config, CliError> {
     let mut config = Config::default().fast_clock();
     config.node.http_address = format!("127.0.0.1:{}", port(http));
     config.node.grpc_address = format!("127.0.0.1:{}", port(grpc));
@@ -71,7 +72,13 @@ fn configure(
     config.http.workers = 1;
     config.actors.network_threads = 0;
     config.log.level.clone_from(&options.log_level);
-    config
+    if options.fixed_regions {
+        config = config.fixed_regions();
+    }
+    let mut layers = Layers::new();
+    layers.profile("demo", &config);
+    crate::start::set(&mut layers, &options.settings)?;
+    Ok(layers.load()?.config)
 }
 
 #[cfg(test)]

@@ -43,10 +43,11 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts a cluster without waiting for it to become ready. `program` is the canonical path of
-    /// the `troupe` binary.
+    /// the `troupe` binary, and `options` are further arguments for `troupe demo`.
     pub fn start(
         program: PathBuf,
         (nodes, regions): (u32, u32),
+        options: &[String],
         folder: &Path,
     ) -> Result<Self, CliError> {
         let failed = |source| CliError::io("cannot start a cluster", source);
@@ -58,6 +59,7 @@ impl Cluster {
             .arg(folder.join("cluster"))
             .arg("--control-file")
             .arg(&control)
+            .args(options)
             .env_remove("TROUPE_CONFIG")
             .stdin(Stdio::null())
             .stdout(output.try_clone().map_err(failed)?)

@@ -10,6 +10,8 @@ pub struct Header {
     pub nodes: u32,
     /// Initial number of Regions in each key space.
     pub regions: u32,
+    /// Further arguments for `troupe demo`, from any number of `# options:` lines.
+    pub options: Vec<String>,
     /// Time limit for the script, excluding cluster startup.
     pub timeout: Duration,
 }
@@ -30,10 +32,12 @@ impl Header {
             let number = text.parse::<u32>().ok().filter(|number| *number > 0);
             number.ok_or_else(|| format!("`# {name}: {text}` is not a positive integer"))
         };
+        let options = opening.iter().filter_map(|line| line.strip_prefix("# options: "));
         Ok(Self {
             title: field("title")?.to_owned(),
             nodes: count("nodes")?,
             regions: count("regions")?,
+            options: options.flat_map(str::split_whitespace).map(str::to_owned).collect(),
             timeout: troupe_config::units::duration::from_text(field("timeout")?)?,
         })
     }

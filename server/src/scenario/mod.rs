@@ -132,7 +132,7 @@ async fn in_cluster(scenario: &Scenario, folder: &Path) -> Result<(), CliError> 
     let program =
         std::env::current_exe().map_err(|source| CliError::io("cannot start a cluster", source))?;
     let size = (scenario.header.nodes, scenario.header.regions);
-    let mut cluster = Cluster::start(program, size, folder)?;
+    let mut cluster = Cluster::start(program, size, &scenario.header.options, folder)?;
     let outcome = match cluster.ready().await {
         Ok(()) => script::run(scenario, &cluster, folder).await,
         Err(error) => Err(error),

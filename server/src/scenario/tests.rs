@@ -6,13 +6,14 @@ use std::path::Path;
 use std::time::Duration;
 
 const SCRIPT: &str = "#!/usr/bin/env bash\n# title: It works\n# nodes: 3\n# regions: 8\n\
-                      # timeout: 1m30s\nset -eu\n# nodes: 9\n";
+                      # options: --set a=1\n# options: --b\n# timeout: 1m30s\nset -eu\n# nodes: 9\n";
 
 #[test]
 fn a_header_is_read_from_the_opening_comment() {
     let header = Header::parse(SCRIPT).unwrap();
     assert_eq!(header.title, "It works");
     assert_eq!((header.nodes, header.regions), (3, 8));
+    assert_eq!(header.options, ["--set", "a=1", "--b"]);
     assert_eq!(header.timeout, Duration::from_secs(90));
 }
 

@@ -21,6 +21,8 @@ pub struct Cli {
 pub enum Command {
     /// Start clusters, benchmark them, and write the results to a file
     Run(Box<RunArgs>),
+    /// Measure a load before, while and after its only Region splits into eight
+    Split(SplitArgs),
     /// Compare two results, and fail if a metric has regressed beyond noise
     Compare {
         /// Baseline result file
@@ -126,6 +128,26 @@ pub struct RunArgs {
     /// Seed for random keys and values
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+}
+
+/// Measure a load before, while and after its only Region splits into eight.
+#[derive(Clone, Debug, Args)]
+pub struct SplitArgs {
+    /// Number of concurrent clients
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
+    pub clients: u32,
+    /// Run an open loop: send this many requests per second without waiting for responses
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Option<u32>,
+    /// Number of keys, all written before the first measurement
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(8..))]
+    pub keys: u32,
+    /// Duration of each measurement
+    #[arg(long, default_value = "8s", value_parser = humantime::parse_duration)]
+    pub duration: Duration,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
 }
 
 /// Accepts a list because `TROUPE_URL` is shared with `troupe`, which tries each node in turn.

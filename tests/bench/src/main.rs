@@ -14,6 +14,7 @@
 //! | `data.rs`, `ledger.rs`, `accounts.rs`, `books.rs`, `recorder.rs`, `schedule.rs` | pure parts |
 //! | `machine.rs`, `result.rs` | the result file, and details of the machine |
 //! | `routes.rs` | which server leads which keys |
+//! | `split.rs` | a load measured while its Region splits |
 //! | `table.rs`, `progress.rs` | terminal output |
 //! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
 //! | `echo/` | the server that the load generator is measured against |
@@ -44,6 +45,7 @@ mod report;
 mod result;
 mod routes;
 mod schedule;
+mod split;
 mod table;
 mod targets;
 
@@ -72,6 +74,9 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> Result<ExitCode, CliError> {
     match cli.command {
         Command::Run(args) => in_runtime(run_matrix(&args, cli.output)),
+        Command::Split(args) => {
+            in_runtime(until_stopped(split::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
         Command::Compare { before, after } => {
             compare::run(&before, &after, cli.output).map(|()| ExitCode::SUCCESS)
         }
@@ -87,15 +92,19 @@ fn in_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, C
     runtime.map_err(|source| CliError::io("cannot start", source))?.block_on(work)
 }
 
+/// Drops `work` on a stop signal, which stops everything that it started.
+async fn until_stopped<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    tokio::select! {
+        result = work => result,
+        exit = troupe_server::scenario::stopped() => Err(CliError::Signal(exit?)),
+    }
+}
+
 async fn run_matrix(args: &RunArgs, format: OutputFormat) -> Result<ExitCode, CliError> {
     check(args)?;
     warn(args);
     let run = Run { args, options: Options::new(args) };
-    // Dropping this future stops everything that it started.
-    let result = tokio::select! {
-        result = run.all() => result?,
-        exit = troupe_server::scenario::stopped() => return Err(CliError::Signal(exit?)),
-    };
+    let result = until_stopped(run.all()).await?;
     result.write(&args.out)?;
     print(&result, format)?;
     eprintln!("troupe-bench: wrote {}", args.out.display());

@@ -158,7 +158,7 @@ impl Run<'_> {
         }
         for &plan in cells {
             steps.say(&format!("{name}: {}", describe(plan)));
-            let plans = (&self.options, plan);
+            let plans = ((self.options.warm_up, self.options.duration), plan);
             let cell = measure(servers, &setup, plans, (&data, &mut books)).await?;
             steps.done(&format!("{name}: {}: {:.0}/s", describe(plan), cell.ops_per_second));
             done.cells.push(cell);
@@ -267,7 +267,8 @@ fn describe(plan: CellPlan) -> String {
     }
 }
 
-fn folder(parent: &Path) -> Result<tempfile::TempDir, CliError> {
+/// Creates a temporary directory for a cluster's data.
+pub fn folder(parent: &Path) -> Result<tempfile::TempDir, CliError> {
     let made = std::fs::create_dir_all(parent)
         .and_then(|()| tempfile::Builder::new().prefix("troupe-bench-").tempdir_in(parent));
     made.map_err(|source| CliError::io(format!("cannot write to {}", parent.display()), source))

@@ -1,7 +1,7 @@
 //! One measurement: runs a load and samples the servers' resource usage over the window.
 use super::books::Books;
 use super::load::{Data, Load, LoadSetup};
-use super::options::{CellPlan, Options};
+use super::options::CellPlan;
 use super::process::Usage;
 use super::recorder::Recorder;
 use super::result::{Cell, PerOperation, ratio};
@@ -31,12 +31,12 @@ struct Seen {
 pub async fn measure(
     servers: &Servers,
     setup: &LoadSetup,
-    (options, plan): (&Options, CellPlan),
+    ((warm_up, duration), plan): ((Duration, Duration), CellPlan),
     (data, books): (&Arc<Data>, &mut Books),
 ) -> Result<Cell, CliError> {
     let load = Load::start(setup, plan, data).await?;
-    tokio::time::sleep(options.warm_up).await;
-    let seen = window(servers, &load, (options.duration, data)).await?;
+    tokio::time::sleep(warm_up).await;
+    let seen = window(servers, &load, (duration, data)).await?;
     let (recorder, written) = load.stop().await?;
     books.merge(written);
     Ok(cell(plan, &recorder, &seen))

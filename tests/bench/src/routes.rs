@@ -5,6 +5,7 @@ use super::options::{Space, TargetName};
 use super::targets::{Servers, counter};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_server::CliError;
@@ -80,13 +81,15 @@ struct RegionList {
 
 #[derive(Deserialize)]
 struct Region {
+    id: u64,
     range: Range,
     leader: Option<Peer>,
 }
 
 #[derive(Deserialize)]
 struct Range {
-    start: Start,
+    space: String,
+    start: Option<Start>,
 }
 
 #[derive(Deserialize)]
@@ -159,11 +162,17 @@ async fn region_starts(
 ) -> Result<Option<Vec<(Vec<u8>, u16)>>, CliError> {
     let (mut starts, mut cursor) = (Vec::new(), String::new());
     loop {
-        let page: RegionList = get(base, &format!("/v1/regions?limit={PAGE}{cursor}")).await?;
+        let page: RegionList =
+            get(base, &format!("/v1/regions?enc=hex&limit={PAGE}{cursor}")).await?;
         for region in page.items {
             let server = region.leader.and_then(|leader| by_store.get(&leader.store).copied());
             let Some(server) = server else { return Ok(None) };
-            starts.push((start_bytes(&region.range.start)?, server));
+            let start = region.range.start.as_ref().map(start_bytes).transpose()?;
+            match region.range.space.as_str() {
+                "raw" => starts.push((raw_key(0, &start.unwrap_or_default()).to_vec(), server)),
+                "kv" => starts.push((txn_key(0, &start.unwrap_or_default()).to_vec(), server)),
+                _ => {}
+            }
         }
         match page.next_cursor {
             Some(next) => cursor = format!("&cursor={next}"),
@@ -177,6 +186,32 @@ fn start_bytes(start: &Start) -> Result<Vec<u8>, CliError> {
     let digits = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
     let bytes = (0..hex.len()).step_by(2).map(digits).collect::<Option<Vec<u8>>>();
     bytes.ok_or_else(|| CliError::BadResponse(format!("`{hex}` is not a hexadecimal key")))
+}
+
+/// Splits the Region that contains `key`, which must be URL-safe text, and waits until it has split.
+///
+/// # Errors
+/// Fails if the split is refused or does not succeed.
+pub async fn split(base: &str, space: Space, key: &[u8]) -> Result<(), CliError> {
+    let key = String::from_utf8_lossy(key);
+    let space = if space == Space::Raw { "raw" } else { "kv" };
+    let lookup = format!("/v1/regions?enc=hex&space={space}&key={key}");
+    let id = loop {
+        // The previous split may have created the Region so recently that it has not reported yet.
+        let found: RegionList = get(base, &lookup).await?;
+        match found.items.first() {
+            Some(region) if region.leader.is_some() => break region.id,
+            Some(_) | None => tokio::time::sleep(PAUSE).await,
+        }
+    };
+    let request =
+        reqwest::Client::new().post(format!("http://{base}/v1/regions/{id}/split?wait=30s"));
+    let answer = request.json(&json!({ "keys": [key] })).send().await.map_err(unreachable)?;
+    let answer: Value = answer.json().await.map_err(unreachable)?;
+    if answer["state"] == "succeeded" {
+        return Ok(());
+    }
+    Err(CliError::Failed(format!("cannot split Region {id}: {answer}")))
 }
 
 /// Returns the address of etcd's leader.

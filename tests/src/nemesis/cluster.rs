@@ -36,10 +36,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns a plan for small nodes with proxies and the fast clock profile.
+    /// Returns a plan for small nodes with proxies, the fast clock profile and fixed Regions.
     #[must_use]
     pub fn new(troupe: PathBuf, folder: PathBuf, nodes: usize, regions: u32) -> Self {
-        let mut config = Config::default().fast_clock();
+        let mut config = Config::default().fast_clock().fixed_regions();
         config.storage.block_cache = ByteSize::mib(32);
         config.http.workers = 1;
         Self { troupe, folder, nodes, regions, config, has_proxies: true }

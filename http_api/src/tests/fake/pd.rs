@@ -68,6 +68,31 @@ impl Fake {
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),
+            PdRequest::RangeHistory { region, limit } => {
+                let events = self.events.lock().unwrap().clone().into_iter();
+                let wanted = events.filter(|event| region.is_none_or(|id| id == event.region));
+                Ok(PdReply::RangeHistory(wanted.take(limit as usize).collect()))
+            }
+            PdRequest::Pins { range, limit } => {
+                let pins = self.pins.lock().unwrap().clone().into_iter();
+                let wanted = pins.filter(|key| range.contains(key));
+                Ok(PdReply::Pins(wanted.take(limit as usize).collect()))
+            }
+            PdRequest::Unpin { key } => {
+                self.pins.lock().unwrap().retain(|pin| *pin != key);
+                Ok(PdReply::Done)
+            }
+            PdRequest::KeepTogetherRules => {
+                Ok(PdReply::KeepTogether(self.rules.lock().unwrap().clone()))
+            }
+            PdRequest::SetKeepTogether(rule) => {
+                self.rules.lock().unwrap().push(rule);
+                self.ask_pd(PdRequest::KeepTogetherRules)
+            }
+            PdRequest::RemoveKeepTogether { prefix } => {
+                self.rules.lock().unwrap().retain(|rule| rule.prefix != prefix);
+                self.ask_pd(PdRequest::KeepTogetherRules)
+            }
             PdRequest::GcRound => Ok(PdReply::GcRound(self.gc_round.lock().unwrap().clone())),
             PdRequest::GcState => Ok(PdReply::Gc(self.gc.lock().unwrap().clone())),
             PdRequest::AdvanceTxnSafePoint { target } => {

@@ -1,23 +1,45 @@
 //! Tests of the demo's node configuration.
 use super::*;
+use troupe_config::ByteSize;
+
+fn options(nodes: u32, settings: &[&str]) -> DemoOptions {
+    DemoOptions {
+        nodes,
+        regions: 1,
+        fixed_regions: false,
+        settings: settings.iter().map(|&setting| setting.to_owned()).collect(),
+        keep: None,
+        processes: true,
+        http_port: 0,
+        grpc_port: 0,
+        control_file: None,
+        log_level: "info".to_owned(),
+    }
+}
+
+fn configs(options: &DemoOptions) -> Result<Vec<Config>, DemoError> {
+    let directory = tempfile::tempdir().unwrap();
+    Ok(make(options, directory.path())?.into_iter().map(|plan| plan.config).collect())
+}
 
 /// Regression: two nodes were given two replicas, which a node rejects.
 #[test]
 fn the_configuration_is_valid_for_any_number_of_nodes() {
-    let directory = tempfile::tempdir().unwrap();
     for nodes in 1..=4 {
-        let options = DemoOptions {
-            nodes,
-            regions: 1,
-            keep: None,
-            processes: true,
-            http_port: 0,
-            grpc_port: 0,
-            control_file: None,
-            log_level: "info".to_owned(),
-        };
-        for plan in make(&options, directory.path()).unwrap() {
-            plan.config.validate().unwrap();
+        for config in configs(&options(nodes, &[])).unwrap() {
+            config.validate().unwrap();
         }
     }
+}
+
+#[test]
+fn settings_override_the_demo_on_every_node() {
+    assert_eq!(configs(&options(1, &[])).unwrap()[0].regions.split_size, ByteSize::mib(16));
+    let fixed = DemoOptions { fixed_regions: true, ..options(2, &["regions.split-size=32MiB"]) };
+    for config in configs(&fixed).unwrap() {
+        assert_eq!((config.regions.split_size, config.regions.merge), (ByteSize::mib(32), false));
+        assert_eq!(config.cluster.name, "demo");
+    }
+    let error = configs(&options(1, &["regions.split-sise=32MiB"])).unwrap_err();
+    assert!(error.to_string().contains("regions.split-size"), "{error}");
 }

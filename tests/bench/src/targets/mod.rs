@@ -69,13 +69,18 @@ impl Servers {
     /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let servers = match name {
-            TargetName::Troupe => troupe::start(start).await,
+            TargetName::Troupe => Self::troupe(start.args.regions, start.folder).await,
             TargetName::Etcd => etcd::start(start.folder).await,
             TargetName::Running => return running::find(start).await,
             TargetName::EchoHttp => echo::start(name, Protocol::Http, start.value_bytes).await,
             TargetName::EchoGrpc => echo::start(name, Protocol::Grpc, start.value_bytes).await,
         }?;
         Ok(Self { disk: Disk::under(start.folder), ..servers })
+    }
+
+    /// Starts a Troupe cluster with a fixed number of Regions in each key space.
+    pub async fn troupe(regions: u32, folder: &Path) -> Result<Self, CliError> {
+        troupe::start(regions, folder).await
     }
 
     /// Samples the usage so far. Returns `None` if the process ids are unknown.

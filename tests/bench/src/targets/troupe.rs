@@ -1,16 +1,17 @@
 //! A three-node Troupe cluster, run from the `troupe` binary next to this program.
-use super::{Guard, Servers, Start};
+use super::{Guard, Servers};
 use crate::client::Protocol;
 use crate::options::TargetName;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use troupe_server::CliError;
 use troupe_server::scenario::Cluster;
 
 const NODES: u32 = 3;
 pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
 
-pub(super) async fn start(start: &Start<'_>) -> Result<Servers, CliError> {
-    let mut cluster = Cluster::start(program()?, (NODES, start.args.regions), start.folder)?;
+pub(super) async fn start(regions: u32, folder: &Path) -> Result<Servers, CliError> {
+    let options = ["--fixed-regions".to_owned()];
+    let mut cluster = Cluster::start(program()?, (NODES, regions), &options, folder)?;
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
     Ok(Servers {

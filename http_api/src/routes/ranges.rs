@@ -1,0 +1,172 @@
+//! `/v1/regions/{id}/{split,merge}` and `/v1/regions/history`: changing the ranges of Regions.
+use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema};
+use super::operators::{added, wait_of};
+use super::params::ENC;
+use super::regions::{CHANGE, region_id};
+use super::{HandlerResult, ok};
+use crate::error::Problem;
+use crate::gate::body::Body;
+use crate::gate::call::Call;
+use crate::json::bytes::{BytesIn, display_key};
+use crate::json::ranges::{MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, space_of};
+use crate::pd;
+use crate::space::Space;
+use actix_web::{HttpRequest, web};
+use std::collections::BTreeSet;
+use troupe_types::pd::{MAX_RANGE_EVENTS, OperatorRequest};
+use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
+use troupe_types::{Code, Key, Region, RegionId};
+
+const DEFAULT_EVENTS: u64 = 100;
+const MAX_EVENTS: u64 = MAX_RANGE_EVENTS as u64;
+
+pub const OPERATIONS: &[Operation] = &[
+    Operation {
+        path: "/v1/regions/history",
+        name: "region_history",
+        tag: "regions",
+        summary: "List recent splits and merges",
+        about: "Each entry says why the change happened, and names the trace that shows its messages.",
+        params: &[
+            query("region", ParamType::Number, "Only changes that involve this Region."),
+            query(
+                "limit",
+                ParamType::Range(1, MAX_EVENTS),
+                "Maximum number of entries, up to 500. Default: 100.",
+            ),
+            ENC,
+        ],
+        replies: &[Reply::json::<RangeHistoryOut>(200, "The changes, newest first.")],
+        errors: &[Code::PdUnavailable],
+        curl: "curl 'localhost:20180/v1/regions/history?limit=10'",
+        route: || web::to(history),
+        ..READ
+    },
+    Operation {
+        path: "/v1/regions/{id}/split",
+        name: "region_split",
+        summary: "Split a Region",
+        about: "Each key becomes the first key of a new Region, and the Region keeps the keys before them. The \
+                new boundaries are pinned, so automatic merges leave them in place; see `/v1/boundaries`.",
+        takes: Content::Json(schema::<SplitBody>),
+        errors: &[
+            Code::BadJson,
+            Code::BadEncoding,
+            Code::BadRange,
+            Code::TooLarge,
+            Code::PdUnavailable,
+            Code::RegionNotFound,
+            Code::OperatorConflict,
+            Code::OperatorRunning,
+            Code::RegionUnavailable,
+        ],
+        curl: "curl 'localhost:20180/v1/regions/2/split?wait=10s' -d '{\"keys\":[\"user/5\"]}'",
+        route: || web::to(split),
+        ..CHANGE
+    },
+    Operation {
+        path: "/v1/regions/{id}/merge",
+        name: "region_merge",
+        summary: "Merge a Region with a neighbour",
+        about: "The left Region of the two absorbs the right one and keeps its id, so the operator belongs to \
+                the left one. The body `{}` selects the right neighbour.",
+        takes: Content::Json(schema::<MergeBody>),
+        curl: "curl 'localhost:20180/v1/regions/2/merge?wait=10s' -d '{}'",
+        route: || web::to(merge),
+        ..CHANGE
+    },
+];
+
+async fn history(call: Call) -> HandlerResult {
+    let enc = call.enc()?.or_auto();
+    let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
+    let limit = call.query.number("limit", 1, MAX_EVENTS)?.unwrap_or(DEFAULT_EVENTS);
+    let events = pd::range_history(&call, region, u32::try_from(limit).unwrap_or(1)).await?;
+    let items = events.iter().map(|event| RangeEventOut::new(event, enc)).collect();
+    ok(&RangeHistoryOut { items })
+}
+
+async fn split(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let (id, wait) = (region_id(&request)?, wait_of(&call)?);
+    let keys = user_keys(&call, call.json::<SplitBody>(body).await?.keys)?;
+    let region = pd::region(&call, id).await?.region;
+    let keys = keys.iter().map(|key| split_key(&region, key)).collect::<Result<_, _>>()?;
+    let asked = OperatorRequest::Split { keys, cause: SplitCause::Requested };
+    added(&call, pd::add_operator(&call, id, asked).await?, wait).await
+}
+
+fn user_keys(call: &Call, keys: Vec<BytesIn>) -> Result<BTreeSet<Key>, Problem> {
+    if keys.is_empty() {
+        return Err(Problem::bad_parameter("keys", "`keys` must contain at least one key"));
+    }
+    if keys.len() > MAX_SPLIT_KEYS {
+        return Err(Problem::too_large("split_keys", MAX_SPLIT_KEYS as u64, keys.len() as u64));
+    }
+    let checked = |key: BytesIn| key.key().and_then(|key| call.check_key(&key).map(|()| key));
+    keys.into_iter().map(checked).collect()
+}
+
+/// Returns the stored form of `key`, if `region` can be split there.
+fn split_key(region: &Region, key: &Key) -> Result<Key, Problem> {
+    let id = region.id;
+    let Some(space) = Space::from_name(space_of(&region.range.start)) else {
+        return Err(conflict(format!(
+            "Region {id} holds the database's own rows and cannot be split by hand"
+        )));
+    };
+    let stored = space.key(key);
+    let detail = if stored == region.range.start {
+        format!("Region {id} already starts at {}", display_key(key))
+    } else if region.range.contains(&stored) {
+        return Ok(stored);
+    } else {
+        let key = display_key(key);
+        format!("key {key} is not in Region {id}; GET /v1/regions?key=… finds its Region")
+    };
+    Err(Problem::new(Code::BadRange, detail).with("region", id.get()))
+}
+
+async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
+    let (id, wait) = (region_id(&request)?, wait_of(&call)?);
+    let with = if body.0.is_empty() { None } else { call.json::<MergeBody>(body).await?.with };
+    let region = pd::region(&call, id).await?.region;
+    let other = match with {
+        Some(other) => pd::region(&call, RegionId(other)).await?.region,
+        None => right_neighbour(&call, &region).await?,
+    };
+    let (target, source) = if precedes(&region, &other) {
+        (id, other.id)
+    } else if precedes(&other, &region) {
+        (other.id, id)
+    } else {
+        let other = other.id;
+        return Err(conflict(format!(
+            "Regions {id} and {other} are not neighbours in a key space"
+        )));
+    };
+    let operator = pd::add_operator(&call, target, OperatorRequest::Merge { source }).await?;
+    added(&call, operator, wait).await
+}
+
+/// The last raw Region ends where the system Region starts, but the two are not neighbours.
+fn precedes(left: &Region, right: &Region) -> bool {
+    left.range.end == right.range.start && left.range.start.first() == right.range.start.first()
+}
+
+async fn right_neighbour(call: &Call, region: &Region) -> Result<Region, Problem> {
+    let id = region.id;
+    if region.range.start.first() != region.range.end.first() {
+        return Err(conflict(format!(
+            "Region {id} is the last in its key space; name its left neighbour to merge with that"
+        )));
+    }
+    let found = pd::region_by_key(call, region.range.end.clone()).await?.into_iter().next();
+    found.map(|route| route.region).ok_or_else(|| {
+        let detail = format!("the right neighbour of Region {id} has not reported yet");
+        Problem::new(Code::RegionUnavailable, detail)
+    })
+}
+
+fn conflict(detail: String) -> Problem {
+    Problem::new(Code::OperatorConflict, detail)
+}
