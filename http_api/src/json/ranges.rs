@@ -95,12 +95,13 @@ impl MergeOut {
 }
 
 /// Where to split a Region.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitBody {
     /// Keys in the Region's key space, in any order. Each becomes the first key of a new Region.
+    /// Default: the key that divides its data roughly in half.
     #[schema(min_items = 1, max_items = 64)]
-    pub keys: Vec<BytesIn>,
+    pub keys: Option<Vec<BytesIn>>,
 }
 
 /// The neighbour to merge with.
@@ -117,6 +118,7 @@ pub struct RangeEventOut {
     /// Counts the cluster's splits and merges, from 1.
     pub number: u64,
     /// When the Placement Driver learned of it.
+    #[schema(value_type = String, format = DateTime)]
     pub at: WallTime,
     /// `split` or `merge`.
     pub kind: &'static str,

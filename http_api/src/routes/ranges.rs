@@ -12,6 +12,7 @@ use crate::json::ranges::{MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, 
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, web};
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use troupe_types::pd::{MAX_RANGE_EVENTS, OperatorRequest};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
@@ -47,7 +48,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_split",
         summary: "Split a Region",
         about: "Each key becomes the first key of a new Region, and the Region keeps the keys before them. The \
-                new boundaries are pinned, so automatic merges leave them in place; see `/v1/boundaries`.",
+                body `{}` splits it in the middle. The new boundaries are pinned, so automatic merges leave them \
+                in place; see `/v1/boundaries`.",
         takes: Content::Json(schema::<SplitBody>),
         errors: &[
             Code::BadJson,
@@ -59,6 +61,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::OperatorConflict,
             Code::OperatorRunning,
             Code::RegionUnavailable,
+            Code::DeadlineExceeded,
         ],
         curl: "curl 'localhost:20180/v1/regions/2/split?wait=10s' -d '{\"keys\":[\"user/5\"]}'",
         route: || web::to(split),
@@ -86,11 +89,27 @@ async fn history(call: Call) -> HandlerResult {
     ok(&RangeHistoryOut { items })
 }
 
+async fn optional_body<T>(call: &Call, body: Body) -> Result<T, Problem>
+where
+    T: Default + DeserializeOwned + Send + 'static,
+{
+    if body.0.is_empty() { Ok(T::default()) } else { call.json(body).await }
+}
+
 async fn split(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (id, wait) = (region_id(&request)?, wait_of(&call)?);
-    let keys = user_keys(&call, call.json::<SplitBody>(body).await?.keys)?;
+    let SplitBody { keys } = optional_body(&call, body).await?;
+    let keys = keys.map(|keys| user_keys(&call, keys)).transpose()?;
     let region = pd::region(&call, id).await?.region;
-    let keys = keys.iter().map(|key| split_key(&region, key)).collect::<Result<_, _>>()?;
+    let Some(space) = Space::from_name(space_of(&region.range.start)) else {
+        return Err(conflict(format!(
+            "Region {id} holds the database's own rows and cannot be split by hand"
+        )));
+    };
+    let keys = match keys {
+        Some(keys) => keys.iter().map(|key| split_key(&region, space, key)).collect(),
+        None => middle_key(&call, &region).await.map(|key| vec![key]),
+    }?;
     let asked = OperatorRequest::Split { keys, cause: SplitCause::Requested };
     added(&call, pd::add_operator(&call, id, asked).await?, wait).await
 }
@@ -107,14 +126,8 @@ fn user_keys(call: &Call, keys: Vec<BytesIn>) -> Result<BTreeSet<Key>, Problem> 
 }
 
 /// Returns the stored form of `key`, if `region` can be split there.
-fn split_key(region: &Region, key: &Key) -> Result<Key, Problem> {
-    let id = region.id;
-    let Some(space) = Space::from_name(space_of(&region.range.start)) else {
-        return Err(conflict(format!(
-            "Region {id} holds the database's own rows and cannot be split by hand"
-        )));
-    };
-    let stored = space.key(key);
+fn split_key(region: &Region, space: Space, key: &Key) -> Result<Key, Problem> {
+    let (id, stored) = (region.id, space.key(key));
     let detail = if stored == region.range.start {
         format!("Region {id} already starts at {}", display_key(key))
     } else if region.range.contains(&stored) {
@@ -126,9 +139,19 @@ fn split_key(region: &Region, key: &Key) -> Result<Key, Problem> {
     Err(Problem::new(Code::BadRange, detail).with("region", id.get()))
 }
 
+async fn middle_key(call: &Call, region: &Region) -> Result<Key, Problem> {
+    let middle = call.service().middle_key(&region.range.start, &call.options()).await?;
+    middle.ok_or_else(|| {
+        conflict(format!(
+            "Region {} holds too little data to have a middle; give `keys`",
+            region.id
+        ))
+    })
+}
+
 async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (id, wait) = (region_id(&request)?, wait_of(&call)?);
-    let with = if body.0.is_empty() { None } else { call.json::<MergeBody>(body).await?.with };
+    let MergeBody { with } = optional_body(&call, body).await?;
     let region = pd::region(&call, id).await?.region;
     let other = match with {
         Some(other) => pd::region(&call, RegionId(other)).await?.region,

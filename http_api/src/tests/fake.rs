@@ -70,6 +70,7 @@ pub struct Fake {
     pub store_state: Mutex<StoreState>,
     pub operators: Mutex<Vec<OperatorView>>,
     pub events: Mutex<Vec<RangeEvent>>,
+    pub middle_key: Mutex<Option<Key>>,
     pub pins: Mutex<Vec<Key>>,
     rules: Mutex<Vec<KeepTogether>>,
     pub pd_down: AtomicBool,

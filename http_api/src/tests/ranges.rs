@@ -47,6 +47,15 @@ async fn a_split_takes_user_keys_in_any_order_and_encoding() {
 }
 
 #[actix_web::test]
+async fn a_split_without_keys_is_in_the_middle() {
+    let (state, fake) = gateway(Config::default());
+    let app = app!(state);
+    *fake.middle_key.lock().unwrap() = Some(txn_key(0, b"t"));
+    let split = send!(app, request("POST", "/v1/regions/5/split")).json();
+    assert_eq!(split["request"]["keys"], json!(["t"]));
+}
+
+#[actix_web::test]
 async fn impossible_splits_and_merges_are_explained() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
@@ -56,6 +65,7 @@ async fn impossible_splits_and_merges_are_explained() {
         ("5/split", json!({"keys": vec!["x"; 65]}), "TOO_LARGE", "64"),
         ("5/split", json!({"keys": ["x", "a"]}), "BAD_RANGE", "key a is not in Region 5"),
         ("5/split", json!({"keys": ["m"]}), "BAD_RANGE", "already starts at m"),
+        ("5/split", json!({}), "OPERATOR_CONFLICT", "too little data"),
         ("1/split", json!({"keys": ["m"]}), "OPERATOR_CONFLICT", "own rows"),
         ("9/split", json!({"keys": ["m"]}), "REGION_NOT_FOUND", "no Region 9"),
         ("3/merge", json!({}), "OPERATOR_CONFLICT", "last in its key space"),

@@ -248,8 +248,8 @@ pub enum RegionCommand {
         /// The Region to change.
         #[command(flatten)]
         target: RegionTarget,
-        /// First key of each new Region
-        #[arg(required = true, value_name = "KEY")]
+        /// First key of each new Region; without keys, split in the middle
+        #[arg(value_name = "KEY")]
         keys: Vec<String>,
         /// Interpret keys as hexadecimal
         #[arg(long)]

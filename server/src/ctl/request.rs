@@ -121,6 +121,9 @@ fn store(command: &StoreCommand) -> ApiRequest {
 fn region(command: &RegionCommand) -> ApiRequest {
     match command {
         RegionCommand::Show { id } => ApiRequest::get(format!("/v1/regions/{id}")),
+        RegionCommand::Split { target, keys, .. } if keys.is_empty() => {
+            change(target, "split", json!({}))
+        }
         RegionCommand::Split { target, keys, hex } => {
             let keys: Vec<Value> = keys.iter().map(|key| key_json(key, *hex)).collect();
             change(target, "split", json!({ "keys": keys }))
