@@ -191,7 +191,9 @@ impl Fake {
             RegionBody::Detect(DetectRequest::List) => {
                 Ok(RegionReply::Detected(DetectReply::Waits { edges: vec![], recent: vec![] }))
             }
-            RegionBody::MiddleKey => Ok(RegionReply::MiddleKey(None)),
+            RegionBody::MiddleKey => {
+                Ok(RegionReply::MiddleKey(self.middle_key.lock().unwrap().clone()))
+            }
             RegionBody::LockWaits => {
                 Ok(RegionReply::Session(Box::new(Ok(SessionReply::Waits(vec![])))))
             }
