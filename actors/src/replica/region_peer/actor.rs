@@ -203,7 +203,7 @@ impl RegionPeer {
             room: self.parts.space.disk_room(),
             message: Bytes::from(bytes),
             is_tombstone: false,
-            start: None,
+            start: self.core.start_key_for(message),
         }
     }
 
@@ -314,12 +314,16 @@ impl ActorBehavior for RegionPeer {
             {
                 return self.hand_over(input, cx);
             }
+            Input::NeighboursSeen(neighbours) if self.core.would_freeze(neighbours) => {
+                return self.freeze(input, cx);
+            }
             Input::StepAside { require_free_space } => {
                 return self.step_aside(*require_free_space, cx);
             }
             // raft-rs has accepted the snapshot and cannot undo that, but nothing was persisted or
             // acknowledged. The next incarnation starts as if the snapshot had never arrived.
             Input::SnapshotUnusable => return cx.stop(),
+            Input::StateCreated => return cx.stop(),
             _ => {}
         }
         self.step(input, cx);
