@@ -70,6 +70,12 @@ impl TraceTags {
         Self(left.map(|tag| TraceTag { hops_left: tag.hops_left - 1, ..*tag }).collect())
     }
 
+    /// Returns the same tags with the hop budget of a new trace.
+    #[must_use]
+    pub fn with_all_hops(&self) -> Self {
+        Self(self.0.iter().map(|tag| TraceTag { hops_left: TRACE_HOPS, ..*tag }).collect())
+    }
+
     /// Adds the tags of another message in the same batch.
     pub fn merge(&mut self, other: &Self) {
         for tag in &other.0 {

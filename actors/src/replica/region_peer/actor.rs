@@ -103,9 +103,12 @@ impl RegionPeer {
         cx.env().faults.hit(point, self.region);
         let mut out = std::mem::take(&mut self.out);
         self.core.step(cx.now(), input, &mut out);
+        let step_tags = self.trace_proposed_step(&out, cx);
         self.traces.note(&out, cx.now());
-        for output in out.drain(..) {
-            self.perform(output, cx);
+        let mut perform = || out.drain(..).for_each(|output| self.perform(output, cx));
+        match step_tags {
+            Some(tags) => trace::with_tags(tags, perform),
+            None => perform(),
         }
         self.out = out;
     }

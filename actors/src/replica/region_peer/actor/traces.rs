@@ -2,13 +2,17 @@
 //!
 //! A flush does work for every message in the batch. Each message it sends must carry only the
 //! traces of its own entries, or a trace in a busy Region would pick up unrelated messages.
+//!
+//! Every step of a split or merge is traced, under an id that PD's history also knows.
 use crate::replica::region_peer::RegionPeer;
 use crate::replica::region_peer::core::{CommittedEntry, Output};
 use crate::runtime::cell::Cx;
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use raft::eraftpb::{Entry, Message, MessageType};
 use std::collections::VecDeque;
-use troupe_types::{Moment, TraceTags};
+use troupe_types::range_change::RangeChange;
+use troupe_types::trace::{merge_trace, split_trace};
+use troupe_types::{Merge, Moment, Region, TraceTags};
 
 /// Maximum number of entries whose traces are tracked; older ones are dropped.
 const MAX_TRACKED_ENTRIES: usize = 256;
@@ -105,7 +109,42 @@ fn is_for_readers(message: &Message) -> bool {
     !message.context.is_empty()
 }
 
+/// Returns the name of a step that `region` takes, and the id of its trace.
+fn trace_of_step(change: &RangeChange, region: &Region) -> Option<(&'static str, u64)> {
+    Some(match change {
+        RangeChange::Split { children } => ("Split", split_trace(children.first()?.id)),
+        RangeChange::Expect { source, .. } => ("Expect", merge_trace(*source)),
+        RangeChange::Freeze { .. } => ("Freeze", merge_trace(region.id)),
+        RangeChange::Seal => ("Seal", merge_trace(region.id)),
+        RangeChange::Absorb { source } => ("Absorb", merge_trace(source.id)),
+        RangeChange::Cancel => ("Cancel", merge_trace(region.id)),
+        RangeChange::Release => {
+            let Merge::Expecting { source, .. } = region.merge else { return None };
+            ("Release", merge_trace(source))
+        }
+    })
+}
+
 impl RegionPeer {
+    /// If `outputs` log a step that this leader has proposed, records a span for it and returns the
+    /// tags to perform them with.
+    pub(super) fn trace_proposed_step<W>(
+        &mut self,
+        outputs: &[Output<W>],
+        cx: &Cx<'_, Self>,
+    ) -> Option<TraceTags> {
+        let (change, region) = self.core.step_in(outputs)?;
+        let (name, id) = trace_of_step(&change, region)?;
+        // The steps of a merge lead to each other, so each needs a hop budget of its own.
+        let causes = trace::current().tags.only(&TraceTags::start(id)).with_all_hops();
+        let me = cx.entry().as_ref();
+        let mut step = OpenSpan::begin(cx.env(), &causes, SpanKind::Call, "propose", me)?;
+        (step.span.about, step.span.from) = (name.into(), Some(me.into()));
+        self.traces.is_proposer = true;
+        self.traces.writes.merge(&step.tags());
+        Some(step.tags())
+    }
+
     /// Returns the tags for sending `entries` to Apply. On the proposer, also records a commit span.
     pub(super) fn tags_of_committed<W>(
         &mut self,

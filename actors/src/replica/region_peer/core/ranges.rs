@@ -51,6 +51,20 @@ impl<W> RegionCore<W> {
         None
     }
 
+    /// Returns the step that this leader has proposed, if `outputs` append it to the log, and the
+    /// Region that takes it.
+    pub fn step_in(&self, outputs: &[Output<W>]) -> Option<(RangeChange, &Region)> {
+        let index = self.steps.pending?.get();
+        let entry = outputs.iter().find_map(|output| match output {
+            Output::Persist { write, .. } => write.entries.iter().find(|it| it.index == index),
+            _ => None,
+        })?;
+        let Ok(EntryPayload::Range { change, .. }) = codec::decode(&entry.data) else {
+            return None;
+        };
+        Some((change, self.region()))
+    }
+
     fn may_propose_step(&self) -> bool {
         let raft = &self.node.raft;
         self.is_leader()

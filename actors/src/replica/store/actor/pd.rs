@@ -5,6 +5,7 @@ use crate::replica::apply::executor::Task;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::store::core::Chore;
 use crate::runtime::cell::{Cx, ReplyTo};
+use crate::runtime::trace;
 use std::time::Duration;
 use troupe_storage::engine::{Cf, Modify};
 use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
@@ -12,7 +13,9 @@ use troupe_types::pd::{
     Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
     StoreInstructions, StoreStats,
 };
-use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, codec};
+use troupe_types::request::AdminCommand;
+use troupe_types::trace::{merge_trace, split_trace};
+use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, TraceTags, codec};
 
 /// Minimum timeout for a call to PD.
 const PD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -173,8 +176,9 @@ impl Store {
             let planned_for = Some(report.region.epoch);
             let (waiter, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
-            let told =
-                handle.mailbox.tell(PeerMessage::AdminRequest { command, planned_for, waiter });
+            let tags = trace_of(&command, region).map_or(TraceTags::NONE, TraceTags::start);
+            let request = PeerMessage::AdminRequest { command, planned_for, waiter };
+            let told = trace::with_tags(tags, || handle.mailbox.tell(request));
             if told.is_ok() {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {
@@ -183,5 +187,15 @@ impl Store {
                 });
             }
         }
+    }
+}
+
+/// Returns the id of the trace that `command` belongs to, if it splits or merges `region`.
+fn trace_of(command: &AdminCommand, region: RegionId) -> Option<u64> {
+    match command {
+        AdminCommand::Split { children } => children.first().map(|child| split_trace(child.id)),
+        AdminCommand::Merge { source } => Some(merge_trace(source.id)),
+        AdminCommand::CancelMerge => Some(merge_trace(region)),
+        _ => None,
     }
 }
