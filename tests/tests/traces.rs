@@ -1,4 +1,4 @@
-//! Traces a write to three replicas in a simulated cluster.
+//! Traces writes, splits and merges on three replicas in a simulated cluster.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[path = "known_bugs/cluster.rs"]
 #[allow(dead_code, reason = "shared with the known bugs")]
@@ -11,6 +11,9 @@ use troupe_actors::runtime::trace::Trace;
 use troupe_http_api::trace_view::text::to_text;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::world::World;
+use troupe_types::pd::{OperatorRequest, PdRequest};
+use troupe_types::range_change::SplitCause;
+use troupe_types::trace::{merge_trace, split_trace};
 use troupe_types::{NodeId, TraceTags};
 
 const TRACE: u64 = 77;
@@ -136,5 +139,41 @@ fn a_trace_lists_unreachable_nodes() {
         let trace = service.trace(TRACE, cluster.options(roles[1], SECOND).deadline).await.unwrap();
         let missing: Vec<_> = trace.missing.iter().map(|missing| missing.node).collect();
         assert_eq!(missing, [Some(roles[0]), None], "{:?}", trace.missing);
+    });
+}
+
+#[test]
+fn a_split_and_a_merge_each_have_a_trace_of_their_steps() {
+    in_cluster(plan(4_005), |cluster| async move {
+        let (key, region) = (World::key(KEY), cluster.region_of(KEY).await);
+        let node = cluster.wait_for_leader(region).await;
+        let service = cluster.service(node);
+        let deadline = || cluster.options(node, 5 * SECOND).deadline;
+        let owner = || cluster.world.shape_of(&key).map(|owner| owner.id);
+        let order = async |request| {
+            // Let both Regions report to PD first.
+            sleep(5 * SECOND).await;
+            service.pd(PdRequest::AddOperator { region, request }, deadline()).await.unwrap();
+        };
+        let check = async |id, steps: &[&str]| {
+            sleep(2 * SECOND).await;
+            let trace = service.trace(id, deadline()).await.unwrap();
+            let named = |name: &'static str| trace.spans.iter().filter(move |it| it.name == name);
+            let text = to_text(id, &trace, false);
+            assert_eq!(trace.spans[0].name, "AdminRequest", "{text}");
+            assert_eq!(named("propose").map(|it| &it.about).collect::<Vec<_>>(), steps, "{text}");
+            assert_eq!(named("commit").count(), steps.len(), "{text}");
+            assert_eq!(named("RangesChanged").count(), 3 * steps.len(), "{text}");
+        };
+
+        order(OperatorRequest::Split { keys: vec![key.clone()], cause: SplitCause::Requested })
+            .await;
+        cluster.until("the split", 30 * SECOND, || owner().is_some_and(|id| id != region)).await;
+        let child = owner().unwrap();
+        check(split_trace(child), &["Split"]).await;
+
+        order(OperatorRequest::Merge { source: child }).await;
+        cluster.until("the merge", 30 * SECOND, || owner() == Some(region)).await;
+        check(merge_trace(child), &["Expect", "Freeze", "Seal", "Absorb"]).await;
     });
 }

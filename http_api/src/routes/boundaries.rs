@@ -13,8 +13,8 @@ use crate::json::strict::not_one_of;
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpResponse, web};
-use troupe_types::key::{PREFIX_LEN, successor};
-use troupe_types::pd::{KeepTogether, MAX_RULE_BYTES, PdRequest};
+use troupe_types::key::successor;
+use troupe_types::pd::{KeepTogether, PdRequest};
 use troupe_types::{Code, Key, KeyRange};
 
 const SPACE: Param = query("space", ParamType::Choice(Space::NAMES), "Key space. Default: kv.");
@@ -161,17 +161,8 @@ async fn set_rule(call: Call, body: Body) -> HandlerResult {
         let detail = "a rule needs a prefix or a delimiter, or the key space could never split";
         return Err(Problem::bad_parameter("prefix", detail));
     }
-    check_size("prefix_bytes", &prefix, MAX_RULE_BYTES - PREFIX_LEN)?;
-    check_size("delimiter_bytes", &delimiter, MAX_RULE_BYTES)?;
     let rule = KeepTogether { prefix: space.key(&prefix), delimiter };
     rules_after(&call, PdRequest::SetKeepTogether(rule)).await
-}
-
-fn check_size(what: &'static str, bytes: &[u8], limit: usize) -> Result<(), Problem> {
-    if bytes.len() > limit {
-        return Err(Problem::too_large(what, limit as u64, bytes.len() as u64));
-    }
-    Ok(())
 }
 
 async fn remove_rule(call: Call) -> HandlerResult {

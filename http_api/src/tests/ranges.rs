@@ -155,7 +155,6 @@ async fn keep_together_rules_are_set_and_removed() {
     assert_eq!(both["items"], json!([raw, kv]));
     assert_eq!(send!(app, put(json!({"prefix": ""}))).code(), "BAD_PARAMETER");
     assert_eq!(send!(app, put(json!({"prefix": "a", "space": "system"}))).code(), "BAD_PARAMETER");
-    assert_eq!(send!(app, put(json!({"prefix": "a".repeat(253)}))).code(), "TOO_LARGE");
     send!(app, request("DELETE", "/v1/keep-together?prefix=user/"));
     assert_eq!(send!(app, request("GET", "/v1/keep-together")).json()["items"], json!([raw]));
 }
