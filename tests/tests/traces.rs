@@ -145,7 +145,7 @@ fn a_trace_lists_unreachable_nodes() {
 #[test]
 fn a_split_and_a_merge_each_have_a_trace_of_their_steps() {
     in_cluster(plan(4_005), |cluster| async move {
-        let (key, region) = (World::key(KEY), cluster.region_of(KEY).await);
+        let (key, region) = (World::key(KEY + 4), cluster.region_of(KEY).await);
         let node = cluster.wait_for_leader(region).await;
         let service = cluster.service(node);
         let deadline = || cluster.options(node, 5 * SECOND).deadline;
