@@ -26,6 +26,10 @@ impl<W> RegionCore<W> {
         let is_transfer = matches!(command, AdminCommand::TransferLeader { .. });
         let refused = match command {
             _ if is_stale => Some("the Region has changed since the command was planned"),
+            AdminCommand::Report => {
+                self.report_again();
+                return out.push(Output::Reply(waiter, Ok(RegionReply::Admin(self.region().clone()))));
+            }
             AdminCommand::ChangePeers { changes } => self.change_peers(&changes),
             AdminCommand::TransferLeader { to } => self.transfer_leader(to, out),
             AdminCommand::Split { children } => {
