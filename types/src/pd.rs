@@ -145,6 +145,8 @@ pub struct RegionReport {
     pub approximate_keys: u64,
     /// Recent requests at the leader.
     pub load: RegionLoad,
+    /// Whether the leader has measured this range. If not, the size may be far too low.
+    pub is_surveyed: bool,
 }
 
 /// A Region's descriptor, leader and health, as last reported.

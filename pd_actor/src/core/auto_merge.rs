@@ -92,6 +92,7 @@ impl Serving {
                 it.pending.is_empty() && it.region.peers.len() >= replicas.min(self.nodes_up())
             };
             !self.operators.is_busy(id)
+                && self.routes.is_surveyed(id)
                 && self.routes.times(id).is_some_and(|times| now.since(times.split) >= after)
                 && self.routes.get(id).is_some_and(is_whole)
         };

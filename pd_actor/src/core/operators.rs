@@ -419,6 +419,7 @@ fn as_report(route: &RegionRoute) -> Option<RegionReport> {
         approximate_bytes: route.approximate_bytes,
         approximate_keys: route.approximate_keys,
         load: route.load,
+        is_surveyed: false,
     })
 }
 

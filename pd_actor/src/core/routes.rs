@@ -12,6 +12,7 @@ struct Entry {
     term: Term,
     /// `None` if PD only inferred the route, from the bootstrap plan or from a split.
     times: Option<Times>,
+    is_surveyed: bool,
 }
 
 /// When PD's current leader saw things happen to a Region.
@@ -38,7 +39,7 @@ impl Entry {
             approximate_keys: 0,
             load: RegionLoad::default(),
         };
-        Self { route, term: Term(0), times: None }
+        Self { route, term: Term(0), times: None, is_surveyed: false }
     }
 }
 
@@ -111,8 +112,14 @@ impl Routes {
             approximate_keys: report.approximate_keys,
             load: report.load,
         };
-        self.insert(Entry { route, term: report.term, times: Some(times) });
+        let (term, is_surveyed) = (report.term, report.is_surveyed);
+        self.insert(Entry { route, term, times: Some(times), is_surveyed });
         Some(absorbed)
+    }
+
+    /// Returns whether the Region's size comes from a survey by its current leader.
+    pub fn is_surveyed(&self, region: RegionId) -> bool {
+        self.regions.get(&region).is_some_and(|entry| entry.is_surveyed)
     }
 
     fn is_stale(&self, report: &RegionReport) -> bool {

@@ -264,5 +264,6 @@ fn report(region: &Region, leader: u64) -> RegionReport {
         approximate_bytes: 0,
         approximate_keys: 0,
         load: Default::default(),
+        is_surveyed: true,
     }
 }

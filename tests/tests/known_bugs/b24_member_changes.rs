@@ -247,6 +247,7 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
                 approximate_bytes: 0,
                 approximate_keys: 0,
                 load: Default::default(),
+                is_surveyed: true,
             };
             let request = PdRequest::RegionHeartbeat { reports: vec![report] };
             service.pd(request, service.env().now().after(SECOND)).await.unwrap();
@@ -434,6 +435,7 @@ fn all_reports() -> Vec<RegionReport> {
                 approximate_bytes: 0,
                 approximate_keys: 0,
                 load: Default::default(),
+                is_surveyed: true,
             });
         }
     }

@@ -155,11 +155,12 @@ impl SplitCheckHandle {
         let figures = self.0.router.get(report.region.id).and_then(|it| it.view.meter.figures());
         let figures = figures.filter(|figures| figures.range == *range);
         report.load = figures.as_ref().map(|figures| figures.load).unwrap_or_default();
-        (report.approximate_bytes, report.approximate_keys) =
-            match figures.and_then(|figures| figures.size) {
-                Some(size) => (size.bytes, size.keys),
-                None => (self.0.engine.approximate_bytes(&range.data_range()), 0),
-            };
+        let size = figures.and_then(|figures| figures.size);
+        report.is_surveyed = size.is_some();
+        (report.approximate_bytes, report.approximate_keys) = match size {
+            Some(size) => (size.bytes, size.keys),
+            None => (self.0.engine.approximate_bytes(&range.data_range()), 0),
+        };
     }
 }
 

@@ -59,9 +59,11 @@ impl<W> RegionCore<W> {
             without_room,
             pending,
             lacks_room,
+            // The Store fills in the size and load.
             approximate_bytes: 0,
             approximate_keys: 0,
             load: Default::default(),
+            is_surveyed: false,
         }));
     }
 

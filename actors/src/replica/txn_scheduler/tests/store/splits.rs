@@ -29,6 +29,7 @@ fn a_growing_region_is_reported_and_pd_is_asked_to_split_it() {
         assert_eq!(middle().await, Ok(RegionReply::MiddleKey(None)));
         commit(&world, &names(0..10)).await;
         until_reported(&world, "the size", |report| report.approximate_keys == 10).await;
+        assert!(world.pd.reports.lock().unwrap()[&REGION].is_surveyed);
         assert_eq!(middle().await, Ok(RegionReply::MiddleKey(Some(key("0005")))));
         assert_eq!(*world.pd.operators.lock().unwrap(), []);
 
