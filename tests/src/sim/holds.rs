@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use tokio::sync::Notify;
 
-/// A node's blocked threads, by name: `log`, `apply`, `chores`, `read` or `snap`. Initially empty,
-/// and persists across crashes.
+/// A node's blocked threads, by name: `log`, `apply`, `install`, `chores`, `read` or `snap`.
+/// Initially empty, and persists across crashes.
 #[derive(Debug, Default)]
 pub struct Holds {
     held: Mutex<BTreeSet<&'static str>>,
@@ -20,6 +20,12 @@ impl Holds {
     /// Unblocks thread `name`.
     pub fn release(&self, name: &'static str) {
         self.held.lock().unwrap().remove(name);
+        self.released.notify_waiters();
+    }
+
+    /// Unblocks all threads.
+    pub fn release_all(&self) {
+        self.held.lock().unwrap().clear();
         self.released.notify_waiters();
     }
 

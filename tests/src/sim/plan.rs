@@ -16,6 +16,7 @@ use troupe_actors::runtime::env::{CellOptions, Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_pd_actor::PdOptions;
+use troupe_pd_actor::core::MergeLimits;
 use troupe_server::node::{NewCluster, NodeOptions};
 use troupe_types::NodeId;
 
@@ -38,6 +39,23 @@ const OPEN_TXNS: usize = 64;
 pub const READ_BYTES: u64 = 16 << 20;
 /// Enough for one large read at a time, including a third extra for base64.
 const LITTLE_MEMORY: u64 = READ_BYTES / 3 * 4 + (1 << 20);
+
+/// Limits that the workloads exceed within seconds.
+const EAGER_SPLITS: SplitOptions = SplitOptions {
+    bytes: 512 << 10,
+    keys: 100,
+    requests: 20,
+    load_for: Duration::from_secs(1),
+    ..SplitOptions::NEVER
+};
+/// Limits that many neighbours stay below, but that do not undo a split by size at once.
+const EAGER_MERGES: MergeLimits = MergeLimits {
+    bytes: 128 << 10,
+    keys: 25,
+    requests: 15,
+    traffic: u64::MAX,
+    after: Duration::from_secs(2),
+};
 
 /// Configuration shared by all nodes in a world.
 #[derive(Clone, Debug)]
@@ -288,7 +306,7 @@ impl Plan {
             txn_threads: 1,
             trust: TRUST,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
-            split: SplitOptions::NEVER,
+            split: if self.reshaping.is_automatic { EAGER_SPLITS } else { SplitOptions::NEVER },
         }
     }
 
@@ -298,7 +316,8 @@ impl Plan {
             true => REPLACE_DOWN_AFTER,
             false => options.replace_down_after,
         };
-        PdOptions { replace_down_after, ..options }
+        let auto_merge = self.reshaping.is_automatic.then_some(EAGER_MERGES);
+        PdOptions { replace_down_after, auto_merge, ..options }
     }
 
     fn gc(&self) -> GcOptions {

@@ -115,7 +115,7 @@ impl FaultInjector {
             world.with_node(id, |node| {
                 node.planted.clear();
                 node.disk.mend();
-                node.holds.release("apply");
+                node.holds.release_all();
                 node.set_room(None);
             });
         }

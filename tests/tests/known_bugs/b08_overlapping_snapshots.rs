@@ -3,7 +3,7 @@
 //! Each snapshot fits the Store when it arrives, because the other one is not installed yet.
 //! Installing both gives some keys two holders, and the later one overwrites the other's data.
 //!
-//! The test blocks the apply thread of a Store that has neither Region, and lets a snapshot of the
+//! The test blocks the install thread of a Store that has neither Region, and lets a snapshot of the
 //! whole range and one of a part of it arrive. The rows are checked after every engine write.
 use super::cluster::{Cluster, SECOND, in_cluster, plan};
 use super::ranges::{LEFT, RIGHT, boundary};
@@ -45,14 +45,14 @@ fn overlapping_snapshots_in_one_batch_are_not_both_installed() {
         add_learner(&cluster, whole.id, store).await;
         let split = cluster.split_command(&boundary()).await;
         assert!(!cluster.holds(new, whole.id), "the first snapshot must still be on its way");
-        cluster.world.with_node(new, |node| node.holds.hold("apply"));
+        cluster.world.with_node(new, |node| node.holds.hold("install"));
         cluster.until("a snapshot of the whole", 5 * SECOND, || waiting(&cluster, new) == 1).await;
 
         cluster.world.order(&cluster.shape(&boundary()), split);
         let (parent, child) = cluster.split(&boundary()).await;
         cluster.put(leader, RIGHT, 2).await;
         cluster.until("a snapshot of the child", 5 * SECOND, || waiting(&cluster, new) == 2).await;
-        cluster.world.with_node(new, |node| node.holds.release("apply"));
+        cluster.world.with_node(new, |node| node.holds.release("install"));
 
         for region in [parent, child] {
             let request = OperatorRequest::AddPeer { store };

@@ -62,7 +62,8 @@ fn a_lock_in_memory_does_not_outlive_a_split_and_a_merge() {
 
         let (_, child) = cluster.split(&keys[0]).await;
         cluster.lead(child, super::ranges::next(leader)).await;
-        // This waits for the lock to expire, and rolls it back at the child.
+        // The lock expires, so the next writer rolls it back at the child.
+        sleep(4 * SECOND).await;
         let put = TxnOp::Put { key: keys[0].clone(), value: "late".into(), ttl_ms: None };
         let late = OneShot { then: vec![put], ..OneShot::default() };
         cluster.once(leader, late, 20 * SECOND).await.unwrap();

@@ -126,8 +126,12 @@ impl Cluster {
         let key = boundary();
         if step != Step::Split {
             let applied = self.step(step);
-            self.begin_merge(&key);
-            return applied.await;
+            // A leader refuses or cancels a merge until it has heard from all replicas.
+            return tokio::select! {
+                biased;
+                applied = applied => applied,
+                () = async { self.merge(&key).await; std::future::pending().await } => unreachable!(),
+            };
         }
         let command = self.split_command(&key).await;
         let applied = self.step(step);

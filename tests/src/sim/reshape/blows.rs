@@ -25,7 +25,7 @@ pub enum Blow {
     Pause,
     /// A member is cut off for seconds, so that it misses this change and the next ones.
     Strand,
-    /// A member's apply thread hangs from just before or after a step.
+    /// A member's apply thread, or the one that installs snapshots, hangs from just before or after a step.
     SlowApply,
     /// The Region's leader is transferred.
     Transfer,
@@ -141,9 +141,10 @@ impl Reshaper {
             Blow::SlowApply => {
                 lasts = leases(rng, 0, 6);
                 let holds = world.with_node(node, |node| node.holds.clone());
-                holds.hold("apply");
-                self.rage.later(lasts, move |_| holds.release("apply"));
-                format!("the apply thread of node {node} hangs for {lasts:?}")
+                let thread = one_of(rng, &["apply", "apply", "apply", "install"]);
+                holds.hold(thread);
+                self.rage.later(lasts, move |_| holds.release(thread));
+                format!("the {thread} thread of node {node} hangs for {lasts:?}")
             }
             Blow::Transfer => {
                 let to = one_of(rng, &region.peers);

@@ -39,6 +39,8 @@ pub struct Reshaping {
     pub by_pd: u64,
     /// Percentage of slow transactions whose keys change their Region between two commands.
     pub under_commits: u64,
+    /// Whether the cluster also splits and merges by itself, with tiny limits.
+    pub is_automatic: bool,
     /// Faults to aim at steps. Empty for none.
     pub blows: &'static [Blow],
     /// Maximum pause between two blows.
@@ -56,6 +58,7 @@ impl Reshaping {
         pause_ms: 1_000,
         by_pd: 0,
         under_commits: 0,
+        is_automatic: false,
         blows: &[],
         rest_ms: 2_000,
         prelude: Duration::ZERO,
@@ -76,6 +79,7 @@ impl Reshaping {
             blows: one_of(rng, &[&[], Blow::ALL, Blow::ALL, &Blow::ALL[one..=one]]),
             rest_ms: one_of(rng, &[2_000, 6_000]),
             prelude: Duration::from_secs(one_of(rng, &[3, 12])),
+            is_automatic: rng.between(0, 4) == 0,
         }
     }
 }
