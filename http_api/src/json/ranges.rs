@@ -146,7 +146,7 @@ impl RangeEventOut {
         let (kind, others, cause, trace) = match &event.kind {
             RangeEventKind::Split { children, cause } => {
                 let trace = children.first().map(|(child, _)| split_trace(*child));
-                ("split", children.clone(), cause.map(explain_split), trace)
+                ("split", children.clone(), Some(explain_split(*cause)), trace)
             }
             RangeEventKind::Merge { source, boundary, cause } => {
                 let others = vec![(*source, boundary.clone())];

@@ -10,11 +10,12 @@ use super::plan::check_settled;
 use super::rows::{put, split_key};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
+use troupe_actors::replica::ranges::change;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport};
-use troupe_types::range_change::{Child, MAX_SPLIT_KEYS, SplitCause};
+use troupe_types::range_change::{Child, MAX_SPLIT_KEYS, RangeChange, SplitCause};
 use troupe_types::request::AdminCommand;
-use troupe_types::{Code, Key, KeyRange, Peer, PeerId, Region, RegionEpoch, RegionId};
+use troupe_types::{Code, Key, LogIndex, PeerId, Region, RegionId};
 
 /// Maximum number of automatic splits under way.
 const MAX_AUTOMATIC: usize = 64;
@@ -56,19 +57,9 @@ impl SplitOrder {
 
     /// Returns the parent and the children as they are after the split.
     fn parts(&self) -> Vec<Region> {
-        let parent = &self.parent;
-        let epoch = RegionEpoch { version: parent.epoch.version + 1, ..parent.epoch };
-        let mut parts = vec![Region { epoch, ..parent.clone() }];
-        for child in &self.children {
-            let peers = parent.peers.iter().zip(&child.peers);
-            let peers = peers.map(|(peer, id)| Peer { id: *id, ..*peer }).collect();
-            let range = KeyRange::new(child.start.clone(), parent.range.end.clone());
-            if let Some(previous) = parts.last_mut() {
-                previous.range.end = child.start.clone();
-            }
-            parts.push(Region { id: child.id, range, epoch, peers, merge: parent.merge });
-        }
-        parts
+        let split = RangeChange::Split { children: self.children.clone() };
+        let (parent, children) = change::apply(&self.parent, &split, LogIndex(0));
+        std::iter::once(parent).chain(children).collect()
     }
 }
 
@@ -208,7 +199,7 @@ impl Serving {
         self.routes.add_split(&order.parts(), report.leader.store);
         turn.note(format!("Region {parent} has split into {} Regions", order.children.len() + 1));
         let children = order.children.iter().map(|it| (it.id, abridged(&it.start))).collect();
-        self.record(parent, RangeEventKind::Split { children, cause: Some(order.cause) }, turn);
+        self.record(parent, RangeEventKind::Split { children, cause: order.cause }, turn);
     }
 
     /// Removes and returns the order for the Region that starts at `start`.

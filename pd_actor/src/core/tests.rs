@@ -1,27 +1,34 @@
 //! Tests PD's core on an in-memory system Region. Each `Bench` is a node; nodes share the `Rows`.
+mod auto_merge;
 mod bootstrap;
+mod boundaries;
 mod disks;
 mod gc;
 mod leadership;
 mod members;
+mod merges;
 mod operators;
 mod placement;
 mod random;
+mod random_ranges;
 mod routes;
+mod splits;
 mod timestamps;
+mod world;
 
 use super::rows::RowChange;
 use super::{BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, WriteOutcome};
 use crate::oracle::TsoOracle;
 use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::{
     NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
 };
+use troupe_types::range_change::RegionLoad;
 use troupe_types::{
     ClusterId, Key, KeyRange, Merge, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId,
     StoreId, Term, UnixMillis,
@@ -74,6 +81,8 @@ struct Bench {
     held: VecDeque<HeldWrite>,
     /// Overrides for the statistics that Stores report.
     stats: BTreeMap<StoreId, StoreStats>,
+    /// The Regions that PD has asked for a report.
+    woken: BTreeSet<RegionId>,
 }
 
 fn node(id: u64) -> NodeInfo {
@@ -101,8 +110,12 @@ fn bootstrap_plan(stores: u32, regions: u32) -> BootstrapPlan {
 
 impl Bench {
     fn new(id: u64, rows: &Rows, plan: Option<BootstrapPlan>) -> Self {
+        Self::with_options(id, rows, plan, PdOptions::for_tick(TICK))
+    }
+
+    fn with_options(id: u64, rows: &Rows, plan: Option<BootstrapPlan>, options: PdOptions) -> Self {
         let oracle = Arc::new(TsoOracle::default());
-        let core = Core::new(node(id), PdOptions::for_tick(TICK), plan, oracle.clone());
+        let core = Core::new(node(id), options, plan, oracle.clone());
         Self {
             core,
             oracle,
@@ -116,6 +129,7 @@ impl Bench {
             holds_writes: false,
             held: VecDeque::new(),
             stats: BTreeMap::new(),
+            woken: BTreeSet::new(),
         }
     }
 
@@ -146,6 +160,9 @@ impl Bench {
                     }
                     Output::Reply { id, result } => {
                         assert!(self.replies.insert(id, result).is_none(), "replied twice");
+                    }
+                    Output::RequestReport { target, .. } => {
+                        self.woken.insert(target.region);
                     }
                     Output::UpdateDirectory(_) | Output::Note(_) => {}
                 }
@@ -263,6 +280,6 @@ fn report(region: &Region, leader: u64) -> RegionReport {
         lacks_room: false,
         approximate_bytes: 0,
         approximate_keys: 0,
-        load: Default::default(),
+        load: RegionLoad::default(),
     }
 }

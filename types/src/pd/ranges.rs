@@ -39,19 +39,19 @@ pub struct RangeEvent {
     pub kind: RangeEventKind,
 }
 
-/// What happened in a [`RangeEvent`]. Keys are stored keys of at most [`MAX_EVENT_KEY_BYTES`]. The
-/// cause is `None` if PD no longer had the operator, for example because its leader had changed.
+/// What happened in a [`RangeEvent`]. Keys are stored keys of at most [`MAX_EVENT_KEY_BYTES`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeEventKind {
     Split {
         /// Each child and its start key.
         children: Vec<(RegionId, Key)>,
-        cause: Option<SplitCause>,
+        cause: SplitCause,
     },
     Merge {
         source: RegionId,
         /// The source's start key.
         boundary: Key,
+        /// `None` if PD no longer had the operator, for example because its leader had changed.
         cause: Option<MergeCause>,
     },
 }

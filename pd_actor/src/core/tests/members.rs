@@ -1,6 +1,7 @@
 //! Tests joining, registering, draining, removal and the cluster view.
 use super::*;
 use troupe_actors::node::Directory;
+use troupe_types::pd::Orphan;
 use troupe_types::pd::{Expulsion, StoreState};
 
 fn join(grpc: &str, http: &str, identities: &[u64]) -> PdRequest {
@@ -145,11 +146,11 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
             stats: StoreStats::default(),
             bootstrapped: true,
             orphans: [orphan, (RegionId(2), data.peers[1])]
-                .map(|(region, peer)| troupe_types::pd::Orphan {
+                .map(|(region, peer)| Orphan {
                     region,
                     peer,
-                    start: Default::default(),
-                    version: u64::MAX,
+                    start: data.range.start.clone(),
+                    version: 1,
                 })
                 .to_vec(),
             directory: 0,

@@ -15,6 +15,8 @@ pub(super) struct Group {
     /// Stores without enough space to create a snapshot.
     pub full: Vec<StoreId>,
     pub bytes: u64,
+    pub keys: u64,
+    pub load: RegionLoad,
 }
 
 impl Group {
@@ -34,11 +36,19 @@ impl Group {
             without_room: Vec::new(),
             full: Vec::new(),
             bytes: 0,
+            keys: 0,
+            load: RegionLoad::default(),
         }
     }
 
     /// Sends a report, then applies and returns the command in the reply.
     pub fn report(&mut self, pd: &mut Bench) -> Option<AdminCommand> {
+        let command = send(self.to_report(), pd)?;
+        self.obey(&command);
+        Some(command)
+    }
+
+    pub fn to_report(&self) -> RegionReport {
         let mut report = report(&self.region, self.leader.get());
         report.term = self.term;
         report.pending.clone_from(&self.pending);
@@ -46,14 +56,9 @@ impl Group {
         report.without_room.clone_from(&self.without_room);
         report.lacks_room = !self.pending.is_empty() && self.full.contains(&self.leader);
         report.approximate_bytes = self.bytes;
-        let reports = vec![report];
-        let Ok(PdReply::RegionHeartbeat(told)) = pd.ask(PdRequest::RegionHeartbeat { reports })
-        else {
-            panic!("heartbeat")
-        };
-        let (_, RegionInstruction::Do(command)) = told.into_iter().next()?;
-        self.obey(&command);
-        Some(command)
+        report.approximate_keys = self.keys;
+        report.load = self.load;
+        report
     }
 
     pub fn obey(&mut self, command: &AdminCommand) {
@@ -63,7 +68,7 @@ impl Group {
                 self.leader = to.store;
             }
             AdminCommand::ChangePeers { changes } => changes.iter().for_each(|c| self.change(c)),
-            _ => todo!(),
+            other => panic!("unexpected {other:?}"),
         }
     }
 
@@ -87,6 +92,13 @@ impl Group {
         stores.sort_unstable();
         stores
     }
+}
+
+/// Sends `report` and returns the command in the reply.
+pub(super) fn send(report: RegionReport, pd: &mut Bench) -> Option<AdminCommand> {
+    let reply = pd.ask(PdRequest::RegionHeartbeat { reports: vec![report] });
+    let Ok(PdReply::RegionHeartbeat(told)) = reply else { panic!("unexpected {reply:?}") };
+    told.into_iter().next().map(|(_, RegionInstruction::Do(command))| command)
 }
 
 /// Node 1 leads a cluster of `nodes` nodes that will never bootstrap data Regions.

@@ -2,7 +2,6 @@
 use super::disks::full_disk;
 use super::operators::{Group, cluster, views};
 use super::*;
-use std::collections::BTreeSet;
 use troupe_types::key::raw_key;
 use troupe_types::pd::{OperatorRequest, OperatorState};
 use troupe_types::{PeerRole, ids::SYSTEM_REGION};

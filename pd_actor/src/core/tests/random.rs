@@ -2,14 +2,13 @@
 //! Timestamps must increase for every observer, and no id may be issued twice.
 use super::*;
 use crate::oracle::PER_MS;
-use std::collections::BTreeSet;
 use troupe_types::pd::MAX_TIMESTAMPS;
 
 /// A small xorshift generator. The seed determines the whole run.
-struct Dice(u64);
+pub(super) struct Dice(pub u64);
 
 impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+    pub fn roll(&mut self, sides: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;

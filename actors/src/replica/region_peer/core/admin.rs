@@ -28,7 +28,8 @@ impl<W> RegionCore<W> {
             _ if is_stale => Some("the Region has changed since the command was planned"),
             AdminCommand::Report => {
                 self.report_again();
-                return out.push(Output::Reply(waiter, Ok(RegionReply::Admin(self.region().clone()))));
+                return out
+                    .push(Output::Reply(waiter, Ok(RegionReply::Admin(self.region().clone()))));
             }
             AdminCommand::ChangePeers { changes } => self.change_peers(&changes),
             AdminCommand::TransferLeader { to } => self.transfer_leader(to, out),
