@@ -4,8 +4,8 @@
 //! traces of its own entries, or a trace in a busy Region would pick up unrelated messages.
 //!
 //! Every step of a split or merge is traced, under an id that PD's history also knows.
-use crate::replica::region_peer::RegionPeer;
 use crate::replica::region_peer::core::{CommittedEntry, Output};
+use crate::replica::region_peer::{RegionPeer, Waiter};
 use crate::runtime::cell::Cx;
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -128,9 +128,9 @@ fn trace_of_step(change: &RangeChange, region: &Region) -> Option<(&'static str,
 impl RegionPeer {
     /// If `outputs` log a step that this leader has proposed, records a span for it and returns the
     /// tags to perform them with.
-    pub(super) fn trace_proposed_step<W>(
+    pub(super) fn trace_proposed_step(
         &mut self,
-        outputs: &[Output<W>],
+        outputs: &[Output<Waiter>],
         cx: &Cx<'_, Self>,
     ) -> Option<TraceTags> {
         let (change, region) = self.core.step_in(outputs)?;
