@@ -79,7 +79,7 @@ fn regions_are_left_alone_after_a_split_and_after_a_change_of_leader() {
 fn a_region_is_left_alone_until_its_leader_has_surveyed_it() {
     let (mut world, target, source) = pair();
     let unsurveyed = RegionReport { is_surveyed: false, ..world.group(source).to_report() };
-    world.pd.ok(PdRequest::RegionHeartbeat { reports: vec![unsurveyed] });
+    world.pd.ask(PdRequest::RegionHeartbeat { reports: vec![unsurveyed] }).unwrap();
     world.pd.pass(AFTER);
     world.pd.tick(true);
     world.report(target);
