@@ -93,7 +93,7 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::OperatorConflict => advice(
             "The change is unsafe or impossible. For example, the Region would be left with too few replicas; the Store already has a \
-             replica, is down or is low on disk space; or the replica is not in quarantine.",
+             replica, is down or is low on disk space; or the replica is not in quarantine, or failed a consistency check.",
             "The message says what prevents the change. Fix that first, or choose another Store.",
         ),
         Code::OperatorRunning => advice(

@@ -35,6 +35,9 @@ pub enum CliError {
     /// Only part of the operation succeeded.
     #[error("{0}")]
     Partial(String),
+    /// Stored data is wrong.
+    #[error("{0}")]
+    Corrupt(String),
     /// The operation timed out.
     #[error("{0}")]
     TimedOut(String),
@@ -87,7 +90,7 @@ impl CliError {
             Self::ElseDone => Exit::ElseDone,
             Self::Partial(_) => Exit::Partial,
             Self::NotFound(_) => Exit::NotFound,
-            Self::Io { .. } => Exit::InputOutput,
+            Self::Io { .. } | Self::Corrupt(_) => Exit::InputOutput,
             Self::Config(_) => Exit::Config,
             Self::BadResponse(_) | Self::Failed(_) => Exit::Failed,
             Self::Signal(exit) => *exit,

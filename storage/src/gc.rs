@@ -56,7 +56,7 @@ const GROUP: usize = 9;
 
 /// Splits a row key of the write column family into the encoded key and the commit timestamp.
 /// Returns `None` if the row is not in the transactional key space.
-fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
+pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
     let (key, ts) = row.split_at_checked(row.len().checked_sub(TS_BYTES)?)?;
     let inverted = u64::from_be_bytes(ts.try_into().ok()?);
     let is_encoded = key.first() == Some(&TXN_PREFIX)
@@ -69,13 +69,13 @@ fn split(row: &[u8]) -> Option<(&[u8], Timestamp)> {
 }
 
 /// Appends `ts` to the encoded `key`.
-fn join(key: &[u8], ts: Timestamp) -> Bytes {
+pub(crate) fn join(key: &[u8], ts: Timestamp) -> Bytes {
     [key, &(!ts.get()).to_be_bytes()].concat().into()
 }
 
 /// The role of a record in garbage collection at a given safe point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecordRole {
+pub(crate) enum RecordRole {
     /// Above the safe point.
     Young,
     /// Lock or rollback.
@@ -86,7 +86,7 @@ enum RecordRole {
     End,
 }
 
-fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> RecordRole {
+pub(crate) fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> RecordRole {
     if commit_ts > safe_point {
         return RecordRole::Young;
     }
@@ -105,7 +105,7 @@ fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> Re
 }
 
 /// Returns whether the record's value is stored in the default column family.
-fn has_long_value(record: &WriteRecord) -> bool {
+pub(crate) fn has_long_value(record: &WriteRecord) -> bool {
     record.kind == WriteKind::Put && record.short_value.is_none()
 }
 

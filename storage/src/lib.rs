@@ -10,6 +10,7 @@
 //! | [`mvcc`] | rows of the transactional space: locks, commit records, values, readers |
 //! | [`gc`] | pure: finds MVCC versions that can no longer be read |
 //! | [`expiry`] | pure: finds expired raw values |
+//! | [`checksum`] | pure: the checksum that the replicas of a Region compare |
 //! | [`txn`] | pure: transaction command + snapshot → changes + reply |
 //! | [`region_state`] | persistent replica metadata and its keys |
 //! | [`space`] | free disk space |
@@ -30,6 +31,7 @@ macro_rules! planted {
 }
 
 pub mod apply;
+pub mod checksum;
 pub mod engine;
 pub mod error;
 pub mod expiry;

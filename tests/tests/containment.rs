@@ -231,7 +231,7 @@ fn the_fourth_panic_quarantines_the_replica_until_it_is_released() {
 
         let service = cluster.service(sick);
         let options = cluster.world.options(&service, 5 * SECOND);
-        let released = service.release(region, StoreId(sick.get()), &options).await;
+        let released = service.release(region, StoreId(sick.get()), false, &options).await;
         assert_eq!(released, Ok(()));
         cluster.until("the replica to run", SECOND, || runs() == Some(true)).await;
         let has_converged = || {
@@ -298,7 +298,7 @@ fn a_quarantined_replica_makes_way_for_its_successor() {
 
         let service = cluster.service(sick);
         let options = cluster.world.options(&service, 5 * SECOND);
-        let released = service.release(region, store, &options).await;
+        let released = service.release(region, store, false, &options).await;
         assert!(released.is_err(), "the old replica is gone");
         assert_eq!(cluster.world.out_of_service(), []);
         assert!(is_replaced());

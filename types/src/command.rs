@@ -24,6 +24,8 @@ pub enum EntryPayload {
     },
     /// A step of a split or merge. It has no effect unless the Region is still at `epoch`.
     Range { epoch: RegionEpoch, change: RangeChange },
+    /// Marks the index at which the replicas compare checksums. It changes nothing.
+    Check,
 }
 
 /// A change to one raw key.

@@ -10,6 +10,7 @@
 //! | [`key`] | keys, key ranges and the mode prefixes of the spaces |
 //! | [`region`] | Region descriptor, peers, epoch and its comparison rules |
 //! | [`range_change`] | the steps of splits and merges |
+//! | [`check`] | consistency checks: requests, checksums and results |
 //! | [`command`] | Raft entry payloads, read commands and their replies |
 //! | [`raw_value`] | how a raw value and its expiry are stored |
 //! | [`request`] | protocol-independent requests to a Region, and their replies |
@@ -20,6 +21,7 @@
 //! | [`trace`] | trace context carried by messages |
 //! | [`footprint`] | memory use estimates |
 //! | [`codec`] | the versioned byte format of everything stored or sent |
+pub mod check;
 pub mod codec;
 pub mod command;
 pub mod error;

@@ -1,4 +1,5 @@
 //! Requests that a gateway sends to a Region's leader, local or remote, and their replies.
+use crate::check::{CheckReply, CheckRequest};
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
@@ -61,7 +62,10 @@ pub enum RegionBody {
         index: LogIndex,
     },
     /// Puts a quarantined replica back into service.
-    Release,
+    Release {
+        /// Release it even if a consistency check found that its data differs.
+        force: bool,
+    },
     /// Executes a transaction command. Returns [`RegionReply::Txn`].
     Txn(Box<TxnCommand>),
     /// Like [`RegionBody::ReadIndex`], for a transactional snapshot read at another replica. The
@@ -91,6 +95,8 @@ pub enum RegionBody {
     /// Lists the commands waiting for locks on the Store. Returns [`RegionReply::Session`] with
     /// `Waits`.
     LockWaits,
+    /// Starts a consistency check or takes part in one. Returns [`RegionReply::Check`].
+    Check(CheckRequest),
 }
 
 /// A change to a Raft group.
@@ -111,6 +117,8 @@ pub enum AdminCommand {
     Merge { source: Box<Region> },
     /// Makes a source give up a merge that is not sealed yet, even one that it has not heard of.
     CancelMerge,
+    /// Appends a check entry. Replies with [`RegionReply::CheckApplied`].
+    Check,
 }
 
 /// One step of a membership change.
@@ -175,6 +183,10 @@ pub enum RegionReply {
     Session(Box<SessionResult>),
     /// A transactional read was below the safe point or too far ahead of the oracle.
     ReadRefused(Box<crate::txn::TxnError>),
+    /// Reply to [`RegionBody::Check`].
+    Check(CheckReply),
+    /// The index of an applied check entry, and the Region's members at that index.
+    CheckApplied { index: LogIndex, peers: Vec<Peer> },
 }
 
 /// The result of a [`RegionRequest`].

@@ -14,8 +14,10 @@
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
 //! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
+//! | [`checker`] | compares the checksums of a Region's replicas |
 //! | [`deadlock`] | cluster-wide deadlock detection |
 pub mod apply;
+pub mod checker;
 pub mod deadlock;
 pub mod log_writer;
 pub mod region_peer;

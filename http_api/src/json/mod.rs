@@ -10,8 +10,10 @@
 //! | [`reply`] | common response types; responses for the raw space |
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
+//! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 pub mod bytes;
+pub mod check;
 pub mod cluster;
 mod decode_error;
 pub mod formats;

@@ -195,6 +195,17 @@ pub struct StoreBody {
     pub store: u64,
 }
 
+/// The replica to release from quarantine.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReleaseBody {
+    /// Id of the Store.
+    pub store: u64,
+    /// Release the replica even if a consistency check found that its data differs.
+    #[serde(default)]
+    pub force: bool,
+}
+
 /// Source and destination of a replica.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

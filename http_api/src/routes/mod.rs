@@ -19,10 +19,12 @@
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
 //! | [`cluster`] | `/v1/cluster`, `/v1/stores`, `/v1/ts` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
+//! | [`check`] | `/v1/regions/{id}/consistency-check` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`system`], [`docs`] | health, metrics, limits, documentation |
 pub mod batch;
 pub mod cas;
+pub mod check;
 pub mod cluster;
 pub mod docs;
 pub mod gc;
@@ -88,6 +90,7 @@ pub fn all() -> Vec<&'static Operation> {
         cluster::OPERATIONS,
         regions::OPERATIONS,
         operators::OPERATIONS,
+        check::OPERATIONS,
         node::OPERATIONS,
         traces::OPERATIONS,
         system::OPERATIONS,

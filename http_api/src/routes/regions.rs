@@ -13,7 +13,7 @@ use crate::gate::call::Call;
 use crate::json::cluster::{
     OperatorOut, RegionDetail, RegionOut, RegionsOut, ReleasedOut, ReplicaOut,
 };
-use crate::json::request::{MoveBody, StoreBody};
+use crate::json::request::{MoveBody, ReleaseBody, StoreBody};
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -144,7 +144,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_release",
         summary: "Release a replica from quarantine",
         about: "Restarts a replica that has crashed too often. If the cause of the crashes remains, it will soon \
-                be quarantined again.",
+                be quarantined again. A replica that failed a consistency check is released only with `force`.",
+        takes: Content::Json(schema::<ReleaseBody>),
         params: &[REGION],
         replies: &[Reply::json::<ReleasedOut>(200, "The replica was restarted.")],
         errors: &[
@@ -262,7 +263,7 @@ async fn change(request: &HttpRequest, call: &Call, asked: OperatorRequest) -> H
 
 async fn release(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let region = region_id(&request)?;
-    let store = call.json::<StoreBody>(body).await?.store;
-    call.service().release(region, StoreId(store), &call.options()).await?;
+    let ReleaseBody { store, force } = call.json(body).await?;
+    call.service().release(region, StoreId(store), force, &call.options()).await?;
     ok(&ReleasedOut { region: region.get(), store, released: true })
 }

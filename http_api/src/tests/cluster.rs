@@ -136,6 +136,27 @@ async fn replica_changes_create_operators() {
     *fake.refuse_right.lock().unwrap() = Some(RegionError::ChangeRefused { why });
     let release = request("POST", "/v1/regions/3/quarantine/release").set_payload("{\"store\":1}");
     assert_eq!(send!(app, release).code(), "OPERATOR_CONFLICT");
+    let forced = request("POST", "/v1/regions/3/quarantine/release");
+    assert_eq!(send!(app, forced.set_payload("{\"store\":1,\"force\":true}")).status, 200);
+}
+
+#[actix_web::test]
+async fn a_consistency_check_shows_the_result_of_each_replica() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let found = send!(app, request("POST", "/v1/regions/2/consistency-check")).json();
+    let replicas = json!([
+        {"peer": 10, "store": 1, "result": "agrees", "quarantined": false,
+         "checksum": "00000000000000ab", "rows": 2, "bytes": 30},
+        {"peer": 20, "store": 2, "result": "differs", "quarantined": true,
+         "checksum": "00000000000000cd", "rows": 2, "bytes": 30},
+        {"peer": 30, "store": 3, "result": "differs", "quarantined": false,
+         "checksum": "00000000000000ef", "rows": 2, "bytes": 30, "reason": "busy"},
+        {"peer": 40, "store": 4, "result": "not_checked", "quarantined": false, "reason": "down"},
+    ]);
+    assert_eq!(found, json!({"region": 2, "outcome": "diverged", "index": "9", "replicas": replicas}));
+    let missing = send!(app, request("POST", "/v1/regions/99/consistency-check"));
+    assert_eq!(missing.code(), "REGION_NOT_FOUND");
 }
 
 /// Issue 11, 1.4: changes that took effect were reported as not applied.

@@ -17,6 +17,7 @@ use troupe_actors::testing::{FakeTransport, MemoryStore};
 use troupe_config::Config;
 use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
+use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::key::{raw_key, txn_key};
 use troupe_types::pd::{
     ClusterView, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest, PdResult,
@@ -110,6 +111,20 @@ pub fn regions() -> Vec<Region> {
     ]
 }
 
+/// Returns a report with one replica that agrees, two that differ and one that is down.
+fn checked(region: RegionId) -> RegionReply {
+    let sum = |hash| Checksum { hash, rows: 2, bytes: 30 };
+    let findings = [
+        Finding::Agrees(sum(0xab)),
+        Finding::Differs { checksum: sum(0xcd), quarantine_error: None },
+        Finding::Differs { checksum: sum(0xef), quarantine_error: Some("busy".to_owned()) },
+        Finding::NotChecked { why: "down".to_owned() },
+    ];
+    let replicas = (1..).map(|id| Peer::voter(PeerId(id * 10), StoreId(id))).zip(findings).collect();
+    let report = CheckReport { region, index: LogIndex(9), replicas };
+    RegionReply::Check(CheckReply::Report(Box::new(report)))
+}
+
 impl Fake {
     /// Arms a fault for the next operation.
     pub fn cut(&self, cut: Option<Cut>) {
@@ -140,7 +155,7 @@ impl Fake {
 
     fn serve(&self, request: &RegionRequest) -> RegionResult {
         let is_change =
-            matches!(request.body, RegionBody::Write(_) | RegionBody::Txn(_) | RegionBody::Release);
+            matches!(request.body, RegionBody::Write(_) | RegionBody::Txn(_) | RegionBody::Release { .. } | RegionBody::Check(_));
         let Some(takes_effect) = self.lost(is_change) else { return self.serve_now(request) };
         if takes_effect {
             let _ = self.serve_now(request);
@@ -168,7 +183,9 @@ impl Fake {
             }
             RegionBody::Status => Ok(RegionReply::Status(Box::new(status(request.target.region)))),
             RegionBody::ReadIndex => Ok(RegionReply::ReadIndex(LogIndex(9))),
-            RegionBody::Release => {
+            RegionBody::Check(_) => Ok(checked(request.target.region)),
+            RegionBody::Release { force: true } => Ok(RegionReply::Released),
+            RegionBody::Release { force: false } => {
                 let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
                 refusal.map_or(Ok(RegionReply::Released), Err)
             }

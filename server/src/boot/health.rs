@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use troupe_actors::jobs::gc::GcHandle;
 use troupe_actors::node::PdCaller;
+use troupe_actors::replica::checker::CheckStats;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
 use troupe_http_api::{ReadyChecks, Sample, SampleKind};
+use troupe_types::check::CheckOutcome;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{KeyRange, Peer, PeerRole, SYSTEM_REGION, UnixMillis};
 
@@ -169,6 +171,20 @@ fn sample(
     Sample { name, help, kind, labels: vec![("store", store.to_owned())], value }
 }
 
+fn checks(store: &str, stats: &CheckStats) -> Vec<Sample> {
+    let help = "Comparisons in which the checksums of replicas differed, confirmed or not.";
+    let mismatches = ("troupe_checksum_mismatches_total", help, SampleKind::Counter);
+    let mut samples = vec![sample(store, mismatches, stats.mismatches())];
+    for outcome in CheckOutcome::ALL {
+        let help = "Consistency checks of the Regions that the Store led, by outcome.";
+        let checks = ("troupe_consistency_checks_total", help, SampleKind::Counter);
+        let mut one = sample(store, checks, stats.checks(outcome));
+        one.labels.push(("outcome", outcome.as_str().to_owned()));
+        samples.push(one);
+    }
+    samples
+}
+
 /// Returns the GC and Store metrics for `/metrics`.
 pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample> {
     let mut samples = collection(collector);
@@ -211,6 +227,7 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
             (("troupe_leaders", "Replicas that lead with a valid lease.", gauge), leaders),
         ];
         samples.extend(rows.into_iter().map(|(meta, value)| sample(&id, meta, value)));
+        samples.extend(checks(&id, &store.checker.stats));
         for (name, value) in store.health.load().iter() {
             let mut one = sample(
                 &id,

@@ -110,6 +110,7 @@ fn store(config: &Config) -> StoreOptions {
         read_threads: 2,
         txn_threads: 2,
         trust: config.gc.safe_point_trust,
+        check_interval: config.regions.check_interval,
         collect: CollectOptions {
             rest: Duration::from_secs(1),
             again_after: config.gc.compact_interval,

@@ -283,6 +283,14 @@ pub enum RegionCommand {
         /// Store that holds the replica
         #[arg(long)]
         store: u64,
+        /// Release it even if a consistency check found that its data differs
+        #[arg(long)]
+        force: bool,
+    },
+    /// Compare the replicas' data, and quarantine a minority that differs
+    Check {
+        /// Region id
+        id: u64,
     },
 }
 

@@ -1,5 +1,6 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
 //! except `config`, which does not contact a server.
+mod check;
 mod config;
 mod request;
 mod tables;
@@ -42,6 +43,9 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     if let Some(note) = safe_point_note(&answer) {
         eprintln!("{note}");
     }
+    if let CtlCommand::Region(RegionCommand::Check { .. }) = args.command {
+        return check::outcome(&answer);
+    }
     outcome(&args.command, &request, &answer)
 }
 
@@ -60,6 +64,11 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             Some("permanently remove this Store from the cluster?".into())
         }
         CtlCommand::Region(RegionCommand::RemovePeer { .. }) => Some("delete this replica?".into()),
+        CtlCommand::Region(RegionCommand::Release { force: true, .. }) => Some(
+            "release this replica even if its data is wrong? It may serve that data and copy it to \
+             new replicas."
+                .into(),
+        ),
         CtlCommand::Gc { command: Some(GcCommand::Advance { safe_point }) } => Some(
             format!(
                 "move the safe point to {safe_point}? Versions superseded before it may be deleted, and older \
@@ -75,7 +84,8 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             | RegionCommand::AddPeer { .. }
             | RegionCommand::MovePeer { .. }
             | RegionCommand::TransferLeader { .. }
-            | RegionCommand::Release { .. },
+            | RegionCommand::Release { force: false, .. }
+            | RegionCommand::Check { .. },
         )
         | CtlCommand::Cluster
         | CtlCommand::Stores
@@ -103,6 +113,9 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
     match (command, format) {
         (CtlCommand::Deadlocks, OutputFormat::Table) => {
             write_stdout(tables::deadlocks(answer)?.as_bytes())
+        }
+        (CtlCommand::Region(RegionCommand::Check { .. }), OutputFormat::Table) => {
+            write_stdout(check::render(answer).as_bytes())
         }
         (_, OutputFormat::Table | OutputFormat::Json | OutputFormat::Ndjson) => {
             print_object(format, answer)

@@ -126,9 +126,12 @@ fn region(command: &RegionCommand) -> ApiRequest {
         RegionCommand::TransferLeader { target, store } => {
             change(target, "transfer-leader", json!({ "store": store }))
         }
-        RegionCommand::Release { id, store } => {
+        RegionCommand::Release { id, store, force } => {
             let path = format!("/v1/regions/{id}/quarantine/release");
-            ApiRequest::post(path, json!({ "store": store }))
+            ApiRequest::post(path, json!({ "store": store, "force": force }))
+        }
+        RegionCommand::Check { id } => {
+            ApiRequest::new(Method::POST, format!("/v1/regions/{id}/consistency-check"))
         }
     }
 }

@@ -54,11 +54,39 @@ fn without_wait_a_running_change_is_a_success() {
 fn irreversible_commands_require_confirmation() {
     assert!(question(&parse("store remove 4")).is_some());
     assert!(question(&parse("region remove-peer 1 --store 4")).is_some());
+    assert!(question(&parse("region release 1 --store 4 --force")).is_some());
     assert!(question(&parse("gc advance -10m")).is_some());
     assert!(question(&parse("gc barrier remove backup")).is_none());
     assert!(question(&parse("locks resolve")).is_none());
     assert!(question(&parse("store drain 4")).is_none());
     assert!(question(&parse("region move-peer 1 --from 1 --to 2")).is_none());
+}
+
+#[test]
+fn a_check_fails_unless_every_replica_agrees() {
+    let answer = |outcome: &str, result: &str, quarantined: bool| {
+        json!({"region": 7, "index": "90", "outcome": outcome, "replicas": [
+            {"store": 1, "peer": 11, "result": "agrees", "quarantined": false},
+            {"store": 2, "peer": 12, "result": result, "quarantined": quarantined},
+        ]})
+    };
+    assert!(super::check::outcome(&answer("consistent", "agrees", false)).is_ok());
+    let cases = [
+        (answer("incomplete", "not_checked", false), Exit::Partial, "Store 2 was not checked"),
+        (answer("diverged", "differs", true), Exit::InputOutput, "is now in quarantine"),
+        (answer("diverged", "differs", false), Exit::InputOutput, "may still be in service"),
+        (answer("no_majority", "disputed", false), Exit::InputOutput, "none was quarantined"),
+    ];
+    for (answer, exit, text) in cases {
+        let error = super::check::outcome(&answer).unwrap_err();
+        assert_eq!(error.exit(), exit);
+        let said = error.to_string();
+        assert!(said.contains(text) && !said.contains("Store 1"), "{said}");
+    }
+    let printed = super::check::render(&answer("diverged", "differs", true));
+    let lines: Vec<Vec<&str>> = printed.lines().map(|it| it.split_whitespace().collect()).collect();
+    assert_eq!(lines[0].join(" "), "Region 7 at index 90: diverged");
+    assert_eq!(lines[3][..3], ["2", "12", "differs"]);
 }
 
 #[test]

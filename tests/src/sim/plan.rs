@@ -80,6 +80,8 @@ pub struct Plan {
     pub drift_ppm: u64,
     /// How long superseded versions are retained.
     pub gc_life_time: Duration,
+    /// How often the replicas of each Region compare checksums; zero means never.
+    pub check_interval: Duration,
     /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
     pub crowd: u32,
     /// Minimum size of a raw value.
@@ -123,6 +125,7 @@ impl Plan {
             max_concurrent_snapshots: 2,
             drift_ppm: DRIFT_PPM,
             gc_life_time: Duration::from_secs(5),
+            check_interval: Duration::ZERO,
             crowd: 0,
             value_bytes: 0,
             space_of,
@@ -169,6 +172,7 @@ impl Plan {
                 rng,
                 &[plain.memory_bytes, plain.memory_bytes, plain.memory_bytes, LITTLE_MEMORY],
             ),
+            check_interval: Duration::from_secs(one_of(rng, &[3, 10, 30])),
             ..plain
         }
     }
@@ -282,6 +286,7 @@ impl Plan {
             read_threads: 1,
             txn_threads: 1,
             trust: TRUST,
+            check_interval: self.check_interval,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
         }
     }

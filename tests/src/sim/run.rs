@@ -261,6 +261,10 @@ impl Watch {
         assert_eq!(unbootable, Vec::<NodeId>::new(), "a Store restarts after any crash");
         assert_eq!(world.net.double_votes(), Vec::<String>::new(), "one vote per term (messages)");
         assert_eq!(world.net.rivals(), Vec::<String>::new(), "one leader per term (messages)");
+        for node in world.ids() {
+            let found = world.with_life(node, |life| life.store.checker.stats.mismatches());
+            assert_eq!(found.unwrap_or(0), 0, "replicas have equal checksums (node {node})");
+        }
         let leaders = self.leaders.wrong();
         assert_eq!(leaders, &[] as &[String], "one leader per term, one lease at a time");
         assert_eq!(self.logs.wrong(), &[] as &[String], "logs match and committed entries persist");

@@ -7,7 +7,7 @@
 //! ```text
 //! node
 //!  └─ store-1 ─┬─ log_writer, apply               essential: a crash aborts the process
-//!              ├─ snapshot                        restarted
+//!              ├─ snapshot, checker               restarted
 //!              └─ region-1 … region-n             restarted individually, from disk
 //! ```
 //! | file | subject |

@@ -27,6 +27,7 @@ use troupe_types::request::{
 };
 use troupe_types::{LogIndex, Moment, ReadCommand, RegionError, RegionId, StoreId, WriteCommand};
 
+mod check;
 mod locks;
 mod txn;
 
@@ -73,7 +74,8 @@ impl RegionService for LocalStores {
                 RegionBody::ReadAt { command, index } => {
                     store.read_at(target, command, index, deadline).await
                 }
-                RegionBody::Release => store.release(target, deadline).await,
+                RegionBody::Release { force } => store.release(target, force, deadline).await,
+                RegionBody::Check(request) => store.check(target, request, deadline).await,
                 RegionBody::Txn(command) => store.txn(target, *command, deadline).await,
                 RegionBody::SnapshotReadIndex { ranges, view } => {
                     store.snapshot_read_index(target, ranges, *view, deadline).await
@@ -185,7 +187,10 @@ impl StoreHandle {
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
-    async fn release(&self, target: RegionTarget, deadline: Moment) -> RegionResult {
+    async fn release(&self, target: RegionTarget, force: bool, deadline: Moment) -> RegionResult {
+        if !force {
+            self.refuse_diverged(target.region).await?;
+        }
         let (reply, answer) = ReplyTo::channel();
         let message = StoreMessage::ReleaseReplica { region: target.region, reply };
         let told = self.mailbox.tell_by(message, deadline);

@@ -9,6 +9,7 @@ use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
 use crate::replica::apply::executor::{ApplyStats, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
+use crate::replica::checker::{self, CheckerHandle, CheckerParts};
 use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
 use crate::replica::region_peer::core::CoreOptions;
@@ -67,6 +68,8 @@ pub struct StoreOptions {
     pub txn_threads: usize,
     /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
     pub trust: Duration,
+    /// How often the replicas of each Region compare checksums; zero means never.
+    pub check_interval: Duration,
     pub collect: CollectOptions,
 }
 
@@ -172,6 +175,7 @@ pub struct StoreHandle {
     pub oracle_time: Arc<OracleTime>,
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
+    pub checker: CheckerHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -279,6 +283,17 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let checker = CheckerParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        siblings: siblings.clone(),
+        transport: setup.transport.clone(),
+        pd: setup.pd.clone(),
+        apply: figures.clone(),
+        interval: options.check_interval,
+    };
+    let checker = checker::start(checker, entry.id);
     let parts = StoreParts {
         env: env.clone(),
         ident: ident.clone(),
@@ -325,6 +340,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         safe_point,
         oracle_time,
         scheduler,
+        checker,
         concurrency,
         deadlocks: Arc::default(),
         siblings,

@@ -292,7 +292,8 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         RegionBody::Admin(_)
         | RegionBody::Status
         | RegionBody::ReadIndex
-        | RegionBody::Release
+        | RegionBody::Release { .. }
+        | RegionBody::Check(_)
         | RegionBody::Detect(_)
         | RegionBody::LockWaits => 0,
     };

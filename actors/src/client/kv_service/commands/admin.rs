@@ -20,14 +20,17 @@ impl KvService {
         }
     }
 
-    /// Returns the quarantined replica of `region` on `store` to service.
+    /// Returns the quarantined replica of `region` on `store` to service. A replica that failed a
+    /// consistency check is released only with `force`.
     pub async fn release(
         &self,
         region: RegionId,
         store: StoreId,
+        force: bool,
         options: &CallOptions,
     ) -> Result<(), ServiceError> {
-        match self.client.send_to_replica(region, store, RegionBody::Release, options).await? {
+        let body = RegionBody::Release { force };
+        match self.client.send_to_replica(region, store, body, options).await? {
             RegionReply::Released => Ok(()),
             other => Err(ServiceError::unexpected(&other)),
         }

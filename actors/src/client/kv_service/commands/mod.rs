@@ -11,8 +11,10 @@
 //! | `locks` | locks, versions and lock waits, for operators |
 //! | `gc` | the steps of garbage collection |
 //! | `admin` | replica status and requests to PD |
+//! | `check` | consistency checks |
 //! | `traces` | records spans and gathers traces from all nodes |
 mod admin;
+mod check;
 mod gc;
 mod leases;
 mod locks;

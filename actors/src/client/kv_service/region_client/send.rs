@@ -257,7 +257,8 @@ fn is_write(body: &RegionBody) -> bool {
     match body {
         RegionBody::Write(_)
         | RegionBody::Admin(_)
-        | RegionBody::Release
+        | RegionBody::Release { .. }
+        | RegionBody::Check(_)
         | RegionBody::Session(_) => true,
         // Transaction commands are idempotent: a duplicate gets the same reply as the original.
         RegionBody::Read { .. }
@@ -287,7 +288,8 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         RegionBody::Admin(_)
         | RegionBody::Status
         | RegionBody::ReadIndex
-        | RegionBody::Release
+        | RegionBody::Release { .. }
+        | RegionBody::Check(_)
         | RegionBody::Detect(_)
         | RegionBody::Session(_)
         | RegionBody::LockWaits => true,

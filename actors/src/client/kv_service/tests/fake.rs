@@ -117,7 +117,8 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::Status => "status",
         RegionBody::ReadIndex => "read_index",
         RegionBody::ReadAt { .. } => "read_at",
-        RegionBody::Release => "release",
+        RegionBody::Release { .. } => "release",
+        RegionBody::Check(_) => "check",
         RegionBody::Txn(command) => command.name(),
         RegionBody::SnapshotReadIndex { .. } => "snapshot_read_index",
         RegionBody::Detect(_) => "detect",
@@ -165,8 +166,9 @@ impl World {
                 self.applied_by_leader += 1;
                 Ok(RegionReply::ReadIndex(LogIndex(self.applied_by_leader)))
             }
-            RegionBody::Release => Ok(RegionReply::Released),
+            RegionBody::Release { .. } => Ok(RegionReply::Released),
             RegionBody::Admin(_)
+            | RegionBody::Check(_)
             | RegionBody::Status
             | RegionBody::Txn(_)
             | RegionBody::SnapshotReadIndex { .. }

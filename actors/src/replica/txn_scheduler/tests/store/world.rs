@@ -110,6 +110,7 @@ pub(super) fn store_options() -> StoreOptions {
         read_threads: 1,
         txn_threads: 1,
         trust: Duration::from_secs(60),
+        check_interval: Duration::ZERO,
         collect: crate::replica::store::collector::CollectOptions {
             rest: Duration::from_millis(1),
             again_after: long,
