@@ -86,7 +86,11 @@ pub(crate) enum RecordRole {
     End,
 }
 
-pub(crate) fn part(record: &WriteRecord, commit_ts: Timestamp, safe_point: Timestamp) -> RecordRole {
+pub(crate) fn part(
+    record: &WriteRecord,
+    commit_ts: Timestamp,
+    safe_point: Timestamp,
+) -> RecordRole {
     if commit_ts > safe_point {
         return RecordRole::Young;
     }

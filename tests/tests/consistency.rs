@@ -137,9 +137,8 @@ fn a_diverged_replica_is_released_only_by_force_and_its_replacement_agrees() {
         assert!(refused.detail.contains(DIVERGED), "{refused}");
         assert_eq!(service.release(region, old.store, true, &options).await, Ok(()));
         assert_eq!(cluster.world.out_of_service(), []);
-        let is_found = || async {
-            cluster.check(leader, region).await.outcome() == CheckOutcome::Diverged
-        };
+        let is_found =
+            || async { cluster.check(leader, region).await.outcome() == CheckOutcome::Diverged };
         cluster.world.until("the replica to fail again", 10 * SECOND, is_found).await;
 
         let request = OperatorRequest::RemovePeer { store: old.store };
@@ -287,9 +286,8 @@ fn a_diverged_replica_is_not_merged_into_its_neighbour() {
         let merge = (before.id, RegionBody::Admin(AdminCommand::Merge { source }));
         cluster.serve(cluster.wait_for_leader(before.id).await, merge, SECOND).await.unwrap();
         let target = || cluster.world.shapes().remove(&before.id);
-        let has_ended = || {
-            target().is_some_and(|it| it.epoch != before.epoch && it.merge == Merge::None)
-        };
+        let has_ended =
+            || target().is_some_and(|it| it.epoch != before.epoch && it.merge == Merge::None);
         cluster.until("the merge to end", 10 * SECOND, has_ended).await;
         assert_eq!(target().unwrap().range, before.range);
     });

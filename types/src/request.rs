@@ -186,7 +186,10 @@ pub enum RegionReply {
     /// Reply to [`RegionBody::Check`].
     Check(CheckReply),
     /// The index of an applied check entry, and the Region's members at that index.
-    CheckApplied { index: LogIndex, peers: Vec<Peer> },
+    CheckApplied {
+        index: LogIndex,
+        peers: Vec<Peer>,
+    },
 }
 
 /// The result of a [`RegionRequest`].

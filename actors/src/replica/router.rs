@@ -9,8 +9,9 @@ use crate::runtime::cell::Mailbox;
 use crate::runtime::env::Clock;
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::{Generation, Moment, Peer, RegionId};
 
@@ -90,6 +91,8 @@ pub struct PeerHandle {
 #[derive(Default)]
 pub struct Router {
     peers: DashMap<RegionId, PeerHandle>,
+    /// The keys of `peers`, in order.
+    ids: Mutex<BTreeSet<RegionId>>,
 }
 
 impl Router {
@@ -111,6 +114,7 @@ impl Router {
 
     /// Registers an incarnation, replacing any previous one.
     pub fn install(&self, handle: PeerHandle) {
+        self.ids().insert(handle.region);
         self.peers.insert(handle.region, handle);
     }
 
@@ -120,7 +124,27 @@ impl Router {
             self.peers.remove_if(&region, |_, handle| handle.generation == generation)
         {
             handle.view.close();
+            self.ids().remove(&region);
         }
+    }
+
+    /// Returns the number of replicas.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.ids().len()
+    }
+
+    /// Returns the next Region after `cursor`, which may be any number. Ids wrap around after the
+    /// highest one in use.
+    #[must_use]
+    pub fn next_after(&self, cursor: RegionId) -> Option<RegionId> {
+        let ids = self.ids();
+        let first = cursor.get().wrapping_add(1) % ids.last()?.next().get();
+        ids.range(RegionId(first)..).next().copied()
+    }
+
+    fn ids(&self) -> MutexGuard<'_, BTreeSet<RegionId>> {
+        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns all replicas, ordered by Region id.

@@ -154,7 +154,10 @@ async fn a_consistency_check_shows_the_result_of_each_replica() {
          "checksum": "00000000000000ef", "rows": 2, "bytes": 30, "reason": "busy"},
         {"peer": 40, "store": 4, "result": "not_checked", "quarantined": false, "reason": "down"},
     ]);
-    assert_eq!(found, json!({"region": 2, "outcome": "diverged", "index": "9", "replicas": replicas}));
+    assert_eq!(
+        found,
+        json!({"region": 2, "outcome": "diverged", "index": "9", "replicas": replicas})
+    );
     let missing = send!(app, request("POST", "/v1/regions/99/consistency-check"));
     assert_eq!(missing.code(), "REGION_NOT_FOUND");
 }

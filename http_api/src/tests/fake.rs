@@ -15,9 +15,9 @@ use troupe_actors::runtime::real_env::real_env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, MemoryStore};
 use troupe_config::Config;
+use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::command::ReadCommand;
 use troupe_types::error::UnknownReason;
-use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::key::{raw_key, txn_key};
 use troupe_types::pd::{
     ClusterView, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest, PdResult,
@@ -120,7 +120,8 @@ fn checked(region: RegionId) -> RegionReply {
         Finding::Differs { checksum: sum(0xef), quarantine_error: Some("busy".to_owned()) },
         Finding::NotChecked { why: "down".to_owned() },
     ];
-    let replicas = (1..).map(|id| Peer::voter(PeerId(id * 10), StoreId(id))).zip(findings).collect();
+    let replicas =
+        (1..).map(|id| Peer::voter(PeerId(id * 10), StoreId(id))).zip(findings).collect();
     let report = CheckReport { region, index: LogIndex(9), replicas };
     RegionReply::Check(CheckReply::Report(Box::new(report)))
 }
@@ -154,8 +155,13 @@ impl Fake {
     }
 
     fn serve(&self, request: &RegionRequest) -> RegionResult {
-        let is_change =
-            matches!(request.body, RegionBody::Write(_) | RegionBody::Txn(_) | RegionBody::Release { .. } | RegionBody::Check(_));
+        let is_change = matches!(
+            request.body,
+            RegionBody::Write(_)
+                | RegionBody::Txn(_)
+                | RegionBody::Release { .. }
+                | RegionBody::Check(_)
+        );
         let Some(takes_effect) = self.lost(is_change) else { return self.serve_now(request) };
         if takes_effect {
             let _ = self.serve_now(request);

@@ -81,9 +81,8 @@ fn collect(engine: &dyn KvEngine, safe_point: u64) -> u64 {
 /// Generates the versions of three keys, one per millisecond.
 fn histories() -> impl Strategy<Value = Vec<Vec<Modify>>> {
     let versions = prop::collection::vec((0..3u8, 0..SHAPES), 0..20);
-    versions.prop_map(|all| {
-        (1..).zip(all).map(|(ms, (key, shape))| version(key, ms, shape)).collect()
-    })
+    versions
+        .prop_map(|all| (1..).zip(all).map(|(ms, (key, shape))| version(key, ms, shape)).collect())
 }
 
 proptest! {

@@ -6,6 +6,7 @@
 //! applies no more entries; other Regions continue. An entry that cannot be decoded also panics:
 //! a newer build may have written and applied it, so skipping it would make the replicas diverge.
 use super::ExpirySchedule;
+use crate::replica::checker::PinnedSnapshots;
 use crate::replica::region_peer::Waiter;
 use crate::replica::region_peer::core::members::after_entry;
 use crate::replica::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
@@ -93,7 +94,8 @@ pub struct Done {
     pub outcome: ApplyOutcome,
 }
 
-/// State that Apply shares without messages: counters and the expiry schedule of raw values.
+/// State that Apply shares without messages: counters, the expiry schedule of raw values, and the
+/// snapshots for consistency checks.
 #[derive(Debug, Default)]
 pub struct ApplyStats {
     pub commands: AtomicU64,
@@ -101,6 +103,7 @@ pub struct ApplyStats {
     /// Number of write batches.
     pub batches: AtomicU64,
     pub expiry: ExpirySchedule,
+    pub pinned: PinnedSnapshots,
 }
 
 /// Applies committed entries to the engine and tracks each Region's applied state.

@@ -33,7 +33,11 @@ fn summary(report: &CheckReport) -> String {
         Finding::Disputed(_) => '!',
         Finding::NotChecked { .. } => '?',
     };
-    format!("{} {}", report.outcome().as_str(), report.replicas.iter().map(mark).collect::<String>())
+    format!(
+        "{} {}",
+        report.outcome().as_str(),
+        report.replicas.iter().map(mark).collect::<String>()
+    )
 }
 
 /// Returns the verdict after `comparisons`, of which only the last may yield one. Garbage

@@ -56,6 +56,8 @@ pub struct Store {
     /// Regions waiting for the worker or Apply to create, remove, quarantine or release their
     /// replica. Messages that arrive in the meantime are dropped; Raft re-sends them.
     changing: BTreeSet<RegionId>,
+    /// Replicas that failed a consistency check and are on their way into quarantine.
+    diverged: BTreeMap<RegionId, quarantine::Diverged>,
     storm: Arc<Mutex<CrashRateMeter>>,
     memory: Arc<EntryMemory>,
     bootstrapped: bool,
@@ -93,6 +95,7 @@ impl Store {
             quarantined,
             starting: BTreeMap::new(),
             changing: BTreeSet::new(),
+            diverged: BTreeMap::new(),
             storm: Arc::new(Mutex::new(storm)),
             memory,
             bootstrapped,
@@ -305,6 +308,8 @@ impl Store {
     fn on_peer_ended(&mut self, region: RegionId, verdict: Verdict, cx: &mut Cx<'_, Self>) {
         self.children.remove(&region);
         let starting = self.starting.remove(&region).filter(|_| self.stopping.is_none());
+        let diverged = self.diverged.get(&region).map(|it| it.reason.clone());
+        let verdict = diverged.map_or(verdict, |reason| Verdict::Quarantined { reason });
         match (verdict, starting) {
             (Verdict::Stopped, Some((peer, _))) => self.remove_expelled(region, peer, cx),
             (Verdict::Stopped, None) => self.check_stopped(),
@@ -455,6 +460,9 @@ impl ActorBehavior for Store {
             }
             StoreMessage::PeerEnded { region, verdict } => self.on_peer_ended(region, verdict, cx),
             StoreMessage::ReleaseReplica { region, reply } => self.release(region, reply, cx),
+            StoreMessage::QuarantineReplica { region, peer, reason, reply } => {
+                self.stop_diverged(region, peer, quarantine::Diverged { reason, reply });
+            }
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
             StoreMessage::CreationDecided { region, decision } => {
                 self.on_decided(region, decision, cx)

@@ -34,6 +34,14 @@ pub enum StoreMessage {
     /// Administrator → Store: return a quarantined replica to service, and reply when it restarts. A
     /// duplicate is rejected.
     ReleaseReplica { region: RegionId, reply: ReplyTo<RegionResult> },
+    /// Checker → Store: stop and quarantine a replica that failed a consistency check, and reply once
+    /// that is durable. A duplicate is rejected.
+    QuarantineReplica {
+        region: RegionId,
+        peer: PeerId,
+        reason: String,
+        reply: ReplyTo<Result<(), RegionError>>,
+    },
     /// Node → Store: transfer leaders away, waiting at most `within`, then stop all replicas and
     /// reply.
     StopStore { within: Duration, reply: ReplyTo<()> },
@@ -62,6 +70,7 @@ impl Message for StoreMessage {
             Self::PeerStarting { .. } => ("PeerStarting", Must),
             Self::PeerEnded { .. } => ("PeerEnded", Must),
             Self::ReleaseReplica { .. } => ("ReleaseReplica", Ask),
+            Self::QuarantineReplica { .. } => ("QuarantineReplica", Must),
             Self::StopStore { .. } => ("StopStore", Must),
             Self::CreationDecided { .. } => ("CreationDecided", Must),
             Self::Bootstrapped { .. } => ("Bootstrapped", Must),

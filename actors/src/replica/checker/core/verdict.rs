@@ -64,7 +64,11 @@ pub struct Inquiry {
 impl Inquiry {
     /// Returns the result of the check, or `None` if the replicas must be compared again.
     /// `may_be_garbage` says that garbage collection could explain a difference.
-    pub fn conclude(&mut self, comparison: Comparison, may_be_garbage: bool) -> Option<CheckReport> {
+    pub fn conclude(
+        &mut self,
+        comparison: Comparison,
+        may_be_garbage: bool,
+    ) -> Option<CheckReport> {
         self.comparisons += 1;
         let mut report = comparison.judge();
         let suspects = report.replicas.iter().filter(|(_, finding)| finding.is_suspect());

@@ -14,6 +14,12 @@ use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionReply, RegionResult};
 use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
 
+/// An order to quarantine a replica that failed a consistency check.
+pub(super) struct Diverged {
+    pub reason: String,
+    pub reply: ReplyTo<Result<(), RegionError>>,
+}
+
 impl Store {
     /// Quarantines a replica that can no longer run.
     pub(super) fn quarantine(&mut self, region: RegionId, reason: String, cx: &mut Cx<'_, Self>) {
@@ -24,6 +30,24 @@ impl Store {
             // The replica crashed while it was being destroyed.
             None => store.forget_replica(region),
         });
+    }
+
+    /// Stops replica `peer`, which is quarantined once its supervision has ended. A leader stops at
+    /// once too, since it would serve wrong data during a transfer.
+    pub(super) fn stop_diverged(&mut self, region: RegionId, peer: PeerId, order: Diverged) {
+        let is_running = self.parts.router.get(region).is_some_and(|it| it.peer.id == peer);
+        let is_first = !self.diverged.contains_key(&region);
+        let Some(child) = self.children.get(&region).filter(|_| is_running && is_first) else {
+            return order.reply.send(Err(self.not_found(region)));
+        };
+        let (store, reason) = (self.parts.ident.store, &order.reason);
+        tracing::error!(%region, %store, reason, "a replica failed a consistency check");
+        child.stop();
+        self.diverged.insert(region, order);
+    }
+
+    fn not_found(&self, region: RegionId) -> RegionError {
+        RegionError::RegionNotFound { region, store: self.parts.ident.store }
     }
 
     /// Removes a quarantined replica that has left its group, according to PD or a message for its
@@ -109,6 +133,10 @@ impl Store {
 
     fn changed(&mut self, region: RegionId) {
         self.changing.remove(&region);
+        if let Some(Diverged { reply, .. }) = self.diverged.remove(&region) {
+            // The replica may have been destroyed or absorbed in the meantime.
+            reply.send(self.quarantined.get(&region).map(|_| ()).ok_or(self.not_found(region)));
+        }
         self.check_stopped();
     }
 

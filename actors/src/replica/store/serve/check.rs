@@ -40,7 +40,7 @@ impl StoreHandle {
             CheckRequest::Quarantine { peer, reason } => {
                 let (reply, answer) = ReplyTo::channel();
                 let message = StoreMessage::QuarantineReplica { region, peer, reason, reply };
-                self.mailbox.tell_by(message, deadline).map_err(|_| busy(BusyReason::Mailbox))?;
+                self.mailbox.tell(message).map_err(|_| busy(BusyReason::Mailbox))?;
                 self.await_reply(answer, deadline, Outcome::Unknown, region).await?;
                 CheckReply::Done
             }
@@ -84,7 +84,8 @@ impl StoreHandle {
         let permit = permit.map_err(|_| busy(BusyReason::ReadPool))?;
         let (reply, answer) = ReplyTo::channel();
         self.checker.worker.run(Box::new(move || {
-            let found = checksum_at(&*snapshot, (region, index), safe_point, &|| reply.is_abandoned());
+            let found =
+                checksum_at(&*snapshot, (region, index), safe_point, &|| reply.is_abandoned());
             drop((snapshot, permit));
             reply.send(Ok(found.unwrap_or_else(|error| failure::fatal(&error))));
         }));
@@ -131,5 +132,6 @@ fn checksum_at(
         }
         _ => None,
     };
-    Ok(found.map_or_else(|| CheckReply::Unable { why: NO_SNAPSHOT.to_owned() }, CheckReply::Checksum))
+    Ok(found
+        .map_or_else(|| CheckReply::Unable { why: NO_SNAPSHOT.to_owned() }, CheckReply::Checksum))
 }
