@@ -171,7 +171,7 @@ fn sample(
     Sample { name, help, kind, labels: vec![("store", store.to_owned())], value }
 }
 
-fn checks(store: &str, stats: &CheckStats) -> Vec<Sample> {
+fn consistency_checks(store: &str, stats: &CheckStats) -> Vec<Sample> {
     let help = "Comparisons in which the checksums of replicas differed, confirmed or not.";
     let mismatches = ("troupe_checksum_mismatches_total", help, SampleKind::Counter);
     let mut samples = vec![sample(store, mismatches, stats.mismatches())];
@@ -227,7 +227,7 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
             (("troupe_leaders", "Replicas that lead with a valid lease.", gauge), leaders),
         ];
         samples.extend(rows.into_iter().map(|(meta, value)| sample(&id, meta, value)));
-        samples.extend(checks(&id, &store.checker.stats));
+        samples.extend(consistency_checks(&id, &store.checker.stats));
         for (name, value) in store.health.load().iter() {
             let mut one = sample(
                 &id,
