@@ -39,6 +39,12 @@ impl Cluster {
         self.service(through).check_region(region, &options).await.unwrap()
     }
 
+    /// Returns a node whose loss disturbs neither `leader` nor PD.
+    async fn bystander(&self, leader: NodeId) -> NodeId {
+        let pd = self.wait_for_leader(SYSTEM_REGION).await;
+        self.others(leader).into_iter().find(|node| *node != pd).unwrap()
+    }
+
     fn engine(&self, node: NodeId) -> Arc<dyn KvEngine> {
         self.world.with_node(node, |node| node.disk.engine.clone())
     }
@@ -124,7 +130,7 @@ fn a_replica_that_differs_is_quarantined_even_if_it_leads() {
 fn a_diverged_replica_is_released_only_by_force_and_its_replacement_agrees() {
     in_cluster(plan(1_302), |cluster| async move {
         let (region, leader) = cluster.written().await;
-        let sick = cluster.others(leader)[0];
+        let sick = cluster.bystander(leader).await;
         let old = cluster.peer(sick, region);
         cluster.falsify(sick, 666);
         cluster.check(leader, region).await;
@@ -157,16 +163,16 @@ fn a_diverged_replica_is_released_only_by_force_and_its_replacement_agrees() {
 fn without_a_majority_nobody_is_quarantined() {
     in_cluster(plan(1_303), |cluster| async move {
         let (region, leader) = cluster.written().await;
-        let others = cluster.others(leader);
-        cluster.falsify(others[0], 666);
-        cluster.falsify(others[1], 777);
+        let absent = cluster.bystander(leader).await;
+        cluster.falsify(leader, 666);
+        cluster.falsify(absent, 777);
         assert_eq!(cluster.check(leader, region).await.outcome(), CheckOutcome::NoMajority);
 
-        cluster.falsify(others[1], 1);
-        cluster.cut_off(others[1]);
+        cluster.falsify(absent, 1);
+        cluster.cut_off(absent);
         let report = cluster.check(leader, region).await;
         assert_eq!(report.outcome(), CheckOutcome::NoMajority);
-        assert!(matches!(finding(&report, others[1]), Finding::NotChecked { .. }));
+        assert!(matches!(finding(&report, absent), Finding::NotChecked { .. }));
         assert_eq!(cluster.world.out_of_service(), []);
         assert_eq!(cluster.total(|stats| stats.checks(CheckOutcome::NoMajority)), 2);
     });
@@ -176,7 +182,7 @@ fn without_a_majority_nobody_is_quarantined() {
 fn a_replica_that_lags_or_skips_the_entry_is_not_checked() {
     in_cluster(plan(1_304), |cluster| async move {
         let (region, leader) = cluster.written().await;
-        let slow = cluster.others(leader)[0];
+        let slow = cluster.bystander(leader).await;
         let holds = cluster.world.with_node(slow, |node| node.holds.clone());
         holds.hold("apply");
         cluster.put(leader, KEY, 2).await;
@@ -226,8 +232,7 @@ fn garbage_collection_that_advances_during_a_check_raises_no_alarm() {
     in_cluster(plan, |cluster| async move {
         let key = transactions::key(0);
         let (region, leader) = cluster.locate(&key).await;
-        let pd = cluster.wait_for_leader(SYSTEM_REGION).await;
-        let eager = cluster.others(leader).into_iter().find(|node| *node != pd).unwrap();
+        let eager = cluster.bystander(leader).await;
         cluster.commit(&key).await;
         cluster.commit(&key).await;
         let before = cluster.check(leader, region).await.index;
