@@ -3,7 +3,7 @@ use crate::check::{CheckReply, CheckRequest};
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
-use crate::key::KeyRange;
+use crate::key::{Key, KeyRange};
 use crate::range_change::Child;
 use crate::region::{Peer, Region, RegionEpoch};
 use crate::txn::command::BoxedTxnResult;
@@ -95,6 +95,9 @@ pub enum RegionBody {
     /// Lists the commands waiting for locks on the Store. Returns [`RegionReply::Session`] with
     /// `Waits`.
     LockWaits,
+    /// Finds a key that divides the Region's data roughly in half. Leader only. Returns
+    /// [`RegionReply::MiddleKey`].
+    MiddleKey,
     /// Starts a consistency check or takes part in one. Returns [`RegionReply::Check`].
     Check(CheckRequest),
 }
@@ -183,6 +186,8 @@ pub enum RegionReply {
     Session(Box<SessionResult>),
     /// A transactional read was below the safe point or too far ahead of the oracle.
     ReadRefused(Box<crate::txn::TxnError>),
+    /// A stored key, or `None` if the Region holds fewer than two keys.
+    MiddleKey(Option<Key>),
     /// Reply to [`RegionBody::Check`].
     Check(CheckReply),
     /// The index of an applied check entry, and the Region's members at that index.

@@ -14,6 +14,7 @@
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
+//! | [`split_check`] | measures size and load, and asks PD for splits |
 //! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
 //! | [`checker`] | compares the checksums of a Region's replicas |
 //! | [`deadlock`] | cluster-wide deadlock detection |
@@ -25,5 +26,6 @@ pub mod ranges;
 pub mod region_peer;
 pub mod router;
 pub mod snapshot;
+pub mod split_check;
 pub mod store;
 pub mod txn_scheduler;

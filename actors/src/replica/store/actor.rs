@@ -148,6 +148,7 @@ impl Store {
                 apply: p.apply.clone(),
                 snapshots: p.snapshots.clone(),
                 scheduler: p.scheduler.clone(),
+                split_check: p.split_check.clone(),
                 transport: p.transport.clone(),
                 space: p.space.clone(),
             },
@@ -211,12 +212,9 @@ impl Store {
         }
         (self.reporting, self.has_new_reports) = (true, false);
         let mut reports: Vec<_> = std::mem::take(&mut self.reports).into_values().collect();
-        let (engine, me) = (self.parts.engine.clone(), self.me.clone());
+        let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
-            for report in &mut reports {
-                report.approximate_bytes =
-                    engine.approximate_bytes(&report.region.range.data_range());
-            }
+            reports.iter_mut().for_each(|report| split_check.measure(report));
             tell(&me, StoreMessage::RegionsMeasured { reports });
         });
     }

@@ -32,6 +32,7 @@ use troupe_types::{
 
 mod check;
 mod locks;
+mod middle;
 mod txn;
 
 #[cfg(test)]
@@ -106,6 +107,7 @@ impl LocalStores {
                 store.last_locks(target, (range, safe_point, limit), deadline).await
             }
             RegionBody::LockWaits => store.lock_waits(target, deadline).await,
+            RegionBody::MiddleKey => store.middle_key(target, deadline).await,
         }
     }
 }
@@ -202,6 +204,14 @@ impl StoreHandle {
         if handle.is_leader() && self.space.refuses(command.stores_values()) {
             return Err(RegionError::DiskFull { store: self.id });
         }
+        // A source stops as soon as it is absorbed, and a write in its mailbox would have an unknown outcome.
+        let is_frozen = handle.view.delegate().is_some_and(|it| it.region.is_frozen());
+        if is_frozen && !planted!(WritesBehindFreeze) {
+            return Err(RegionError::NotReady {
+                region: target.region,
+                why: NotReadyReason::Merging,
+            });
+        }
         let epoch = target.epoch;
         let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
@@ -241,6 +251,7 @@ impl StoreHandle {
         if let Some(refusal) = self.refuse_read(target, ts).await? {
             return Ok(RegionReply::ReadRefused(Box::new(refusal)));
         }
+        self.split_check.record_read(target.region, &handle.view.meter, &command);
         let blocking_locks = self.note_read(&command);
         let asked = (!blocking_locks.is_empty()).then(|| command.clone());
         let by_lease = match consistency {
@@ -255,6 +266,7 @@ impl StoreHandle {
             }
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
+        self.split_check.record_reply(target.region, &handle.view.meter, &reply);
         let reply = match asked {
             Some(command) => blocking_locks.merge(&command, reply),
             None => reply,

@@ -17,6 +17,7 @@ use crate::replica::region_peer::core::CoreOptions;
 use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::snapshot::folders::FoldersInUse;
+use crate::replica::split_check::{self, SplitCheckHandle, SplitCheckParts, SplitOptions};
 use crate::replica::txn_scheduler;
 use crate::replica::txn_scheduler::{
     ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
@@ -72,6 +73,7 @@ pub struct StoreOptions {
     /// How often the replicas of each Region compare checksums; zero means never.
     pub check_interval: Duration,
     pub collect: CollectOptions,
+    pub split: SplitOptions,
 }
 
 /// Garbage collection statistics since the Store started.
@@ -135,6 +137,7 @@ pub struct StoreParts {
     pub(super) log_writer: Mailbox<LogWriter>,
     pub(super) apply: Mailbox<Apply>,
     pub(super) scheduler: Port<SchedulerMessage>,
+    pub(super) split_check: SplitCheckHandle,
     pub(super) safe_point: TxnSafePoint,
     pub(super) oracle_time: Arc<OracleTime>,
     pub(super) router: Arc<Router>,
@@ -180,6 +183,7 @@ pub struct StoreHandle {
     pub oracle_time: Arc<OracleTime>,
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
+    pub split_check: SplitCheckHandle,
     pub checker: CheckerHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
@@ -300,6 +304,16 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let split_check = SplitCheckParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        engine: disks.engine.clone(),
+        pd: setup.pd.clone(),
+        worker: thread("survey", 1),
+        options: options.split,
+    };
+    let split_check = split_check::start(split_check, entry.id);
     let checker = CheckerParts {
         env: env.clone(),
         store: ident.store,
@@ -325,6 +339,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         log_writer,
         apply,
         scheduler: scheduler.port.clone(),
+        split_check: split_check.clone(),
         safe_point: safe_point.clone(),
         oracle_time: oracle_time.clone(),
         router: router.clone(),
@@ -363,6 +378,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         safe_point,
         oracle_time,
         scheduler,
+        split_check,
         checker,
         concurrency,
         deadlocks: Arc::default(),

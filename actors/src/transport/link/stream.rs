@@ -295,6 +295,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::Release { .. }
         | RegionBody::Check(_)
         | RegionBody::Detect(_)
+        | RegionBody::MiddleKey
         | RegionBody::LockWaits => 0,
     };
     BASE + body

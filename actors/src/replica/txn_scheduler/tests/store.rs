@@ -6,9 +6,11 @@ mod full_disk;
 mod hot;
 mod model;
 mod quarantine;
+mod range_changes;
 mod reads;
 mod real;
 mod snapshots;
+mod splits;
 mod world;
 
 use model::with_model;
