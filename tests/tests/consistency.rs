@@ -10,7 +10,7 @@ mod transactions;
 use cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use troupe_actors::replica::checker::CheckStats;
+use troupe_actors::replica::consistency::CheckStats;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::mvcc::keys::versioned;
 use troupe_storage::region_state::{ReplicaState, read_replica_state};

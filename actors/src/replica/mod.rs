@@ -16,10 +16,10 @@
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
 //! | [`split_check`] | measures size and load, and asks PD for splits |
 //! | [`txn_scheduler`] | runs transaction commands on the Store's leaders |
-//! | [`checker`] | compares the checksums of a Region's replicas |
+//! | [`consistency`] | compares the checksums of a Region's replicas |
 //! | [`deadlock`] | cluster-wide deadlock detection |
 pub mod apply;
-pub mod checker;
+pub mod consistency;
 pub mod deadlock;
 pub mod log_writer;
 pub mod ranges;

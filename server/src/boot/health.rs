@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use troupe_actors::jobs::gc::GcHandle;
 use troupe_actors::node::PdCaller;
-use troupe_actors::replica::checker::CheckStats;
+use troupe_actors::replica::consistency::CheckStats;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
 use troupe_http_api::{ReadyChecks, Sample, SampleKind};

@@ -36,7 +36,7 @@ pub enum StoreMessage {
     /// Administrator → Store: return a quarantined replica to service, and reply when it restarts. A
     /// duplicate is rejected.
     ReleaseReplica { region: RegionId, reply: ReplyTo<RegionResult> },
-    /// Checker → Store: stop and quarantine a replica that failed a consistency check, and reply once
+    /// ConsistencyChecker → Store: stop and quarantine a replica that failed a consistency check, and reply once
     /// that is durable. A duplicate is rejected.
     QuarantineReplica {
         region: RegionId,

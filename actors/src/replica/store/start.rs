@@ -9,7 +9,7 @@ use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
 use crate::replica::apply::executor::{ApplyStats, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
-use crate::replica::checker::{self, CheckerHandle, CheckerParts};
+use crate::replica::consistency::{self, CheckerHandle, CheckerParts};
 use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
 use crate::replica::ranges::{Holder, Phase, RangeMap, Ranges};
@@ -324,7 +324,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         apply: figures.clone(),
         interval: options.check_interval,
     };
-    let checker = checker::start(checker, entry.id);
+    let checker = consistency::start(checker, entry.id);
     let parts = |apply| StoreParts {
         env: env.clone(),
         ident: ident.clone(),

@@ -11,7 +11,7 @@ mod ranges;
 mod replicas;
 
 use super::ExpirySchedule;
-use crate::replica::checker::PinnedSnapshots;
+use crate::replica::consistency::PinnedSnapshots;
 use crate::replica::ranges::{Phase, RangeEvent, Ranges};
 use crate::replica::region_peer::Waiter;
 use crate::replica::region_peer::core::members::after_entry;

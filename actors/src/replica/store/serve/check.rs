@@ -1,6 +1,6 @@
-//! Serves the requests of a consistency check. See [`crate::replica::checker`].
+//! Serves the requests of a consistency check. See [`crate::replica::consistency`].
 use super::{Outcome, busy, refused_by};
-use crate::replica::checker::RunCheck;
+use crate::replica::consistency::RunCheck;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::store::{StoreHandle, StoreMessage};
 use crate::runtime::cell::ReplyTo;

@@ -1,6 +1,6 @@
-//! Checker: makes the replicas of a Region compare checksums, and quarantines those that differ.
+//! ConsistencyChecker: compares the replicas of a Region, and quarantines those that differ.
 //!
-//! Place: store → checker, one per Store. It checks the Regions that its Store leads, one at a
+//! Place: store → consistency, one per Store. It checks the Regions that the Store leads, one at a
 //! time. Always restarted after a crash, which loses only the check in progress.
 //! `docs/REGIONS.md` describes the protocol and why it raises no false alarms.
 //!
@@ -24,7 +24,7 @@ pub mod core;
 mod pins;
 mod run;
 
-pub use actor::{CheckStats, Checker, CheckerHandle, CheckerParts, RunCheck, start};
+pub use actor::{CheckStats, CheckerHandle, CheckerParts, ConsistencyChecker, RunCheck, start};
 pub use pins::PinnedSnapshots;
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ const MIN_DELAY: Duration = Duration::from_millis(10);
 const SWEEP: u64 = 0;
 const VISIT: u64 = 1;
 
-/// Gateway → Checker: check a Region that this Store leads, and reply with each replica's result. A
+/// Gateway → ConsistencyChecker: check a Region that this Store leads, and reply with each replica's result. A
 /// check that has started runs to its end, even if the caller stops waiting.
 #[derive(Debug)]
 pub struct RunCheck {
@@ -119,7 +119,7 @@ pub fn start(parts: CheckerParts, parent: ActorId) -> CheckerHandle {
 }
 
 /// Runs the checks of the Regions that its Store leads.
-pub struct Checker {
+pub struct ConsistencyChecker {
     parts: CheckerParts,
     stats: Arc<CheckStats>,
     /// Each request comes with its traces, since it may start in another request's turn.
@@ -129,7 +129,7 @@ pub struct Checker {
     is_visit_timer_set: bool,
 }
 
-impl Checker {
+impl ConsistencyChecker {
     fn advance(&mut self, cx: &mut Cx<'_, Self>) {
         match self.schedule.next(cx.now(), self.parts.router.count()) {
             Next::Requested((RunCheck { region, reply }, tags)) if !reply.is_abandoned() => {
@@ -186,8 +186,8 @@ impl Checker {
     }
 }
 
-impl ActorBehavior for Checker {
-    const KIND: &'static str = "checker";
+impl ActorBehavior for ConsistencyChecker {
+    const KIND: &'static str = "consistency";
     type Message = RunCheck;
 
     fn on(&mut self, request: RunCheck, cx: &mut Cx<'_, Self>) {
@@ -216,14 +216,14 @@ impl ActorBehavior for Checker {
 struct Spec {
     parts: CheckerParts,
     stats: Arc<CheckStats>,
-    slot: MailboxSlot<Checker>,
+    slot: MailboxSlot<ConsistencyChecker>,
 }
 
 impl ChildSpec for Spec {
-    type Actor = Checker;
+    type Actor = ConsistencyChecker;
 
     fn name(&self) -> String {
-        format!("store-{}/checker", self.parts.store)
+        format!("store-{}/consistency", self.parts.store)
     }
 
     /// Restarts indefinitely, since the actor holds nothing durable.
@@ -231,9 +231,9 @@ impl ChildSpec for Spec {
         Policy { restarts: u32::MAX, ..Policy::default() }
     }
 
-    fn build(&mut self, generation: Generation) -> Result<Checker, StartFailure> {
+    fn build(&mut self, generation: Generation) -> Result<ConsistencyChecker, StartFailure> {
         let CheckerParts { env, interval, .. } = &self.parts;
-        Ok(Checker {
+        Ok(ConsistencyChecker {
             parts: self.parts.clone(),
             stats: self.stats.clone(),
             schedule: Schedule::new(*interval, env.now()),
@@ -242,7 +242,7 @@ impl ChildSpec for Spec {
         })
     }
 
-    fn install(&mut self, mailbox: &Mailbox<Checker>) {
+    fn install(&mut self, mailbox: &Mailbox<ConsistencyChecker>) {
         self.slot.install(mailbox);
     }
 
