@@ -1,4 +1,5 @@
 //! Requests that a gateway sends to a Region's leader, local or remote, and their replies.
+use crate::check::{CheckReply, CheckRequest};
 use crate::command::{ReadCommand, ReadReply, WriteCommand, WriteReply};
 use crate::error::RegionError;
 use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
@@ -61,7 +62,10 @@ pub enum RegionBody {
         index: LogIndex,
     },
     /// Puts a quarantined replica back into service.
-    Release,
+    Release {
+        /// Release it even if a consistency check found that its data differs.
+        force: bool,
+    },
     /// Executes a transaction command. Returns [`RegionReply::Txn`].
     Txn(Box<TxnCommand>),
     /// Like [`RegionBody::ReadIndex`], for a transactional snapshot read at another replica. The
@@ -94,6 +98,8 @@ pub enum RegionBody {
     /// Finds a key that divides the Region's data roughly in half. Leader only. Returns
     /// [`RegionReply::MiddleKey`].
     MiddleKey,
+    /// Starts a consistency check or takes part in one. Returns [`RegionReply::Check`].
+    Check(CheckRequest),
 }
 
 /// A change to a Raft group.
@@ -116,6 +122,8 @@ pub enum AdminCommand {
     Merge { source: Box<Region> },
     /// Makes a source give up a merge that is not sealed yet, even one that it has not heard of.
     CancelMerge,
+    /// Appends a check entry. Replies with [`RegionReply::CheckApplied`].
+    Check,
 }
 
 /// One step of a membership change.
@@ -182,6 +190,13 @@ pub enum RegionReply {
     ReadRefused(Box<crate::txn::TxnError>),
     /// A stored key, or `None` if the Region holds fewer than two keys.
     MiddleKey(Option<Key>),
+    /// Reply to [`RegionBody::Check`].
+    Check(CheckReply),
+    /// The index of an applied check entry, and the Region's members at that index.
+    CheckApplied {
+        index: LogIndex,
+        peers: Vec<Peer>,
+    },
 }
 
 /// The result of a [`RegionRequest`].

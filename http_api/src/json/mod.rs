@@ -11,8 +11,10 @@
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
+//! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 pub mod bytes;
+pub mod check;
 pub mod cluster;
 mod decode_error;
 pub mod formats;

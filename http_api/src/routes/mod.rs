@@ -21,11 +21,13 @@
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
 //! | [`ranges`] | `/v1/regions/{id}/{split,merge}`, `/v1/regions/history` |
 //! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
+//! | [`check`] | `/v1/regions/{id}/consistency-check` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
 //! | [`system`], [`docs`] | health, metrics, limits, documentation |
 pub mod batch;
 pub mod boundaries;
 pub mod cas;
+pub mod check;
 pub mod cluster;
 pub mod docs;
 pub mod gc;
@@ -94,6 +96,7 @@ pub fn all() -> Vec<&'static Operation> {
         regions::OPERATIONS,
         boundaries::OPERATIONS,
         operators::OPERATIONS,
+        check::OPERATIONS,
         node::OPERATIONS,
         traces::OPERATIONS,
         system::OPERATIONS,

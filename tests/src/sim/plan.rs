@@ -100,6 +100,8 @@ pub struct Plan {
     pub drift_ppm: u64,
     /// How long superseded versions are retained.
     pub gc_life_time: Duration,
+    /// How often the replicas of each Region compare checksums; zero means never.
+    pub check_interval: Duration,
     /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
     pub crowd: u32,
     /// Minimum size of a raw value.
@@ -144,6 +146,7 @@ impl Plan {
             max_concurrent_snapshots: 2,
             drift_ppm: DRIFT_PPM,
             gc_life_time: Duration::from_secs(5),
+            check_interval: Duration::ZERO,
             crowd: 0,
             value_bytes: 0,
             space_of,
@@ -192,6 +195,7 @@ impl Plan {
                 &[plain.memory_bytes, plain.memory_bytes, plain.memory_bytes, LITTLE_MEMORY],
             ),
             reshaping: Reshaping::draw(rng),
+            check_interval: Duration::from_secs(one_of(rng, &[3, 10, 30])),
             ..plain
         }
     }
@@ -305,6 +309,7 @@ impl Plan {
             read_threads: 1,
             txn_threads: 1,
             trust: TRUST,
+            check_interval: self.check_interval,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
             split: if self.reshaping.is_automatic { EAGER_SPLITS } else { SplitOptions::NEVER },
         }

@@ -9,6 +9,7 @@ use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
 use crate::replica::apply::executor::{ApplyStats, Executor};
 use crate::replica::apply::{Apply, ApplyParts};
+use crate::replica::consistency::{self, CheckerHandle, CheckerParts};
 use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
 use crate::replica::ranges::{Holder, Phase, RangeMap, Ranges};
@@ -69,6 +70,8 @@ pub struct StoreOptions {
     pub txn_threads: usize,
     /// How long a transaction safe point from PD is trusted. Must be the same on all nodes.
     pub trust: Duration,
+    /// How often the replicas of each Region compare checksums; zero means never.
+    pub check_interval: Duration,
     pub collect: CollectOptions,
     pub split: SplitOptions,
 }
@@ -181,6 +184,7 @@ pub struct StoreHandle {
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
     pub split_check: SplitCheckHandle,
+    pub checker: CheckerHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -310,6 +314,17 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         options: options.split,
     };
     let split_check = split_check::start(split_check, entry.id);
+    let checker = CheckerParts {
+        env: env.clone(),
+        store: ident.store,
+        router: router.clone(),
+        siblings: siblings.clone(),
+        transport: setup.transport.clone(),
+        pd: setup.pd.clone(),
+        apply: figures.clone(),
+        interval: options.check_interval,
+    };
+    let checker = consistency::start(checker, entry.id);
     let parts = |apply| StoreParts {
         env: env.clone(),
         ident: ident.clone(),
@@ -364,6 +379,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         oracle_time,
         scheduler,
         split_check,
+        checker,
         concurrency,
         deadlocks: Arc::default(),
         siblings,

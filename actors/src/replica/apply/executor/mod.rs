@@ -11,10 +11,11 @@ mod ranges;
 mod replicas;
 
 use super::ExpirySchedule;
+use crate::replica::consistency::PinnedSnapshots;
 use crate::replica::ranges::{Phase, RangeEvent, Ranges};
 use crate::replica::region_peer::Waiter;
 use crate::replica::region_peer::core::members::after_entry;
-use crate::replica::region_peer::core::storage::is_range_step;
+use crate::replica::region_peer::core::storage::{is_check, is_range_step};
 use crate::replica::region_peer::core::{AppliedConfChange, ApplyOutcome, CommittedEntry};
 use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{FaultPoint, Faults};
@@ -136,7 +137,8 @@ pub struct Done {
     pub outcome: ApplyOutcome,
 }
 
-/// State that Apply shares without messages: counters and the expiry schedule of raw values.
+/// State that Apply shares without messages: counters, the expiry schedule of raw values, and the
+/// snapshots for consistency checks.
 #[derive(Debug, Default)]
 pub struct ApplyStats {
     pub commands: AtomicU64,
@@ -144,6 +146,7 @@ pub struct ApplyStats {
     /// Number of write batches.
     pub batches: AtomicU64,
     pub expiry: ExpirySchedule,
+    pub pinned: PinnedSnapshots,
 }
 
 /// Applies committed entries to the engine and tracks each Region's applied state.
@@ -243,14 +246,22 @@ impl Executor {
     }
 
     /// Adds entries to the work that will share a batch. A step of a split or merge is applied on
-    /// its own, after everything before it has been written.
+    /// its own, after everything before it has been written. A check entry ends its batch.
     fn queue(
         &mut self,
         (region, generation, mut entries): EntriesOfRegion,
         together: &mut Vec<EntriesOfRegion>,
         done: &mut Vec<Done>,
     ) {
-        while let Some(at) = entries.iter().position(|one| is_range_step(&one.entry)) {
+        let is_special = |entry: &Entry| is_range_step(entry) || is_check(entry);
+        while let Some(at) = entries.iter().position(|one| is_special(&one.entry)) {
+            if is_check(&entries[at].entry) {
+                let index = LogIndex(entries[at].entry.index);
+                together.push((region, generation, entries.drain(..=at).collect()));
+                self.entries(std::mem::take(together), done);
+                self.figures.pinned.pin(region, index, self.engine.snapshot());
+                continue;
+            }
             if at > 0 {
                 together.push((region, generation, entries.drain(..at).collect()));
             }
@@ -491,13 +502,17 @@ fn normal(
     state: &Replica,
     data: &Bytes,
     batch: &mut ApplyBatch<'_>,
-    result: impl FnMut(RegionResult),
+    mut result: impl FnMut(RegionResult),
 ) {
     if data.is_empty() {
         return;
     }
     let (epoch, commands) = match codec::decode(data) {
         Ok(EntryPayload::Writes { epoch, commands }) => (epoch, commands),
+        Ok(EntryPayload::Check) => {
+            let (index, peers) = (state.applied.next(), state.region.peers.clone());
+            return result(Ok(RegionReply::CheckApplied { index, peers }));
+        }
         Ok(EntryPayload::Range { .. }) => panic!("a split or merge step is not marked as one"),
         Err(error) => panic!("this build cannot decode the entry: {error}"),
     };

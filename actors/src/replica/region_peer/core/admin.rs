@@ -37,6 +37,7 @@ impl<W> RegionCore<W> {
                 self.propose_step(RangeChange::Split { children }, out)
             }
             AdminCommand::Merge { source } => self.merge(&source, out),
+            AdminCommand::Check => return self.propose_check(waiter, out),
             AdminCommand::CancelMerge => self.propose_step(RangeChange::Cancel, out),
         };
         let result = match refused {

@@ -70,6 +70,15 @@ pub fn is_range_step(entry: &Entry) -> bool {
     entry.context[..] == [RANGE_STEP]
 }
 
+/// Marks the entries of consistency checks.
+pub(super) const CHECK: u8 = 3;
+
+/// Returns whether the replicas compare checksums at `entry`.
+#[must_use]
+pub fn is_check(entry: &Entry) -> bool {
+    entry.context[..] == [CHECK]
+}
+
 /// Returns the context for an entry that contains writes.
 pub(super) fn entry_context(stores_values: bool) -> Vec<u8> {
     if stores_values { Vec::new() } else { vec![NO_VALUES] }
