@@ -1,5 +1,21 @@
 //! Deliberate bugs that the simulator must catch: `make mutants`. A mutant that survives all its
 //! seeds means that a fault, workload or checker is missing.
+#![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+#[path = "known_bugs/b06_read_across_a_split.rs"]
+mod b06;
+#[path = "known_bugs/b07_read_at_a_merged_source.rs"]
+mod b07;
+#[path = "known_bugs/b08_overlapping_snapshots.rs"]
+mod b08;
+#[path = "known_bugs/b10_step_undone_by_a_crash.rs"]
+mod b10;
+#[expect(dead_code, reason = "other known bugs use the rest")]
+#[path = "known_bugs/cluster.rs"]
+mod cluster;
+#[expect(dead_code, reason = "other known bugs use the rest")]
+#[path = "known_bugs/ranges.rs"]
+mod ranges;
+
 use std::time::Duration;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
@@ -9,13 +25,16 @@ use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 13] = [
+const PROMISES: [&str; 16] = [
     "is not linearizable",
     "logs match",
     "one vote per term",
     "one leader per term",
     "replicas are equal",
     "timestamps grow",
+    "entries with an old epoch took effect",
+    "a replica to survive its undone split",
+    "a frozen Region takes no write",
     "every key has one owner",
     "no replica halts without cause",
     "only injected faults cause panics",
@@ -32,6 +51,8 @@ enum World {
     Random(&'static [Kind]),
     /// Splits and merges in quick succession, with no faults other than those aimed at them.
     Reshaped(Reshaping),
+    /// One fixed interleaving, for a bug that another safeguard hides in nearly all others.
+    Script(fn()),
 }
 
 /// The base for [`World::Reshaped`].
@@ -52,6 +73,10 @@ fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
             World::Reshaped(plan) => {
                 RunOptions { rage: Duration::ZERO, reshaping: Some(plan), ..usual }
+            }
+            World::Script(script) => {
+                script();
+                return None;
             }
         };
         try_run(options).err().map(|violation| violation.verdict)
@@ -137,13 +162,14 @@ fn noop_skipped_is_caught() {
     );
 }
 
-/// Needs a new leader to take writes before it has applied its predecessor's split.
+/// Needs a new leader to take a write before it has applied its predecessor's split. The check of the
+/// write's keys hides the rest.
 #[test]
 fn epoch_unchecked_is_caught() {
     is_caught(
         Mutant::EpochUnchecked,
-        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Transfer]),
-        20,
+        World::Script(b06::a_write_that_lands_behind_a_split_has_no_effect),
+        1,
     );
 }
 
@@ -242,12 +268,12 @@ fn version_unchecked_is_caught() {
     );
 }
 
-/// Needs the source's leader to apply Absorb later than the target's leader.
+/// Needs the source's leader to renew its lease between Freeze and Absorb.
 #[test]
 fn frozen_serves_is_caught() {
     is_caught(
         Mutant::FrozenServes,
-        raw(&[Move::SplitThenMerge], &[Blow::Transfer, Blow::SlowApply]),
+        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Strand]),
         10,
     );
 }
@@ -272,20 +298,25 @@ fn parent_commit_volatile_is_caught() {
     );
 }
 
-/// Needs a message for a child to reach a Store that lags behind the split.
+/// An empty replica under a parent is usually harmless: its snapshots are refused, and it restarts
+/// after the split. It costs a replica if a crash has undone the split.
 #[test]
 fn newcomer_under_parent_is_caught() {
     is_caught(
         Mutant::NewcomerUnderParent,
-        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Strand]),
-        10,
+        World::Script(b10::a_message_for_a_child_waits_until_its_split_is_applied_again),
+        1,
     );
 }
 
-/// Needs a child's snapshot to reach a Store that still has older Regions in its place.
+/// No replica is created under another, so both snapshots must reach a Store that has neither Region.
 #[test]
 fn overlap_unchecked_is_caught() {
-    is_caught(Mutant::OverlapUnchecked, raw(Move::ALL, &[Blow::SlowApply, Blow::Strand]), 10);
+    is_caught(
+        Mutant::OverlapUnchecked,
+        World::Script(b08::overlapping_snapshots_in_one_batch_are_not_both_installed),
+        1,
+    );
 }
 
 /// Needs a Store to miss Freeze, and then to apply Absorb.
@@ -312,14 +343,10 @@ fn cancel_after_seal_is_caught() {
     is_caught(Mutant::CancelAfterSeal, raw(&[Move::SplitThenMerge], &[]), 10);
 }
 
-/// Needs a write to reach a frozen source, with the frozen epoch.
+/// Needs a write that names the frozen epoch. Clients rarely learn it, and other epochs are rejected.
 #[test]
 fn writes_behind_freeze_is_caught() {
-    is_caught(
-        Mutant::WritesBehindFreeze,
-        raw(&[Move::SplitThenMerge], &[Blow::SlowApply, Blow::Transfer]),
-        10,
-    );
+    is_caught(Mutant::WritesBehindFreeze, World::Script(b07::a_sealed_source_takes_no_write), 1);
 }
 
 /// Needs a read at the source, and a prewrite at a target that is led elsewhere, right after Absorb.

@@ -5,10 +5,12 @@
 //! parent's lease nor its read index proves that its copy of those keys is current.
 //!
 //! The tests block one node's apply thread, split, and overwrite a key at the child. Reads at that
-//! node, with every consistency level, must fail or return the new value.
+//! node, with every consistency level, must fail or return the new value. If that node becomes the
+//! parent's leader, a write that it accepts lands behind the split, and must have no effect.
 use super::cluster::{Cluster, SECOND, in_cluster, millis, plan, sleep};
-use super::ranges::{RIGHT, boundary, next};
-use troupe_types::request::Consistency;
+use super::ranges::{LEFT, RIGHT, boundary, next};
+use troupe_tests::sim::world::World;
+use troupe_types::request::{AdminCommand, Consistency};
 use troupe_types::{NodeId, Region, RegionError, SYSTEM_REGION};
 
 /// Splits while the apply thread of `slow` hangs, and changes the child's key from 1 to 2. Returns
@@ -61,5 +63,31 @@ fn a_follower_that_lags_behind_a_split_serves_no_key_of_the_child() {
         };
         assert_eq!(tokio::join!(biased; read, release).0.unwrap(), 2);
         cluster.converge().await;
+    });
+}
+
+#[test]
+pub fn a_write_that_lands_behind_a_split_has_no_effect() {
+    in_cluster(plan(1_305), |cluster| async move {
+        let (old, slow) = (NodeId(1), NodeId(2));
+        let parent = split_behind(&cluster, (old, slow)).await.id;
+        cluster.wait_for_leader(parent).await;
+        let transfer = AdminCommand::TransferLeader { to: cluster.peer(slow, parent) };
+        cluster.world.order(&cluster.shape(&World::key(LEFT)), transfer);
+        assert_eq!(cluster.wait_for_other_leader(parent, old).await, slow);
+        // The new leader's own first entry must not count as the write.
+        sleep(millis(50)).await;
+        let logged = cluster.last_index(old, parent);
+        let release = async {
+            sleep(millis(200)).await;
+            assert!(cluster.last_index(old, parent) > logged, "the write must be in the log");
+            cluster.world.with_node(slow, |node| node.holds.release("apply"));
+        };
+        let (written, ()) =
+            tokio::join!(biased; cluster.write_at(slow, parent, (LEFT, 1)), release);
+        let is_rejected = matches!(written, Err(RegionError::EpochNotMatch { .. }));
+        assert!(is_rejected, "entries with an old epoch took effect: {written:?}");
+        cluster.converge().await;
+        assert_eq!(cluster.probe(old, parent).applied(LEFT), 0);
     });
 }

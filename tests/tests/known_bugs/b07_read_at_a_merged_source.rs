@@ -3,13 +3,14 @@
 //! The source's leader can miss the end of a merge. If it still trusted its lease, it would serve
 //! keys that the target has overwritten since.
 //!
-//! The test pauses or isolates the source's leader as soon as it has applied Freeze or Seal,
+//! The first test pauses or isolates the source's leader as soon as it has applied Freeze or Seal,
 //! overwrites a key through the other nodes, and reads at the old leader the moment it runs again.
-use super::cluster::{SECOND, in_cluster, plan};
+//! The second one writes to a sealed source, whose later entries no other Store would wait for.
+use super::cluster::{SECOND, in_cluster, millis, plan, sleep};
 use super::ranges::{RIGHT, boundary};
 use troupe_tests::sim::checkers::ranges::Step;
 use troupe_types::request::Consistency;
-use troupe_types::{NodeId, SYSTEM_REGION};
+use troupe_types::{NodeId, RegionError, SYSTEM_REGION};
 
 #[test]
 fn the_old_leader_of_a_source_serves_no_stale_read() {
@@ -46,4 +47,26 @@ fn the_old_leader_of_a_source_serves_no_stale_read() {
             cluster.converge().await;
         });
     }
+}
+
+#[test]
+pub fn a_sealed_source_takes_no_write() {
+    in_cluster(plan(1_304), |cluster| async move {
+        let (old, slow) = (NodeId(1), NodeId(2));
+        let (target, source) = cluster.split(&boundary()).await;
+        cluster.lead(source, old).await;
+        cluster.lead(target, slow).await;
+        let sealed = cluster.step(Step::Seal);
+        cluster.reach(Step::Freeze).await;
+        // The target's leader does not see Seal, so the source stays.
+        cluster.world.with_node(slow, |node| node.holds.hold("apply"));
+        sealed.await;
+        sleep(millis(100)).await;
+        let written = cluster.write_at(old, source, (RIGHT, 1)).await;
+        let is_refused = matches!(written, Err(RegionError::NotReady { .. }));
+        assert!(is_refused, "a frozen Region takes no write: {written:?}");
+        cluster.world.with_node(slow, |node| node.holds.release("apply"));
+        cluster.converge().await;
+        assert_eq!(cluster.probe(old, target).applied(RIGHT), 0);
+    });
 }

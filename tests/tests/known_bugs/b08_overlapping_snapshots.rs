@@ -34,7 +34,7 @@ async fn add_learner(cluster: &Cluster, region: RegionId, store: StoreId) {
 }
 
 #[test]
-fn overlapping_snapshots_in_one_batch_are_not_both_installed() {
+pub fn overlapping_snapshots_in_one_batch_are_not_both_installed() {
     in_cluster(Plan { nodes: 4, ..plan(1_309) }, |cluster| async move {
         let whole = cluster.shape(&boundary());
         let is_free = |id: &NodeId| whole.peer_on(StoreId(id.get())).is_none();

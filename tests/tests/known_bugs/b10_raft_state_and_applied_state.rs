@@ -285,7 +285,7 @@ fn in_memory_engines_recover_from_a_crash_during_snapshot_installation() {
         memory_log.crash();
         check_snapshot((&engine, &log), folder.path(), dies_at > INTENT);
         if count <= dies_at {
-            assert_eq!(count, 6, "flush, intent, flush, data, flush, end");
+            assert_eq!(count, 7, "flush, intent, flush, data, flush, end, flush");
             return;
         }
     }

@@ -4,9 +4,10 @@
 //! then has a log but no row, and must not start afresh: it has voted and acknowledged entries. A
 //! source is back although it was absorbed, and its target needs its log to absorb it again.
 //!
-//! The tests crash nodes before their engines flush a step, and restart one without its peers.
-use super::cluster::{SECOND, in_cluster, plan};
-use super::ranges::{RIGHT, boundary};
+//! The tests crash nodes before their engines flush a step, and restart one without its peers or with
+//! a blocked apply thread.
+use super::cluster::{SECOND, in_cluster, millis, plan, sleep};
+use super::ranges::{LEFT, RIGHT, boundary};
 use troupe_storage::engine::KvEngine;
 use troupe_storage::raft_log::RaftLog;
 use troupe_tests::sim::checkers::ranges::Step;
@@ -52,6 +53,33 @@ fn a_child_whose_split_was_undone_keeps_its_log_and_vote() {
 }
 
 #[test]
+pub fn a_message_for_a_child_waits_until_its_split_is_applied_again() {
+    in_cluster(plan(1_322), |cluster| async move {
+        let (world, slow) = (&cluster.world, NodeId(3));
+        world.with_node(slow, |node| node.holds.hold("chores"));
+        let (_, child) = cluster.split(&boundary()).await;
+        // A follower persists a commit index along with later entries.
+        for value in 1..=5 {
+            cluster.put(NodeId(1), RIGHT, value).await;
+            sleep(millis(20)).await;
+        }
+        world.ids().into_iter().for_each(|node| world.crash(node, 0));
+        assert!(!cluster.holds(slow, child), "the crash must undo the split");
+        let holds = world.with_node(slow, |node| node.holds.clone());
+        holds.release_all();
+        holds.hold("apply");
+        world.ids().into_iter().for_each(|node| world.start(node));
+        cluster.wait_for_leader(child).await;
+        sleep(SECOND).await;
+        holds.release_all();
+        let is_back = || cluster.holds(slow, child);
+        cluster.until("a replica to survive its undone split", 5 * SECOND, is_back).await;
+        cluster.converge().await;
+        assert_eq!(cluster.probe(slow, child).applied(RIGHT), 5);
+    });
+}
+
+#[test]
 fn a_source_keeps_its_log_until_its_merge_is_durable() {
     in_cluster(plan(1_321), |cluster| async move {
         let world = &cluster.world;
@@ -66,7 +94,7 @@ fn a_source_keeps_its_log_until_its_merge_is_durable() {
         let is_absorbed = || world.ids().into_iter().all(|id| !cluster.holds(id, source));
         cluster.until("all Stores to absorb the source", SECOND, is_absorbed).await;
         // Anything that the merge sent to the log writer is durable before this write is.
-        cluster.put(NodeId(1), super::ranges::LEFT, 1).await;
+        cluster.put(NodeId(1), LEFT, 1).await;
         for id in world.ids() {
             world.crash(id, 0);
             world.with_node(id, |node| node.holds.release("chores"));

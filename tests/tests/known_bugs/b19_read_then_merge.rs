@@ -9,6 +9,7 @@
 use super::cluster::{SECOND, in_cluster, millis, plan, sleep};
 use super::transactions::{key, lock, prewrite};
 use troupe_tests::sim::checkers::ranges::Step;
+use troupe_tests::sim::filters::Verdict;
 use troupe_types::txn::session::{OneShot, TxnOp};
 use troupe_types::txn::{PessimisticAction, Prewrite, TxnCommand};
 use troupe_types::{NodeId, SYSTEM_REGION};
@@ -23,16 +24,22 @@ fn b19_no_commit_below_what_was_read_at_the_source() {
             for (region, node) in [(target, 1), (source, 2), (SYSTEM_REGION, 3)] {
                 cluster.lead(region, NodeId(node)).await;
             }
+            // Each leader must have heard from its followers.
+            sleep(SECOND).await;
             let start_ts = cluster.timestamp().await;
             let absorbed = cluster.step(Step::Absorb);
             let expects = cluster.step(Step::Expect);
-            cluster.world.with_node(NodeId(2), |node| node.holds.hold("apply"));
+            // The source serves until its leader's Store has seen Expect.
+            let unseen = cluster.world.net.add_filter(move |seen| {
+                let is_held_back = seen.region == target && seen.link.1 == NodeId(2);
+                if is_held_back { Verdict::Drop } else { Verdict::Deliver }
+            });
             cluster.begin_merge(&keys[0]);
             expects.await;
             // The target asks for a timestamp after Expect too, so the read must come later.
             sleep(millis(100)).await;
             let (before, read_ts) = cluster.values(NodeId(2), &keys, None).await;
-            cluster.world.with_node(NodeId(2), |node| node.holds.release("apply"));
+            cluster.world.net.remove_filter(unseen);
             absorbed.await;
             let command = Prewrite {
                 async_commit: Some(Vec::new()),

@@ -223,14 +223,20 @@ impl Cluster {
         let (world, start) = (&self.world, Instant::now());
         let is_current = |key| self.shape(&World::key(key)).merge == Merge::None;
         while !(world.unsettled().is_empty() && [LEFT, RIGHT].into_iter().all(is_current)) {
+            self.check_owners();
             assert!(start.elapsed() < 180 * SECOND, "unsettled: {:#?}", world.unsettled());
             sleep(millis(50)).await;
         }
-        assert_eq!(world.rows.watch().wrong(), &[] as &[String]);
+        self.check_owners();
         assert_eq!(world.out_of_service(), Vec::new());
         assert_eq!(world.net.rivals(), Vec::<String>::new());
         assert_eq!(world.net.double_votes(), Vec::<String>::new());
         assert_eq!(differences(&world.replicas()), Vec::<String>::new());
+    }
+
+    fn check_owners(&self) {
+        let wrong = self.world.rows.watch().wrong().to_vec();
+        assert_eq!(wrong, Vec::<String>::new(), "every key has one owner");
     }
 
     /// Settles, and waits until all replicas of each Region have the same data.

@@ -4,7 +4,8 @@
 //! * A Region keeps its start key. Its id and version determine its range and its part in a merge,
 //!   and a sealed Region never changes again.
 //! * No two Regions own a key at the same version, and no write lowers the version of a key's holder.
-//! * At most one leader serves a key, and never at a lower version than an earlier leader did.
+//! * At most one leader serves a key, and never at a lower version than an earlier leader did. A frozen
+//!   Region serves none.
 //! * PD's routes do not overlap.
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::{KeyRange, Merge, Region, RegionId, StoreId};
@@ -139,6 +140,9 @@ impl RangeWatch {
 
     /// Checks a descriptor whose leader holds a lease right now.
     pub fn leased(&mut self, now: &Region) {
+        if now.is_frozen() {
+            return self.tell(format!("{} is served although it is frozen", brief(now)));
+        }
         let is_same =
             |other: &Region| (other.id, other.epoch.version) == (now.id, now.epoch.version);
         let is_later = |other: &&Region| {

@@ -94,6 +94,13 @@ fn a_parent_that_serves_after_its_child_is_found() {
 }
 
 #[test]
+fn a_frozen_region_that_serves_is_found() {
+    let mut watch = RangeWatch::default();
+    watch.leased(&Region { merge: Merge::Frozen(HANDOVER), ..region(3, "mz", 3) });
+    assert_finds(&watch, "although it is frozen");
+}
+
+#[test]
 fn routes_may_have_gaps_but_no_overlap() {
     let mut watch = RangeWatch::default();
     watch.routed(&[region(2, "ac", 2), region(3, "mp", 2), region(4, "pz", 2)]);
