@@ -119,7 +119,7 @@ fn try_seeds(mutant: Mutant, world: World, within: u64) {
 }
 
 /// Needs a read at a partitioned leader, in the second between its lease expiring and its stepping
-/// down, of a key that another client has since overwritten. Caught at seed 134.
+/// down, of a key that another client has since overwritten.
 #[test]
 fn lease_unchecked_is_caught() {
     is_caught(
@@ -142,7 +142,7 @@ fn send_before_persist_is_caught() {
 }
 
 /// Needs a delayed response to an earlier round to reach a deposed leader that can receive from only
-/// one node and still believes it leads. Caught at seed 16.
+/// one node and still believes it leads.
 #[test]
 fn read_context_reused_is_caught() {
     is_caught(
@@ -152,7 +152,7 @@ fn read_context_reused_is_caught() {
     );
 }
 
-/// Needs a read between an election and the term's first commit. Caught at seeds 4, 7, 13 and 42.
+/// Needs a read between an election and the term's first commit.
 #[test]
 fn noop_skipped_is_caught() {
     is_caught(
@@ -180,7 +180,7 @@ fn vote_forgotten_is_caught() {
 }
 
 /// Needs a replica to crash and restart while a slow disk is still working for its previous
-/// incarnation. Caught at seeds 15 and 19.
+/// incarnation.
 #[test]
 fn fence_forgotten_is_caught() {
     is_caught(
@@ -192,61 +192,58 @@ fn fence_forgotten_is_caught() {
 
 /// Needs this sequence: a coordinator takes its timestamp, a client reads at a later one, the leader
 /// changes, and the coordinator's prewrite is the first to choose a commit timestamp on the new
-/// leader. Slow coordinators (`sim/txn/slow.rs`) provoke it. Caught at seed 5.
+/// leader. Slow coordinators (`sim/txn/slow.rs`) provoke it.
 #[test]
 fn max_ts_not_synced_is_caught() {
     is_caught(Mutant::MaxTsNotSynced, World::Random(&[Kind::Transfer, Kind::Heal]), 25);
 }
 
 /// Needs part of a transaction to arrive after its locks expired and another client rolled it back.
-/// Caught at seed 4.
 #[test]
 fn rollback_unprotected_is_caught() {
     is_caught(Mutant::RollbackUnprotected, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
 }
 
 /// Needs a reader to push a transaction that has its commit timestamp but has not yet committed.
-/// Caught at seeds 2 and 5.
 #[test]
 fn commit_below_min_is_caught() {
     is_caught(Mutant::CommitBelowMin, World::Random(&[Kind::Heal, Kind::NetConditions]), 25);
 }
 
 /// Needs a leader to be deposed with several entries in flight, be re-elected before all of them are
-/// overwritten, and commit new entries up to the last old index. Caught at seed 23.
+/// overwritten, and commit new entries up to the last old index.
 #[test]
 fn fate_by_index_is_caught() {
     is_caught(Mutant::FateByIndex, World::Random(&[Kind::Comeback, Kind::Heal]), 100);
 }
 
-/// Needs a snapshot transfer to outlast the log truncation interval under load. Caught at seed 7.
+/// Needs a snapshot transfer to outlast the log truncation interval under load.
 #[test]
 fn snapshots_outrun_is_caught() {
     is_caught(Mutant::SnapshotsOutrun, World::Random(&[]), 50);
 }
 
-/// Needs a snapshot to lose a file before it is installed. Caught at seed 1.
+/// Needs a snapshot to lose a file before it is installed.
 #[test]
 fn files_unchecked_is_caught() {
     is_caught(Mutant::FilesUnchecked, World::Random(&[Kind::CorruptSnapshot, Kind::Heal]), 50);
 }
 
 /// Needs a pessimistic transaction to read a list without locking it, and another transaction to
-/// append to the list first. Caught at seed 3.
+/// append to the list first.
 #[test]
 fn reads_forgotten_is_caught() {
     is_caught(Mutant::ReadsForgotten, World::Random(&[Kind::Heal]), 25);
 }
 
 /// Needs a prewrite to be repeated after its commit, while another transaction holds the key.
-/// Caught at seed 1.
 #[test]
 fn commit_overlooked_is_caught() {
     is_caught(Mutant::CommitOverlooked, World::Random(&[Kind::Heal]), 25);
 }
 
 /// Needs an auditor to read one list without a lock and then lock others, while another transaction
-/// appends to both. Caught at seed 3.
+/// appends to both.
 #[test]
 fn readers_unvalidated_is_caught() {
     is_caught(Mutant::ReadersUnvalidated, World::Random(&[Kind::Heal]), 25);
