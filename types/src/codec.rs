@@ -5,13 +5,15 @@
 use postcard::ser_flavors::Flavor;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The only format so far.
-const FORMAT: u8 = 1;
+/// Format 1 predates splits and merges. It was never released, and cannot be read.
+const FORMAT: u8 = 2;
 
-/// A decoding error. The input is corrupt or was written by a newer build.
+/// A decoding error. The input is corrupt or was written by another build.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    #[error("unknown format {found} (this build reads {FORMAT}); was it written by a newer build?")]
+    #[error(
+        "unknown format {found} (this build reads {FORMAT}); was it written by an older or newer build?"
+    )]
     UnknownFormat { found: u8 },
     #[error("empty input")]
     Empty,

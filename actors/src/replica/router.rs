@@ -96,6 +96,12 @@ impl PeerHandle {
         let leader = self.view.delegate().and_then(|delegate| delegate.leader);
         leader.is_some_and(|leader| leader.id == self.peer.id)
     }
+
+    /// Returns whether the replica cannot apply an entry.
+    #[must_use]
+    pub fn is_halted(&self) -> bool {
+        self.view.delegate().is_some_and(|delegate| delegate.halted)
+    }
 }
 
 /// The replicas on a Store that currently accept messages.

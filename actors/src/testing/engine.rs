@@ -28,6 +28,7 @@ pub struct FaultyEngine {
     pub steps_left: Mutex<u32>,
     then: InjectedFailure,
     refusals: AtomicU32,
+    flushes: AtomicU32,
     freed: Mutex<Vec<KeyRange>>,
     /// Written at the start of the next export, after its view was taken.
     pub during_export: Mutex<Option<WriteBatch>>,
@@ -50,6 +51,7 @@ impl FaultyEngine {
             steps_left: Mutex::new(steps),
             then,
             refusals: AtomicU32::new(0),
+            flushes: AtomicU32::new(0),
             freed: Mutex::default(),
             during_export: Mutex::default(),
             is_huge: AtomicBool::new(false),
@@ -59,6 +61,11 @@ impl FaultyEngine {
     /// Returns how many calls have failed with `DiskFull`.
     pub fn refusals(&self) -> u32 {
         self.refusals.load(Ordering::SeqCst)
+    }
+
+    /// Returns how many flushes have found free space.
+    pub fn flushes(&self) -> u32 {
+        self.flushes.load(Ordering::SeqCst)
     }
 
     /// Returns the ranges whose files were removed.
@@ -113,6 +120,7 @@ impl KvEngine for FaultyEngine {
         if self.is_stalled() {
             return self.check_space();
         }
+        self.flushes.fetch_add(1, Ordering::SeqCst);
         self.inner.make_durable()
     }
 

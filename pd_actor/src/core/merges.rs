@@ -134,6 +134,10 @@ impl Serving {
         if right.region.merge.handover().is_some_and(|handover| handover.target == target) {
             return Ok(());
         }
+        // The leaders may already be carrying it out, and only a replica that is down stops them.
+        if operator.is_sent && left.down.is_empty() && right.down.is_empty() {
+            return Ok(());
+        }
         if operator.origin != Origin::Manual && !self.are_small(target, source) {
             return conflict(source, "the result would no longer be small and idle");
         }
@@ -218,10 +222,11 @@ impl Serving {
         }
         self.operators.cancel(source, format!("the Region was merged into Region {target}"));
         self.placement.forget(source);
-        self.drop_split_order(boundary);
-        self.unpin(boundary);
-        // A late report can bring the source back for a new PD leader.
+        // A late report can bring the source back for a new PD leader, and another Region may
+        // start at the boundary by now.
         if !self.remembers_merge(source) {
+            self.drop_split_order(boundary);
+            self.unpin(boundary);
             turn.note(format!("Region {target} has absorbed Region {source}"));
             let boundary = abridged(boundary);
             self.record(target, RangeEventKind::Merge { source, boundary, cause }, turn);

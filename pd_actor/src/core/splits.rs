@@ -29,6 +29,8 @@ pub struct SplitOrder {
     pub parent: Region,
     children: Vec<Child>,
     cause: SplitCause,
+    /// An earlier order for the same epoch may be applied instead, and may have the same first key.
+    has_rival: bool,
 }
 
 impl SplitOrder {
@@ -39,6 +41,8 @@ impl SplitOrder {
     /// Returns whether `region` shows that the parent has left the epoch of the order.
     fn is_decided_by(&self, region: &Region) -> bool {
         match region.id == self.parent.id {
+            // Only a child can tell which of the two was applied.
+            true if self.has_rival && self.has_produced(region) => false,
             true => self.parent.epoch.is_stale(region.epoch),
             false => {
                 self.parent.range.contains(&region.range.start)
@@ -151,6 +155,7 @@ impl Serving {
             }
             _ => {}
         }
+        let has_rival = earlier.is_some();
         let peers = u32::try_from(parent.peers.len()).expect("invariant: few replicas");
         let child = |start| {
             let id = self.take_ids(1 + peers);
@@ -161,6 +166,7 @@ impl Serving {
             parent: parent.clone(),
             children: keys.into_iter().map(child).collect(),
             cause,
+            has_rival,
         }
     }
 

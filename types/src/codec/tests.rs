@@ -11,7 +11,7 @@ fn encoding_round_trips() {
 #[test]
 fn invalid_bytes_are_rejected() {
     assert!(matches!(decode::<u64>(&[]), Err(CodecError::Empty)));
-    assert!(matches!(decode::<u64>(&[2, 1]), Err(CodecError::UnknownFormat { found: 2 })));
+    assert!(matches!(decode::<u64>(&[1, 1]), Err(CodecError::UnknownFormat { found: 1 })));
     assert!(matches!(decode::<u64>(&[FORMAT]), Err(CodecError::Malformed { .. })));
     // A length prefix larger than the input must not be trusted.
     let huge = [FORMAT, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F];

@@ -1,11 +1,11 @@
-//! The Apply actor. See `mod.rs` for an overview; the logic is in `core.rs` and `executor.rs`.
+//! The Apply actor. See `mod.rs` for an overview; the logic is in `core.rs` and `executor/`.
 use super::ApplyMessage;
 use super::core::{ApplyCore, Input, Output};
 use super::executor::{Done, Executor, SharedExecutor, Task};
 use super::install::{InstallError, Installation, install, replace};
 use super::removal::remove;
 use super::traces::RoundTraces;
-use crate::replica::ranges::RangeEvent;
+use crate::replica::ranges::Ranges;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::Router;
 use crate::replica::snapshot::folders::{self, FoldersInUse, Hold};
@@ -63,6 +63,7 @@ pub struct ApplyParts {
 pub struct Apply {
     core: ApplyCore<Task, Job, ReplyTo<()>>,
     executor: SharedExecutor,
+    ranges: Ranges,
     engine: Arc<dyn KvEngine>,
     thread: Arc<dyn Worker>,
     installer: Arc<dyn Worker>,
@@ -83,6 +84,7 @@ impl Apply {
             parts;
         Self {
             core: ApplyCore::default(),
+            ranges: executor.ranges().clone(),
             executor: SharedExecutor::new(executor),
             engine,
             thread,
@@ -114,8 +116,7 @@ impl Apply {
         self.installer.run(essential("the installation of a snapshot", move || {
             let run = if job.is_checked { replace } else { install };
             let result = run(engine.as_ref(), &executor, &job.installation);
-            let events = executor.lock().take_events();
-            let sent = me.tell(ApplyMessage::InstallEnded { job, result, events });
+            let sent = me.tell(ApplyMessage::InstallEnded { job, result });
             assert!(sent.is_ok(), "Apply outlives its threads' work");
         }));
     }
@@ -167,13 +168,10 @@ impl Apply {
             let engine = (me.entry().as_ref(), "engine");
             let write = OpenSpan::begin(me.env(), &traces, SpanKind::EngineWrite, "write", engine)
                 .map(|write| write.queued_at(queued));
-            let mut executor = executor.lock();
-            let done = executor.run(tasks);
-            let round = ApplyMessage::RoundDone { done, events: executor.take_events() };
-            drop(executor);
+            let done = executor.lock().run(tasks);
             let tags = trace::tags_of(write.as_ref());
             drop(write);
-            let is_sent = trace::with_tags(tags, || me.tell(round).is_ok());
+            let is_sent = trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(done)).is_ok());
             assert!(is_sent, "Apply outlives its thread's work");
         }));
     }
@@ -187,7 +185,8 @@ impl Apply {
         }
     }
 
-    fn tell_store(&self, events: Vec<RangeEvent>) {
+    fn tell_store(&self) {
+        let events = self.ranges.lock().take_events();
         if !events.is_empty() {
             self.store.cast(StoreMessage::RangesChanged(events));
         }
@@ -234,11 +233,11 @@ impl ActorBehavior for Apply {
                 self.step(Input::Job(region, Job::Remove(job)));
             }
             ApplyMessage::FenceApply { region, reply } => self.step(Input::Fence(region, reply)),
-            ApplyMessage::RoundDone { done, events } => {
+            ApplyMessage::RoundDone(done) => {
                 self.on_round_done(done);
-                self.tell_store(events);
+                self.tell_store();
             }
-            ApplyMessage::InstallEnded { job, result, events } => {
+            ApplyMessage::InstallEnded { job, result } => {
                 match result {
                     Ok(()) => self.on_installed(job),
                     Err(InstallError::Unusable(why)) => self.on_unusable(job, &why),
@@ -246,7 +245,7 @@ impl ActorBehavior for Apply {
                         self.wait_for_space(Job::Install(Install { is_checked: true, ..job }), cx);
                     }
                 }
-                self.tell_store(events);
+                self.tell_store();
             }
             ApplyMessage::RemovalEnded { job, is_done: true } => {
                 self.step(Input::JobDone(job.region, None));

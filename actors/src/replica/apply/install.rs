@@ -81,9 +81,7 @@ pub fn replace(
     executor: &SharedExecutor,
     task: &Installation,
 ) -> Result<(), InstallError> {
-    // Flush before each write, because on a full disk a flush fails but a write would block.
-    engine.make_durable()?;
-    let claimed = executor.lock().begin_install(task);
+    let claimed = executor.lock_unless_full(engine)?.begin_install(task);
     if matches!(claimed, Err(InstallError::Unusable(_))) {
         folders::remove(&task.folder);
     }
@@ -93,8 +91,7 @@ pub fn replace(
     // `make crash` watches for this log line.
     tracing::info!(%region, %index, "replacing the old data with a snapshot");
     engine.replace_range(&keys.data_range(), &task.files())?;
-    engine.make_durable()?;
-    executor.lock().finish_install(task)?;
+    executor.lock_unless_full(engine)?.finish_install(task)?;
     engine.make_durable()?;
     folders::remove(&task.folder);
     Ok(())

@@ -3,7 +3,6 @@
 use super::actor::{Install, Removal};
 use super::executor::{Done, Task};
 use super::install::{InstallError, Installation};
-use crate::replica::ranges::RangeEvent;
 use crate::runtime::cell::Delivery::{self, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use troupe_types::{Generation, PeerId, RegionId};
@@ -21,9 +20,9 @@ pub enum ApplyMessage {
     /// Supervisor → Apply: reply once the Region has no work queued or in progress.
     FenceApply { region: RegionId, reply: ReplyTo<()> },
     /// Apply thread → Apply: the round has finished.
-    RoundDone { done: Vec<Done>, events: Vec<RangeEvent> },
+    RoundDone(Vec<Done>),
     /// Installer thread → Apply: the installation finished, or the disk is full.
-    InstallEnded { job: Install, result: Result<(), InstallError>, events: Vec<RangeEvent> },
+    InstallEnded { job: Install, result: Result<(), InstallError> },
     /// Installer thread → Apply: a replica's data was removed, or the disk is full.
     RemovalEnded { job: Removal, is_done: bool },
 }
@@ -38,7 +37,7 @@ impl Message for ApplyMessage {
             Self::InstallSnapshot { .. } => ("InstallSnapshot", Must),
             Self::DestroyData { .. } => ("DestroyData", Must),
             Self::FenceApply { .. } => ("FenceApply", Must),
-            Self::RoundDone { .. } => ("RoundDone", Must),
+            Self::RoundDone(_) => ("RoundDone", Must),
             Self::InstallEnded { .. } => ("InstallEnded", Must),
             Self::RemovalEnded { .. } => ("RemovalEnded", Must),
         }

@@ -18,12 +18,11 @@ pub fn remove(
     region: RegionId,
     peer: PeerId,
 ) -> Result<(), StorageError> {
-    // On a full disk a flush fails, whereas a write would block.
-    engine.make_durable()?;
-    let Some((keys, tombstone)) = executor.lock().begin_removal(region, peer) else {
-        return engine.make_durable();
-    };
+    let mut executor = executor.lock_unless_full(engine)?;
+    let (held, ranges) = (executor.begin_removal(region, peer), executor.ranges().clone());
+    drop(executor);
+    let Some((keys, tombstone)) = held else { return engine.make_durable() };
     engine.remove_range(&keys.data_range(), tombstone)?;
-    executor.lock().finish_removal(region);
+    ranges.lock().remove(region);
     Ok(())
 }

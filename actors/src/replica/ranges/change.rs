@@ -1,5 +1,6 @@
 //! The steps of splits and merges as pure functions over a Region descriptor. A step depends only on
 //! its entry and the Region's own descriptor, so every replica reaches the same result.
+use std::collections::BTreeSet;
 use troupe_types::range_change::{Child, Handover, MAX_SPLIT_KEYS, RangeChange};
 use troupe_types::{KeyRange, LogIndex, Merge, Peer, PeerRole, Region, SYSTEM_REGION};
 
@@ -32,12 +33,15 @@ fn split_refusal(parent: &Region, children: &[Child]) -> Option<&'static str> {
     let (Some(first), Some(last)) = (children.first(), children.last()) else {
         return Some("no split keys were given");
     };
+    let ids: BTreeSet<_> = children.iter().map(|child| child.id).chain([parent.id]).collect();
     if children.len() > MAX_SPLIT_KEYS {
         Some("too many split keys were given")
     } else if first.start <= parent.range.start || !parent.range.contains(&last.start) {
         Some("a split key is not inside the Region")
     } else if !children.is_sorted_by(|a, b| a.start < b.start) {
         Some("the split keys are not in ascending order")
+    } else if ids.len() <= children.len() {
+        Some("every Region needs an id of its own")
     } else if children.iter().any(|child| child.peers.len() != parent.peers.len()) {
         Some("a new Region needs one replica id for each of its parent's replicas")
     } else {

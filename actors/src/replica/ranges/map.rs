@@ -2,6 +2,7 @@
 //!
 //! All Regions of a Store share one engine, so a key must never have two holders: one would
 //! overwrite or delete the other's data.
+use super::RangeEvent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use troupe_types::{Key, KeyRange, Merge, Region, RegionId};
@@ -43,6 +44,17 @@ pub struct RangeMap {
     by_start: BTreeMap<Key, RegionId>,
     /// The holders that take part in a merge.
     merging: BTreeSet<RegionId>,
+    /// What the Store has yet to be told, oldest first.
+    events: Vec<RangeEvent>,
+}
+
+impl Neighbours {
+    /// Returns whether the left neighbour is waiting to absorb `region`.
+    #[must_use]
+    pub fn expect(&self, region: RegionId) -> bool {
+        let merge = self.left.as_ref().map(|left| left.merge);
+        matches!(merge, Some(Merge::Expecting { source, .. }) if source == region)
+    }
 }
 
 impl Holder {
@@ -86,6 +98,16 @@ impl RangeMap {
         if let Some(holder) = self.holders.get_mut(&region) {
             holder.phase = phase;
         }
+    }
+
+    /// Records an event for the Store.
+    pub fn announce(&mut self, event: RangeEvent) {
+        self.events.push(event);
+    }
+
+    /// Takes the events since the last call.
+    pub fn take_events(&mut self) -> Vec<RangeEvent> {
+        std::mem::take(&mut self.events)
     }
 
     /// Returns the holder of `region`, unless it has no data here.

@@ -15,7 +15,7 @@ pub use map::{Holder, Neighbours, Phase, RangeMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use troupe_types::RegionId;
 
-/// A Store's [`RangeMap`]. Only Apply's executor changes it.
+/// A Store's [`RangeMap`]. Only Apply changes it.
 #[derive(Clone, Debug, Default)]
 pub struct Ranges(Arc<Mutex<RangeMap>>);
 

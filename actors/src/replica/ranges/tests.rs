@@ -42,6 +42,7 @@ fn invalid_splits_are_refused() {
         assert!(refusal(&parent, &split(starts)).is_some(), "{starts:?}");
     }
     assert!(refusal(&region(1, ("b", "y"), 3), &split(&["g"])).is_some(), "the system Region");
+    assert!(refusal(&region(20, ("b", "y"), 3), &split(&["g"])).is_some(), "the parent's id");
     parent.peers.pop();
     assert!(refusal(&parent, &split(&["g"])).is_some(), "too many replica ids");
 }

@@ -8,7 +8,7 @@ mod ranges;
 
 use super::chores;
 use super::collector::Collector;
-use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable};
+use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
@@ -210,8 +210,8 @@ impl Store {
         if self.reports.is_empty() || self.reporting {
             return;
         }
-        (self.reporting, self.has_new_reports) = (true, false);
-        let mut reports: Vec<_> = std::mem::take(&mut self.reports).into_values().collect();
+        let mut reports = one_call(self.reports.extract_if(.., |_, _| true).map(|(_, it)| it));
+        (self.reporting, self.has_new_reports) = (true, !self.reports.is_empty());
         let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
             reports.iter_mut().for_each(|report| split_check.measure(report));

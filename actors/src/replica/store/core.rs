@@ -1,9 +1,10 @@
 //! A Store's pure decision logic.
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::{Moment, PeerId, RegionId, SYSTEM_REGION, Term};
+use troupe_types::{Moment, PeerId, RegionId, SYSTEM_REGION, Term, codec};
 
 /// A periodic task of a Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,6 +170,18 @@ impl EarlyMessages {
     pub fn expire(&mut self, now: Moment, limit: Duration) {
         self.0.retain(|_, (_, since)| now.since(*since) < limit);
     }
+}
+
+/// Takes as many of `items` as fit in one call to PD. They contain keys, which may be long.
+pub fn one_call<T: Serialize>(mut items: impl Iterator<Item = T>) -> Vec<T> {
+    const MAX_BYTES: usize = 1 << 20;
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    while bytes < MAX_BYTES {
+        let Some(item) = items.next() else { break };
+        bytes += codec::encoded_bytes(&item);
+        taken.push(item);
+    }
+    taken
 }
 
 /// The recipient of a message, relative to the Region's replica on this Store.

@@ -204,7 +204,7 @@ impl StoreHandle {
         if handle.is_leader() && self.space.refuses(command.stores_values()) {
             return Err(RegionError::DiskFull { store: self.id });
         }
-        // A source stops as soon as it is absorbed, and a write in its mailbox would have an unknown outcome.
+        // A source stops once it is absorbed, and a write in its mailbox would go unanswered.
         let is_frozen = handle.view.delegate().is_some_and(|it| it.region.is_frozen());
         if is_frozen && !planted!(WritesBehindFreeze) {
             return Err(RegionError::NotReady {
@@ -224,7 +224,9 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        let request = |waiter| PeerMessage::AdminRequest { command, planned_for: None, waiter };
+        // A late duplicate of a split could reuse the id of a Region that has been merged since.
+        let planned_for = matches!(command, AdminCommand::Split { .. }).then_some(target.epoch);
+        let request = |waiter| PeerMessage::AdminRequest { command, planned_for, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 

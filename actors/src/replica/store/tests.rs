@@ -228,6 +228,14 @@ fn early_messages_are_limited_in_number_size_and_age() {
     assert_eq!((early.take(RegionId(1)), early.take(RegionId(2))), (Some(to(1, 20)), None));
 }
 
+/// Regression: the reports of thousands of Regions with long keys exceeded the size of a message.
+#[test]
+fn a_call_to_pd_is_limited_in_bytes_and_drops_nothing() {
+    let mut items = std::iter::repeat_n(vec![0_u8; 16 << 10], 100);
+    assert_eq!(super::core::one_call(items.by_ref()).len(), 64);
+    assert_eq!(super::core::one_call(items).len(), 36);
+}
+
 /// A Store's engine and Raft log.
 struct Disks {
     engine: MemoryEngine,

@@ -190,3 +190,32 @@ fn a_new_leader_removes_no_store_before_the_data_regions_have_reported() {
     send(report(&region(SYSTEM_REGION.get(), KeyRange::system(), &[1, 4, 5]), 1), &mut world.pd);
     assert_eq!(world.pd.code(PdRequest::RemoveStore { store: StoreId(3) }), "unavailable");
 }
+
+/// Regression: the operator was cancelled, and the leaders completed the merge anyway.
+#[test]
+fn a_drain_does_not_cancel_a_merge_that_has_been_sent() {
+    let (mut world, target, source) = three();
+    world.report(source);
+    let Ok(PdReply::Operator(made)) = world.pd.ask(merge(target, source)) else { panic!("merge") };
+    let command = world.peek(target).unwrap();
+    world.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
+    world.report(source);
+    world.obey(target, &command);
+    world.run(6);
+    let ended = views(&mut world.pd).into_iter().find(|view| view.id == made.id).unwrap();
+    assert_eq!(ended.state, OperatorState::Succeeded);
+}
+
+/// Regression: a late report made a new leader handle the merge again, which removed the new pin.
+#[test]
+fn a_boundary_that_is_pinned_again_survives_a_late_report_of_the_old_source() {
+    let (mut world, target, source) = three();
+    let late = world.group(source).to_report();
+    world.pd.ask(merge(target, source)).unwrap();
+    world.run(6);
+    world.pd.ask(split(target, &["g"], troupe_types::range_change::SplitCause::Requested)).unwrap();
+    world.fail_over();
+    send(late, &mut world.pd);
+    world.report(target);
+    assert_eq!(world.pins(), keys(&["g", "p"]));
+}

@@ -193,3 +193,20 @@ fn a_late_store_does_not_create_regions_that_have_split() {
     assert_eq!(world.pd.heartbeat(3, false).create, []);
     assert_eq!(world.rows("s/initial/"), 0);
 }
+
+/// Regression: the parent's report was taken as the outcome of the second order.
+#[test]
+fn a_split_does_not_succeed_because_an_earlier_one_had_the_same_first_key() {
+    let mut world = World::new();
+    let parent = world.at("");
+    world.pd.ask(split(parent, &["g"], Requested)).unwrap();
+    let earlier = world.peek(parent).unwrap();
+    world.fail_over();
+    world.report_all();
+    world.pd.ask(split(parent, &["g", "p"], Requested)).unwrap();
+    world.obey(parent, &earlier);
+    world.report(parent);
+    world.report(world.at("g"));
+    assert_eq!(world.latest().state, OperatorState::Cancelled);
+    world.assert_routes_are_true();
+}

@@ -12,7 +12,7 @@ mod replicas;
 
 use super::ExpirySchedule;
 use crate::replica::consistency::PinnedSnapshots;
-use crate::replica::ranges::{Phase, RangeEvent, Ranges};
+use crate::replica::ranges::{Phase, Ranges};
 use crate::replica::region_peer::Waiter;
 use crate::replica::region_peer::core::members::after_entry;
 use crate::replica::region_peer::core::storage::{is_check, is_range_step};
@@ -21,12 +21,15 @@ use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{FaultPoint, Faults};
 use crate::runtime::supervision::life::panic_message;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use troupe_storage::StorageError;
 use troupe_storage::apply::ApplyBatch;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::failure;
@@ -158,8 +161,6 @@ pub struct Executor {
     figures: Arc<ApplyStats>,
     regions: BTreeMap<RegionId, Replica>,
     ranges: Ranges,
-    /// Changes to `ranges` that the Store has not been told about.
-    events: Vec<RangeEvent>,
 }
 
 /// The executor, as shared by the apply thread and the installer thread.
@@ -173,10 +174,24 @@ impl SharedExecutor {
         Self(Arc::new(Mutex::new(executor)))
     }
 
-    /// Waits until the executor is free. Never call this on an actor's thread.
+    /// Waits until the executor is free. Only for the apply thread.
     pub fn lock(&self) -> MutexGuard<'_, Executor> {
-        let abort = |_| failure::abort_process("a panic left the apply executor inconsistent");
-        self.0.lock().unwrap_or_else(abort)
+        self.0.lock()
+    }
+
+    /// Flushes `engine`, then waits until the executor is free. On a full disk a write blocks, and
+    /// the apply thread with it, whereas a flush fails. The installer thread must not block, because
+    /// its next job may free the space.
+    pub fn lock_unless_full(
+        &self,
+        engine: &dyn KvEngine,
+    ) -> Result<MutexGuard<'_, Executor>, StorageError> {
+        loop {
+            engine.make_durable()?;
+            if let Some(executor) = self.0.try_lock_for(Duration::from_secs(1)) {
+                return Ok(executor);
+            }
+        }
     }
 }
 
@@ -208,8 +223,7 @@ impl Executor {
         store: StoreId,
         figures: Arc<ApplyStats>,
     ) -> Self {
-        let (regions, events) = (BTreeMap::new(), Vec::new());
-        Self { engine, log, faults, store, figures, regions, ranges, events }
+        Self { engine, log, faults, store, figures, regions: BTreeMap::new(), ranges }
     }
 
     /// Runs `tasks` in order. Consecutive entries share a write batch.
@@ -240,9 +254,10 @@ impl Executor {
         done
     }
 
-    /// Takes the changes to the range map since the last call.
-    pub fn take_events(&mut self) -> Vec<RangeEvent> {
-        std::mem::take(&mut self.events)
+    /// Returns the range map that this executor keeps up to date.
+    #[must_use]
+    pub fn ranges(&self) -> &Ranges {
+        &self.ranges
     }
 
     /// Adds entries to the work that will share a batch. A step of a split or merge is applied on

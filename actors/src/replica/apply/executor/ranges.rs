@@ -165,12 +165,12 @@ impl Executor {
         if let Some(source) = source {
             ranges.remove(source);
             self.forget(source);
-            self.events.push(RangeEvent::Absorbed(source));
+            ranges.announce(RangeEvent::Absorbed(source));
         }
         ranges.update(region);
-        self.events.push(RangeEvent::Changed(region.id));
+        ranges.announce(RangeEvent::Changed(region.id));
         for child in children {
-            self.events.push(RangeEvent::Created { region: child.id, parent: Some(region.id) });
+            ranges.announce(RangeEvent::Created { region: child.id, parent: Some(region.id) });
             ranges.insert(Holder::new(child, Phase::Replaying));
         }
     }

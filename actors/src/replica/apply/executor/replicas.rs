@@ -62,8 +62,9 @@ impl Executor {
         });
         self.write_synced(rows);
         for region in regions {
-            self.events.push(RangeEvent::Created { region: region.id, parent: None });
-            self.ranges.lock().insert(Holder::new(region, Phase::Replaying));
+            let mut ranges = self.ranges.lock();
+            ranges.announce(RangeEvent::Created { region: region.id, parent: None });
+            ranges.insert(Holder::new(region, Phase::Replaying));
         }
     }
 
@@ -128,7 +129,7 @@ impl Executor {
         for id in displaced {
             self.ranges.lock().remove(id);
             self.forget(id);
-            self.events.push(RangeEvent::Absorbed(id));
+            self.ranges.lock().announce(RangeEvent::Absorbed(id));
         }
         let holder = Holder { region: region.clone(), keys: held.clone(), phase: Phase::Replacing };
         self.ranges.lock().insert(holder);
@@ -142,7 +143,7 @@ impl Executor {
     ) -> Result<(), InstallError> {
         self.engine.write(WriteBatch { changes: task.end() }, Durability::Buffered)?;
         self.ranges.lock().insert(Holder::new(task.manifest.region.clone(), Phase::Settled));
-        self.events.push(RangeEvent::Changed(task.region()));
+        self.ranges.lock().announce(RangeEvent::Changed(task.region()));
         Ok(())
     }
 
@@ -166,11 +167,6 @@ impl Executor {
             self.write(WriteBatch { changes });
         }
         None
-    }
-
-    /// Frees the keys of a replica whose data is gone.
-    pub(in crate::replica::apply) fn finish_removal(&mut self, region: RegionId) {
-        self.ranges.lock().remove(region);
     }
 
     pub(super) fn replica_state(&self, region: RegionId) -> Option<ReplicaState> {

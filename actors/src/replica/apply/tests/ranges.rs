@@ -3,7 +3,9 @@ use super::*;
 use crate::replica::apply::install::{InstallError, Installation, install};
 use crate::replica::ranges::{Phase, RangeEvent, change};
 use crate::replica::region_peer::core::storage::RANGE_STEP;
+use crate::testing::{FaultyEngine, InjectedFailure};
 use raft::eraftpb::HardState;
+use troupe_storage::StorageError;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::range_change::{Child, RangeChange};
@@ -81,7 +83,7 @@ fn a_split_is_one_batch_and_later_writes_by_the_old_version_fail() {
     assert_eq!(bench.holders(), "7:a-g 9:g-n 8:n-");
     assert!(bench.has("h") && !bench.has("b"));
     let created = RangeEvent::Created { region: RegionId(9), parent: Some(RegionId(7)) };
-    assert_eq!(bench.executor.take_events(), [RangeEvent::Changed(RegionId(7)), created]);
+    assert_eq!(bench.ranges.lock().take_events(), [RangeEvent::Changed(RegionId(7)), created]);
     assert_eq!(bench.applied(9), LogIndex(5));
     bench.engine.crash();
     assert_eq!(bench.restarted().holders(), "7:a-n 8:n-");
@@ -92,7 +94,7 @@ fn a_step_planned_for_another_epoch_has_no_effect() {
     let mut bench = Bench::new();
     let learner = PeerChange::AddLearner(Peer::learner(PeerId(104), StoreId(4)));
     bench.apply(7, vec![member_change(6, learner), step(7, 1, RangeChange::Cancel)]);
-    assert_eq!((bench.applied(7), bench.executor.take_events()), (LogIndex(7), Vec::new()));
+    assert_eq!((bench.applied(7), bench.ranges.lock().take_events()), (LogIndex(7), Vec::new()));
 }
 
 #[test]
@@ -125,7 +127,7 @@ fn a_target_applies_the_rest_of_its_sources_log_before_it_absorbs_it() {
         assert_eq!((bench.holders().as_str(), bench.has("x")), ("7:a-n 8:n-", false));
         bench.apply(7, of_target.clone());
         assert_eq!((bench.holders().as_str(), bench.has("x")), ("7:a-", true));
-        assert!(bench.executor.take_events().contains(&RangeEvent::Absorbed(RegionId(8))));
+        assert!(bench.ranges.lock().take_events().contains(&RangeEvent::Absorbed(RegionId(8))));
         // The source's actor may still be running, or restart.
         bench.adopt(8, 7);
         assert!(bench.apply(8, of_source.clone()).is_empty());
@@ -209,11 +211,30 @@ fn first_replicas_are_created_once_and_only_where_their_keys_are_free() {
     let mut create = |regions: Vec<Region>| {
         let reply = ReplyTo::channel().0;
         bench.executor.run(vec![Task::CreateReplicas { regions, rows: Vec::new(), reply }]);
-        bench.executor.take_events().len()
+        bench.ranges.lock().take_events().len()
     };
     let elsewhere = Region { peers: vec![seventh().peers[1]], ..region(8, "n", "p") };
     assert_eq!(create(vec![seventh(), elsewhere]), 1);
     assert_eq!(create(vec![seventh(), region(9, "m", "")]), 0);
     bench.engine.crash();
     assert_eq!(bench.holders(), "7:a-n");
+}
+
+/// Regression: the apply thread blocked on the full disk with the lock held, so the installer thread
+/// never got to the removal that would have freed space.
+#[test]
+fn the_installer_does_not_wait_for_an_apply_thread_that_is_blocked_by_a_full_disk() {
+    let (bench, folder) = (Bench::new(), tempfile::tempdir().unwrap());
+    let stall = InjectedFailure::Stall { until_gone: folder.path().to_owned() };
+    let engine = FaultyEngine::new(bench.engine.clone(), 1, stall);
+    let executor = SharedExecutor::new(bench.executor);
+    let _blocked = executor.lock();
+    std::thread::scope(|scope| {
+        let removal = scope.spawn(|| remove(&engine, &executor, RegionId(7), PeerId(101)));
+        while engine.flushes() == 0 {
+            std::thread::yield_now();
+        }
+        *engine.steps_left.lock().unwrap() = 0;
+        assert!(matches!(removal.join().unwrap(), Err(StorageError::DiskFull)));
+    });
 }

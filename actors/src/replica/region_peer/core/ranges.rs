@@ -92,9 +92,11 @@ impl<W> RegionCore<W> {
         self.propose_step(RangeChange::Expect { source: source.id, epoch: source.epoch }, out)
     }
 
-    /// Returns whether every replica is responsive and near the end of the log.
+    /// Returns whether every replica is responsive, not halted and near the end of the log.
     fn are_all_in_step(&self) -> bool {
-        let answers = |peer: &Peer| peer.id == self.me.id || self.answers(peer.id);
+        let answers = |peer: &Peer| {
+            peer.id == self.me.id || (self.answers(peer.id) && !self.is_peer_halted(peer.id))
+        };
         self.region().peers.iter().all(answers) && self.pending().is_empty()
     }
 
@@ -140,7 +142,8 @@ impl<W> RegionCore<W> {
         // A member knows that its Freeze is committed, so it is frozen once it has applied its log.
         let has_applied = self.halted || self.applied.get() >= self.node.raft.raft_log.committed;
         let both = merge.handover().zip(neighbours.left.as_ref());
-        let is_needed = both.is_some_and(|(it, left)| left.epoch.version <= it.target_version);
+        let is_needed = neighbours.expect(self.region().id)
+            || both.is_some_and(|(it, left)| left.epoch.version <= it.target_version);
         is_merged && has_applied && (!is_needed || planted!(SourceRemovedEarly))
     }
 

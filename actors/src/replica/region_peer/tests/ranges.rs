@@ -50,7 +50,7 @@ fn a_leader_has_no_lease_and_holds_writes_until_it_has_applied_its_split() {
     assert_eq!(cluster.reply(1, write), Some(Err(RegionError::epoch_not_match(&parent))));
     assert_eq!(cluster.reply(1, admin), Some(Ok(RegionReply::Admin(parent))));
     cluster.tick(&[1, 2, 3], 1);
-    assert!(cluster.node(1).lease > cluster.now);
+    assert!(cluster.nodes[&1].lease > cluster.now);
 }
 
 /// B24
@@ -101,7 +101,7 @@ fn a_source_that_cannot_be_sealed_serves_again() {
     assert!(cluster.node(1).region.is_frozen());
     cluster.tick(&[1, 2], 7);
     assert_eq!(cluster.node(1).region.merge, Merge::None);
-    assert!(cluster.node(1).lease > cluster.now);
+    assert!(cluster.nodes[&1].lease > cluster.now);
     show(&mut cluster, 1, target(4), false);
     assert!(!cluster.node(1).region.is_frozen(), "the target expects an older epoch");
 }
@@ -121,10 +121,10 @@ fn a_merged_replica_stays_until_the_target_on_its_store_has_moved_on() {
     let mut cluster = Cluster::led();
     cluster.node(3).hold_apply = true;
     show(&mut cluster, 1, target(4), false);
-    show(&mut cluster, 3, target(9), true);
+    show(&mut cluster, 3, Region { merge: Merge::None, ..target(9) }, true);
     assert!(!cluster.node(3).is_destroyed, "it has yet to apply its Freeze");
     for version in [2, 4, 9] {
-        show(&mut cluster, 2, target(version), true);
+        show(&mut cluster, 2, Region { merge: Merge::None, ..target(version) }, true);
         assert_eq!(cluster.node(2).is_destroyed, version == 9);
     }
 }
@@ -154,4 +154,17 @@ fn a_child_beside_its_parents_leader_repeats_a_lost_campaign_with_the_next_tick(
     cluster.heal();
     cluster.tick(&[1, 2, 3], 1);
     assert!(cluster.node(1).leads());
+}
+
+/// The halted replica could never be sealed, and a newer build may yet let its target absorb it.
+#[test]
+fn a_source_with_a_halted_replica_does_not_freeze_and_that_replica_is_kept_for_its_target() {
+    let mut cluster = Cluster::led();
+    cluster.node(3).is_halted = true;
+    cluster.write(1, put("b", "1"));
+    cluster.tick(&[1, 2, 3], 4);
+    show(&mut cluster, 1, target(4), false);
+    assert!(!cluster.node(1).region.is_frozen());
+    show(&mut cluster, 3, target(4), true);
+    assert!(!cluster.node(3).is_destroyed);
 }

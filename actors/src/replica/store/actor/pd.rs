@@ -3,7 +3,7 @@ use super::Store;
 use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
 use crate::replica::region_peer::PeerMessage;
-use crate::replica::store::core::Chore;
+use crate::replica::store::core::{Chore, one_call};
 use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use std::time::Duration;
@@ -24,10 +24,7 @@ impl Store {
     fn stats(&self, now: Moment) -> StoreStats {
         let peers = self.parts.router.list();
         let leaders = peers.iter().filter(|(_, handle)| handle.view.leads(now)).count();
-        let halted = peers
-            .iter()
-            .filter(|(_, handle)| handle.view.delegate().is_some_and(|d| d.halted))
-            .count();
+        let halted = peers.iter().filter(|(_, handle)| handle.is_halted()).count();
         use std::sync::atomic::Ordering::Relaxed;
         StoreStats {
             capacity_bytes: self.space.0,
@@ -41,21 +38,22 @@ impl Store {
     }
 
     /// Returns the replicas that may have been removed or merged without knowing it: those that have long had
-    /// no leader, and those that cannot receive messages.
+    /// no leader, and those that cannot apply entries or receive messages.
     fn orphans(&self, now: Moment) -> Vec<Orphan> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
         let is_lost = |region: &RegionId| {
             self.led.get(region).is_some_and(|seen| now.since(*seen) > patience)
         };
         let running = self.parts.router.list().into_iter();
-        let running = running.filter(|(region, _)| is_lost(region));
+        let running = running.filter(|(region, handle)| is_lost(region) || handle.is_halted());
         let running = running.map(|(region, handle)| (region, handle.peer));
         let starting = self.starting.iter();
         let starting = starting.filter(|(region, _)| self.parts.router.get(**region).is_none());
         let not_running = self.quarantined.iter().chain(starting);
         let not_running =
             not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
-        running.chain(not_running).filter_map(|(region, peer)| self.orphan(region, peer)).collect()
+        let all = running.chain(not_running).filter_map(|(region, peer)| self.orphan(region, peer));
+        one_call(all)
     }
 
     fn orphan(&self, region: RegionId, peer: Peer) -> Option<Orphan> {
@@ -155,6 +153,7 @@ impl Store {
                 Ok(other) => tracing::error!(?other, "unexpected reply from PD to region reports"),
                 Err(error) => {
                     tracing::debug!(%error, "cannot send region reports to PD");
+                    store.has_new_reports = false;
                     for report in again {
                         store.reports.entry(report.region.id).or_insert(report);
                     }

@@ -124,7 +124,9 @@ impl Store {
 
     /// Handles PD's notice that an orphan's Region was merged.
     pub(super) fn on_merged(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
-        match self.quarantined.get(&region) {
+        // The neighbour that waits for it can still absorb it once it is released.
+        let is_expected = self.parts.ranges.lock().neighbours(region).expect(region);
+        match self.quarantined.get(&region).filter(|_| !is_expected) {
             Some((peer, _)) => self.remove_quarantined(region, *peer, cx),
             None => self.show_neighbours(region, true),
         }
