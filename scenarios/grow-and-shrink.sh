@@ -3,8 +3,10 @@
 # nodes: 3
 # regions: 1
 # options: --set regions.merge-after=2s --set gc.interval=1s --set gc.safe-point-trust=5s
+# options: --set regions.split-requests=30000
 # timeout: 6m
 #
+# Regions merge only below a tenth of split-requests, which the clients would exceed by default.
 # Set DOCUMENTS=200000 for a shorter run.
 source "$(dirname "$0")/lib.sh"
 HELPER="$(dirname "$0")/grow_and_shrink.py"
@@ -42,6 +44,7 @@ step "imported after $SECONDS s"
 # A document takes more than 100 bytes, and a Region holds at most 16 MiB.
 least=$((DOCUMENTS * 100 / (16 << 20) + 1))
 wait_until 60 "there are at least $least Regions" regions_are ">= $least"
+get '/v1/regions?limit=1000'
 expect 'all(.items[].range.start | strings | select(startswith("doc/")); test("^doc/[0-9]*/?$"))'
 ctl regions
 stop_clients
