@@ -281,5 +281,6 @@ fn report(region: &Region, leader: u64) -> RegionReport {
         approximate_bytes: 0,
         approximate_keys: 0,
         load: RegionLoad::default(),
+        is_surveyed: true,
     }
 }

@@ -16,6 +16,7 @@ use troupe_actors::runtime::env::{CellOptions, Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_pd_actor::PdOptions;
+use troupe_pd_actor::core::MergeLimits;
 use troupe_server::node::{NewCluster, NodeOptions};
 use troupe_types::NodeId;
 
@@ -38,6 +39,23 @@ const OPEN_TXNS: usize = 64;
 pub const READ_BYTES: u64 = 16 << 20;
 /// Enough for one large read at a time, including a third extra for base64.
 const LITTLE_MEMORY: u64 = READ_BYTES / 3 * 4 + (1 << 20);
+
+/// Limits that the workloads exceed within seconds.
+const EAGER_SPLITS: SplitOptions = SplitOptions {
+    bytes: 512 << 10,
+    keys: 100,
+    requests: 20,
+    load_for: Duration::from_secs(1),
+    ..SplitOptions::NEVER
+};
+/// Limits that many neighbours stay below, but that do not undo a split by size at once.
+const EAGER_MERGES: MergeLimits = MergeLimits {
+    bytes: 128 << 10,
+    keys: 25,
+    requests: 15,
+    traffic: u64::MAX,
+    after: Duration::from_secs(2),
+};
 
 /// Configuration shared by all nodes in a world.
 #[derive(Clone, Debug)]
@@ -82,6 +100,8 @@ pub struct Plan {
     pub drift_ppm: u64,
     /// How long superseded versions are retained.
     pub gc_life_time: Duration,
+    /// How often the replicas of each Region compare checksums; zero means never.
+    pub check_interval: Duration,
     /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
     pub crowd: u32,
     /// Minimum size of a raw value.
@@ -126,6 +146,7 @@ impl Plan {
             max_concurrent_snapshots: 2,
             drift_ppm: DRIFT_PPM,
             gc_life_time: Duration::from_secs(5),
+            check_interval: Duration::ZERO,
             crowd: 0,
             value_bytes: 0,
             space_of,
@@ -174,6 +195,7 @@ impl Plan {
                 &[plain.memory_bytes, plain.memory_bytes, plain.memory_bytes, LITTLE_MEMORY],
             ),
             reshaping: Reshaping::draw(rng),
+            check_interval: Duration::from_secs(one_of(rng, &[3, 10, 30])),
             ..plain
         }
     }
@@ -287,8 +309,9 @@ impl Plan {
             read_threads: 1,
             txn_threads: 1,
             trust: TRUST,
+            check_interval: self.check_interval,
             collect: CollectOptions { rest: millis(100), again_after: Duration::from_secs(10) },
-            split: SplitOptions::NEVER,
+            split: if self.reshaping.is_automatic { EAGER_SPLITS } else { SplitOptions::NEVER },
         }
     }
 
@@ -298,7 +321,8 @@ impl Plan {
             true => REPLACE_DOWN_AFTER,
             false => options.replace_down_after,
         };
-        PdOptions { replace_down_after, ..options }
+        let auto_merge = self.reshaping.is_automatic.then_some(EAGER_MERGES);
+        PdOptions { replace_down_after, auto_merge, ..options }
     }
 
     fn gc(&self) -> GcOptions {

@@ -23,6 +23,7 @@ use troupe_tests::sim::clients::Clients;
 use troupe_tests::sim::filters::isolates;
 use troupe_tests::sim::node::Plan;
 use troupe_types::pd::{OperatorRequest, PdRequest, RegionReport};
+use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, Consistency, PeerChange, RegionBody, RegionReply};
 use troupe_types::{
     LogIndex, NodeId, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionError, RegionId,
@@ -246,7 +247,8 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
                 lacks_room: false,
                 approximate_bytes: 0,
                 approximate_keys: 0,
-                load: Default::default(),
+                load: RegionLoad::default(),
+                is_surveyed: true,
             };
             let request = PdRequest::RegionHeartbeat { reports: vec![report] };
             service.pd(request, service.env().now().after(SECOND)).await.unwrap();
@@ -406,7 +408,7 @@ fn follow(steps: &[Step], mut report: RegionReport) -> Vec<Region> {
                 }
                 Some(AdminCommand::TransferLeader { to }) => report.leader = to,
                 None => break,
-                _ => todo!(),
+                Some(other) => panic!("a membership plan orders {other:?}"),
             }
         }
     }
@@ -433,7 +435,8 @@ fn all_reports() -> Vec<RegionReport> {
                 lacks_room: false,
                 approximate_bytes: 0,
                 approximate_keys: 0,
-                load: Default::default(),
+                load: RegionLoad::default(),
+                is_surveyed: true,
             });
         }
     }

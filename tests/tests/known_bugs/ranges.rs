@@ -49,7 +49,9 @@ impl Cluster {
     /// Returns the command that splits the current owner of `key` there.
     pub async fn split_command(&self, key: &Key) -> AdminCommand {
         for _ in 0..100 {
-            if let Some(command) = self.world.plan_split(&self.shape(key), &[key.clone()]).await {
+            if let Some(command) =
+                self.world.plan_split(&self.shape(key), std::slice::from_ref(key)).await
+            {
                 return command;
             }
             sleep(millis(100)).await;
@@ -124,8 +126,12 @@ impl Cluster {
         let key = boundary();
         if step != Step::Split {
             let applied = self.step(step);
-            self.begin_merge(&key);
-            return applied.await;
+            // A leader refuses or cancels a merge until it has heard from all replicas.
+            return tokio::select! {
+                biased;
+                applied = applied => applied,
+                () = async { self.merge(&key).await; std::future::pending().await } => unreachable!(),
+            };
         }
         let command = self.split_command(&key).await;
         let applied = self.step(step);

@@ -8,6 +8,7 @@
 //! node
 //!  └─ store-1 ─┬─ log_writer, apply               essential: a crash aborts the process
 //!              ├─ snapshot, split_check           restarted
+//!              ├─ consistency                     restarted
 //!              └─ region-1 … region-n             restarted individually, from disk
 //! ```
 //! | file | subject |

@@ -76,6 +76,19 @@ fn regions_are_left_alone_after_a_split_and_after_a_change_of_leader() {
 }
 
 #[test]
+fn a_region_is_left_alone_until_its_leader_has_surveyed_it() {
+    let (mut world, target, source) = pair();
+    let unsurveyed = RegionReport { is_surveyed: false, ..world.group(source).to_report() };
+    world.pd.ask(PdRequest::RegionHeartbeat { reports: vec![unsurveyed] }).unwrap();
+    world.pd.pass(AFTER);
+    world.pd.tick(true);
+    world.report(target);
+    assert_eq!(views(&mut world.pd).len(), 1, "only the split");
+    world.report(source);
+    assert_eq!(views(&mut world.pd).len(), 2);
+}
+
+#[test]
 fn each_limit_applies_to_the_sum() {
     let changes: [fn(&mut Group); 6] = [
         |it| it.bytes = 51,

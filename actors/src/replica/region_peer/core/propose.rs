@@ -7,7 +7,7 @@
 //!   entry would have to follow one of term T ([`RegionError::StaleCommand`]).
 //!
 //! The index alone is not enough: a re-elected leader that lost entries 102 to 110 proposes at 103.
-use super::storage::entry_context;
+use super::storage::{CHECK, entry_context};
 use super::{Output, RegionCore};
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
@@ -226,6 +226,26 @@ impl<W> RegionCore<W> {
         self.proposals.in_flight -= waiters.len();
         let error = if self.is_leader() { busy() } else { self.not_leader() };
         out.extend(waiters.into_iter().map(|w| Output::Reply(w, Err(error.clone()))));
+    }
+
+    /// Appends the entry of a consistency check. Apply replies to `waiter`.
+    pub(super) fn propose_check(&mut self, waiter: W, out: &mut Vec<Output<W>>) {
+        let error = if self.halted {
+            self.region_halted()
+        } else if self.region().is_frozen() {
+            self.merging()
+        } else if self.steps.pending.is_some()
+            || self.proposals.in_flight >= self.options.proposals
+            || self.node.propose(vec![CHECK], codec::encode(&EntryPayload::Check)).is_err()
+        {
+            busy()
+        } else {
+            let (term, index) = (self.term(), LogIndex(self.node.raft.raft_log.last_index()));
+            let proposal = Proposal { term, index, sent: self.now, waiters: vec![waiter] };
+            self.proposals.in_flight += 1;
+            return self.proposals.outstanding.push_back(proposal);
+        };
+        out.push(Output::Reply(waiter, Err(error)));
     }
 
     pub(super) fn fail_all_proposals(&mut self, why: UnknownReason, out: &mut Vec<Output<W>>) {
