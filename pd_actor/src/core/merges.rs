@@ -57,7 +57,17 @@ impl Serving {
         self.request_report(target, turn);
         self.request_report(source, turn);
         let request = OperatorRequest::Merge { source };
-        self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)
+        let made =
+            self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)?;
+        let cause = match origin {
+            Origin::Manual => MergeCause::Requested,
+            _ => MergeCause::Small {
+                bytes: left.approximate_bytes.saturating_add(right.approximate_bytes),
+                keys: left.approximate_keys.saturating_add(right.approximate_keys),
+            },
+        };
+        self.operators.set_merge_cause(target, cause);
+        Ok(made)
     }
 
     /// Checks that the Region needs no repair, which a merge would hold up.
@@ -207,12 +217,7 @@ impl Serving {
     ) {
         let target = report.region.id;
         let operator = self.operators.get(target).filter(|it| it.source() == Some(source));
-        let cause = operator.map(|operator| match operator.origin {
-            Origin::Manual => MergeCause::Requested,
-            _ => {
-                MergeCause::Small { bytes: report.approximate_bytes, keys: report.approximate_keys }
-            }
-        });
+        let cause = operator.and_then(|operator| operator.merge_cause);
         if cause.is_some() {
             self.operators.succeed(target);
         }

@@ -9,8 +9,8 @@ use super::{Output, Turn};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_types::pd::{
-    OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult, RegionReport,
-    RegionRoute, StoreState,
+    MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult,
+    RegionReport, RegionRoute, StoreState,
 };
 use troupe_types::request::{AdminCommand, RegionTarget};
 use troupe_types::{
@@ -59,6 +59,8 @@ pub struct Operator {
     pub epoch: RegionEpoch,
     /// Whether the leader has been told to split or merge, which cannot be taken back.
     pub is_sent: bool,
+    /// Why a merge was started. The report that ends it has no measured size yet.
+    pub merge_cause: Option<MergeCause>,
     steps: Vec<Step>,
     done: usize,
     /// The members at the start of the current step.
@@ -239,6 +241,13 @@ impl Operators {
         if let Some(operator) = self.running.get_mut(&region) {
             operator.is_sent = true;
             operator.done = operator.steps.len() - 1;
+        }
+    }
+
+    /// Sets [`Operator::merge_cause`].
+    pub fn set_merge_cause(&mut self, target: RegionId, cause: MergeCause) {
+        if let Some(operator) = self.running.get_mut(&target) {
+            operator.merge_cause = Some(cause);
         }
     }
 
@@ -563,6 +572,7 @@ impl Serving {
             request,
             epoch: report.region.epoch,
             is_sent: false,
+            merge_cause: None,
             steps,
             done: 0,
             members: members(&report.region),

@@ -178,8 +178,7 @@ impl Store {
             tracing::info!(%region, ?command, "executing an operator step from PD");
             let tags = trace_of(&command, region).map_or(TraceTags::NONE, TraceTags::start);
             let request = PeerMessage::AdminRequest { command, planned_for, waiter };
-            let told = trace::with_tags(tags, || handle.mailbox.tell(request));
-            if told.is_ok() {
+            if trace::with_tags(tags, || handle.mailbox.tell(request).is_ok()) {
                 cx.spawn(done, move |_, result, _| {
                     if let Ok(Err(error)) = result {
                         tracing::info!(%region, %error, "an operator step from PD was rejected");
