@@ -22,6 +22,8 @@ pub struct RangeSize {
     pub keys: u64,
     /// Number of commit records that garbage collection will remove.
     pub old_versions: u64,
+    /// The part of `bytes` that the commit records of deleted keys take up.
+    pub deleted_bytes: u64,
 }
 
 impl AddAssign for RangeSize {
@@ -29,6 +31,7 @@ impl AddAssign for RangeSize {
         self.bytes += other.bytes;
         self.keys += other.keys;
         self.old_versions += other.old_versions;
+        self.deleted_bytes += other.deleted_bytes;
     }
 }
 
@@ -100,14 +103,14 @@ pub(super) struct Tally {
     pub(super) total: RangeSize,
     /// The latest key, in the same form.
     key: Vec<u8>,
-    /// Whether the newest put or delete of `key` has been seen.
-    is_decided: bool,
+    /// The newest put or delete of `key`, once it has been seen.
+    newest: Option<WriteKind>,
 }
 
 impl Tally {
     fn new(cf: Cf, is_txn: bool) -> Self {
         let total = RangeSize::default();
-        Self { cf, is_txn, pieces: Vec::new(), total, key: Vec::new(), is_decided: false }
+        Self { cf, is_txn, pieces: Vec::new(), total, key: Vec::new(), newest: None }
     }
 
     /// Counts `rows` until they amount to `max_bytes`. Returns the first row that was not counted.
@@ -141,7 +144,7 @@ impl Tally {
         let key = if self.is_txn { keys::split(row).map_or(row, |(key, _)| key) } else { row };
         if key != self.key {
             key.clone_into(&mut self.key);
-            self.is_decided = false;
+            self.newest = None;
             let is_full = |(_, piece): &(Bytes, RangeSize)| {
                 piece.bytes * PIECE_RATIO >= self.total.bytes
                     || piece.keys * PIECE_RATIO > self.total.keys
@@ -152,20 +155,22 @@ impl Tally {
         }
         let is_record = self.cf == Cf::Write;
         let is_key = if is_record { self.is_newest_put(value) } else { !self.is_txn };
+        let bytes = (row.len() + value.len()) as u64;
         self.add(RangeSize {
-            bytes: (row.len() + value.len()) as u64,
+            bytes,
+            deleted_bytes: if self.newest == Some(WriteKind::Delete) { bytes } else { 0 },
             keys: is_key.into(),
             old_versions: (is_record && !is_key).into(),
         });
     }
 
     fn is_newest_put(&mut self, record: &[u8]) -> bool {
-        if self.is_decided {
+        if self.newest.is_some() {
             return false;
         }
         // Reporting a corrupt record is left to the reads that need it.
         let kind = WriteRecord::decode(record).ok().map(|record| record.kind);
-        self.is_decided = matches!(kind, Some(WriteKind::Put | WriteKind::Delete));
+        self.newest = kind.filter(|kind| matches!(kind, WriteKind::Put | WriteKind::Delete));
         kind == Some(WriteKind::Put)
     }
 }

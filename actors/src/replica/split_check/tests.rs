@@ -31,7 +31,7 @@ fn key(n: u64) -> Key {
 
 /// Returns a survey of `count` equal pieces.
 fn pieces(count: u64, bytes: u64, keys: u64) -> Survey {
-    let size = RangeSize { bytes, keys, old_versions: 0 };
+    let size = RangeSize { bytes, keys, ..RangeSize::default() };
     Survey { pieces: (0..count).map(|n| (key(n), size)).collect() }
 }
 

@@ -104,8 +104,11 @@ pub(crate) fn a_survey_keeps_versions_together_until_they_are_collected(engine: 
     let boundaries = [txn_key(0, b"hot"), txn_key(0, b"z")];
     assert_eq!(survey().split_keys(8, |size| size.bytes), boundaries);
 
+    let before = survey().size();
+    assert_eq!(before.deleted_bytes, 0);
     ["a", "hot", "z"].iter().for_each(|name| commit(engine, name, 200, WriteKind::Delete));
     assert_eq!((survey().size().keys, survey().size().old_versions), (0, 56));
+    assert!(survey().size().bytes - survey().size().deleted_bytes < before.bytes);
     engine.set_gc_safe_point(Timestamp(300));
     while engine.collect_garbage().unwrap().has_more {}
     assert_eq!(survey().size(), RangeSize::default());

@@ -68,6 +68,7 @@ fn combine(a: RangeSize, b: RangeSize, with: impl Fn(u64, u64) -> u64) -> RangeS
         bytes: with(a.bytes, b.bytes),
         keys: with(a.keys, b.keys),
         old_versions: with(a.old_versions, b.old_versions),
+        deleted_bytes: with(a.deleted_bytes, b.deleted_bytes),
     }
 }
 

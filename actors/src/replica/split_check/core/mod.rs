@@ -75,7 +75,9 @@ impl SplitOptions {
     /// Returns where to split a Region that exceeds a limit. The parts get between half and three
     /// quarters of the limit.
     fn split(&self, survey: &Survey) -> Option<(Vec<Key>, SplitCause)> {
-        let RangeSize { bytes, keys, .. } = survey.size();
+        let RangeSize { bytes, keys, deleted_bytes, .. } = survey.size();
+        // A transactional delete adds a record, which must not cause a split.
+        let bytes = if keys == 0 { 0 } else { bytes.saturating_sub(deleted_bytes) };
         let parts = |size: u64, limit: u64| match size > limit {
             true => (size.saturating_mul(2) / limit.max(1)).min(MAX_SPLIT_KEYS as u64 + 1),
             false => 1,

@@ -25,6 +25,14 @@ fn the_number_of_parts_follows_the_excess() {
 }
 
 #[test]
+fn deleted_keys_cause_no_split() {
+    assert_eq!(Rig::leading(REGION, pieces(500, 1000, 0)).splits, []);
+    let mut half_deleted = pieces(120, 1000, 1);
+    half_deleted.pieces.values_mut().take(60).for_each(|size| size.deleted_bytes = 500);
+    assert_eq!(Rig::leading(REGION, half_deleted).splits, []);
+}
+
+#[test]
 fn a_new_leader_surveys_and_reports_once() {
     let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
     rig.step(Input::Led(REGION, KeyRange::raw_space()));
@@ -71,7 +79,7 @@ fn a_deleted_range_is_reported_at_the_next_tick() {
 
 #[test]
 fn garbage_collection_causes_surveys_until_the_old_versions_are_gone() {
-    let size = RangeSize { bytes: 5000, keys: 0, old_versions: 100 };
+    let size = RangeSize { bytes: 5000, keys: 0, old_versions: 100, deleted_bytes: 0 };
     let mut rig = Rig::leading(REGION, Survey { pieces: [(key(0), size)].into() });
     rig.step(Input::GarbageCollected);
     rig.data = Survey::default();
@@ -97,7 +105,7 @@ fn requests_for_a_split_back_off_until_the_range_changes() {
 
 #[test]
 fn nothing_remains_of_a_region_that_is_no_longer_led() {
-    let size = RangeSize { bytes: 500_000, keys: 1, old_versions: 100 };
+    let size = RangeSize { bytes: 500_000, keys: 1, old_versions: 100, deleted_bytes: 0 };
     let mut rig = Rig::leading(REGION, Survey { pieces: [(key(0), size), (key(1), size)].into() });
     rig.tick(REGION, wrote(50_000, 1));
     assert!(format!("{:?}", rig.core).contains(&format!("{REGION:?}")));
