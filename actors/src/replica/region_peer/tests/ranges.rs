@@ -50,7 +50,8 @@ fn a_leader_has_no_lease_and_holds_writes_until_it_has_applied_its_split() {
     assert_eq!(cluster.reply(1, write), Some(Err(RegionError::epoch_not_match(&parent))));
     assert_eq!(cluster.reply(1, admin), Some(Ok(RegionReply::Admin(parent))));
     cluster.tick(&[1, 2, 3], 1);
-    assert!(cluster.node(1).lease > cluster.now);
+    let now = cluster.now;
+    assert!(cluster.node(1).lease > now);
 }
 
 /// B24
@@ -101,7 +102,8 @@ fn a_source_that_cannot_be_sealed_serves_again() {
     assert!(cluster.node(1).region.is_frozen());
     cluster.tick(&[1, 2], 7);
     assert_eq!(cluster.node(1).region.merge, Merge::None);
-    assert!(cluster.node(1).lease > cluster.now);
+    let now = cluster.now;
+    assert!(cluster.node(1).lease > now);
     show(&mut cluster, 1, target(4), false);
     assert!(!cluster.node(1).region.is_frozen(), "the target expects an older epoch");
 }
