@@ -102,16 +102,18 @@ async fn the_history_gives_reasons_in_words() {
         cause,
     };
     let cause = Some(MergeCause::Small { bytes: 900, keys: 3 });
-    let merge = RangeEventKind::Merge { source: RegionId(3), boundary: raw_key(0, b"m"), cause };
-    let large = Some(SplitCause::Size { bytes: 35 << 19, limit: 16 << 20 });
-    *fake.events.lock().unwrap() = [(3, 2, merge), (2, 4, split(large)), (1, 4, split(None))]
-        .map(|(number, id, kind)| RangeEvent {
-            number,
-            at: UnixMillis(1000),
-            region: RegionId(id),
-            kind,
-        })
-        .into();
+    let merge =
+        |cause| RangeEventKind::Merge { source: RegionId(3), boundary: raw_key(0, b"m"), cause };
+    let large = SplitCause::Size { bytes: 35 << 19, limit: 16 << 20 };
+    *fake.events.lock().unwrap() =
+        [(3, 2, merge(cause)), (2, 4, split(large)), (1, 4, merge(None))]
+            .map(|(number, id, kind)| RangeEvent {
+                number,
+                at: UnixMillis(1000),
+                region: RegionId(id),
+                kind,
+            })
+            .into();
     let all = send!(app, request("GET", "/v1/regions/history")).json();
     let reason = "both were idle, and together held only 900 bytes in 3 keys";
     assert_eq!(all["items"][0]["reason"], reason);
