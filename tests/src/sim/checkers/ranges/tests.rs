@@ -1,3 +1,4 @@
+//! Feeds the range checker good and bad sequences of rows, leases and routes.
 use super::{Changes, Holder, RangeWatch, Step};
 use troupe_types::range_change::Handover;
 use troupe_types::{KeyRange, LogIndex, Merge, Region, RegionEpoch, RegionId, StoreId};
