@@ -68,7 +68,7 @@ fn only_a_majority_of_the_voters_can_blame_a_replica() {
         ("1 1 1 2 3", "diverged ===XX"),
         ("1 1 1 2 ?", "diverged ===X?"),
         ("1 1 1 2-learner", "diverged ===X"),
-        ("1 2 2-learner 2-learner 1", "diverged =XXX="),
+        ("1 2 1 2-learner 2-learner", "diverged =X=XX"),
         ("1 2 3", "no_majority !!!"),
         ("1 2 ?", "no_majority !!?"),
         ("1 1 2 2", "no_majority !!!!"),
