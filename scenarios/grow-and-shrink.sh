@@ -2,9 +2,10 @@
 # title: One Region splits under a million documents and merges back once they are deleted; no request fails
 # nodes: 3
 # regions: 1
-# options: --set regions.merge-after=2s --set gc.interval=1s --set gc.safe-point-trust=5s
+# options: --set regions.merge-after=2s --set regions.split-requests=20000 --set gc.interval=1s --set gc.safe-point-trust=5s
 # timeout: 6m
 #
+# The clients cause up to 500 requests a second, which must count as idle: a tenth of split-requests.
 # Set DOCUMENTS=200000 for a shorter run.
 source "$(dirname "$0")/lib.sh"
 HELPER="$(dirname "$0")/grow_and_shrink.py"

@@ -11,11 +11,18 @@ use crate::engine::{Cf, KvSnapshot};
 use crate::error::StorageError;
 use crate::gc::{self, RecordRole};
 use crate::mvcc::{Lock, WriteRecord};
+use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use troupe_types::check::Checksum;
-use troupe_types::key::TXN_PREFIX;
+use troupe_types::key::{TXN_PREFIX, prefix_end};
 use troupe_types::txn::LockKind;
 use troupe_types::{KeyRange, Timestamp};
+
+/// Number of long values that one scan reads. A point read would decompress a block for each.
+const VALUES_PER_SCAN: usize = 1024;
+/// After this many unwanted values in a row, a seek is cheaper than scanning on.
+const MAX_SKIPPED: usize = 64;
 
 /// Returns whether the checksum of `range` depends on the safe point.
 #[must_use]
@@ -36,7 +43,8 @@ pub fn checksum(
 ) -> Result<Option<Checksum>, StorageError> {
     let uncached = snapshot.uncached();
     let snapshot = uncached.as_deref().unwrap_or(snapshot);
-    let mut rows = Rows { snapshot, safe_point, settled: Vec::new(), sum: Checksum::default() };
+    let (settled, wanted, sum) = Default::default();
+    let mut rows = Rows { snapshot, safe_point, is_cancelled, settled, wanted, sum };
     let is_versioned = has_versions(range);
     let families: &[Cf] = if is_versioned { &[Cf::Lock, Cf::Write] } else { &Cf::DATA };
     for &cf in families {
@@ -53,6 +61,7 @@ pub fn checksum(
             }
         })?;
         added?;
+        rows.add_wanted()?;
         if is_cancelled() {
             return Ok(None);
         }
@@ -64,8 +73,11 @@ pub fn checksum(
 struct Rows<'a> {
     snapshot: &'a dyn KvSnapshot,
     safe_point: Timestamp,
+    is_cancelled: &'a dyn Fn() -> bool,
     /// The last key whose newest change at the safe point was seen. Its older records are garbage.
     settled: Vec<u8>,
+    /// The rows of the long values that were referred to, but not yet added.
+    wanted: BTreeSet<Bytes>,
     sum: Checksum,
 }
 
@@ -105,9 +117,32 @@ impl Rows<'_> {
     }
 
     fn long_value(&mut self, key: &[u8], start_ts: Timestamp) -> Result<(), StorageError> {
-        let row = gc::join(key, start_ts);
-        if let Some(value) = self.snapshot.get(Cf::Default, &row)? {
-            self.add(Cf::Default, &row, &value);
+        self.wanted.insert(gc::join(key, start_ts));
+        // Garbage must not influence when this happens, because the order of rows matters.
+        if self.wanted.len() < VALUES_PER_SCAN { Ok(()) } else { self.add_wanted() }
+    }
+
+    fn add_wanted(&mut self) -> Result<(), StorageError> {
+        let (snapshot, mut wanted) = (self.snapshot, std::mem::take(&mut self.wanted));
+        while let Some((first, last)) = wanted.first().zip(wanted.last()) {
+            let (rows, mut skipped) = (KeyRange::new(first.clone(), prefix_end(last)), 0);
+            snapshot.scan(Cf::Default, &rows, false, &mut |row, value| {
+                skipped += 1;
+                while let Some(next) = wanted.first().filter(|next| next[..] <= *row) {
+                    if next == row {
+                        self.add(Cf::Default, row, value);
+                    }
+                    wanted.pop_first();
+                    skipped = 0;
+                }
+                match skipped == MAX_SKIPPED || (self.is_cancelled)() {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            })?;
+            if skipped < MAX_SKIPPED {
+                break;
+            }
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ section! {
         split_load_for: Duration = Duration::from_secs(10),
         /// Whether small, idle neighbours are merged automatically.
         merge: bool = true,
-        /// How long after a split the Regions are left alone before they may be merged.
+        /// How long after a split, or after it was last busy, a Region may be merged.
         #[serde(with = "crate::units::duration")]
         merge_after: Duration = Duration::from_secs(3600),
         /// How often the replicas of each Region compare checksums. 0s turns this off.

@@ -23,7 +23,8 @@ pub struct MergeLimits {
     pub requests: u64,
     /// Bytes read and written per second.
     pub traffic: u64,
-    /// How long a Region is left alone after a split, or after its first report to a PD leader.
+    /// How long a Region is left alone after a split, after it has exceeded `requests` or
+    /// `traffic` by itself, or after its first report to a PD leader.
     pub after: Duration,
 }
 
@@ -45,6 +46,10 @@ impl MergeLimits {
         })
     }
 
+    fn is_busy(&self, RegionRoute { load, .. }: &RegionRoute) -> bool {
+        load.reads.saturating_add(load.writes) > self.requests || load.bytes > self.traffic
+    }
+
     fn allow(&self, left: &RegionRoute, right: &RegionRoute) -> bool {
         let total = |figure: fn(&RegionRoute) -> u64| figure(left).saturating_add(figure(right));
         total(|it| it.approximate_bytes) <= self.bytes
@@ -58,6 +63,9 @@ impl Serving {
     /// Starts to merge `region` with one of its neighbours, if both qualify.
     pub(super) fn consider_merge(&mut self, region: &Region, turn: &mut Turn<'_>) {
         let Some(limits) = self.options.auto_merge else { return };
+        if self.routes.get(region.id).is_some_and(|route| limits.is_busy(route)) {
+            return self.routes.note_load(region.id, turn.now);
+        }
         let right = self.routes.right_of(region).map(|it| (region.id, it.region.id));
         let left = self.routes.left_of(region).map(|it| (it.region.id, region.id));
         for (target, source) in right.into_iter().chain(left) {
@@ -93,7 +101,7 @@ impl Serving {
             };
             !self.operators.is_busy(id)
                 && self.routes.is_surveyed(id)
-                && self.routes.times(id).is_some_and(|times| now.since(times.split) >= after)
+                && self.routes.times(id).is_some_and(|times| now.since(times.calm_since) >= after)
                 && self.routes.get(id).is_some_and(is_whole)
         };
         let is_pinned = |it: &RegionRoute| self.state.pins.contains(&it.region.range.start);

@@ -21,8 +21,8 @@ pub struct Times {
     pub reported: Moment,
     /// The first report of the current version.
     pub changed: Moment,
-    /// The last split, or the first report: a split may have happened just before it.
-    pub split: Moment,
+    /// The last split or report of load, or the first report: either may have just preceded it.
+    pub calm_since: Moment,
     /// When PD last tried to merge the Region into its left neighbour automatically.
     pub merge_tried: Option<Moment>,
 }
@@ -94,7 +94,7 @@ impl Routes {
         }
         let region = &report.region;
         let absorbed = self.absorbed_by(region);
-        let mut times = Times { reported: now, changed: now, split: now, merge_tried: None };
+        let mut times = Times { reported: now, changed: now, calm_since: now, merge_tried: None };
         if let Some(Entry { route, times: Some(before), .. }) = self.regions.get(&region.id)
             && region.range.covers(&route.region.range)
         {
@@ -218,6 +218,13 @@ impl Routes {
     #[must_use]
     pub fn times(&self, id: RegionId) -> Option<Times> {
         self.regions.get(&id)?.times
+    }
+
+    /// Restarts [`Times::calm_since`].
+    pub fn note_load(&mut self, region: RegionId, now: Moment) {
+        if let Some(times) = self.regions.get_mut(&region).and_then(|it| it.times.as_mut()) {
+            times.calm_since = now;
+        }
     }
 
     /// Sets [`Times::merge_tried`].

@@ -40,7 +40,7 @@ pub enum SplitCheckMessage {
     RangeLed(RegionId, KeyRange),
     /// RegionPeer → SplitChecker: the replica does not lead its Region, or has stopped.
     RangeNotLed(RegionId),
-    /// Store → SplitChecker: garbage collection has removed old versions.
+    /// Store → SplitChecker: a pass of garbage collection has removed old versions.
     VersionsRemoved,
 }
 
@@ -136,7 +136,7 @@ impl SplitCheckHandle {
         self.tell(SplitCheckMessage::RangeNotLed(region));
     }
 
-    /// Announces that garbage collection has removed old versions.
+    /// Announces that a pass of garbage collection has removed old versions.
     pub fn versions_removed(&self) {
         self.tell(SplitCheckMessage::VersionsRemoved);
     }

@@ -11,7 +11,7 @@
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`core`] | pure: when to survey, report and split; `core/load.rs` picks the key for a busy Region |
+//! | [`core`] | pure: when to survey, report and split; `core/load.rs` picks the key for a busy Region, and `core/queue.rs` the next survey |
 //! | [`meter`] | counts and samples requests, on any thread |
 //! | [`actor`] | the shell, its messages, and the handle that the Store's other parts use |
 pub mod actor;

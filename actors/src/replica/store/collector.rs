@@ -7,6 +7,7 @@
 //!
 //! While the disk is low on space, the Store requests extra runs, which also reclaim deleted data.
 use std::time::Duration;
+use troupe_storage::engine::Collected;
 use troupe_types::{Moment, Timestamp};
 
 /// Timing of a Store's garbage collection.
@@ -29,6 +30,8 @@ pub struct Collector {
     /// The safe point and start time of the current run.
     running: Option<(Timestamp, Moment)>,
     has_more: bool,
+    /// Whether the current pass has removed records. It lasts until a run leaves no work undone.
+    has_removed: bool,
     is_requested: bool,
     not_before: Moment,
     ended: Moment,
@@ -44,6 +47,7 @@ impl Collector {
             collected: Timestamp::ZERO,
             running: None,
             has_more: false,
+            has_removed: false,
             is_requested: false,
             not_before: Moment(0),
             ended: Moment(0),
@@ -76,13 +80,15 @@ impl Collector {
         true
     }
 
-    /// Records that the current run has finished, and whether it left work undone.
-    pub fn ended(&mut self, now: Moment, has_more: bool) {
-        let Some((safe_point, since)) = self.running.take() else { return };
+    /// Records that the current run has finished. Returns whether it ends a pass that removed records.
+    pub fn ended(&mut self, now: Moment, collected: Collected) -> bool {
+        let Some((safe_point, since)) = self.running.take() else { return false };
         self.collected = safe_point;
-        self.has_more = has_more;
+        self.has_more = collected.has_more;
+        self.has_removed |= collected.records > 0;
         self.ended = now;
         self.not_before = now.after(self.options.rest.max(now.since(since)));
+        !self.has_more && std::mem::take(&mut self.has_removed)
     }
 }
 

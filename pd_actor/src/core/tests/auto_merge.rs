@@ -76,6 +76,23 @@ fn regions_are_left_alone_after_a_split_and_after_a_change_of_leader() {
 }
 
 #[test]
+fn a_pause_in_the_load_causes_no_merge() {
+    for (reads, bytes) in [(21, 0), (0, 501)] {
+        let (mut world, _, source) = pair();
+        let load = &mut world.group(source).load;
+        (load.reads, load.bytes) = (reads, bytes);
+        world.report_all();
+        wait(&mut world, AFTER);
+        let load = &mut world.group(source).load;
+        (load.reads, load.bytes) = (20, 500);
+        wait(&mut world, AFTER / 2);
+        assert_eq!(world.boundaries(), ["m"]);
+        wait(&mut world, AFTER / 2);
+        assert_eq!(world.boundaries(), [""; 0]);
+    }
+}
+
+#[test]
 fn a_region_is_left_alone_until_its_leader_has_surveyed_it() {
     let (mut world, target, source) = pair();
     let unsurveyed = RegionReport { is_surveyed: false, ..world.group(source).to_report() };

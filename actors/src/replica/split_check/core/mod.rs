@@ -1,20 +1,23 @@
 //! Decides when to survey a Region, when to report it and when to ask for a split. Pure.
 //!
-//! Surveys run one at a time, in the order in which they are due:
+//! Surveys run one at a time, by priority and then in the order in which they are due:
 //!
-//! | reason | due |
-//! |---|---|
-//! | writes may have taken the Region over a limit, or deleted a range | before all others |
-//! | this Store has begun to lead the Region, or its range has changed | now |
-//! | garbage collection has run, and the Region had many old versions | now |
-//! | writes may have changed the size by an eighth | when they pause, or after [`BUSY_TICKS`] |
-//! | PD was asked for a split by size, but the range is unchanged | after the backoff |
-//! | none | after [`MAX_SURVEY_AGE`] |
+//! | reason | priority | due |
+//! |---|---|---|
+//! | writes may have taken the Region over a limit | high | now |
+//! | this Store has begun to lead the Region, or its range has changed | normal | now |
+//! | writes have deleted a range | normal | now |
+//! | writes may have changed the size by an eighth | normal | when they pause, or after [`BUSY_TICKS`] |
+//! | PD was asked for a split by size, but the range is unchanged | normal | after the backoff |
+//! | garbage collection has run, and the Region had many old versions | low | now |
+//! | none | normal | after [`MAX_SURVEY_AGE`] |
 mod load;
+mod queue;
 
 pub use load::Sample;
 
 use load::Busy;
+use queue::{Priority, Queue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use troupe_storage::engine::{RangeSize, Survey};
@@ -31,6 +34,10 @@ const RETRY_TICKS: u32 = 10;
 const MAX_DOUBLINGS: u32 = 6;
 /// After a survey, the worker rests for this many times as long as the survey took.
 const REST_FACTOR: u32 = 3;
+/// The same for the Region. Skipping deleted rows can make its surveys slow, however small it is.
+const SPACING_FACTOR: u32 = 16;
+/// The weight of the past in the reported load, where a tick weighs as much as it lasts.
+const LOAD_MEMORY_MILLIS: u64 = 2000;
 /// Number of requests to sample per tick from a busy Region.
 pub const SAMPLES_PER_TICK: u64 = 48;
 
@@ -63,6 +70,22 @@ impl SplitOptions {
     fn is_busy(&self, load: RegionLoad) -> bool {
         let exceeds = |value, limit| limit > 0 && value > limit;
         exceeds(load.reads + load.writes, self.requests) || exceeds(load.bytes, self.traffic)
+    }
+
+    /// Returns whether the change is worth a report ahead of time.
+    fn differ_much(&self, a: &Figures, b: &Figures) -> bool {
+        let by_an_eighth = |a: u64, b: u64| a.abs_diff(b) > a.max(b) / 8;
+        let sizes_differ = match (a.size, b.size) {
+            (Some(a), Some(b)) => by_an_eighth(a.bytes, b.bytes) || by_an_eighth(a.keys, b.keys),
+            (a, b) => a != b,
+        };
+        // Low rates fluctuate a lot, and PD treats all below a tenth of the limit as idle.
+        let margin = |limit: u64, most: u64| if limit == 0 { most } else { most.min(limit / 50) };
+        let twofold = |a: u64, b: u64, margin: u64| a.max(b) > 2 * a.min(b) + margin;
+        let (a, b) = (a.load, b.load);
+        sizes_differ
+            || twofold(a.reads + a.writes, b.reads + b.writes, margin(self.requests, 60))
+            || twofold(a.bytes, b.bytes, margin(self.traffic, 600 << 10))
     }
 
     /// Returns whether `written` may have taken a Region of `size` over a limit. Overwrites do not
@@ -118,6 +141,7 @@ pub struct Figures {
     pub range: KeyRange,
     /// `None` until the first survey.
     pub size: Option<RangeSize>,
+    /// The average over the last few seconds.
     pub load: RegionLoad,
 }
 
@@ -171,7 +195,8 @@ struct Led {
     reported: Figures,
     /// Writes since the last survey began.
     written: Written,
-    survey_due: Option<Moment>,
+    /// No survey is due before this.
+    rests_until: Moment,
     busy: Option<Busy>,
     /// Number of splits requested. Whether PD refused one or failed to complete it, the range is
     /// unchanged, so the next request waits until `not_before`.
@@ -180,9 +205,9 @@ struct Led {
 }
 
 impl Led {
-    fn publish(&mut self, region: RegionId, out: &mut Vec<Output>) {
+    fn publish(&mut self, region: RegionId, options: &SplitOptions, out: &mut Vec<Output>) {
         out.push(Output::Publish(region, self.figures.clone()));
-        if differ_much(&self.figures, &self.reported) {
+        if options.differ_much(&self.figures, &self.reported) {
             self.reported = self.figures.clone();
             out.push(Output::Report(region));
         }
@@ -194,19 +219,11 @@ impl Led {
     }
 }
 
-/// Returns whether the change is worth a report ahead of time.
-fn differ_much(a: &Figures, b: &Figures) -> bool {
-    let by_an_eighth = |a: u64, b: u64| a.abs_diff(b) > a.max(b) / 8;
-    // Low rates fluctuate a lot, hence the margin.
-    let twofold = |a: u64, b: u64, margin: u64| a.max(b) > 2 * a.min(b) + margin;
-    let sizes_differ = match (a.size, b.size) {
-        (Some(a), Some(b)) => by_an_eighth(a.bytes, b.bytes) || by_an_eighth(a.keys, b.keys),
-        (a, b) => a != b,
-    };
-    let (a, b) = (a.load, b.load);
-    sizes_differ
-        || twofold(a.reads + a.writes, b.reads + b.writes, 10)
-        || twofold(a.bytes, b.bytes, 64 << 10)
+/// Moves `average` towards a `rate` that has lasted for `millis`. Rounds so that it gets there.
+fn decayed(average: u64, rate: u64, millis: u64) -> u64 {
+    let total = millis.saturating_add(LOAD_MEMORY_MILLIS);
+    let step = average.abs_diff(rate).saturating_mul(millis).div_ceil(total);
+    if rate > average { average + step } else { average - step }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,8 +239,7 @@ enum Worker {
 pub struct SplitCore {
     options: SplitOptions,
     regions: BTreeMap<RegionId, Led>,
-    /// Invariant: holds each [`Led::survey_due`].
-    queue: BTreeSet<(Moment, RegionId)>,
+    queue: Queue,
     /// Regions that the next tick must visit even if they had no requests.
     active: BTreeSet<RegionId>,
     /// Regions that garbage collection will shrink noticeably.
@@ -239,7 +255,7 @@ impl SplitCore {
         Self {
             options,
             regions: BTreeMap::new(),
-            queue: BTreeSet::new(),
+            queue: Queue::default(),
             active: BTreeSet::new(),
             with_garbage: BTreeSet::new(),
             worker: Worker::IdleFrom(now),
@@ -253,8 +269,12 @@ impl SplitCore {
             Input::Led(region, range) => self.on_led(now, region, range, out),
             Input::NotLed(region) => self.forget(region, out),
             Input::GarbageCollected => {
+                // A survey that is under way may still count what was removed.
+                if let Worker::Surveying(region) = self.worker {
+                    self.with_garbage.insert(region);
+                }
                 for region in std::mem::take(&mut self.with_garbage) {
-                    self.survey_by(region, now);
+                    self.survey_by(region, Priority::Low, now);
                 }
             }
             Input::Tick(activities) => self.on_tick(now, activities, out),
@@ -262,9 +282,11 @@ impl SplitCore {
                 let rest = took * REST_FACTOR;
                 let worker = std::mem::replace(&mut self.worker, Worker::IdleFrom(now.after(rest)));
                 if let Worker::Surveying(region) = worker {
+                    self.rest(region, now.after(took * SPACING_FACTOR));
                     self.on_surveyed(now, region, &survey, out);
                     if missed_writes {
-                        self.survey_by(region, now.after(self.options.tick * RETRY_TICKS));
+                        let due = now.after(self.options.tick * RETRY_TICKS);
+                        self.survey_by(region, Priority::Normal, due);
                     }
                 }
                 out.push(Output::WakeAfter(rest));
@@ -284,14 +306,14 @@ impl SplitCore {
             reported: figures.clone(),
             figures,
             written: Written::default(),
-            survey_due: None,
+            rests_until: now,
             busy: None,
             attempts: 0,
             not_before: now,
         };
         self.regions.insert(region, led);
         out.push(Output::ResetMeter(region));
-        self.survey_by(region, now);
+        self.survey_by(region, Priority::Normal, now);
     }
 
     fn forget(&mut self, region: RegionId, out: &mut Vec<Output>) {
@@ -301,39 +323,36 @@ impl SplitCore {
     }
 
     fn remove(&mut self, region: RegionId) -> bool {
-        let Some(led) = self.regions.remove(&region) else { return false };
-        if let Some(due) = led.survey_due {
-            self.queue.remove(&(due, region));
-        }
+        self.queue.remove(region);
         self.active.remove(&region);
         self.with_garbage.remove(&region);
         if self.worker == Worker::Surveying(region) {
             self.worker = Worker::Outdated;
         }
-        true
+        self.regions.remove(&region).is_some()
     }
 
-    /// Schedules a survey, unless an earlier one is scheduled.
-    fn survey_by(&mut self, region: RegionId, due: Moment) {
-        let Some(led) = self.regions.get_mut(&region) else { return };
-        if led.survey_due.is_some_and(|scheduled| scheduled <= due) {
-            return;
+    fn survey_by(&mut self, region: RegionId, priority: Priority, due: Moment) {
+        if let Some(led) = self.regions.get(&region) {
+            self.queue.add(region, priority, due.max(led.rests_until));
         }
-        if let Some(later) = led.survey_due.replace(due) {
-            self.queue.remove(&(later, region));
+    }
+
+    /// Postpones the Region's surveys, including those requested during the last one.
+    fn rest(&mut self, region: RegionId, until: Moment) {
+        self.regions.entry(region).and_modify(|led| led.rests_until = until);
+        for (priority, due) in self.queue.remove(region) {
+            self.survey_by(region, priority, due);
         }
-        self.queue.insert((due, region));
     }
 
     fn start_survey(&mut self, now: Moment, out: &mut Vec<Output>) {
-        let is_idle = matches!(self.worker, Worker::IdleFrom(from) if from <= now);
-        let Some(&(due, region)) = self.queue.first().filter(|(due, _)| is_idle && *due <= now)
-        else {
+        if !matches!(self.worker, Worker::IdleFrom(from) if from <= now) {
             return;
-        };
-        self.queue.remove(&(due, region));
+        }
+        let Some(region) = self.queue.pop(now) else { return };
         let led = self.regions.get_mut(&region).expect("invariant: queued Regions are led");
-        (led.survey_due, led.written) = (None, Written::default());
+        led.written = Written::default();
         self.worker = Worker::Surveying(region);
         out.push(Output::Survey(region, led.figures.range.clone()));
     }
@@ -348,7 +367,7 @@ impl SplitCore {
         let led = self.regions.get_mut(&region).expect("invariant: or the survey is outdated");
         let size = found.size();
         led.figures.size = Some(size);
-        led.publish(region, out);
+        led.publish(region, &self.options, out);
         if size.old_versions > size.keys / 8 {
             self.with_garbage.insert(region);
         }
@@ -360,7 +379,7 @@ impl SplitCore {
             }
             next = led.not_before;
         }
-        self.survey_by(region, next);
+        self.survey_by(region, Priority::Normal, next);
     }
 
     fn on_tick(
@@ -380,22 +399,23 @@ impl SplitCore {
     }
 
     fn note_writes(&mut self, now: Moment, region: RegionId, more: Written) {
+        if more.deleted_ranges > 0 {
+            self.survey_by(region, Priority::Normal, now);
+        }
         let Some(led) = self.regions.get_mut(&region) else { return };
         let (size, written) = (led.figures.size.unwrap_or_default(), &mut led.written);
         written.bytes += more.bytes;
         written.rows += more.rows;
-        let due = if more.deleted_ranges > 0 {
-            Moment(0)
-        } else if self.options.may_exceed(size, *written) {
-            if now >= led.not_before { Moment(0) } else { led.not_before }
+        let (priority, due) = if self.options.may_exceed(size, *written) {
+            (Priority::High, now.max(led.not_before))
         } else if written.bytes <= size.bytes / 8 && written.rows <= size.keys / 8 {
             return;
         } else if more.rows == 0 {
-            now
+            (Priority::Normal, now)
         } else {
-            now.after(self.options.tick * BUSY_TICKS)
+            (Priority::Normal, now.after(self.options.tick * BUSY_TICKS))
         };
-        self.survey_by(region, due);
+        self.survey_by(region, priority, due);
     }
 
     fn note_load(
@@ -411,8 +431,11 @@ impl SplitCore {
         let Activity { reads, read_bytes, writes, written, samples } = activity;
         let bytes = rate(read_bytes + written.bytes);
         let load = RegionLoad { reads: rate(reads), writes: rate(writes), bytes };
-        led.figures.load = load;
-        led.publish(region, out);
+        let average = &mut led.figures.load;
+        average.reads = decayed(average.reads, load.reads, millis);
+        average.writes = decayed(average.writes, load.writes, millis);
+        average.bytes = decayed(average.bytes, load.bytes, millis);
+        led.publish(region, &self.options, out);
         if self.options.is_busy(load) && region != SYSTEM_REGION {
             let every = ((reads + writes) / SAMPLES_PER_TICK).max(1);
             out.push(Output::SampleEvery(region, every));
@@ -428,7 +451,7 @@ impl SplitCore {
         } else if led.busy.take_if(|busy| std::mem::replace(&mut busy.has_paused, true)).is_some() {
             out.push(Output::SampleEvery(region, 0));
         }
-        if load != RegionLoad::default() || led.busy.is_some() {
+        if led.figures.load != RegionLoad::default() || led.busy.is_some() {
             self.active.insert(region);
         }
     }

@@ -86,10 +86,25 @@ fn a_few_large_scans_count_as_load() {
 
 #[test]
 fn load_is_reported_when_it_rises_and_when_it_ends() {
-    let mut rig = run(REGION, &[5, 0, 400, 300, 450], spread);
-    assert_eq!(rig.reports, 2, "the first survey, and the rise to 400");
-    rig.idle(5);
-    assert_eq!((rig.reports, rig.figures.unwrap().load), (3, RegionLoad::default()));
+    let load = |rig: &Rig| rig.figures.as_ref().unwrap().load;
+    let mut rig = run(REGION, &[[400; 20].as_slice(), &[0, 400, 0]].concat(), spread);
+    assert_eq!(rig.reports, 3, "the first survey and two steps up, but not the pauses");
+    assert!((200..300).contains(&load(&rig).reads), "{:?}", load(&rig));
+    rig.idle(20);
+    assert!(rig.reports > 3);
+    assert_eq!(load(&rig), RegionLoad::default());
+}
+
+#[test]
+fn occasional_requests_cause_no_reports() {
+    let mut rig = Rig::leading(REGION, Survey::default());
+    rig.core =
+        SplitCore::new(SplitOptions { requests: 3000, traffic: 30 << 20, ..OPTIONS }, rig.now);
+    rig.step(Input::Led(REGION, KeyRange::raw_space()));
+    rig.reports = 0;
+    rig.tick(REGION, Activity { reads: 100, read_bytes: 1 << 20, ..Activity::default() });
+    rig.idle(60);
+    assert_eq!(rig.reports, 0);
 }
 
 #[test]

@@ -120,13 +120,55 @@ fn surveys_run_one_at_a_time_with_rests_and_urgent_ones_first() {
     let (a, b, range) = (RegionId(2), RegionId(3), KeyRange::raw_space);
     assert!(rig.outputs(Input::Led(a, range())).contains(&Output::Survey(a, range())));
     assert_eq!(rig.outputs(Input::Led(b, range())), [Output::ResetMeter(b)]);
-    rig.tick(REGION, deleted_range());
+    rig.tick(REGION, wrote(200_000, 1));
     let out = rig.outputs(rig.surveyed(TICK));
     assert_eq!(out.last(), Some(&Output::WakeAfter(3 * TICK)));
     rig.idle(2);
     assert_eq!(rig.surveys, [REGION]);
     rig.idle(1);
     assert_eq!(rig.surveys, [REGION, REGION, b]);
+}
+
+#[test]
+fn a_region_whose_surveys_are_slow_is_surveyed_rarely() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    for _ in 0..2 {
+        rig.outputs(Input::Tick([(REGION, deleted_range())].into()));
+    }
+    rig.step(rig.surveyed(TICK));
+    (0..15).for_each(|_| rig.tick(REGION, deleted_range()));
+    assert_eq!(rig.surveys.len(), 1);
+    rig.idle(1);
+    assert_eq!(rig.surveys.len(), 2);
+}
+
+#[test]
+fn waiting_surveys_run_by_priority_and_then_by_arrival() {
+    let size = RangeSize { bytes: 5000, keys: 0, old_versions: 100, deleted_bytes: 0 };
+    let mut rig = Rig::leading(REGION, Survey { pieces: [(key(0), size)].into() });
+    rig.data = Survey::default();
+    let [deleted, grown_later, grown, slow, child] = [2, 3, 4, 5, 9999].map(RegionId);
+    let led = |region| Input::Led(region, KeyRange::raw_space());
+    [deleted, grown_later, grown].into_iter().for_each(|region| rig.step(led(region)));
+    rig.outputs(led(slow));
+    rig.step(rig.surveyed(10 * TICK));
+    rig.surveys.clear();
+    rig.step(Input::GarbageCollected);
+    rig.tick(deleted, deleted_range());
+    rig.tick(grown, wrote(200_000, 1));
+    rig.tick(grown_later, wrote(200_000, 1));
+    rig.step(led(child));
+    rig.idle(30);
+    assert_eq!(rig.surveys, [grown, grown_later, deleted, child, REGION]);
+}
+
+#[test]
+fn a_survey_that_overlapped_garbage_collection_is_repeated() {
+    let mut rig = Rig::leading(REGION, pieces(1, 1, 1));
+    rig.outputs(Input::Tick([(REGION, deleted_range())].into()));
+    rig.step(Input::GarbageCollected);
+    rig.step(rig.surveyed(Duration::ZERO));
+    assert_eq!(rig.surveys.len(), 2);
 }
 
 #[test]

@@ -55,11 +55,12 @@ impl Store {
     }
 
     pub(super) fn on_collected(&mut self, collected: Collected, now: Moment) {
-        self.collector.ended(now, collected.has_more);
+        if self.collector.ended(now, collected) {
+            self.parts.split_check.versions_removed();
+        }
         self.parts.garbage.runs.fetch_add(1, Relaxed);
         self.parts.garbage.records.fetch_add(collected.records, Relaxed);
         if collected.records > 0 {
-            self.parts.split_check.versions_removed();
             tracing::debug!(records = collected.records, "garbage-collected old versions");
         }
     }

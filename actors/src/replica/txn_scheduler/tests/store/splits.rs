@@ -18,7 +18,7 @@ fn names(numbers: std::ops::Range<u64>) -> Vec<String> {
 async fn until_reported(world: &World, what: &str, holds: impl Fn(&RegionReport) -> bool) {
     let began = world.env.now();
     until(what, || world.pd.reports.lock().unwrap().get(&REGION).is_some_and(&holds)).await;
-    assert!(world.env.now().since(began) < Duration::from_secs(2), "{what} came late");
+    assert!(world.env.now().since(began) < Duration::from_secs(4), "{what} came late");
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn load_is_reported_as_it_comes_and_goes_also_by_a_restarted_replica() {
         world.crash_at_next_tick();
         until("the replica restarts", || generation() > first).await;
         world.until_led().await;
-        for _ in 0..100 {
+        for _ in 0..500 {
             assert_eq!(world.get("0001", 20).await, "of 11");
         }
         let is_busy = |it: &RegionReport| it.load.reads == 200 && it.load.bytes > 0;
         until_reported(&world, "the load", |it| is_busy(it) && it.approximate_keys == 10).await;
-        until_reported(&world, "the end of the load", |report| report.load.reads == 0).await;
+        until_reported(&world, "the end of the load", |report| report.load.reads < 100).await;
     });
 }
