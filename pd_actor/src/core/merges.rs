@@ -57,7 +57,17 @@ impl Serving {
         self.request_report(target, turn);
         self.request_report(source, turn);
         let request = OperatorRequest::Merge { source };
-        self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)
+        let made =
+            self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)?;
+        let cause = match origin {
+            Origin::Manual => MergeCause::Requested,
+            _ => MergeCause::Small {
+                bytes: left.approximate_bytes.saturating_add(right.approximate_bytes),
+                keys: left.approximate_keys.saturating_add(right.approximate_keys),
+            },
+        };
+        self.operators.set_merge_cause(target, cause);
+        Ok(made)
     }
 
     /// Checks that the Region needs no repair, which a merge would hold up.
@@ -134,6 +144,10 @@ impl Serving {
         if right.region.merge.handover().is_some_and(|handover| handover.target == target) {
             return Ok(());
         }
+        // The leaders may already be carrying it out, and only a replica that is down stops them.
+        if operator.is_sent && left.down.is_empty() && right.down.is_empty() {
+            return Ok(());
+        }
         if operator.origin != Origin::Manual && !self.are_small(target, source) {
             return conflict(source, "the result would no longer be small and idle");
         }
@@ -207,21 +221,17 @@ impl Serving {
     ) {
         let target = report.region.id;
         let operator = self.operators.get(target).filter(|it| it.source() == Some(source));
-        let cause = operator.map(|operator| match operator.origin {
-            Origin::Manual => MergeCause::Requested,
-            _ => {
-                MergeCause::Small { bytes: report.approximate_bytes, keys: report.approximate_keys }
-            }
-        });
+        let cause = operator.and_then(|operator| operator.merge_cause);
         if cause.is_some() {
             self.operators.succeed(target);
         }
         self.operators.cancel(source, format!("the Region was merged into Region {target}"));
         self.placement.forget(source);
-        self.drop_split_order(boundary);
-        self.unpin(boundary);
-        // A late report can bring the source back for a new PD leader.
+        // A late report can bring the source back for a new PD leader, and another Region may
+        // start at the boundary by now.
         if !self.remembers_merge(source) {
+            self.drop_split_order(boundary);
+            self.unpin(boundary);
             turn.note(format!("Region {target} has absorbed Region {source}"));
             let boundary = abridged(boundary);
             self.record(target, RangeEventKind::Merge { source, boundary, cause }, turn);
