@@ -29,7 +29,7 @@ pub struct SplitOrder {
     pub parent: Region,
     children: Vec<Child>,
     cause: SplitCause,
-    /// An earlier order for the same epoch may be applied instead, and may have the same first key.
+    /// An earlier order for the same epoch and the same first key may be applied instead.
     has_rival: bool,
 }
 
@@ -155,7 +155,7 @@ impl Serving {
             }
             _ => {}
         }
-        let has_rival = earlier.is_some();
+        let has_rival = earlier.is_some_and(|it| it.has_rival || it.keys().first() == keys.first());
         let peers = u32::try_from(parent.peers.len()).expect("invariant: few replicas");
         let child = |start| {
             let id = self.take_ids(1 + peers);

@@ -26,6 +26,7 @@ pub struct Rows {
 }
 
 impl Rows {
+    /// Creates an observer that has seen no rows.
     #[must_use]
     pub fn new(log: Arc<EventLog>) -> Arc<Self> {
         Arc::new(Self { log, watch: Mutex::default(), steps: broadcast::channel(BACKLOG).0 })

@@ -156,7 +156,7 @@ impl RegionPeer {
                 must(self.parts.log_writer.tell(message), "the log writer");
             }
             Output::Report(report) => {
-                let message = StoreMessage::RegionReported(report);
+                let message = StoreMessage::RegionReported(Box::new(report));
                 // A report is not caused by any request, so it carries no trace.
                 let tell = || self.parts.store.tell(message).is_err();
                 // Retry early, or a report rejected at the same point of every period never arrives.

@@ -440,10 +440,10 @@ impl ActorBehavior for Store {
 
     fn on(&mut self, message: StoreMessage, cx: &mut Cx<'_, Self>) {
         match message {
-            StoreMessage::UnroutedRaft(envelope) => self.on_unrouted(envelope, cx),
+            StoreMessage::UnroutedRaft(envelope) => self.on_unrouted(*envelope, cx),
             StoreMessage::SnapshotArrived(snapshot) => self.on_snapshot(*snapshot, cx),
             StoreMessage::RegionReported(report) => {
-                self.reports.insert(report.region.id, report);
+                self.reports.insert(report.region.id, *report);
                 self.has_new_reports = true;
             }
             StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),

@@ -87,7 +87,7 @@ impl LocalStores {
             return;
         }
         let Some(handle) = store.router.get(envelope.region) else {
-            let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(envelope));
+            let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(Box::new(envelope)));
             return;
         };
         if !deliver(&handle, envelope) {

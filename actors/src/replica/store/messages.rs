@@ -15,11 +15,11 @@ use troupe_types::{LogIndex, PeerId, RegionEpoch, RegionError, RegionId};
 #[derive(Debug)]
 pub enum StoreMessage {
     /// Inbox → Store: a message for a Region with no running replica. Raft retries if it is dropped.
-    UnroutedRaft(RaftEnvelope),
+    UnroutedRaft(Box<RaftEnvelope>),
     /// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
     SnapshotArrived(Box<OutgoingSnapshot>),
     /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
-    RegionReported(RegionReport),
+    RegionReported(Box<RegionReport>),
     /// RegionPeer → Store: the replica has left its group, and its data is durably removed.
     PeerDestroyed(RegionId),
     /// Supervisor → Store: a replica is starting and may have to wait for an installation or for its
