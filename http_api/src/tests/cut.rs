@@ -36,6 +36,7 @@ const OPS: Request = (
 /// Returns the setup requests and a sample request for `operation`.
 fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
+    let rule = ("PUT", "/v1/keep-together", r#"{"prefix":"user/","delimiter":"/"}"#);
     match operation {
         "kv_key_put" => (vec![ROWS], ("PUT", "/v1/kv/keys/a", "2")),
         "kv_key_delete" => (vec![ROWS], ("DELETE", "/v1/kv/keys/a", "")),
@@ -92,6 +93,12 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "region_release" => {
             (vec![], ("POST", "/v1/regions/2/quarantine/release", r#"{"store":1}"#))
         }
+        "region_split" => (vec![], ("POST", "/v1/regions/2/split", r#"{"keys":["g"]}"#)),
+        "region_merge" => (vec![], ("POST", "/v1/regions/2/merge", "")),
+        "region_consistency_check" => (vec![], ("POST", "/v1/regions/2/consistency-check", "")),
+        "boundary_unpin" => (vec![], ("DELETE", "/v1/boundaries?key=m", "")),
+        "keep_together_put" => (vec![], rule),
+        "keep_together_delete" => (vec![rule], ("DELETE", "/v1/keep-together?prefix=user/", "")),
         other => panic!("the new operation {other} needs a sample here"),
     }
 }
@@ -126,6 +133,7 @@ macro_rules! state_of {
             items.iter().map(|row| json!([row["key"], row["value"], row["ttl_ms"].is_u64()])).collect()
         };
         let leases = send!($app, request("GET", "/v1/leases")).json();
+        let rules = send!($app, request("GET", "/v1/keep-together")).json();
         let operators = $fake.operators.lock().unwrap();
         let gc = $fake.gc.lock().unwrap();
         let barriers: Vec<&str> = gc.barriers.iter().map(|one| &one.service[..]).collect();
@@ -137,6 +145,8 @@ macro_rules! state_of {
             "operators": operators.iter().map(|one| format!("{:?}", one.request)).collect::<Vec<_>>(),
             "safe_point": gc.txn_safe_point.get(),
             "barriers": barriers,
+            "pins": $fake.pins.lock().unwrap().len(),
+            "rules": rules["items"],
         })
     }};
 }
@@ -162,6 +172,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
         let id = reply["txn"].as_str().or(reply["lease"].as_str());
         txn = id.unwrap_or(&txn).to_owned();
     }
+    fake.pins.lock().unwrap().push(txn_key(0, b"m"));
     if operation == "locks_resolve" {
         leave_lock(&fake);
     }

@@ -35,14 +35,14 @@ fn record() -> WriteRecord {
 
 #[test]
 fn the_lock_encoding_is_stable() {
-    let bytes = [1, 0, 1, b'p', 5, 3, 1, 1, b'v', 1, 9, 6, 2, 7, 1, 1, 1, b's', 1, 8, 1, 0, 4];
+    let bytes = [2, 0, 1, b'p', 5, 3, 1, 1, b'v', 1, 9, 6, 2, 7, 1, 1, 1, b's', 1, 8, 1, 0, 4];
     assert_eq!(lock().encode(), bytes[..]);
     assert_eq!(Lock::decode(&bytes).unwrap(), lock());
 }
 
 #[test]
 fn the_commit_record_encoding_is_stable() {
-    let bytes = [1, 2, 5, 1, 1, b'v', 0, 1, 1, 4, 2];
+    let bytes = [2, 2, 5, 1, 1, b'v', 0, 1, 1, 4, 2];
     assert_eq!(record().encode(), bytes[..]);
     assert_eq!(WriteRecord::decode(&bytes).unwrap(), record());
 }

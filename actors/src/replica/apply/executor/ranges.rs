@@ -28,8 +28,10 @@ impl Executor {
         let Some(before) = self.regions.get(&region).cloned() else { return };
         let mut changed = None;
         if !before.skips(entry) {
-            let decoded = catch_unwind(AssertUnwindSafe(|| self.decode_step(&before, entry)));
-            let decoded = decoded.map_err(|panic| panic_message(panic.as_ref()));
+            // Like any other entry, it halts the replica only if it panics twice.
+            let decode = || catch_unwind(AssertUnwindSafe(|| self.decode_step(&before, entry)));
+            let decoded =
+                decode().or_else(|_| decode()).map_err(|panic| panic_message(panic.as_ref()));
             match decoded.and_then(|step| self.take_step(before.clone(), step, entry, done)) {
                 Ok(after) => changed = after,
                 Err(message) => self.halt(before, entry, message),

@@ -238,3 +238,14 @@ fn the_installer_does_not_wait_for_an_apply_thread_that_is_blocked_by_a_full_dis
         assert!(matches!(removal.join().unwrap(), Err(StorageError::DiskFull)));
     });
 }
+
+/// Found by the simulator: a single panic halted the replica.
+#[test]
+fn a_step_halts_its_replica_only_if_it_panics_twice() {
+    for (panics, holders) in [(1, "7:a-g 9:g-n 8:n-"), (2, "7:a-n 8:n-")] {
+        let mut bench = Bench::new();
+        bench.poison.plant(FaultPoint::Apply, RegionId(7), panics);
+        let outcomes = bench.apply(7, vec![split(6)]);
+        assert_eq!((outcomes[0].1.halted, bench.holders().as_str()), (panics == 2, holders));
+    }
+}

@@ -1,3 +1,4 @@
+//! Tests that the checker accepts valid splits and merges, and rejects everything else.
 use super::{Changes, Holder, RangeWatch, Step};
 use troupe_types::range_change::Handover;
 use troupe_types::{KeyRange, LogIndex, Merge, Region, RegionEpoch, RegionId, StoreId};
