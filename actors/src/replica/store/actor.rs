@@ -210,7 +210,8 @@ impl Store {
         if self.reports.is_empty() || self.reporting {
             return;
         }
-        let mut reports = one_call(self.reports.extract_if(.., |_, _| true).map(|(_, it)| it));
+        let mut reports =
+            one_call(std::iter::from_fn(|| self.reports.pop_first().map(|(_, it)| it)));
         (self.reporting, self.has_new_reports) = (true, !self.reports.is_empty());
         let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
@@ -226,7 +227,9 @@ impl Store {
         self.truncating = true;
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
         let regions: Vec<_> = self.parts.router.list().into_iter().map(|(id, _)| id).collect();
-        let absorbed = self.absorbed.extract_if(.., |id| !self.children.contains_key(id)).collect();
+        let all = std::mem::take(&mut self.absorbed).into_iter();
+        let (stopping, absorbed) = all.partition(|id| self.children.contains_key(id));
+        self.absorbed = stopping;
         self.on_disk("the Store's chores", move || {
             let indexes = chores::durable_indexes(engine.as_ref(), &regions);
             tell(&me, StoreMessage::LogsDurable { indexes, absorbed });
@@ -313,7 +316,7 @@ impl Store {
     fn on_logs_durable(
         &mut self,
         indexes: Option<Vec<(RegionId, LogIndex)>>,
-        absorbed: Vec<RegionId>,
+        absorbed: BTreeSet<RegionId>,
     ) {
         self.truncating = false;
         let Some(indexes) = indexes else { return self.absorbed.extend(absorbed) };

@@ -4,6 +4,7 @@ use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::supervision::Verdict;
 use crate::transport::OutgoingSnapshot;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_storage::engine::Collected;
 use troupe_types::pd::RegionReport;
@@ -54,7 +55,7 @@ pub enum StoreMessage {
         /// Logs may be truncated up to these indexes. `None` if the disk is full.
         indexes: Option<Vec<(RegionId, LogIndex)>>,
         /// Regions that were absorbed before the flush.
-        absorbed: Vec<RegionId>,
+        absorbed: BTreeSet<RegionId>,
     },
     /// Worker → Store: the disk's statistics.
     DiskMeasured { space: (u64, u64) },

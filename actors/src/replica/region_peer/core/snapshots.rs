@@ -54,7 +54,7 @@ enum NextSnapshot {
     /// Being generated at this index.
     Generating(LogIndex),
     /// Generated, but not yet sent to a replica.
-    Ready(UnsentSnapshot),
+    Ready(Box<UnsentSnapshot>),
 }
 
 impl Default for NextSnapshot {
@@ -82,7 +82,7 @@ impl NextSnapshot {
         is_match: impl FnOnce(&UnsentSnapshot) -> bool,
     ) -> Option<UnsentSnapshot> {
         match std::mem::take(self) {
-            Self::Ready(made) if is_match(&made) => Some(made),
+            Self::Ready(made) if is_match(&made) => Some(*made),
             other => {
                 *self = other;
                 None
@@ -242,8 +242,10 @@ impl<W> RegionCore<W> {
         self.snapshots.bytes = manifest.bytes();
         let not_for = self.without_room_for(manifest.bytes());
         self.node.mut_store().offer_snapshot(manifest.clone(), not_for);
-        self.snapshots.next =
-            NextSnapshot::Ready(UnsentSnapshot { files: (manifest, folder), at: self.now });
+        self.snapshots.next = NextSnapshot::Ready(Box::new(UnsentSnapshot {
+            files: (manifest, folder),
+            at: self.now,
+        }));
     }
 
     /// Returns the replicas that need a snapshot but have no space for `bytes`. Empty if that is
