@@ -153,7 +153,7 @@ impl RangeEventOut {
                 ("merge", others, cause.map(explain_merge), Some(merge_trace(*source)))
             }
         };
-        let unknown = "the Placement Driver no longer had the operator that started it";
+        let unknown = "the Placement Driver did not order it";
         let (cause, reason) = cause.unwrap_or_else(|| ("unknown", unknown.to_owned()));
         Self {
             number: event.number,

@@ -13,6 +13,8 @@ use troupe_types::{Moment, Region, RegionId};
 
 /// Maximum number of automatic merges under way.
 const MAX_AUTOMATIC: usize = 16;
+/// Maximum number of Regions that wait for their turn. Others wait for their next report.
+const MAX_WAITING: usize = 4096;
 
 /// The most that two Regions may hold and serve together in order to be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,12 +74,32 @@ impl Serving {
             if !self.should_merge(target, source, limits.after, turn.now) {
                 continue;
             }
-            if let Ok(made) = self.start_merge(target, source, Origin::Ranges, turn) {
+            if !self.has_merge_slot() {
+                if self.waiting_to_merge.len() < MAX_WAITING {
+                    self.waiting_to_merge.insert(target);
+                }
+            } else if let Ok(made) = self.start_merge(target, source, Origin::Ranges, turn) {
                 self.routes.note_merge_attempt(source, turn.now);
                 let id = made.id;
                 turn.note(format!("operator {id} for Region {target}: Region {source} is small"));
             }
         }
+    }
+
+    /// Reconsiders the Regions that were passed over because too many merges were under way.
+    pub(super) fn resume_merges(&mut self, turn: &mut Turn<'_>) {
+        while self.has_merge_slot()
+            && let Some(id) = self.waiting_to_merge.pop_first()
+        {
+            if let Some(region) = self.routes.get(id).map(|route| route.region.clone()) {
+                self.consider_merge(&region, turn);
+            }
+        }
+    }
+
+    fn has_merge_slot(&self) -> bool {
+        let running = self.operators.automatic_range_changes();
+        running.filter(|operator| operator.source().is_some()).count() < MAX_AUTOMATIC
     }
 
     /// Returns whether the two Regions together are within the limits.
@@ -107,13 +129,11 @@ impl Serving {
         let is_pinned = |it: &RegionRoute| self.state.pins.contains(&it.region.range.start);
         // A source that still exists after an attempt shows that the attempt failed.
         let tried = self.routes.times(source).and_then(|times| times.merge_tried);
-        let merges = self.operators.automatic_range_changes().filter(|it| it.source().is_some());
         self.are_small(target, source)
             && !self.routes.get(source).is_some_and(is_pinned)
             && tried.is_none_or(|at| now.since(at) > self.options.range_timeout() * 2)
             && is_at_rest(target)
             && is_at_rest(source)
-            && merges.count() < MAX_AUTOMATIC
     }
 
     /// Returns the number of nodes that accept replicas, which is the most that a Region can have.

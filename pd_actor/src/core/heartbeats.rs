@@ -158,6 +158,7 @@ impl Serving {
         for (source, boundary) in self.routes.report(report, turn.now)? {
             self.on_absorbed(source, &boundary, report, turn);
         }
+        self.settle_merge(report, turn);
         self.placement.behind.note(report, before.as_ref());
         if region == SYSTEM_REGION {
             self.update_directory(turn);

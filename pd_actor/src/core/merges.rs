@@ -8,7 +8,9 @@ use super::Turn;
 use super::history::abridged;
 use super::operators::{Origin, time_to_copy};
 use super::plan::check_settled;
+use super::rows::{merge_key, put};
 use super::serving::{Serving, refuse};
+use serde::{Deserialize, Serialize};
 use troupe_types::pd::{
     MergeCause, OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport, RegionRoute,
 };
@@ -19,6 +21,18 @@ use troupe_types::{Code, Key, Merge, Moment, PeerRole, Region, RegionId, StoreId
 const FREEZE_TICKS: u32 = 20;
 /// A merge begins only if the source has reported within this many ticks.
 const FRESH_TICKS: u32 = 5;
+
+/// A merge that a target has been told to begin. It is kept in a row until a report shows the
+/// outcome, because afterwards nothing else would tell a new PD leader that the source existed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergeOrder {
+    pub target: RegionId,
+    /// The target's version before the merge.
+    version: u64,
+    source: RegionId,
+    boundary: Key,
+    cause: Option<MergeCause>,
+}
 
 /// Returns the Stores that hold a replica of `region` but none of `other`.
 fn only_in(region: &Region, other: &Region) -> impl Iterator<Item = StoreId> {
@@ -177,7 +191,7 @@ impl Serving {
             }
             Merge::None => {
                 let source = self.ready_source(report, turn.now)?.region.clone();
-                self.operators.mark_sent(region.id);
+                self.order_merge(region, source.id);
                 return Some(AdminCommand::Merge { source: Box::new(source) });
             }
         };
@@ -185,6 +199,42 @@ impl Serving {
             self.request_report(source.region.id, turn);
         }
         Some(AdminCommand::Merge { source: Box::new(source.region.clone()) })
+    }
+
+    fn order_merge(&mut self, target: &Region, source: RegionId) {
+        let order = MergeOrder {
+            target: target.id,
+            version: target.epoch.version,
+            source,
+            boundary: target.range.end.clone(),
+            cause: self.operators.get(target.id).and_then(|operator| operator.merge_cause),
+        };
+        if self.state.merges.get(&target.id) != Some(&order) {
+            self.writer.stage(put(merge_key(target.id), &order));
+            self.state.merges.insert(target.id, order);
+        }
+        self.operators.mark_sent(target.id);
+    }
+
+    /// Closes the order of the reporting Region, if the report shows its outcome.
+    pub(super) fn settle_merge(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
+        let region = &report.region;
+        let is_decided = |order: &&MergeOrder| {
+            region.epoch.version > order.version && !matches!(region.merge, Merge::Expecting { .. })
+        };
+        let Some(order) = self.state.merges.get(&region.id).filter(is_decided).cloned() else {
+            return;
+        };
+        if region.range.contains(&order.boundary) {
+            self.on_absorbed(order.source, &order.boundary, report, turn);
+        }
+        self.drop_merge_order(region.id);
+    }
+
+    fn drop_merge_order(&mut self, target: RegionId) {
+        if self.state.merges.remove(&target).is_some() {
+            self.writer.stage((merge_key(target), None));
+        }
     }
 
     /// Returns whether `source` has not frozen for a target that cannot wait any longer.
@@ -220,13 +270,14 @@ impl Serving {
         turn: &mut Turn<'_>,
     ) {
         let target = report.region.id;
-        let operator = self.operators.get(target).filter(|it| it.source() == Some(source));
-        let cause = operator.and_then(|operator| operator.merge_cause);
-        if cause.is_some() {
+        let order = self.state.merges.get(&target).filter(|order| order.source == source);
+        let cause = order.and_then(|order| order.cause);
+        if self.operators.merge_of(target) == Some((target, source)) {
             self.operators.succeed(target);
         }
         self.operators.cancel(source, format!("the Region was merged into Region {target}"));
         self.placement.forget(source);
+        self.drop_merge_order(source);
         // A late report can bring the source back for a new PD leader, and another Region may
         // start at the boundary by now.
         if !self.remembers_merge(source) {

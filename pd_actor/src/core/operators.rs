@@ -232,6 +232,7 @@ impl Operators {
         let operator = self.running.get_mut(&region).filter(|it| it.request == *request)?;
         if operator.source().is_some() {
             operator.origin = Origin::Manual;
+            operator.merge_cause = Some(MergeCause::Requested);
         }
         Some(operator.view(now))
     }

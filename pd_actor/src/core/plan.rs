@@ -71,7 +71,7 @@ impl Step {
         report: &RegionReport,
         burden: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
-        if report.region.is_joint() {
+        if check_settled(&report.region).is_err() {
             return None;
         }
         let change = |changes: Vec<PeerChange>| Some(AdminCommand::ChangePeers { changes });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{RegionReport, RegionRoute};
 use troupe_types::range_change::RegionLoad;
-use troupe_types::{Key, KeyRange, Merge, Moment, Peer, Region, RegionId, StoreId, Term};
+use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionId, StoreId, Term};
 
 #[derive(Clone, Debug)]
 struct Entry {
@@ -135,20 +135,12 @@ impl Routes {
     fn absorbed_by(&self, region: &Region) -> Vec<(RegionId, Key)> {
         // An initial Region that never reported may have been merged long before this term.
         let known = self.in_order(&region.range).filter(|it| it.route.leader.is_some());
-        let mut absorbed: Vec<(RegionId, Key)> = known
+        known
             .map(|entry| &entry.route.region)
             .filter(|other| other.id != region.id && other.epoch.version < region.epoch.version)
             .filter(|other| region.range.contains(&other.range.start))
             .map(|other| (other.id, other.range.start.clone()))
-            .collect();
-        if let Some(RegionRoute { region: before, .. }) = self.get(region.id)
-            && let Merge::Expecting { source, .. } = before.merge
-            && region.range.contains(&before.range.end)
-            && absorbed.iter().all(|(id, _)| *id != source)
-        {
-            absorbed.push((source, before.range.end.clone()));
-        }
-        absorbed
+            .collect()
     }
 
     /// Inserts `entry` in place of whatever it overlaps. A Region that starts further left has

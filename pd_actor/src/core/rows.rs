@@ -10,10 +10,12 @@
 //! s/store/<id>        StoreInfo
 //! s/initial/<id>      an initial Region, kept until every Store has created its replicas
 //! s/split/<id>        SplitOrder for a parent, kept until a report shows the outcome
+//! s/merge/<id>        MergeOrder for a target, likewise
 //! s/pin/<key>         a pinned boundary; no value
 //! s/together/<prefix> KeepTogether
 //! s/event/<number>    RangeEvent
 //! ```
+use super::merges::MergeOrder;
 use super::splits::SplitOrder;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,7 @@ const NODE: &[u8] = b"s/node/";
 const STORE: &[u8] = b"s/store/";
 const INITIAL: &[u8] = b"s/initial/";
 const SPLIT: &[u8] = b"s/split/";
+const MERGE: &[u8] = b"s/merge/";
 const PIN: &[u8] = b"s/pin/";
 const TOGETHER: &[u8] = b"s/together/";
 const EVENT: &[u8] = b"s/event/";
@@ -93,6 +96,12 @@ pub fn initial_key(id: RegionId) -> Key {
 #[must_use]
 pub fn split_key(parent: RegionId) -> Key {
     id_key(SPLIT, parent.get())
+}
+
+/// Returns the key of the row that orders `target` to absorb its neighbour.
+#[must_use]
+pub fn merge_key(target: RegionId) -> Key {
+    id_key(MERGE, target.get())
 }
 
 /// Returns the key of the row that pins `boundary`.
@@ -157,6 +166,8 @@ pub struct State {
     pub gc: GcState,
     /// By the parent's start key.
     pub splits: BTreeMap<Key, SplitOrder>,
+    /// By target.
+    pub merges: BTreeMap<RegionId, MergeOrder>,
     pub pins: BTreeSet<Key>,
     /// By prefix.
     pub rules: BTreeMap<Key, KeepTogether>,
@@ -196,6 +207,9 @@ impl State {
         } else if key.starts_with(SPLIT) {
             let order: SplitOrder = codec::decode(value)?;
             self.splits.insert(order.parent.range.start.clone(), order);
+        } else if key.starts_with(MERGE) {
+            let order: MergeOrder = codec::decode(value)?;
+            self.merges.insert(order.target, order);
         } else if key.starts_with(PIN) {
             self.pins.insert(key.slice(PIN.len()..));
         } else if key.starts_with(TOGETHER) {

@@ -10,13 +10,13 @@ use super::tso::Tso;
 use super::writer::Writer;
 use super::{EffectId, Output, PdOptions, RequestId, Turn};
 use crate::oracle::TsoOracle;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
 use troupe_types::txn::gc::GcRound;
-use troupe_types::{Code, Moment, NodeId, StoreId};
+use troupe_types::{Code, Moment, NodeId, RegionId, StoreId};
 
 /// Maximum number of Regions or pins per reply.
 pub(super) const MAX_PAGE: usize = 1000;
@@ -34,6 +34,8 @@ pub struct Serving {
     pub(super) routes: Routes,
     pub(super) operators: Operators,
     pub(super) placement: Placement,
+    /// Targets of automatic merges that could not start yet.
+    pub(super) waiting_to_merge: BTreeSet<RegionId>,
     /// The latest round reported by this node's garbage collector.
     gc_round: Option<GcRound>,
     /// Version of the directory as last written.
@@ -75,6 +77,7 @@ impl Serving {
             routes: Routes::seeded(state.initial.values()),
             operators: Operators::default(),
             placement: Placement::default(),
+            waiting_to_merge: BTreeSet::new(),
             gc_round: None,
             directory_version: 0,
             state,
@@ -136,6 +139,7 @@ impl Serving {
             self.note_late_replica(region, store, turn.now);
         }
         self.request_reports(turn);
+        self.resume_merges(turn);
         self.bootstrap_regions(turn);
     }
 

@@ -9,6 +9,7 @@
 use super::cluster::{SECOND, in_cluster, millis, plan, sleep};
 use super::ranges::{RIGHT, boundary};
 use troupe_tests::sim::checkers::ranges::Step;
+use troupe_tests::sim::filters::Verdict;
 use troupe_types::request::Consistency;
 use troupe_types::{NodeId, RegionError, SYSTEM_REGION};
 
@@ -52,20 +53,22 @@ fn the_old_leader_of_a_source_serves_no_stale_read() {
 #[test]
 pub fn a_sealed_source_takes_no_write() {
     in_cluster(plan(1_304), |cluster| async move {
-        let (old, slow) = (NodeId(1), NodeId(2));
+        let old = NodeId(1);
         let (target, source) = cluster.split(&boundary()).await;
         cluster.lead(source, old).await;
-        cluster.lead(target, slow).await;
         let sealed = cluster.step(Step::Seal);
         cluster.reach(Step::Freeze).await;
-        // The target's leader does not see Seal, so the source stays.
-        cluster.world.with_node(slow, |node| node.holds.hold("apply"));
+        // The target cannot commit Absorb, so the source stays.
+        let stalled = cluster.world.net.add_filter(move |seen| match seen.region == target {
+            true => Verdict::Drop,
+            false => Verdict::Deliver,
+        });
         sealed.await;
         sleep(millis(100)).await;
         let written = cluster.write_at(old, source, (RIGHT, 1)).await;
         let is_refused = matches!(written, Err(RegionError::NotReady { .. }));
         assert!(is_refused, "a frozen Region takes no write: {written:?}");
-        cluster.world.with_node(slow, |node| node.holds.release("apply"));
+        cluster.world.net.remove_filter(stalled);
         cluster.converge().await;
         assert_eq!(cluster.probe(old, target).applied(RIGHT), 0);
     });

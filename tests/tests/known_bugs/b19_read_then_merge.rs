@@ -40,7 +40,12 @@ fn b19_no_commit_below_what_was_read_at_the_source() {
             sleep(millis(100)).await;
             let (before, read_ts) = cluster.values(NodeId(2), &keys, None).await;
             cluster.world.net.remove_filter(unseen);
-            absorbed.await;
+            let ended =
+                tokio::select! { biased; _ = absorbed => true, () = sleep(SECOND) => false };
+            if !ended {
+                eprintln!("DEBUG {round} {}", cluster.world.log.tail(1000));
+            }
+            assert!(ended);
             let command = Prewrite {
                 async_commit: Some(Vec::new()),
                 try_one_pc: round % 2 == 0,

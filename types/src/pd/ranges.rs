@@ -51,7 +51,7 @@ pub enum RangeEventKind {
         source: RegionId,
         /// The source's start key.
         boundary: Key,
-        /// `None` if PD no longer had the operator, for example because its leader had changed.
+        /// `None` if PD did not order the merge.
         cause: Option<MergeCause>,
     },
 }

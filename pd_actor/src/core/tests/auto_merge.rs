@@ -49,7 +49,7 @@ fn a_run_of_empty_regions_collapses_after_one_round_of_reports() {
     world.report_all();
     let running = views(&mut world.pd).into_iter().filter(|it| it.state == OperatorState::Running);
     assert_eq!(running.count(), 16);
-    world.run(170);
+    world.run(110);
     assert_eq!(world.boundaries(), [""; 0]);
     world.assert_routes_are_true();
 }

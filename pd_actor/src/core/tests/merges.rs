@@ -140,8 +140,8 @@ fn a_new_leader_finishes_a_merge_and_records_it_once() {
     world.fail_over();
     world.run(4);
     assert_eq!(world.boundaries(), ["p"]);
-    let history = world.history();
-    assert_eq!(history[0].kind, RangeEventKind::Merge { source, boundary: key("g"), cause: None });
+    let (history, cause) = (world.history(), Some(MergeCause::Requested));
+    assert_eq!(history[0].kind, RangeEventKind::Merge { source, boundary: key("g"), cause });
     assert_eq!(world.pins(), keys(&["p"]));
 
     world.fail_over();
@@ -149,6 +149,21 @@ fn a_new_leader_finishes_a_merge_and_records_it_once() {
     world.report_all();
     world.assert_routes_are_true();
     assert_eq!(world.history(), history);
+}
+
+#[test]
+fn a_merge_that_ends_between_two_leaders_is_recorded() {
+    let (mut world, target, source) = three();
+    expect(&mut world, target, source);
+    world.follow_target(source);
+    world.follow_target(source);
+    world.report(source);
+    world.report(target);
+    assert_eq!((world.boundaries().len(), world.history().len()), (1, 1));
+    world.fail_over();
+    world.report(target);
+    assert_eq!((world.history().len(), world.pins()), (2, keys(&["p"])));
+    assert_eq!(world.rows("s/merge/"), 0);
 }
 
 #[test]
