@@ -29,7 +29,7 @@ pub struct SplitOrder {
     pub parent: Region,
     children: Vec<Child>,
     cause: SplitCause,
-    /// An earlier order for the same epoch may be applied instead, and may have the same first key.
+    /// An earlier order for the same epoch and the same first key may be applied instead.
     has_rival: bool,
 }
 

@@ -4,6 +4,7 @@ use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::supervision::Verdict;
 use crate::transport::OutgoingSnapshot;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_storage::engine::Collected;
 use troupe_types::pd::RegionReport;
@@ -15,11 +16,11 @@ use troupe_types::{LogIndex, PeerId, RegionEpoch, RegionError, RegionId};
 #[derive(Debug)]
 pub enum StoreMessage {
     /// Inbox → Store: a message for a Region with no running replica. Raft retries if it is dropped.
-    UnroutedRaft(RaftEnvelope),
+    UnroutedRaft(Box<RaftEnvelope>),
     /// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
     SnapshotArrived(Box<OutgoingSnapshot>),
     /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
-    RegionReported(RegionReport),
+    RegionReported(Box<RegionReport>),
     /// RegionPeer → Store: the replica has left its group, and its data is durably removed.
     PeerDestroyed(RegionId),
     /// Supervisor → Store: a replica is starting and may have to wait for an installation or for its
@@ -54,7 +55,7 @@ pub enum StoreMessage {
         /// Logs may be truncated up to these indexes. `None` if the disk is full.
         indexes: Option<Vec<(RegionId, LogIndex)>>,
         /// Regions that were absorbed before the flush.
-        absorbed: Vec<RegionId>,
+        absorbed: BTreeSet<RegionId>,
     },
     /// Worker → Store: the disk's statistics.
     DiskMeasured { space: (u64, u64) },
