@@ -13,6 +13,8 @@ use troupe_types::{Moment, Region, RegionId};
 
 /// Maximum number of automatic merges under way.
 const MAX_AUTOMATIC: usize = 16;
+/// Maximum number of Regions that wait for their turn. Others wait for their next report.
+const MAX_WAITING: usize = 4096;
 
 /// The most that two Regions may hold and serve together in order to be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +25,8 @@ pub struct MergeLimits {
     pub requests: u64,
     /// Bytes read and written per second.
     pub traffic: u64,
-    /// How long a Region is left alone after a split, or after its first report to a PD leader.
+    /// How long a Region is left alone after a split, after it has exceeded `requests` or
+    /// `traffic` by itself, or after its first report to a PD leader.
     pub after: Duration,
 }
 
@@ -45,6 +48,10 @@ impl MergeLimits {
         })
     }
 
+    fn is_busy(&self, RegionRoute { load, .. }: &RegionRoute) -> bool {
+        load.reads.saturating_add(load.writes) > self.requests || load.bytes > self.traffic
+    }
+
     fn allow(&self, left: &RegionRoute, right: &RegionRoute) -> bool {
         let total = |figure: fn(&RegionRoute) -> u64| figure(left).saturating_add(figure(right));
         total(|it| it.approximate_bytes) <= self.bytes
@@ -58,18 +65,41 @@ impl Serving {
     /// Starts to merge `region` with one of its neighbours, if both qualify.
     pub(super) fn consider_merge(&mut self, region: &Region, turn: &mut Turn<'_>) {
         let Some(limits) = self.options.auto_merge else { return };
+        if self.routes.get(region.id).is_some_and(|route| limits.is_busy(route)) {
+            return self.routes.note_load(region.id, turn.now);
+        }
         let right = self.routes.right_of(region).map(|it| (region.id, it.region.id));
         let left = self.routes.left_of(region).map(|it| (it.region.id, region.id));
         for (target, source) in right.into_iter().chain(left) {
             if !self.should_merge(target, source, limits.after, turn.now) {
                 continue;
             }
-            if let Ok(made) = self.start_merge(target, source, Origin::Ranges, turn) {
+            if !self.has_merge_slot() {
+                if self.waiting_to_merge.len() < MAX_WAITING {
+                    self.waiting_to_merge.insert(target);
+                }
+            } else if let Ok(made) = self.start_merge(target, source, Origin::Ranges, turn) {
                 self.routes.note_merge_attempt(source, turn.now);
                 let id = made.id;
                 turn.note(format!("operator {id} for Region {target}: Region {source} is small"));
             }
         }
+    }
+
+    /// Reconsiders the Regions that were passed over because too many merges were under way.
+    pub(super) fn resume_merges(&mut self, turn: &mut Turn<'_>) {
+        while self.has_merge_slot()
+            && let Some(id) = self.waiting_to_merge.pop_first()
+        {
+            if let Some(region) = self.routes.get(id).map(|route| route.region.clone()) {
+                self.consider_merge(&region, turn);
+            }
+        }
+    }
+
+    fn has_merge_slot(&self) -> bool {
+        let running = self.operators.automatic_range_changes();
+        running.filter(|operator| operator.source().is_some()).count() < MAX_AUTOMATIC
     }
 
     /// Returns whether the two Regions together are within the limits.
@@ -93,19 +123,17 @@ impl Serving {
             };
             !self.operators.is_busy(id)
                 && self.routes.is_surveyed(id)
-                && self.routes.times(id).is_some_and(|times| now.since(times.split) >= after)
+                && self.routes.times(id).is_some_and(|times| now.since(times.calm_since) >= after)
                 && self.routes.get(id).is_some_and(is_whole)
         };
         let is_pinned = |it: &RegionRoute| self.state.pins.contains(&it.region.range.start);
         // A source that still exists after an attempt shows that the attempt failed.
         let tried = self.routes.times(source).and_then(|times| times.merge_tried);
-        let merges = self.operators.automatic_range_changes().filter(|it| it.source().is_some());
         self.are_small(target, source)
             && !self.routes.get(source).is_some_and(is_pinned)
             && tried.is_none_or(|at| now.since(at) > self.options.range_timeout() * 2)
             && is_at_rest(target)
             && is_at_rest(source)
-            && merges.count() < MAX_AUTOMATIC
     }
 
     /// Returns the number of nodes that accept replicas, which is the most that a Region can have.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{RegionReport, RegionRoute};
 use troupe_types::range_change::RegionLoad;
-use troupe_types::{Key, KeyRange, Merge, Moment, Peer, Region, RegionId, StoreId, Term};
+use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionId, StoreId, Term};
 
 #[derive(Clone, Debug)]
 struct Entry {
@@ -21,8 +21,8 @@ pub struct Times {
     pub reported: Moment,
     /// The first report of the current version.
     pub changed: Moment,
-    /// The last split, or the first report: a split may have happened just before it.
-    pub split: Moment,
+    /// The last split or report of load, or the first report: either may have just preceded it.
+    pub calm_since: Moment,
     /// When PD last tried to merge the Region into its left neighbour automatically.
     pub merge_tried: Option<Moment>,
 }
@@ -94,7 +94,7 @@ impl Routes {
         }
         let region = &report.region;
         let absorbed = self.absorbed_by(region);
-        let mut times = Times { reported: now, changed: now, split: now, merge_tried: None };
+        let mut times = Times { reported: now, changed: now, calm_since: now, merge_tried: None };
         if let Some(Entry { route, times: Some(before), .. }) = self.regions.get(&region.id)
             && region.range.covers(&route.region.range)
         {
@@ -135,20 +135,12 @@ impl Routes {
     fn absorbed_by(&self, region: &Region) -> Vec<(RegionId, Key)> {
         // An initial Region that never reported may have been merged long before this term.
         let known = self.in_order(&region.range).filter(|it| it.route.leader.is_some());
-        let mut absorbed: Vec<(RegionId, Key)> = known
+        known
             .map(|entry| &entry.route.region)
             .filter(|other| other.id != region.id && other.epoch.version < region.epoch.version)
             .filter(|other| region.range.contains(&other.range.start))
             .map(|other| (other.id, other.range.start.clone()))
-            .collect();
-        if let Some(RegionRoute { region: before, .. }) = self.get(region.id)
-            && let Merge::Expecting { source, .. } = before.merge
-            && region.range.contains(&before.range.end)
-            && absorbed.iter().all(|(id, _)| *id != source)
-        {
-            absorbed.push((source, before.range.end.clone()));
-        }
-        absorbed
+            .collect()
     }
 
     /// Inserts `entry` in place of whatever it overlaps. A Region that starts further left has
@@ -218,6 +210,13 @@ impl Routes {
     #[must_use]
     pub fn times(&self, id: RegionId) -> Option<Times> {
         self.regions.get(&id)?.times
+    }
+
+    /// Restarts [`Times::calm_since`].
+    pub fn note_load(&mut self, region: RegionId, now: Moment) {
+        if let Some(times) = self.regions.get_mut(&region).and_then(|it| it.times.as_mut()) {
+            times.calm_since = now;
+        }
     }
 
     /// Sets [`Times::merge_tried`].

@@ -49,7 +49,7 @@ fn a_run_of_empty_regions_collapses_after_one_round_of_reports() {
     world.report_all();
     let running = views(&mut world.pd).into_iter().filter(|it| it.state == OperatorState::Running);
     assert_eq!(running.count(), 16);
-    world.run(170);
+    world.run(110);
     assert_eq!(world.boundaries(), [""; 0]);
     world.assert_routes_are_true();
 }
@@ -73,6 +73,23 @@ fn regions_are_left_alone_after_a_split_and_after_a_change_of_leader() {
     world.split_at(&["m"], BY_SIZE);
     wait(&mut world, AFTER / 2);
     assert_eq!(world.boundaries(), ["m"]);
+}
+
+#[test]
+fn a_pause_in_the_load_causes_no_merge() {
+    for (reads, bytes) in [(21, 0), (0, 501)] {
+        let (mut world, _, source) = pair();
+        let load = &mut world.group(source).load;
+        (load.reads, load.bytes) = (reads, bytes);
+        world.report_all();
+        wait(&mut world, AFTER);
+        let load = &mut world.group(source).load;
+        (load.reads, load.bytes) = (20, 500);
+        wait(&mut world, AFTER / 2);
+        assert_eq!(world.boundaries(), ["m"]);
+        wait(&mut world, AFTER / 2);
+        assert_eq!(world.boundaries(), [""; 0]);
+    }
 }
 
 #[test]
