@@ -42,12 +42,7 @@ fn b19_no_commit_below_what_was_read_at_the_source() {
             sleep(millis(100)).await;
             let (before, read_ts) = cluster.values(NodeId(2), &keys, None).await;
             cluster.world.net.remove_filter(unseen);
-            let ended =
-                tokio::select! { biased; _ = absorbed => true, () = sleep(SECOND) => false };
-            if !ended {
-                eprintln!("DEBUG {round} {}", cluster.world.log.tail(1000));
-            }
-            assert!(ended);
+            absorbed.await;
             let command = Prewrite {
                 async_commit: Some(Vec::new()),
                 try_one_pc: round % 2 == 0,
