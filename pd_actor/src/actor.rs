@@ -14,7 +14,7 @@ use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
-use troupe_types::{RegionEpoch, StoreId};
+use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId};
 
 /// [`crate::PdHandle`] → PdActor: handle a PD request. Replies with an error on expiry.
 /// Retry safety depends on the request; every request that changes state may be retried.
@@ -119,16 +119,27 @@ impl PdActor {
                     reply.send(result);
                 }
             }
-            Output::RequestReport { store, target } => self.request_report(store, target, cx),
+            Output::RequestReport { store, target } => {
+                self.tell_store(store, target, RegionBody::Admin(AdminCommand::Report), cx)
+            }
+            Output::RequestAllReports(store) => {
+                let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+                self.tell_store(store, target, RegionBody::ReportAll, cx);
+            }
             Output::UpdateDirectory(list) => self.parts.directory.update(&list),
             Output::Note(text) => tracing::info!(node = %self.parts.node.id, "pd: {text}"),
         }
     }
 
-    /// Ignores the outcome, because the core asks again on every tick.
-    fn request_report(&self, store: StoreId, target: RegionTarget, cx: &mut Cx<'_, Self>) {
-        let request =
-            RegionRequest { store, target, body: RegionBody::Admin(AdminCommand::Report) };
+    /// Ignores the outcome, because the core asks again.
+    fn tell_store(
+        &self,
+        store: StoreId,
+        target: RegionTarget,
+        body: RegionBody,
+        cx: &mut Cx<'_, Self>,
+    ) {
+        let request = RegionRequest { store, target, body };
         let deadline = cx.now().after(self.parts.options.tick * 2);
         if self.parts.regions.has_store(store) {
             cx.spawn(self.parts.regions.serve(request, deadline), |_, _, _| {});

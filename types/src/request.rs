@@ -95,6 +95,9 @@ pub enum RegionBody {
     /// Lists the commands waiting for locks on the Store. Returns [`RegionReply::Session`] with
     /// `Waits`.
     LockWaits,
+    /// Makes every leader on the Store report to PD, ignoring the Region. Returns
+    /// [`RegionReply::Reporting`].
+    ReportAll,
     /// Finds a key that divides the Region's data roughly in half. Leader only. Returns
     /// [`RegionReply::MiddleKey`].
     MiddleKey,
@@ -171,6 +174,8 @@ pub enum RegionReply {
     ReadIndex(LogIndex),
     /// Reply to [`RegionBody::Release`].
     Released,
+    /// Reply to [`RegionBody::ReportAll`].
+    Reporting,
     /// Reply to [`RegionBody::ReadAt`].
     ReadAt {
         reply: ReadReply,

@@ -217,6 +217,7 @@ impl Fake {
             RegionBody::MiddleKey => {
                 Ok(RegionReply::MiddleKey(self.middle_key.lock().unwrap().clone()))
             }
+            RegionBody::ReportAll => Ok(RegionReply::Reporting),
             RegionBody::LockWaits => {
                 Ok(RegionReply::Session(Box::new(Ok(SessionReply::Waits(vec![])))))
             }

@@ -131,6 +131,8 @@ pub enum Output {
         store: StoreId,
         target: RegionTarget,
     },
+    /// Ask every leader on the Store to report now. Best effort.
+    RequestAllReports(StoreId),
     /// Publish the current nodes and their Stores.
     UpdateDirectory(Vec<(NodeInfo, Vec<StoreId>)>),
     /// Log a message.

@@ -364,8 +364,9 @@ impl Operators {
             {
                 late.push((region, peer.store));
             }
-            let reason =
-                format!("timed out at step: {}", step.map_or_else(String::new, Step::text));
+            let step = step.map_or_else(String::new, Step::text);
+            let doubt = if operator.is_sent { "; the leader may still carry it out" } else { "" };
+            let reason = format!("timed out at step: {step}{doubt}");
             self.end(region, OperatorState::TimedOut, Some(reason));
         }
         late

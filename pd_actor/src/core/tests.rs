@@ -83,6 +83,8 @@ struct Bench {
     stats: BTreeMap<StoreId, StoreStats>,
     /// The Regions that PD has asked for a report.
     woken: BTreeSet<RegionId>,
+    /// The Stores that were asked for all their reports, in order.
+    polled: Vec<StoreId>,
 }
 
 fn node(id: u64) -> NodeInfo {
@@ -130,6 +132,7 @@ impl Bench {
             held: VecDeque::new(),
             stats: BTreeMap::new(),
             woken: BTreeSet::new(),
+            polled: Vec::new(),
         }
     }
 
@@ -164,6 +167,7 @@ impl Bench {
                     Output::RequestReport { target, .. } => {
                         self.woken.insert(target.region);
                     }
+                    Output::RequestAllReports(store) => self.polled.push(store),
                     Output::UpdateDirectory(_) | Output::Note(_) => {}
                 }
             }

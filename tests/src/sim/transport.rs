@@ -407,6 +407,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last-locks",
         RegionBody::LockWaits => "lock-waits",
+        RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
     };
     let crc = crc32c::crc32c(&codec::encode(request));

@@ -107,6 +107,7 @@ impl LocalStores {
                 store.last_locks(target, (range, safe_point, limit), deadline).await
             }
             RegionBody::LockWaits => store.lock_waits(target, deadline).await,
+            RegionBody::ReportAll => Ok(store.report_all()),
             RegionBody::MiddleKey => store.middle_key(target, deadline).await,
         }
     }
@@ -228,6 +229,13 @@ impl StoreHandle {
         let planned_for = matches!(command, AdminCommand::Split { .. }).then_some(target.epoch);
         let request = |waiter| PeerMessage::AdminRequest { command, planned_for, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
+    }
+
+    fn report_all(&self) -> RegionReply {
+        for (_, handle) in self.router.list().iter().filter(|(_, handle)| handle.is_leader()) {
+            let _ = handle.mailbox.tell(PeerMessage::ReportNow);
+        }
+        RegionReply::Reporting
     }
 
     async fn release(&self, target: RegionTarget, force: bool, deadline: Moment) -> RegionResult {

@@ -296,6 +296,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::Check(_)
         | RegionBody::Detect(_)
         | RegionBody::MiddleKey
+        | RegionBody::ReportAll
         | RegionBody::LockWaits => 0,
     };
     BASE + body

@@ -210,3 +210,19 @@ fn a_split_does_not_succeed_because_an_earlier_one_had_the_same_first_key() {
     assert_eq!(world.latest().state, OperatorState::Cancelled);
     world.assert_routes_are_true();
 }
+
+/// Found by the simulator: idle children had no route until their next periodic report.
+#[test]
+fn a_new_leader_asks_for_reports_while_it_lacks_routes() {
+    let mut world = World::new();
+    world.split_at(&["g"], BY_SIZE);
+    world.fail_over();
+    world.pd.tick(true);
+    assert!((1..=3).all(|store| world.pd.polled.contains(&StoreId(store))));
+
+    world.report_all();
+    send(report(&region(900, KeyRange::txn_space(), &[1, 2, 3]), 1), &mut world.pd);
+    world.pd.polled.clear();
+    (0..8).for_each(|_| world.pd.tick(true));
+    assert_eq!(world.pd.polled, []);
+}

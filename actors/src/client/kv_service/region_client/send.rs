@@ -276,6 +276,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::Detect(_)
         | RegionBody::LastLocks { .. }
         | RegionBody::MiddleKey
+        | RegionBody::ReportAll
         | RegionBody::LockWaits => false,
     }
 }
@@ -300,6 +301,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Detect(_)
         | RegionBody::Session(_)
         | RegionBody::MiddleKey
+        | RegionBody::ReportAll
         | RegionBody::LockWaits => true,
     }
 }

@@ -131,6 +131,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::Session(_) => "session",
         RegionBody::LastLocks { .. } => "last_locks",
         RegionBody::LockWaits => "lock_waits",
+        RegionBody::ReportAll => "report_all",
         RegionBody::MiddleKey => "middle_key",
     }
 }
@@ -175,6 +176,7 @@ impl World {
             | RegionBody::Detect(_)
             | RegionBody::Session(_)
             | RegionBody::MiddleKey
+            | RegionBody::ReportAll
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }

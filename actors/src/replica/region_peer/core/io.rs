@@ -122,8 +122,8 @@ pub enum Input<W> {
     /// Store → RegionPeer: this Region's old entries are pinning disk space, so the next `CutLog`
     /// keeps only a few. Sent with every purge.
     LogIsLarge,
-    /// SplitChecker → RegionPeer: report to PD now, because the Region's size or load has changed
-    /// a lot. If it is dropped, the next periodic report carries the change.
+    /// SplitChecker, PD → RegionPeer: report to PD now, because the Region's size or load has
+    /// changed a lot, or PD has a new leader. If it is dropped, the next periodic report follows.
     ReportNow,
     /// Store → RegionPeer: transfer leadership to another voter, because the node is stopping or low
     /// on disk space. Best effort; repeated by the sender.
