@@ -190,7 +190,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     // A stream reports its result in the last line.
     let last: Value = serde_json::from_str(text.lines().last().unwrap_or("{}")).unwrap_or_default();
     let problem = if last["error"].is_object() { &last["error"] } else { &last };
-    let outcome = problem["outcome"].as_str().map(str::to_owned);
+    let outcome = problem.get("code").and(problem["outcome"].as_str()).map(str::to_owned);
     let answer = Answer { status: seen.status.as_u16(), outcome, text };
     // Let background work finish and abandoned locks expire.
     for _ in 0..100 {
