@@ -95,7 +95,7 @@ impl MergeOut {
 }
 
 /// Where to split a Region.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SplitBody {
     /// Keys in the Region's key space, in any order. Each becomes the first key of a new Region.
@@ -105,7 +105,7 @@ pub struct SplitBody {
 }
 
 /// The neighbour to merge with.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MergeBody {
     /// Id of the left or right neighbour. Default: the right one.

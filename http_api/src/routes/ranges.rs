@@ -12,7 +12,6 @@ use crate::json::ranges::{MergeBody, RangeEventOut, RangeHistoryOut, SplitBody, 
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, web};
-use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use troupe_types::pd::{MAX_RANGE_EVENTS, OperatorRequest};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
@@ -89,16 +88,9 @@ async fn history(call: Call) -> HandlerResult {
     ok(&RangeHistoryOut { items })
 }
 
-async fn optional_body<T>(call: &Call, body: Body) -> Result<T, Problem>
-where
-    T: Default + DeserializeOwned + Send + 'static,
-{
-    if body.0.is_empty() { Ok(T::default()) } else { call.json(body).await }
-}
-
 async fn split(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (id, wait) = (region_id(&request)?, wait_of(&call)?);
-    let SplitBody { keys } = optional_body(&call, body).await?;
+    let SplitBody { keys } = call.json(body).await?;
     let keys = keys.map(|keys| user_keys(&call, keys)).transpose()?;
     let region = pd::region(&call, id).await?.region;
     let Some(space) = Space::from_name(space_of(&region.range.start)) else {
@@ -151,7 +143,7 @@ async fn middle_key(call: &Call, region: &Region) -> Result<Key, Problem> {
 
 async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let (id, wait) = (region_id(&request)?, wait_of(&call)?);
-    let MergeBody { with } = optional_body(&call, body).await?;
+    let MergeBody { with } = call.json(body).await?;
     let region = pd::region(&call, id).await?.region;
     let other = match with {
         Some(other) => pd::region(&call, RegionId(other)).await?.region,

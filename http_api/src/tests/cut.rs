@@ -94,7 +94,7 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
             (vec![], ("POST", "/v1/regions/2/quarantine/release", r#"{"store":1}"#))
         }
         "region_split" => (vec![], ("POST", "/v1/regions/2/split", r#"{"keys":["g"]}"#)),
-        "region_merge" => (vec![], ("POST", "/v1/regions/2/merge", "")),
+        "region_merge" => (vec![], ("POST", "/v1/regions/2/merge", "{}")),
         "region_consistency_check" => (vec![], ("POST", "/v1/regions/2/consistency-check", "")),
         "boundary_unpin" => (vec![], ("DELETE", "/v1/boundaries?key=m", "")),
         "keep_together_put" => (vec![], rule),

@@ -51,7 +51,7 @@ async fn a_split_without_keys_is_in_the_middle() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
     *fake.middle_key.lock().unwrap() = Some(txn_key(0, b"t"));
-    let split = send!(app, request("POST", "/v1/regions/5/split")).json();
+    let split = send!(app, request("POST", "/v1/regions/5/split").set_payload("{}")).json();
     assert_eq!(split["request"]["keys"], json!(["t"]));
 }
 
@@ -86,7 +86,7 @@ async fn impossible_splits_and_merges_are_explained() {
 async fn the_left_region_absorbs_the_right_one_whichever_is_named() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
-    let right = send!(app, request("POST", "/v1/regions/2/merge")).json();
+    let right = send!(app, request("POST", "/v1/regions/2/merge").set_payload("{}")).json();
     assert_eq!(right["region"], 2);
     assert_eq!(right["request"], json!({"kind": "merge", "with": 3}));
     let left = send!(app, with_body("POST", "/v1/regions/5/merge", &json!({"with": 4}))).json();
