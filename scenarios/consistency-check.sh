@@ -6,7 +6,7 @@
 source "$(dirname "$0")/lib.sh"
 
 check() { request POST "/v1/regions/$1/consistency-check" && expect_status 200; }
-is_consistent() { check "$1" && expect_json .outcome consistent; }
+is_consistent() { check "$1" && expect_json .verdict consistent; }
 
 step "write short and long values to both key spaces"
 rows=$(jq -cn '{items: [range(200) | {key: "row/\(.)", value: ("x" * (. * 5 + 1))}]}')
@@ -43,7 +43,7 @@ leader=$(node_that_leads row raw)
 victim=$((leader % 3 + 1))
 use_node "$leader"
 kill_node "$victim"
-is_incomplete() { check "$1" && expect_json .outcome incomplete; }
+is_incomplete() { check "$1" && expect_json .verdict incomplete; }
 wait_until 30 "the check runs without node $victim" is_incomplete "${region[raw]}"
 code=0
 "$TROUPE_BIN" --url "$BASE" ctl region check "${region[raw]}" || code=$?

@@ -33,8 +33,9 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::BadRange => advice(
             "A range has both `prefix` and `start` or `end`, starts after its end, or lacks a \
-             bound that a deletion needs.",
-            "Specify `prefix`, or `start` and `end` with `start` before `end`. Keys sort in byte order.",
+             bound that a deletion needs. Or a split key does not lie inside its Region.",
+            "Specify `prefix`, or `start` and `end` with `start` before `end`. Keys sort in byte order. \
+             GET /v1/regions?key= finds the Region of a key.",
         ),
         Code::BadCursor => advice(
             "The cursor was truncated or modified, comes from another cluster, or was sent with \
@@ -93,8 +94,9 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::OperatorConflict => advice(
             "The change is unsafe or impossible. For example, the Region would be left with too few replicas; the Store already has a \
-             replica, is down or is low on disk space; or the replica is not in quarantine, or failed a consistency check.",
-            "The message says what prevents the change. Fix that first, or choose another Store.",
+             replica, is down or is low on disk space; the replica is not in quarantine, or failed a consistency check; \
+             or the Regions to be merged are not neighbours.",
+            "The message says what prevents the change. Fix that first, or choose another Store or Region.",
         ),
         Code::OperatorRunning => advice(
             "Another operator is running on this Region, which allows only one change at a time.",

@@ -108,6 +108,14 @@ pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
     Ok(views)
 }
 
+/// Returns the operator with this id, if PD still knows it.
+pub async fn operator(call: &Call, id: u64) -> Result<Option<OperatorView>, Problem> {
+    let PdReply::Operators(mut views) = ask(call, PdRequest::Operator { id }).await? else {
+        return Err(other());
+    };
+    Ok(views.pop())
+}
+
 /// Returns the latest splits and merges, newest first.
 pub async fn range_history(
     call: &Call,

@@ -4,7 +4,6 @@ use crate::oracle::TsoOracle;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 use troupe_actors::node::LocalPd;
 use troupe_actors::runtime::cell::{Mailbox, ReplyTo};
 use troupe_actors::runtime::env::Env;
@@ -63,8 +62,7 @@ impl ChildSpec for PdSpec {
 
     /// Allows unlimited restarts, since all state is rebuilt from rows and reports.
     fn policy(&self) -> Policy {
-        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
-        Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
+        Policy::endless()
     }
 
     fn build(&mut self, _generation: Generation) -> Result<PdActor, StartFailure> {

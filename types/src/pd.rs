@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 mod ranges;
 pub use ranges::{
-    KeepTogether, MAX_EVENT_KEY_BYTES, MAX_PINS, MAX_RANGE_EVENTS, MAX_RULE_BYTES, MAX_RULES,
-    MergeCause, RangeEvent, RangeEventKind,
+    KeepTogether, MAX_EVENT_KEY_BYTES, MAX_PIN_BYTES, MAX_PINS, MAX_RANGE_EVENTS, MAX_RULE_BYTES,
+    MAX_RULES, MergeCause, RangeEvent, RangeEventKind,
 };
 
 /// A node's identity and addresses.
@@ -199,6 +199,8 @@ pub enum OperatorState {
     TimedOut,
     /// The Region was changed by something other than this operator.
     Cancelled,
+    /// PD stopped following a split or merge that the leader may still carry out.
+    Unknown,
 }
 
 /// A user-facing description of an operator.
@@ -337,6 +339,8 @@ pub enum PdRequest {
     SetKeepTogether(KeepTogether),
     /// Removes the rule for `prefix`, if there is one. Returns [`PdReply::KeepTogether`].
     RemoveKeepTogether { prefix: Key },
+    /// Returns [`PdReply::Operators`] with at most one operator.
+    Operator { id: u64 },
 }
 
 impl PdRequest {
@@ -365,6 +369,7 @@ impl PdRequest {
             | Self::Cluster
             | Self::Timestamps { .. }
             | Self::Operators
+            | Self::Operator { .. }
             | Self::GcState
             | Self::AdvanceGcSafePoint { .. }
             | Self::GcRound

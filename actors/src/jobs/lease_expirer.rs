@@ -8,17 +8,14 @@
 use crate::client::kv_service::KvService;
 use crate::client::kv_service::{LeaseList, LeaseRounds};
 use crate::node::LocalPd;
-use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
+use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::cell::{ActorBehavior, Cx};
 use crate::runtime::env::Env;
 use crate::runtime::registry::ActorId;
-use crate::runtime::supervision::{
-    ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
-};
-use crate::transport::slot::MailboxSlot;
+use crate::runtime::supervision::{ChildHandle, start_service};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use troupe_types::Generation;
 use troupe_types::pd::PdRequest;
 
 /// Delay between rounds over one list.
@@ -38,7 +35,8 @@ pub struct ExpirerParts {
 #[must_use]
 pub fn start(parts: ExpirerParts, parent: ActorId) -> ChildHandle {
     let env = parts.env.clone();
-    supervise(&env, parent, Spec { parts, slot: MailboxSlot::empty() })
+    let build = move |_| LeaseExpirer { parts: parts.clone() };
+    start_service(&env, (parent, "leases".to_owned()), MailboxSlot::empty(), build)
 }
 
 /// The actor that polls the lease lists.
@@ -77,41 +75,5 @@ impl ActorBehavior for LeaseExpirer {
         for list in LeaseList::ALL {
             self.tend(LeaseRounds::new(list), cx);
         }
-    }
-}
-
-struct Spec {
-    parts: ExpirerParts,
-    /// Never sent to, but keeps the actor alive: it stops when its last address is dropped.
-    slot: MailboxSlot<LeaseExpirer>,
-}
-
-impl ChildSpec for Spec {
-    type Actor = LeaseExpirer;
-
-    fn name(&self) -> String {
-        "leases".to_owned()
-    }
-
-    /// Restarts indefinitely, since the actor has no state to lose.
-    fn policy(&self) -> Policy {
-        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
-        Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
-    }
-
-    fn build(&mut self, _generation: Generation) -> Result<LeaseExpirer, StartFailure> {
-        Ok(LeaseExpirer { parts: self.parts.clone() })
-    }
-
-    fn install(&mut self, mailbox: &Mailbox<LeaseExpirer>) {
-        self.slot.install(mailbox);
-    }
-
-    fn fence(&mut self) {
-        self.slot.clear();
-    }
-
-    fn ended(&mut self, _verdict: &Verdict) {
-        self.slot.clear();
     }
 }

@@ -33,7 +33,6 @@ pub mod runtime;
 mod send_snapshot;
 pub mod server;
 mod service;
-pub(crate) mod slot;
 mod stream_pd;
 pub mod wire;
 

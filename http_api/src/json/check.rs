@@ -13,7 +13,7 @@ pub struct CheckOut {
     /// `consistent`: all replicas agree. `incomplete`: no difference was found, but some replicas
     /// were not checked. `diverged`: a minority differs. `no_majority`: the replicas differ and no
     /// majority of the voters agrees, so none was quarantined.
-    pub outcome: &'static str,
+    pub verdict: &'static str,
     /// The log index at which the replicas were compared.
     #[schema(value_type = String)]
     pub index: Decimal,
@@ -50,7 +50,7 @@ impl From<CheckReport> for CheckOut {
     fn from(report: CheckReport) -> Self {
         Self {
             region: report.region.get(),
-            outcome: report.outcome().as_str(),
+            verdict: report.outcome().as_str(),
             index: Decimal(report.index.get()),
             replicas: report.replicas.into_iter().map(replica).collect(),
         }

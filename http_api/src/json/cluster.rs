@@ -420,7 +420,8 @@ pub struct OperatorOut {
     pub region: u64,
     /// The requested change.
     pub request: OperatorAsked,
-    /// `running`, `succeeded`, `timed_out` or `cancelled`.
+    /// `running`, `succeeded`, `timed_out`, `cancelled` or `unknown`. The last means that the change
+    /// may have happened or may still happen, but PD no longer follows it.
     pub state: &'static str,
     /// Steps, in order.
     pub steps: Vec<OperatorStep>,
@@ -438,6 +439,7 @@ impl From<&OperatorView> for OperatorOut {
             OperatorState::Succeeded => "succeeded",
             OperatorState::TimedOut => "timed_out",
             OperatorState::Cancelled => "cancelled",
+            OperatorState::Unknown => "unknown",
         };
         let step = |(what, done): &(String, bool)| OperatorStep { what: what.clone(), done: *done };
         Self {

@@ -16,7 +16,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
             A replica that differs from a majority of the voters is quarantined. A check that outlasts the \
             request's timeout still runs to its end, and logs any difference.",
     params: &[path("id", ParamType::Number, "Id of the Region.")],
-    replies: &[Reply::json::<CheckOut>(200, "The check has run. `outcome` says what it found.")],
+    replies: &[Reply::json::<CheckOut>(200, "The check has run. `verdict` says what it found.")],
     errors: &[
         Code::PdUnavailable,
         Code::RegionNotFound,

@@ -53,13 +53,9 @@ async fn list(call: Call) -> HandlerResult {
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let id = path_id(&request, "id", Code::NotFound)?;
-    let found = find(&call, id).await?;
+    let found = pd::operator(&call, id).await?;
     let missing = || Problem::new(Code::NotFound, format!("there is no operator {id}"));
     ok(&OperatorOut::from(&found.ok_or_else(missing)?))
-}
-
-async fn find(call: &Call, id: u64) -> Result<Option<OperatorView>, Problem> {
-    Ok(pd::operators(call).await?.into_iter().find(|view| view.id == id))
 }
 
 /// Parses `wait`: how long to wait for the operator to finish.
@@ -83,13 +79,18 @@ pub async fn added(call: &Call, mut operator: OperatorView, wait: Duration) -> H
     let until = env.now().after(wait);
     while operator.state == OperatorState::Running && env.now() < until {
         env.spawner.sleep(POLL_INTERVAL.min(until.since(env.now()))).await;
-        operator = find(call, operator.id).await.ok().flatten().unwrap_or(operator);
+        match pd::operator(call, operator.id).await {
+            Ok(Some(latest)) => operator = latest,
+            Ok(None) => {
+                let reason = "PD no longer knows the operator; its leader may have changed";
+                (operator.state, operator.reason) = (OperatorState::Unknown, Some(reason.into()));
+            }
+            Err(_) => {}
+        }
     }
     let mut reply = match operator.state {
         OperatorState::Running => HttpResponse::Accepted(),
-        OperatorState::Succeeded | OperatorState::TimedOut | OperatorState::Cancelled => {
-            HttpResponse::Ok()
-        }
+        _ => HttpResponse::Ok(),
     };
     reply.insert_header((header::LOCATION, format!("/v1/operators/{}", operator.id)));
     json_with(reply, &OperatorOut::from(&operator))

@@ -13,7 +13,8 @@ use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, web};
 use std::collections::BTreeSet;
-use troupe_types::pd::{MAX_RANGE_EVENTS, OperatorRequest};
+use troupe_types::key::PREFIX_LEN;
+use troupe_types::pd::{KeepTogether, MAX_PIN_BYTES, MAX_RANGE_EVENTS, OperatorRequest, PdRequest};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, SplitCause};
 use troupe_types::{Code, Key, Region, RegionId};
 
@@ -47,7 +48,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_split",
         summary: "Split a Region",
         about: "Each key becomes the first key of a new Region, and the Region keeps the keys before them. The \
-                body `{}` splits it in the middle. The new boundaries are pinned, so automatic merges leave them \
+                body `{}` splits it in the middle, at the edge of a keep-together group. The new boundaries are pinned, so automatic merges leave them \
                 in place; see `/v1/boundaries`.",
         takes: Content::Json(schema::<SplitBody>),
         errors: &[
@@ -62,7 +63,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::RegionUnavailable,
             Code::DeadlineExceeded,
         ],
-        curl: "curl 'localhost:20180/v1/regions/2/split?wait=10s' -d '{\"keys\":[\"user/5\"]}'",
+        curl: "curl 'localhost:20180/v1/regions/3/split?wait=10s' -d '{\"keys\":[\"user/5\"]}'",
         route: || web::to(split),
         ..CHANGE
     },
@@ -73,7 +74,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "The left Region of the two absorbs the right one and keeps its id, so the operator belongs to \
                 the left one. The body `{}` selects the right neighbour.",
         takes: Content::Json(schema::<MergeBody>),
-        curl: "curl 'localhost:20180/v1/regions/2/merge?wait=10s' -d '{}'",
+        curl: "curl 'localhost:20180/v1/regions/3/merge?wait=10s' -d '{}'",
         route: || web::to(merge),
         ..CHANGE
     },
@@ -126,19 +127,27 @@ fn split_key(region: &Region, space: Space, key: &Key) -> Result<Key, Problem> {
         return Ok(stored);
     } else {
         let key = display_key(key);
-        format!("key {key} is not in Region {id}; GET /v1/regions?key=… finds its Region")
+        format!("key {key} is not in Region {id}")
     };
     Err(Problem::new(Code::BadRange, detail).with("region", id.get()))
 }
 
+/// Returns the key that divides the Region's data most evenly without cutting through a group.
 async fn middle_key(call: &Call, region: &Region) -> Result<Key, Problem> {
-    let middle = call.service().middle_key(&region.range.start, &call.options()).await?;
-    middle.ok_or_else(|| {
-        conflict(format!(
-            "Region {} holds too little data to have a middle; give `keys`",
-            region.id
-        ))
-    })
+    let (id, start) = (region.id, &region.range.start);
+    let unusable = |why: &str| conflict(format!("Region {id} {why}; name the keys to split at"));
+    let middle = call.service().middle_key(start, &call.options()).await?;
+    let middle = middle.ok_or_else(|| unusable("holds too little data to have a middle"))?;
+    if space_of(&middle) != space_of(start) {
+        return Err(unusable("holds mostly the database's own rows"));
+    }
+    let rules = pd::keep_together(call, PdRequest::KeepTogetherRules).await?;
+    let mut key = KeepTogether::group_start(&rules, &middle);
+    key.truncate(PREFIX_LEN + MAX_PIN_BYTES);
+    match key > start {
+        true => Ok(key),
+        false => Err(unusable("has its middle in the same group or long prefix as its start")),
+    }
 }
 
 async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {

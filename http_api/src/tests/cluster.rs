@@ -156,7 +156,7 @@ async fn a_consistency_check_shows_the_result_of_each_replica() {
     ]);
     assert_eq!(
         found,
-        json!({"region": 2, "outcome": "diverged", "index": "9", "replicas": replicas})
+        json!({"region": 2, "verdict": "diverged", "index": "9", "replicas": replicas})
     );
     let missing = send!(app, request("POST", "/v1/regions/99/consistency-check"));
     assert_eq!(missing.code(), "REGION_NOT_FOUND");
@@ -169,7 +169,7 @@ async fn a_possibly_applied_change_is_never_reported_as_not_applied() {
     let app = app!(state);
     *fake.pd_fails.lock().unwrap() = Some(|request| match request {
         PdRequest::DrainStore { .. } => Some(PdError::Unknown { why: "planted".to_owned() }),
-        PdRequest::Operators | PdRequest::GcRound => {
+        PdRequest::Operator { .. } | PdRequest::GcRound => {
             Some(PdError::Unavailable { why: "planted".to_owned() })
         }
         _ => None,

@@ -47,12 +47,39 @@ async fn a_split_takes_user_keys_in_any_order_and_encoding() {
 }
 
 #[actix_web::test]
-async fn a_split_without_keys_is_in_the_middle() {
+async fn a_split_without_keys_is_near_the_middle() {
+    let long = "t".repeat(2000);
+    let cases = [
+        (txn_key(0, b"t"), json!(["t"])),
+        (txn_key(0, b"user/7/name"), json!(["user/7/"])),
+        (txn_key(0, long.as_bytes()), json!([long[..1024]])),
+        (txn_key(0, b"many"), json!("OPERATOR_CONFLICT")),
+        (txn_key(COORDINATOR_KEYSPACE, b"lease/7"), json!("OPERATOR_CONFLICT")),
+    ];
+    for (middle, expected) in cases {
+        let (state, fake) = gateway(Config::default());
+        let app = app!(state);
+        for rule in [json!({"prefix": "user/", "delimiter": "/"}), json!({"prefix": "m"})] {
+            send!(app, with_body("PUT", "/v1/keep-together", &rule));
+        }
+        *fake.middle_key.lock().unwrap() = Some(middle);
+        let split = send!(app, request("POST", "/v1/regions/5/split").set_payload("{}")).json();
+        assert_eq!(split.get("code").unwrap_or(&split["request"]["keys"]), &expected);
+    }
+}
+
+#[actix_web::test]
+async fn a_change_that_pd_has_forgotten_has_an_unknown_outcome() {
     let (state, fake) = gateway(Config::default());
     let app = app!(state);
-    *fake.middle_key.lock().unwrap() = Some(txn_key(0, b"t"));
-    let split = send!(app, request("POST", "/v1/regions/5/split").set_payload("{}")).json();
-    assert_eq!(split["request"]["keys"], json!(["t"]));
+    let split = with_body("POST", "/v1/regions/5/split?wait=30s", &json!({"keys": ["x"]}));
+    let forget = async {
+        while fake.operators.lock().unwrap().pop().is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    let (split, ()) = futures::join!(async { send!(app, split) }, forget);
+    assert_eq!((split.status.as_u16(), &split.json()["state"]), (200, &json!("unknown")));
 }
 
 #[actix_web::test]

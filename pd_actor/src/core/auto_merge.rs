@@ -119,7 +119,8 @@ impl Serving {
         let replicas = self.state.cluster.as_ref().map_or(0, |cluster| cluster.replicas as usize);
         let is_at_rest = |id: RegionId| {
             let is_whole = |it: &RegionRoute| {
-                it.pending.is_empty() && it.region.peers.len() >= replicas.min(self.nodes_up())
+                let members = it.region.peers.len();
+                it.pending.is_empty() && (members >= replicas || members >= self.nodes_up())
             };
             !self.operators.is_busy(id)
                 && self.routes.is_surveyed(id)

@@ -1,17 +1,14 @@
 //! Where users want boundaries, and where they do not.
 //!
 //! A *pin* keeps automatic merges from removing a boundary. A *keep-together rule* keeps automatic
-//! splits from creating one inside a group of keys. Neither restricts what a user asks for.
+//! splits from creating one inside a group of keys. Neither restricts the keys that a user names.
 use super::rows::{pin_key, put, rule_key};
 use super::serving::{MAX_PAGE, Serving, check_limit, refuse};
 use troupe_types::key::PREFIX_LEN;
 use troupe_types::pd::{
-    KeepTogether, MAX_PINS, MAX_RULE_BYTES, MAX_RULES, PdError, PdReply, PdResult,
+    KeepTogether, MAX_PIN_BYTES, MAX_PINS, MAX_RULE_BYTES, MAX_RULES, PdError, PdReply, PdResult,
 };
 use troupe_types::{Code, Key, KeyRange};
-
-/// Maximum length of a pinned key, without its key space. PD holds all pins in memory.
-const MAX_PIN_BYTES: usize = 1024;
 
 /// Returns whether `key` is a stored key of the raw or the transactional space.
 pub(super) fn is_data_key(key: &[u8]) -> bool {
@@ -19,25 +16,11 @@ pub(super) fn is_data_key(key: &[u8]) -> bool {
         && (KeyRange::raw_space().contains(key) || KeyRange::txn_space().contains(key))
 }
 
-/// Returns the length of the prefix that `key` shares with its group, if `rule` puts it in one.
-fn group_len(rule: &KeepTogether, key: &[u8]) -> Option<usize> {
-    let rest = key.strip_prefix(&rule.prefix[..])?;
-    let width = rule.delimiter.len();
-    let at = match width {
-        0 => 0,
-        _ => rest.windows(width).position(|window| window == rule.delimiter)?,
-    };
-    Some(rule.prefix.len() + at + width)
-}
-
 impl Serving {
     /// Moves each of the ascending `keys` back to the start of its widest group. Drops duplicates
     /// and the keys that no longer lie after `start`.
     pub(super) fn keep_together(&self, keys: &[Key], start: &Key) -> Vec<Key> {
-        let group_start = |key: &Key| {
-            let lengths = self.state.rules.values().filter_map(|rule| group_len(rule, key));
-            key.slice(..lengths.min().unwrap_or(key.len()))
-        };
+        let group_start = |key| KeepTogether::group_start(self.state.rules.values(), key);
         let mut keys: Vec<Key> = keys.iter().map(group_start).filter(|key| key > start).collect();
         keys.dedup();
         keys

@@ -12,7 +12,8 @@ use super::rows::{merge_key, put};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
 use troupe_types::pd::{
-    MergeCause, OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport, RegionRoute,
+    MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RangeEventKind,
+    RegionReport, RegionRoute,
 };
 use troupe_types::request::AdminCommand;
 use troupe_types::{Code, Key, Merge, Moment, PeerRole, Region, RegionId, StoreId};
@@ -57,10 +58,10 @@ impl Serving {
             let detail = format!(
                 "Region {source} does not directly follow Region {target} in the same key space"
             );
-            return refuse(Code::BadParameter, detail);
+            return refuse(Code::OperatorConflict, detail);
         }
         self.operators.check_way(&[target, source], origin)?;
-        self.check_range_changes()?;
+        self.check_range_changes(origin)?;
         self.check_mergeable(&left, &right)?;
         self.next_move(&left, &right, turn.now)?;
         self.operators.make_way(&[target, source], origin)?;
@@ -133,7 +134,13 @@ impl Serving {
         let Some((target, source)) = self.operators.merge_of(region) else { return };
         if let Err(error) = self.advance_merge(target, source, turn.now) {
             turn.note(format!("cancelled the merge of Regions {target} and {source}: {error}"));
-            self.operators.cancel(target, error.to_string());
+            let planned = self.operators.get(target).map(|operator| operator.epoch.version);
+            match self.routes.get(target).map(|route| route.region.epoch.version) > planned {
+                true => self.operators.cancel(target, error.to_string()),
+                false => {
+                    self.operators.give_up(target, OperatorState::Cancelled, error.to_string())
+                }
+            }
         }
     }
 

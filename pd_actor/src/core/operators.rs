@@ -2,26 +2,21 @@
 //!
 //! Operators are not persisted. When the PD leader changes, completed steps stay in effect and
 //! placement deals with any leftover learner.
-use super::plan::{LeaderCost, PlanError, Step, plan};
-use super::serving::{Serving, refuse};
+mod start;
+
+use super::plan::{LeaderCost, Step};
+use super::serving::refuse;
 use super::store_counts::StoreCounts;
-use super::{Output, Turn};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_types::pd::{
-    MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult,
-    RegionReport, RegionRoute, StoreState,
+    MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RegionReport,
 };
-use troupe_types::request::{AdminCommand, RegionTarget};
-use troupe_types::{
-    Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId, Term,
-};
+use troupe_types::request::AdminCommand;
+use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId};
 
 /// Number of finished operators kept for display.
 const HISTORY: usize = 100;
-
-/// Maximum number of splits and merges under way. PD asks their Regions for a report on every tick.
-const MAX_RANGE_CHANGES: usize = 256;
 
 /// The slowest snapshot transfer that deadlines allow for, in bytes per second.
 const MIN_COPY_RATE: u64 = 8 << 20;
@@ -348,6 +343,15 @@ impl Operators {
         self.end(region, OperatorState::Cancelled, Some(reason));
     }
 
+    /// Ends the operator of `region` in `state`, unless its leader may still carry it out.
+    pub fn give_up(&mut self, region: RegionId, state: OperatorState, reason: String) {
+        if self.get(region).is_some_and(|operator| operator.is_sent) {
+            let reason = format!("{reason}; the leader may still carry it out");
+            return self.end(region, OperatorState::Unknown, Some(reason));
+        }
+        self.end(region, state, Some(reason));
+    }
+
     /// Times out overdue operators. Returns the Region and Store of each replica that placement was
     /// adding and that did not catch up.
     pub fn tick(&mut self, now: Moment) -> Vec<(RegionId, StoreId)> {
@@ -365,9 +369,7 @@ impl Operators {
                 late.push((region, peer.store));
             }
             let step = step.map_or_else(String::new, Step::text);
-            let doubt = if operator.is_sent { "; the leader may still carry it out" } else { "" };
-            let reason = format!("timed out at step: {step}{doubt}");
-            self.end(region, OperatorState::TimedOut, Some(reason));
+            self.give_up(region, OperatorState::TimedOut, format!("timed out at step: {step}"));
         }
         late
     }
@@ -407,6 +409,13 @@ impl Operators {
         self.ended.push_back(Operator { state, reason, ..operator });
     }
 
+    /// Returns the running or finished operator with this id.
+    #[must_use]
+    pub fn view(&self, id: u64, now: Moment) -> Option<OperatorView> {
+        let mut all = self.running.values().chain(&self.ended);
+        all.find(|operator| operator.id == id).map(|operator| operator.view(now))
+    }
+
     /// Returns running and finished operators, newest first.
     #[must_use]
     pub fn views(&self, now: Moment) -> Vec<OperatorView> {
@@ -414,181 +423,5 @@ impl Operators {
         let mut views: Vec<OperatorView> = all.map(|operator| operator.view(now)).collect();
         views.sort_by_key(|view| std::cmp::Reverse(view.id));
         views
-    }
-}
-
-/// Converts a route to a report, if its leader is known.
-fn as_report(route: &RegionRoute) -> Option<RegionReport> {
-    Some(RegionReport {
-        region: route.region.clone(),
-        leader: route.leader?,
-        term: Term(0),
-        down: route.down.clone(),
-        without_room: route.without_room.clone(),
-        pending: route.pending.clone(),
-        lacks_room: false,
-        approximate_bytes: route.approximate_bytes,
-        approximate_keys: route.approximate_keys,
-        load: route.load,
-        is_surveyed: false,
-    })
-}
-
-impl Serving {
-    /// Starts a requested operator. A retry after a lost reply returns the one already running.
-    pub(super) fn on_add_operator(
-        &mut self,
-        region: RegionId,
-        request: OperatorRequest,
-        turn: &mut Turn<'_>,
-    ) -> PdResult {
-        let now = turn.now;
-        if let Some(running) = self.operators.adopt(region, &request, now) {
-            return Ok(PdReply::Operator(running));
-        }
-        let report = self.last_report(region)?;
-        match request {
-            OperatorRequest::AddPeer { store } => self.check_target(&report, store, None, now)?,
-            // Only placement may rebuild a replica in place, because it checks the free space first.
-            OperatorRequest::MovePeer { from, to } if from == to => {
-                let error = PlanError::HasReplica(to);
-                return refuse(Code::OperatorConflict, error.to_string());
-            }
-            OperatorRequest::MovePeer { from, to } => {
-                self.check_target(&report, to, Some(from), now)?;
-            }
-            OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
-            OperatorRequest::Split { keys, cause } => {
-                return self.start_split(&report, keys, cause, turn).map(PdReply::Operator);
-            }
-            OperatorRequest::Merge { source } => {
-                let started = self.start_merge(region, source, Origin::Manual, turn);
-                return started.map(PdReply::Operator);
-            }
-        }
-        self.operators.make_way(&[region], Origin::Manual)?;
-        self.make_operator(&report, request, Origin::Manual, now).map(PdReply::Operator)
-    }
-
-    /// Returns what PD knows about `region`, in the form of a report.
-    pub(super) fn last_report(&self, region: RegionId) -> Result<RegionReport, PdError> {
-        let Some(route) = self.routes.get(region) else {
-            return refuse(Code::RegionNotFound, format!("there is no Region {region}"));
-        };
-        let Some(report) = as_report(route) else {
-            let detail = format!("Region {region} has no known leader yet");
-            return refuse(Code::RegionUnavailable, detail);
-        };
-        Ok(report)
-    }
-
-    /// Asks the leader of `region` to report now. An idle one would otherwise stay silent for long.
-    pub(super) fn request_report(&self, region: RegionId, turn: &mut Turn<'_>) {
-        if let Some(RegionRoute { region, leader: Some(leader), .. }) = self.routes.get(region) {
-            let target = RegionTarget { region: region.id, epoch: region.epoch };
-            turn.out.push(Output::RequestReport { store: leader.store, target });
-        }
-    }
-
-    /// Keeps splits and merges going, even if a command is lost or refused.
-    pub(super) fn request_reports(&self, turn: &mut Turn<'_>) {
-        for region in self.operators.range_changes.iter().chain(self.operators.targets.keys()) {
-            self.request_report(*region, turn);
-        }
-    }
-
-    /// Checks that another split or merge may start.
-    pub(super) fn check_range_changes(&self) -> Result<(), PdError> {
-        if self.operators.range_changes.len() < MAX_RANGE_CHANGES {
-            return Ok(());
-        }
-        let detail = format!("{MAX_RANGE_CHANGES} splits and merges are under way; try again");
-        refuse(Code::ServerBusy, detail)
-    }
-
-    /// Checks that `to` can take a replica of the Region, replacing the one on `from` if given.
-    pub(super) fn check_target(
-        &self,
-        report: &RegionReport,
-        to: StoreId,
-        from: Option<StoreId>,
-        now: Moment,
-    ) -> Result<(), PdError> {
-        let region = &report.region;
-        let target = self.live_store(to)?;
-        if !self.heard.is_alive(to, now, self.options.silent_after) {
-            return refuse(Code::OperatorConflict, format!("Store {to} is down"));
-        }
-        if !self.fits(report, to) {
-            let detail =
-                format!("Store {to} has too little free disk space for Region {}", region.id);
-            return refuse(Code::OperatorConflict, detail);
-        }
-        if target.state != StoreState::Up {
-            let detail = format!("Store {to} is being drained");
-            return refuse(Code::OperatorConflict, detail);
-        }
-        if let Some(other) = self.other_on_node(region, target, from) {
-            let detail = format!("Store {other} on the same node already has a replica");
-            return refuse(Code::OperatorConflict, detail);
-        }
-        Ok(())
-    }
-
-    /// Plans and starts a change to the replicas of the reported Region, which has no operator.
-    ///
-    /// # Errors
-    /// `OPERATOR_CONFLICT` with the reason.
-    pub(super) fn make_operator(
-        &mut self,
-        report: &RegionReport,
-        request: OperatorRequest,
-        origin: Origin,
-        now: Moment,
-    ) -> Result<OperatorView, PdError> {
-        let deadline = now.after(self.options.operator_timeout);
-        self.make_operator_until(deadline, report, request, origin, now)
-    }
-
-    /// Like [`Serving::make_operator`], for any request. The time to copy the Region, if needed, is
-    /// added to `deadline`.
-    pub(super) fn make_operator_until(
-        &mut self,
-        deadline: Moment,
-        report: &RegionReport,
-        request: OperatorRequest,
-        origin: Origin,
-        now: Moment,
-    ) -> Result<OperatorView, PdError> {
-        let region = report.region.id;
-        debug_assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
-        let ids = self.take_ids(2);
-        let steps = plan(&request, report, PeerId(ids + 1))?;
-        let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
-        let copying =
-            if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
-        let operator = Operator {
-            id: ids,
-            region,
-            origin,
-            request,
-            epoch: report.region.epoch,
-            is_sent: false,
-            merge_cause: None,
-            steps,
-            done: 0,
-            members: members(&report.region),
-            made: now,
-            deadline: deadline.after(copying),
-            state: OperatorState::Running,
-            reason: None,
-        };
-        Ok(self.operators.add(operator, now))
-    }
-}
-
-impl From<PlanError> for PdError {
-    fn from(error: PlanError) -> Self {
-        Self::Refused { code: Code::OperatorConflict, detail: error.to_string() }
     }
 }

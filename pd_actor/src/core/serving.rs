@@ -198,6 +198,9 @@ impl Serving {
                 self.on_add_operator(region, request, turn)
             }
             PdRequest::Operators => Ok(PdReply::Operators(self.operators.views(turn.now))),
+            PdRequest::Operator { id } => {
+                Ok(PdReply::Operators(self.operators.view(id, turn.now).into_iter().collect()))
+            }
             PdRequest::DrainStore { store } => self.on_drain_store(store),
             PdRequest::UndrainStore { store } => self.on_undrain_store(store),
             PdRequest::RemoveStore { store } => self.on_remove_store(store, turn.now),

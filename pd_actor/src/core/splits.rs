@@ -101,7 +101,7 @@ impl Serving {
         check_keys(region, &keys)?;
         self.operators.check_way(&[region.id], origin)?;
         check_settled(region)?;
-        self.check_range_changes()?;
+        self.check_range_changes(origin)?;
         if origin == Origin::Manual {
             self.check_pins(&keys)?;
         } else {
@@ -110,9 +110,6 @@ impl Serving {
             self.repair(report, turn);
         }
         self.operators.make_way(&[region.id], origin)?;
-        if origin == Origin::Manual {
-            keys.iter().for_each(|key| self.pin(key.clone()));
-        }
         let order = self.order_split(region, keys, cause);
         let request = OperatorRequest::Split { keys: order.keys(), cause: order.cause };
         self.writer.stage(put(split_key(region.id), &order));
@@ -146,7 +143,9 @@ impl Serving {
     fn order_split(&mut self, parent: &Region, keys: Vec<Key>, cause: SplitCause) -> SplitOrder {
         let earlier = self.state.splits.get(&parent.range.start).filter(|it| it.parent == *parent);
         match earlier {
-            Some(order) if order.keys() == keys => return SplitOrder { cause, ..order.clone() },
+            Some(order) if cause == SplitCause::Requested && order.keys() == keys => {
+                return SplitOrder { cause, ..order.clone() };
+            }
             Some(order)
                 if cause != SplitCause::Requested
                     && self.keep_together(&order.keys(), &parent.range.start) == order.keys() =>
@@ -201,6 +200,9 @@ impl Serving {
         }
         if self.is_splitting(parent) {
             self.operators.succeed(parent);
+        }
+        if order.cause == SplitCause::Requested {
+            order.keys().into_iter().for_each(|key| self.pin(key));
         }
         self.routes.add_split(&order.parts(), report.leader.store);
         turn.note(format!("Region {parent} has split into {} Regions", order.children.len() + 1));

@@ -217,6 +217,9 @@ pub struct RegionsArgs {
     /// Key space of --key [default: kv]
     #[arg(long, value_enum, requires = "key")]
     pub space: Option<SpaceName>,
+    /// Interpret --key as hexadecimal
+    #[arg(long, requires = "key")]
+    pub hex: bool,
     /// Maximum number of Regions
     #[arg(long)]
     pub limit: Option<u64>,

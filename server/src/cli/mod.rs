@@ -37,7 +37,7 @@ Exit codes:
   7         outcome unknown: the request may have taken effect or still be running
   8         txn run: the conditions did not hold, so `else` ran
   9         txn: the transaction has already committed
-  74, 78    file or disk error (74), invalid configuration (78)
+  74, 78    file error or corrupt data (74), invalid configuration (78)
   130, 143  stopped by a signal
 
 First steps:

@@ -18,10 +18,10 @@ fn replicas(answer: &Value) -> &[Value] {
     answer["replicas"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Renders the outcome, followed by one row per replica.
+/// Renders the verdict, followed by one row per replica.
 pub(super) fn render(answer: &Value) -> String {
-    let [region, index, outcome] = ["region", "index", "outcome"].map(|name| cell(&answer[name]));
-    format!("Region {region} at index {index}: {outcome}\n{}", table(REPLICAS, replicas(answer)))
+    let [region, index, verdict] = ["region", "index", "verdict"].map(|name| cell(&answer[name]));
+    format!("Region {region} at index {index}: {verdict}\n{}", table(REPLICAS, replicas(answer)))
 }
 
 /// Fails unless every replica was checked and agrees.
@@ -38,7 +38,7 @@ pub(super) fn outcome(answer: &Value) -> Result<(), CliError> {
         true => "differs from the majority and is now in quarantine",
         false => "differs from the majority and may still be in service: run the check again",
     };
-    match answer["outcome"].as_str() {
+    match answer["verdict"].as_str() {
         Some("consistent") => Ok(()),
         Some("incomplete") => Err(CliError::Partial(each("not_checked", &|_| "was not checked"))),
         Some("diverged") => Err(CliError::Corrupt(each("differs", &differs))),
@@ -46,6 +46,6 @@ pub(super) fn outcome(answer: &Value) -> Result<(), CliError> {
             "the replicas of Region {region} hold different data and no majority agrees, so none \
              was quarantined"
         ))),
-        _ => Err(CliError::BadResponse("`outcome` is missing or unknown".to_owned())),
+        _ => Err(CliError::BadResponse("`verdict` is missing or unknown".to_owned())),
     }
 }

@@ -155,6 +155,9 @@ fn outcome(command: &CtlCommand, request: &ApiRequest, answer: &Value) -> Result
                 format!("the change is still in progress: see `troupe ctl operators{id}`");
             Err(CliError::Undecided(message))
         }
+        Some("unknown") => {
+            Err(CliError::Undecided(format!("the outcome of the change is unknown: {reason}")))
+        }
         Some(state) => Err(CliError::Failed(format!("the change failed ({state}): {reason}"))),
         None => Err(CliError::BadResponse("`state` is missing".to_owned())),
     }

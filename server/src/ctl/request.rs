@@ -19,6 +19,7 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
         CtlCommand::Regions(args) => ApiRequest::get("/v1/regions")
             .with_optional("store", args.store)
             .with_optional("key", args.key.as_deref())
+            .with_optional("kenc", args.hex.then_some("hex"))
             .with_optional("space", args.space.map(SpaceName::as_str))
             .with_optional("limit", args.limit)
             .with_optional("cursor", args.cursor.as_deref()),

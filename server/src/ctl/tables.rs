@@ -39,9 +39,9 @@ const RANGE_HISTORY: &[Column] = &[
     column("AT", "/at", Cell::Plain),
     column("KIND", "/kind", Cell::Plain),
     column("REGION", "/region", Cell::Plain),
-    column("OTHERS", "/others", Cell::Plain),
+    column("NEW OR ABSORBED", "/others", Cell::Plain),
     column("SPACE", "/space", Cell::Plain),
-    column("KEYS", "/keys", Cell::Plain),
+    column("BOUNDARIES", "/keys", Cell::Plain),
     column("TRACE", "/trace", Cell::Plain),
     column("REASON", "/reason", Cell::Plain),
 ];

@@ -39,6 +39,7 @@ fn an_awaited_change_reports_its_outcome() {
     };
     assert_eq!(exit(json!({"state": "succeeded"})), Exit::Ok);
     assert_eq!(exit(json!({"state": "running", "id": 881})), Exit::OutcomeUnknown);
+    assert_eq!(exit(json!({"state": "unknown"})), Exit::OutcomeUnknown);
     assert_eq!(exit(json!({"state": "timed_out"})), Exit::Failed);
     assert_eq!(exit(json!({})), Exit::Failed);
 }
@@ -64,8 +65,8 @@ fn irreversible_commands_require_confirmation() {
 
 #[test]
 fn a_check_fails_unless_every_replica_agrees() {
-    let answer = |outcome: &str, result: &str, quarantined: bool| {
-        json!({"region": 7, "index": "90", "outcome": outcome, "replicas": [
+    let answer = |verdict: &str, result: &str, quarantined: bool| {
+        json!({"region": 7, "index": "90", "verdict": verdict, "replicas": [
             {"store": 1, "peer": 11, "result": "agrees", "quarantined": false},
             {"store": 2, "peer": 12, "result": result, "quarantined": quarantined},
         ]})

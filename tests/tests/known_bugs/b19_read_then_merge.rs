@@ -24,8 +24,6 @@ fn b19_no_commit_below_what_was_read_at_the_source() {
             for (region, node) in [(target, 1), (source, 2), (SYSTEM_REGION, 3)] {
                 cluster.lead(region, NodeId(node)).await;
             }
-            // The new PD leader may not know the source yet, and the read below cannot wait for that.
-            cluster.values(NodeId(2), &keys, None).await;
             // Each leader must have heard from its followers.
             sleep(SECOND).await;
             let start_ts = cluster.timestamp().await;

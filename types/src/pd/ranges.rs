@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of pinned boundaries.
 pub const MAX_PINS: usize = 10_000;
+/// Maximum length of a pinned key, without its key space. PD holds all pins in memory.
+pub const MAX_PIN_BYTES: usize = 1024;
 /// Maximum number of [`KeepTogether`] rules.
 pub const MAX_RULES: usize = 256;
 /// Maximum length of a rule's prefix, and of its delimiter.
@@ -25,6 +27,25 @@ pub struct KeepTogether {
     pub prefix: Key,
     /// If empty, all keys with the prefix form one group.
     pub delimiter: Bytes,
+}
+
+impl KeepTogether {
+    /// Returns the start of the widest group that `rules` put `key` in, or else `key` itself.
+    pub fn group_start<'a>(rules: impl IntoIterator<Item = &'a Self>, key: &Key) -> Key {
+        let lengths = rules.into_iter().filter_map(|rule| rule.group_len(key));
+        key.slice(..lengths.min().unwrap_or(key.len()))
+    }
+
+    /// Returns the length of the prefix that `key` shares with its group, if it is in one.
+    fn group_len(&self, key: &[u8]) -> Option<usize> {
+        let rest = key.strip_prefix(&self.prefix[..])?;
+        let width = self.delimiter.len();
+        let at = match width {
+            0 => 0,
+            _ => rest.windows(width).position(|window| window == self.delimiter)?,
+        };
+        Some(self.prefix.len() + at + width)
+    }
 }
 
 /// A completed split or merge.

@@ -2,21 +2,19 @@
 use super::core::{GcCore, GcOptions, Input, Output};
 use crate::client::kv_service::KvService;
 use crate::node::LocalPd;
-use crate::runtime::cell::{ActorBehavior, Cx, Mailbox};
+use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::cell::{ActorBehavior, Cx};
 use crate::runtime::env::Env;
 use crate::runtime::registry::ActorId;
-use crate::runtime::supervision::{
-    ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
-};
-use crate::transport::slot::MailboxSlot;
+use crate::runtime::supervision::{ChildHandle, start_service};
 use arc_swap::ArcSwap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::TraceTags;
 use troupe_types::pd::PdRequest;
 use troupe_types::txn::gc::{GcPhase, GcRound};
-use troupe_types::{Generation, TraceTags};
 
 /// Timeout for a PD request.
 const PD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,9 +56,13 @@ impl GcHandle {
 #[must_use]
 pub fn start(parts: GcParts, parent: ActorId) -> GcHandle {
     let round = Arc::new(ArcSwap::from_pointee(GcRound::default()));
-    let env = parts.env.clone();
-    let spec = Spec { parts, round: round.clone(), slot: MailboxSlot::empty() };
-    GcHandle { child: Arc::new(supervise(&env, parent, spec)), round }
+    let (env, shared) = (parts.env.clone(), round.clone());
+    let build = move |_| {
+        let core = GcCore::new(parts.options, parts.env.now());
+        GcActor { core, parts: parts.clone(), round: shared.clone() }
+    };
+    let child = start_service(&env, (parent, "gc".to_owned()), MailboxSlot::empty(), build);
+    GcHandle { child: Arc::new(child), round }
 }
 
 /// Drives a [`GcCore`] and performs its outputs.
@@ -148,43 +150,5 @@ impl ActorBehavior for GcActor {
 
     fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
         self.step(Input::Wake, cx);
-    }
-}
-
-struct Spec {
-    parts: GcParts,
-    round: Arc<ArcSwap<GcRound>>,
-    /// Never sent to, but keeps the actor alive: it stops when its last address is dropped.
-    slot: MailboxSlot<GcActor>,
-}
-
-impl ChildSpec for Spec {
-    type Actor = GcActor;
-
-    fn name(&self) -> String {
-        "gc".to_owned()
-    }
-
-    /// Restarts indefinitely, since the actor has no state to lose.
-    fn policy(&self) -> Policy {
-        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
-        Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
-    }
-
-    fn build(&mut self, _generation: Generation) -> Result<GcActor, StartFailure> {
-        let core = GcCore::new(self.parts.options, self.parts.env.now());
-        Ok(GcActor { core, parts: self.parts.clone(), round: self.round.clone() })
-    }
-
-    fn install(&mut self, mailbox: &Mailbox<GcActor>) {
-        self.slot.install(mailbox);
-    }
-
-    fn fence(&mut self) {
-        self.slot.clear();
-    }
-
-    fn ended(&mut self, _verdict: &Verdict) {
-        self.slot.clear();
     }
 }

@@ -5,13 +5,13 @@ use crate::node::PdCaller;
 use crate::replica::apply::executor::ApplyStats;
 use crate::replica::router::Router;
 use crate::replica::store::inbox::WeakStores;
-use crate::runtime::cell::{ActorBehavior, Cx, Delivery, Mailbox, Message, Port, ReplyTo};
+use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::cell::{ActorBehavior, Cx, Delivery, Message, Port, ReplyTo};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
-use crate::runtime::supervision::{ChildSpec, Policy, StartFailure, Verdict, supervise};
+use crate::runtime::supervision::start_service;
 use crate::runtime::trace;
 use crate::transport::Transport;
-use crate::transport::slot::MailboxSlot;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use troupe_types::check::{CheckOutcome, CheckReport};
 use troupe_types::error::BusyReason;
-use troupe_types::{Generation, Moment, RegionError, RegionId, StoreId, TraceTags};
+use troupe_types::{Moment, RegionError, RegionId, StoreId, TraceTags};
 
 /// Maximum number of checksums that are queued or running on a Store. Each holds a snapshot.
 const MAX_CHECKSUMS: usize = 4;
@@ -114,7 +114,14 @@ pub fn start(parts: CheckerParts, parent: ActorId) -> CheckerHandle {
         permits: Arc::new(Semaphore::new(MAX_CHECKSUMS)),
         stats: Arc::default(),
     };
-    supervise(&env, parent, Spec { parts, stats: handle.stats.clone(), slot });
+    let (name, stats) = (format!("store-{}/consistency", parts.store), handle.stats.clone());
+    start_service(&env, (parent, name.clone()), slot, move |generation| ConsistencyChecker {
+        parts: parts.clone(),
+        stats: stats.clone(),
+        schedule: Schedule::new(parts.interval, parts.env.now()),
+        cursor: RegionId(parts.env.rngs.rng(&format!("{name}#{generation}")).next_u64()),
+        is_visit_timer_set: false,
+    });
     handle
 }
 
@@ -210,47 +217,5 @@ impl ActorBehavior for ConsistencyChecker {
             self.is_visit_timer_set = false;
         }
         self.advance(cx);
-    }
-}
-
-struct Spec {
-    parts: CheckerParts,
-    stats: Arc<CheckStats>,
-    slot: MailboxSlot<ConsistencyChecker>,
-}
-
-impl ChildSpec for Spec {
-    type Actor = ConsistencyChecker;
-
-    fn name(&self) -> String {
-        format!("store-{}/consistency", self.parts.store)
-    }
-
-    /// Restarts indefinitely, since the actor holds nothing durable.
-    fn policy(&self) -> Policy {
-        Policy { restarts: u32::MAX, ..Policy::default() }
-    }
-
-    fn build(&mut self, generation: Generation) -> Result<ConsistencyChecker, StartFailure> {
-        let CheckerParts { env, interval, .. } = &self.parts;
-        Ok(ConsistencyChecker {
-            parts: self.parts.clone(),
-            stats: self.stats.clone(),
-            schedule: Schedule::new(*interval, env.now()),
-            cursor: RegionId(env.rngs.rng(&format!("{}#{generation}", self.name())).next_u64()),
-            is_visit_timer_set: false,
-        })
-    }
-
-    fn install(&mut self, mailbox: &Mailbox<ConsistencyChecker>) {
-        self.slot.install(mailbox);
-    }
-
-    fn fence(&mut self) {
-        self.slot.clear();
-    }
-
-    fn ended(&mut self, _verdict: &Verdict) {
-        self.slot.clear();
     }
 }

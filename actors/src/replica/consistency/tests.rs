@@ -132,6 +132,17 @@ fn requested_checks_run_one_at_a_time_even_if_background_checks_are_off() {
 }
 
 #[test]
+fn requested_checks_take_turns_with_visits_that_are_due() {
+    let mut schedule = Schedule::new(Duration::from_secs(10), at(0));
+    (1..=3).for_each(|request| schedule.request(request).unwrap());
+    let order = [(0, Next::Requested(1)), (10, Next::Visit), (20, Next::Requested(2))];
+    for (now, next) in order.into_iter().chain([(21, Next::Visit), (22, Next::Requested(3))]) {
+        assert_eq!(schedule.next(at(now), 1), next);
+        schedule.ended(at(now + 1));
+    }
+}
+
+#[test]
 fn pinned_snapshots_are_limited_in_number_and_age() {
     let (pins, engine, region) = (PinnedSnapshots::default(), MemoryEngine::new(), RegionId(7));
     let pin = |index| pins.pin(region, LogIndex(index), engine.snapshot());

@@ -73,7 +73,9 @@ pub fn merge_refusal(target: &Region, source: &Region) -> Option<&'static str> {
 pub fn target_step(target: &Region, source: &Region) -> Option<RangeChange> {
     let Merge::Expecting { source: expected, epoch } = target.merge else { return None };
     if source.id != expected {
-        None
+        // PD named a source that had been absorbed before, and another Region has its keys now.
+        let has_keys = source.range.contains(&target.range.end);
+        (has_keys && source.epoch.version > epoch.version).then_some(RangeChange::Release)
     } else if is_for(source, target) {
         let is_sealed = matches!(source.merge, Merge::Sealed(_));
         is_sealed.then(|| RangeChange::Absorb { source: source.clone() })

@@ -2,7 +2,7 @@
 //!
 //! All Regions of a Store share one engine, so a key must never have two holders: one would
 //! overwrite or delete the other's data.
-use super::RangeEvent;
+use super::MapChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use troupe_types::{Key, KeyRange, Merge, Region, RegionId};
@@ -45,7 +45,7 @@ pub struct RangeMap {
     /// The holders that take part in a merge.
     merging: BTreeSet<RegionId>,
     /// What the Store has yet to be told, oldest first.
-    events: Vec<RangeEvent>,
+    events: Vec<MapChange>,
 }
 
 impl Neighbours {
@@ -101,12 +101,12 @@ impl RangeMap {
     }
 
     /// Records an event for the Store.
-    pub fn announce(&mut self, event: RangeEvent) {
+    pub fn announce(&mut self, event: MapChange) {
         self.events.push(event);
     }
 
     /// Takes the events since the last call.
-    pub fn take_events(&mut self) -> Vec<RangeEvent> {
+    pub fn take_events(&mut self) -> Vec<MapChange> {
         std::mem::take(&mut self.events)
     }
 

@@ -34,7 +34,7 @@ impl Ranges {
 
 /// A change to the [`RangeMap`] that the Store must act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RangeEvent {
+pub enum MapChange {
     /// A replica was created by a split of `parent`, or as one of the cluster's first.
     Created { region: RegionId, parent: Option<RegionId> },
     /// A replica applied a step of a split or merge, or installed a snapshot.

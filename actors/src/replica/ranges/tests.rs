@@ -84,6 +84,16 @@ fn the_source_decides_the_outcome_of_a_merge() {
     assert!(refusal(&later, &absorb).is_some());
 }
 
+#[test]
+fn a_target_stops_expecting_a_source_that_no_longer_exists() {
+    let gone = region(8, ("m", "z"), 9);
+    let expect = RangeChange::Expect { source: gone.id, epoch: gone.epoch };
+    let target = after(&region(7, ("a", "m"), 13), &expect);
+    assert_eq!(target_step(&target, &region(9, ("m", "z"), 13)), Some(RangeChange::Release));
+    assert_eq!(target_step(&target, &region(6, ("m", "z"), 5)), None, "a leftover");
+    assert_eq!(target_step(&target, &region(9, ("p", "z"), 13)), None, "not its neighbour");
+}
+
 fn map(regions: &[Region]) -> RangeMap {
     let mut map = RangeMap::default();
     regions.iter().for_each(|region| map.insert(Holder::new(region.clone(), Phase::Settled)));

@@ -4,21 +4,19 @@ use super::folders;
 use super::folders::FoldersInUse;
 use super::generate::{GenerateError, RegionData};
 use super::messages::{GenerateSnapshot, NoSnapshot, SendSnapshot, SnapshotMessage};
+use crate::runtime::cell::slot::MailboxSlot;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
-use crate::runtime::supervision::{
-    ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
-};
+use crate::runtime::supervision::{ChildHandle, start_service};
 use crate::transport::Transport;
-use crate::transport::slot::MailboxSlot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_storage::error::with_causes;
-use troupe_types::{Generation, RegionId, StoreId};
+use troupe_types::{RegionId, StoreId};
 
 /// Dependencies of a Store's snapshot actor.
 #[derive(Clone)]
@@ -49,8 +47,9 @@ pub fn start(parts: SnapshotParts, parent: ActorId) -> (SnapshotHandle, ChildHan
     let slot = MailboxSlot::empty();
     let in_use = FoldersInUse::default();
     let handle = SnapshotHandle { port: slot.port(), in_use: in_use.clone() };
-    let env = parts.env.clone();
-    (handle, supervise(&env, parent, Spec { parts, in_use, slot }))
+    let (env, name) = (parts.env.clone(), format!("store-{}/snapshot", parts.store));
+    let build = move |_| SnapshotActor::new(parts.clone(), in_use.clone());
+    (handle, start_service(&env, (parent, name), slot, build))
 }
 
 /// Generates, sends and cleans up a Store's snapshots.
@@ -229,39 +228,4 @@ fn scan_directories(
     let mut needed = in_use.list();
     needed.extend(folders::needed(engine).map_err(|error| with_causes(&error))?);
     Ok(Input::Listed { folders, needed })
-}
-
-struct Spec {
-    parts: SnapshotParts,
-    in_use: FoldersInUse,
-    slot: MailboxSlot<SnapshotActor>,
-}
-
-impl ChildSpec for Spec {
-    type Actor = SnapshotActor;
-
-    fn name(&self) -> String {
-        format!("store-{}/snapshot", self.parts.store)
-    }
-
-    fn policy(&self) -> Policy {
-        // Always restart: lost requests are repeated, and replicas need this actor to catch up.
-        Policy { restarts: u32::MAX - 1, ..Policy::default() }
-    }
-
-    fn build(&mut self, _generation: Generation) -> Result<SnapshotActor, StartFailure> {
-        Ok(SnapshotActor::new(self.parts.clone(), self.in_use.clone()))
-    }
-
-    fn install(&mut self, mailbox: &Mailbox<SnapshotActor>) {
-        self.slot.install(mailbox);
-    }
-
-    fn fence(&mut self) {
-        self.slot.clear();
-    }
-
-    fn ended(&mut self, _verdict: &Verdict) {
-        self.slot.clear();
-    }
 }

@@ -6,25 +6,22 @@ use crate::replica::region_peer::core::Delegate;
 use crate::replica::region_peer::{PeerMessage, Waiter};
 use crate::replica::router::Router;
 use crate::runtime::cell::Delivery::{self, Must};
-use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Message, ReplyTo};
+use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::cell::{ActorBehavior, Cx, Message, ReplyTo};
 use crate::runtime::env::{Env, Worker, essential};
 use crate::runtime::registry::ActorId;
-use crate::runtime::supervision::{
-    ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
-};
+use crate::runtime::supervision::{ChildHandle, start_service};
 use crate::runtime::trace;
-use crate::transport::slot::MailboxSlot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_storage::engine::{KvEngine, Survey};
 use troupe_storage::failure;
-use troupe_types::pd::{OperatorRequest, PdRequest, RegionReport};
+use troupe_types::pd::{OperatorRequest, PdError, PdRequest, RegionReport};
 use troupe_types::range_change::SplitCause;
 use troupe_types::request::RegionReply;
 use troupe_types::{
-    Generation, Key, KeyRange, Moment, PeerId, ReadCommand, RegionId, StoreId, TraceTags,
-    WriteCommand,
+    Code, Key, KeyRange, Moment, PeerId, ReadCommand, RegionId, StoreId, TraceTags, WriteCommand,
 };
 
 const PD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,7 +91,11 @@ pub struct SplitCheckHandle(Arc<Shared>);
 pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
     let (slot, used) = (MailboxSlot::empty(), Used::default());
     let SplitCheckParts { env, router, engine, .. } = parts.clone();
-    let child = supervise(&env, parent, Spec { parts, slot: slot.clone(), used: used.clone() });
+    let (name, shared) = (format!("store-{}/split-check", parts.store), used.clone());
+    let child = start_service(&env, (parent, name), slot.clone(), move |_| {
+        let core = SplitCore::new(parts.options, parts.env.now());
+        SplitChecker { core, parts: parts.clone(), used: shared.clone() }
+    });
     SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, _child: child }))
 }
 
@@ -219,8 +220,12 @@ impl SplitChecker {
         let request = OperatorRequest::Split { keys, cause };
         let request = PdRequest::AddOperator { region, request };
         cx.spawn(self.parts.pd.call(request, cx.now().after(PD_TIMEOUT)), move |_, result, _| {
-            if let Err(error) = result {
-                tracing::debug!(%region, %error, "PD did not accept a split");
+            match result {
+                Err(error @ PdError::Refused { code: Code::OperatorConflict, .. }) => {
+                    tracing::info!(%region, %error, "cannot split a Region that is over a limit");
+                }
+                Err(error) => tracing::debug!(%region, %error, "PD did not accept a split"),
+                Ok(_) => {}
             }
         });
     }
@@ -300,41 +305,5 @@ impl ActorBehavior for SplitChecker {
         }
         self.step(Input::Tick(self.read_meters()), cx);
         cx.wake_after(self.parts.options.tick, TICK);
-    }
-}
-
-struct Spec {
-    parts: SplitCheckParts,
-    slot: MailboxSlot<SplitChecker>,
-    used: Used,
-}
-
-impl ChildSpec for Spec {
-    type Actor = SplitChecker;
-
-    fn name(&self) -> String {
-        format!("store-{}/split-check", self.parts.store)
-    }
-
-    fn policy(&self) -> Policy {
-        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
-        Policy { restarts, window, backoff_max: Duration::from_secs(10), ..Policy::default() }
-    }
-
-    fn build(&mut self, _generation: Generation) -> Result<SplitChecker, StartFailure> {
-        let core = SplitCore::new(self.parts.options, self.parts.env.now());
-        Ok(SplitChecker { core, parts: self.parts.clone(), used: self.used.clone() })
-    }
-
-    fn install(&mut self, mailbox: &Mailbox<SplitChecker>) {
-        self.slot.install(mailbox);
-    }
-
-    fn fence(&mut self) {
-        self.slot.clear();
-    }
-
-    fn ended(&mut self, _verdict: &Verdict) {
-        self.slot.clear();
     }
 }

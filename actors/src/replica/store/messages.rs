@@ -1,5 +1,5 @@
 //! The messages that a Store accepts.
-use crate::replica::ranges::RangeEvent;
+use crate::replica::ranges::MapChange;
 use crate::runtime::cell::Delivery::{self, Ask, Droppable, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::runtime::supervision::Verdict;
@@ -49,7 +49,7 @@ pub enum StoreMessage {
     /// reply.
     StopStore { within: Duration, reply: ReplyTo<()> },
     /// Apply → Store: replicas were created, changed their ranges or were absorbed.
-    RangesChanged(Vec<RangeEvent>),
+    RangesChanged(Vec<MapChange>),
     /// Worker → Store: the engine was flushed, unless the disk is full.
     LogsDurable {
         /// Logs may be truncated up to these indexes. `None` if the disk is full.

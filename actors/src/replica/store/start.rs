@@ -207,17 +207,21 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
     let mut rows = Vec::new();
     let range = KeyRange::prefix(b"R");
     engine.snapshot().scan(Cf::Raft, &range, false, &mut |key, value| {
-        rows.push((key.to_vec(), value.to_vec()));
+        // Every merge leaves a tombstone, so they may far outnumber the replicas.
+        let state = codec::decode::<ReplicaState>(value);
+        if !matches!(state, Ok(ReplicaState::Tombstone { .. })) {
+            rows.push((key.to_vec(), state));
+        }
         ControlFlow::Continue(())
     })?;
     let mut found = Found::default();
-    for (key, value) in rows {
+    for (key, state) in rows {
         let region = key.get(1..9).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
         let region = RegionId(region.ok_or_else(|| StorageError::Inconsistent {
             detail: format!("invalid replica state key {key:?}"),
         })?);
-        let state = codec::decode::<ReplicaState>(&value)
-            .map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
+        let state =
+            state.map_err(|source| StorageError::Corrupt { what: "replica state", source })?;
         let holder = match state {
             ReplicaState::Normal { region: descriptor, .. } => {
                 found.replicas.push(region);

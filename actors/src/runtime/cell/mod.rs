@@ -19,6 +19,7 @@
 pub mod mailbox;
 pub mod recorder;
 pub mod shell;
+pub(crate) mod slot;
 
 pub use mailbox::{Mailbox, Port, Refused};
 pub use shell::{Cell, Cx};

@@ -27,6 +27,15 @@ impl Default for Policy {
     }
 }
 
+impl Policy {
+    /// Returns a policy that never gives up.
+    #[must_use]
+    pub fn endless() -> Self {
+        let (restarts, window) = (u32::MAX, Duration::from_secs(60));
+        Self { restarts, window, backoff_max: Duration::from_secs(10), ..Self::default() }
+    }
+}
+
 /// What to do after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {

@@ -20,11 +20,14 @@
 //! | [`core`] | pure: intensity window, backoff, crash storms |
 //! | [`life`] | one incarnation: the only `catch_unwind` around an actor |
 //! | [`supervisor`] | starts, watches, restarts, gives up |
+//! | `service` | the [`ChildSpec`] of actors that have no state to lose |
 pub mod core;
 pub mod life;
+mod service;
 pub mod supervisor;
 
 pub use core::{CrashRateMeter, Policy, RestartPolicy};
+pub(crate) use service::start_service;
 pub use supervisor::{
     ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as, supervise,
 };

@@ -242,7 +242,7 @@ impl LinkCore {
             self.calls.retain(|queued| queued.deadline > now);
         }
         if !self.may_wait(out) {
-            out.push(Output::FailCall { id: call.id, why: "no connection; waiting to try again" });
+            out.push(Output::FailCall { id: call.id, why: "waiting to reconnect" });
         } else if self.calls.len() >= self.options.waiting_calls {
             out.push(Output::FailCall { id: call.id, why: "too many queued requests" });
         } else {

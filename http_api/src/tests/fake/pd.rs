@@ -40,9 +40,10 @@ impl Fake {
                 operators.push(view.clone());
                 Ok(PdReply::Operator(view))
             }
-            PdRequest::Operators => {
+            PdRequest::Operators => Ok(PdReply::Operators(self.operators.lock().unwrap().clone())),
+            PdRequest::Operator { id } => {
                 let mut operators = self.operators.lock().unwrap();
-                let views = operators.clone();
+                let views = operators.iter().filter(|view| view.id == id).cloned().collect();
                 // Operators are finished by the second poll.
                 operators.iter_mut().for_each(|view| view.state = OperatorState::Succeeded);
                 Ok(PdReply::Operators(views))

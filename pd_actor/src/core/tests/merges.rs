@@ -3,7 +3,9 @@ use super::operators::{send, views};
 use super::world::{BY_SIZE, World, key, keys, merge, split};
 use super::*;
 use troupe_types::SYSTEM_REGION;
-use troupe_types::pd::{MergeCause, OperatorRequest, OperatorState, Orphan, RangeEventKind};
+use troupe_types::pd::{
+    MergeCause, OperatorRequest, OperatorState, OperatorView, Orphan, RangeEventKind,
+};
 use troupe_types::range_change::SplitCause::Requested;
 use troupe_types::request::AdminCommand;
 
@@ -72,7 +74,7 @@ fn invalid_merges_are_refused() {
     let last = world.at("p");
     for (target, source) in [(first, first), (second, first), (first, last), (last, SYSTEM_REGION)]
     {
-        assert_eq!(world.pd.code(merge(target, source)), "BAD_PARAMETER");
+        assert_eq!(world.pd.code(merge(target, source)), "OPERATOR_CONFLICT");
     }
     assert_eq!(world.pd.code(merge(first, RegionId(9))), "REGION_NOT_FOUND");
     let group = world.group(second);
@@ -116,6 +118,21 @@ fn a_source_that_never_freezes_is_told_to_cancel() {
         assert_eq!(world.pins(), keys(&["g", "p"]));
         assert!(fails_over || world.latest().state == OperatorState::Cancelled);
     }
+}
+
+#[test]
+fn a_merge_that_was_sent_before_a_replica_went_down_may_still_happen() {
+    let (mut world, target, source) = three();
+    world.pd.ask(merge(target, source)).unwrap();
+    assert!(matches!(world.peek(target), Some(AdminCommand::Merge { .. })));
+    let group = world.group(source);
+    group.down = vec![group.region.peers[2].id];
+    world.report(source);
+    let is_merge = |view: &OperatorView| view.region == target;
+    assert_eq!(
+        views(&mut world.pd).into_iter().find(is_merge).unwrap().state,
+        OperatorState::Unknown
+    );
 }
 
 #[test]
@@ -229,8 +246,13 @@ fn a_boundary_that_is_pinned_again_survives_a_late_report_of_the_old_source() {
     world.pd.ask(merge(target, source)).unwrap();
     world.run(6);
     world.pd.ask(split(target, &["g"], troupe_types::range_change::SplitCause::Requested)).unwrap();
+    let command = world.peek(target).unwrap();
     world.fail_over();
-    send(late, &mut world.pd);
+    send(late.clone(), &mut world.pd);
     world.report(target);
+    world.obey(target, &command);
+    world.report(target);
+    send(late, &mut world.pd);
+    world.report_all();
     assert_eq!(world.pins(), keys(&["g", "p"]));
 }

@@ -53,7 +53,7 @@ fn the_first_report_of_any_part_adds_all_routes() {
             match loss {
                 "the operator" => {
                     (0..61).for_each(|_| world.pd.tick(true));
-                    assert_eq!(world.latest().state, OperatorState::TimedOut);
+                    assert_eq!(world.latest().state, OperatorState::Unknown);
                 }
                 "the leader" => world.fail_over(),
                 _ => {}
@@ -123,11 +123,47 @@ fn invalid_splits_are_refused() {
 fn a_split_is_cancelled_if_the_region_changes_first() {
     let mut world = World::new();
     let parent = world.at("");
-    world.pd.ask(split(parent, &["g"], BY_SIZE)).unwrap();
+    world.pd.ask(split(parent, &["g"], Requested)).unwrap();
     world.group(parent).region.epoch.conf_ver += 1;
     assert_eq!(world.report(parent), None);
     assert_eq!(world.latest().state, OperatorState::Cancelled);
     assert_eq!((world.history().len(), world.rows("s/split/")), (0, 0));
+    assert_eq!(world.pins(), keys(&[]));
+}
+
+#[test]
+fn a_split_that_times_out_has_failed_only_if_it_was_never_sent() {
+    for (is_sent, state) in [(false, OperatorState::TimedOut), (true, OperatorState::Unknown)] {
+        let mut world = World::new();
+        let parent = world.at("");
+        world.pd.ask(split(parent, &["g"], Requested)).unwrap();
+        let command = is_sent.then(|| world.peek(parent).unwrap());
+        (0..61).for_each(|_| world.pd.tick(true));
+        assert_eq!((world.latest().state, world.pins()), (state, keys(&[])));
+        if let Some(command) = command {
+            world.obey(parent, &command);
+            world.report(parent);
+            assert_eq!(world.pins(), keys(&["g"]));
+        }
+    }
+}
+
+#[test]
+fn requested_splits_are_limited_and_do_not_hold_up_automatic_ones() {
+    let mut world = World::new();
+    let starts: Vec<String> = (0..33).map(|n| format!("k{n:02}")).collect();
+    world.split_at(&starts.iter().map(String::as_str).collect::<Vec<_>>(), BY_SIZE);
+    world.report_all();
+    let mut ask = |n: usize, cause| {
+        world.pd.code(split(world.at(&starts[n]), &[&format!("{}x", starts[n])], cause))
+    };
+    (0..32).for_each(|n| assert_eq!(ask(n, Requested), "ok"));
+    assert_eq!(ask(32, Requested), "SERVER_BUSY");
+    assert_eq!(ask(32, BY_SIZE), "ok");
+
+    let latest = world.latest();
+    let found = world.pd.ask(PdRequest::Operator { id: latest.id });
+    assert_eq!(found, Ok(PdReply::Operators(vec![latest])));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Applies the steps of splits and merges. Each step is one write batch of its own, and the range map
 //! is updated right after it.
 use super::{Done, Executor, Replica};
-use crate::replica::ranges::{Holder, Phase, RangeEvent, change};
+use crate::replica::ranges::{Holder, MapChange, Phase, change};
 use crate::replica::region_peer::core::CommittedEntry;
 use crate::runtime::env::FaultPoint;
 use crate::runtime::supervision::life::panic_message;
@@ -167,12 +167,12 @@ impl Executor {
         if let Some(source) = source {
             ranges.remove(source);
             self.forget(source);
-            ranges.announce(RangeEvent::Absorbed(source));
+            ranges.announce(MapChange::Absorbed(source));
         }
         ranges.update(region);
-        ranges.announce(RangeEvent::Changed(region.id));
+        ranges.announce(MapChange::Changed(region.id));
         for child in children {
-            ranges.announce(RangeEvent::Created { region: child.id, parent: Some(region.id) });
+            ranges.announce(MapChange::Created { region: child.id, parent: Some(region.id) });
             ranges.insert(Holder::new(child, Phase::Replaying));
         }
     }

@@ -4,7 +4,7 @@
 //! executor's lock for the parts here, which decide who holds which keys.
 use super::{Executor, Replica};
 use crate::replica::apply::install::{InstallError, Installation};
-use crate::replica::ranges::{Holder, Phase, RangeEvent};
+use crate::replica::ranges::{Holder, MapChange, Phase};
 use troupe_storage::engine::{Durability, Modify, WriteBatch};
 use troupe_storage::failure;
 use troupe_storage::region_state::{
@@ -63,7 +63,7 @@ impl Executor {
         self.write_synced(rows);
         for region in regions {
             let mut ranges = self.ranges.lock();
-            ranges.announce(RangeEvent::Created { region: region.id, parent: None });
+            ranges.announce(MapChange::Created { region: region.id, parent: None });
             ranges.insert(Holder::new(region, Phase::Replaying));
         }
     }
@@ -126,13 +126,18 @@ impl Executor {
         changes.push(task.promise(held.clone()));
         self.engine.write(WriteBatch { changes }, Durability::Buffered)?;
         self.regions.remove(&region.id);
+        displaced.iter().for_each(|id| self.forget(*id));
+        // The Store must not see the gap: a sealed source would take it for a missing target.
+        let mut ranges = self.ranges.lock();
         for id in displaced {
-            self.ranges.lock().remove(id);
-            self.forget(id);
-            self.ranges.lock().announce(RangeEvent::Absorbed(id));
+            ranges.remove(id);
+            ranges.announce(MapChange::Absorbed(id));
         }
-        let holder = Holder { region: region.clone(), keys: held.clone(), phase: Phase::Replacing };
-        self.ranges.lock().insert(holder);
+        ranges.insert(Holder {
+            region: region.clone(),
+            keys: held.clone(),
+            phase: Phase::Replacing,
+        });
         Ok(held)
     }
 
@@ -143,7 +148,7 @@ impl Executor {
     ) -> Result<(), InstallError> {
         self.engine.write(WriteBatch { changes: task.end() }, Durability::Buffered)?;
         self.ranges.lock().insert(Holder::new(task.manifest.region.clone(), Phase::Settled));
-        self.ranges.lock().announce(RangeEvent::Changed(task.region()));
+        self.ranges.lock().announce(MapChange::Changed(task.region()));
         Ok(())
     }
 

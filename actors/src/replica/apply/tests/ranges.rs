@@ -1,7 +1,7 @@
 //! Splits, merges and overlapping snapshots on one Store. Region 7 holds `a` to `n`, and 8 the rest.
 use super::*;
 use crate::replica::apply::install::{InstallError, Installation, install};
-use crate::replica::ranges::{Phase, RangeEvent, change};
+use crate::replica::ranges::{MapChange, Phase, change};
 use crate::replica::region_peer::core::storage::RANGE_STEP;
 use crate::testing::{FaultyEngine, InjectedFailure};
 use raft::eraftpb::HardState;
@@ -82,8 +82,8 @@ fn a_split_is_one_batch_and_later_writes_by_the_old_version_fail() {
     assert_eq!(bench.engine.buffered_batches(), 3);
     assert_eq!(bench.holders(), "7:a-g 9:g-n 8:n-");
     assert!(bench.has("h") && !bench.has("b"));
-    let created = RangeEvent::Created { region: RegionId(9), parent: Some(RegionId(7)) };
-    assert_eq!(bench.ranges.lock().take_events(), [RangeEvent::Changed(RegionId(7)), created]);
+    let created = MapChange::Created { region: RegionId(9), parent: Some(RegionId(7)) };
+    assert_eq!(bench.ranges.lock().take_events(), [MapChange::Changed(RegionId(7)), created]);
     assert_eq!(bench.applied(9), LogIndex(5));
     bench.engine.crash();
     assert_eq!(bench.restarted().holders(), "7:a-n 8:n-");
@@ -127,7 +127,7 @@ fn a_target_applies_the_rest_of_its_sources_log_before_it_absorbs_it() {
         assert_eq!((bench.holders().as_str(), bench.has("x")), ("7:a-n 8:n-", false));
         bench.apply(7, of_target.clone());
         assert_eq!((bench.holders().as_str(), bench.has("x")), ("7:a-", true));
-        assert!(bench.ranges.lock().take_events().contains(&RangeEvent::Absorbed(RegionId(8))));
+        assert!(bench.ranges.lock().take_events().contains(&MapChange::Absorbed(RegionId(8))));
         // The source's actor may still be running, or restart.
         bench.adopt(8, 7);
         assert!(bench.apply(8, of_source.clone()).is_empty());
@@ -175,6 +175,25 @@ fn a_snapshot_deletes_what_its_region_and_the_displaced_ones_no_longer_hold() {
         result.unwrap();
         assert_eq!(bench.holders(), expected);
         assert_eq!((bench.has("h"), bench.has("x")), (false, keeps_x));
+    }
+}
+
+/// Regression: a sealed source saw no left neighbour for a moment, and destroyed itself.
+#[test]
+fn another_thread_sees_no_gap_while_a_snapshot_displaces_a_replica() {
+    for _ in 0..200 {
+        let bench = Bench::new();
+        let (ranges, key) = (bench.ranges.clone(), region(8, "n", "").range.start);
+        let watcher = std::thread::spawn(move || {
+            loop {
+                let holder = ranges.lock().holder_of(&key).map(|holder| holder.region.id);
+                if holder != Some(RegionId(8)) {
+                    return holder;
+                }
+            }
+        });
+        bench.install(region(7, "a", ""), 5).1.unwrap();
+        assert_eq!(watcher.join().unwrap(), Some(RegionId(7)));
     }
 }
 

@@ -1,4 +1,5 @@
-//! Decides which check starts when. One check runs at a time, and requested checks come first.
+//! Decides which check starts when. One check runs at a time. Requested checks come first, but take
+//! turns with background checks that are due, so that no client can hold those up.
 //!
 //! In the background, the checker visits one replica of its Store after another, evenly spread
 //! over the interval. After a check it rests for as long as the check took.
@@ -31,14 +32,21 @@ pub struct Schedule<R> {
     running_since: Option<Moment>,
     last_visit: Moment,
     rests_until: Moment,
+    last_was_requested: bool,
 }
 
 impl<R> Schedule<R> {
     /// Creates a schedule that visits every replica once per `interval`, or never if that is zero.
     #[must_use]
     pub fn new(interval: Duration, now: Moment) -> Self {
-        let waiting = VecDeque::new();
-        Self { interval, waiting, running_since: None, last_visit: now, rests_until: now }
+        Self {
+            interval,
+            waiting: VecDeque::new(),
+            running_since: None,
+            last_visit: now,
+            rests_until: now,
+            last_was_requested: false,
+        }
     }
 
     /// Queues a requested check, or returns it if the queue is full.
@@ -55,20 +63,24 @@ impl<R> Schedule<R> {
         if self.running_since.is_some() {
             return Next::Wait;
         }
-        if let Some(request) = self.waiting.pop_front() {
-            self.running_since = Some(now);
-            return Next::Requested(request);
+        let due = (!self.interval.is_zero() && replicas > 0).then(|| {
+            self.last_visit.after(self.interval / u32::try_from(replicas).unwrap_or(u32::MAX))
+        });
+        if self.waiting.is_empty() {
+            match due.map(|due| due.max(self.rests_until)) {
+                Some(due) if now < due => return Next::WaitUntil(due),
+                Some(_) => {}
+                None => return Next::Wait,
+            }
         }
-        if self.interval.is_zero() || replicas == 0 {
-            return Next::Wait;
-        }
-        let gap = self.interval / u32::try_from(replicas).unwrap_or(u32::MAX);
-        let due = self.last_visit.after(gap).max(self.rests_until);
-        if now < due {
-            return Next::WaitUntil(due);
-        }
-        (self.last_visit, self.running_since) = (now, Some(now));
-        Next::Visit
+        self.running_since = Some(now);
+        let yields = self.last_was_requested && due.is_some_and(|due| due <= now);
+        let request = if yields { None } else { self.waiting.pop_front() };
+        self.last_was_requested = request.is_some();
+        request.map(Next::Requested).unwrap_or_else(|| {
+            self.last_visit = now;
+            Next::Visit
+        })
     }
 
     /// Records that the running check or visit has ended.

@@ -18,6 +18,7 @@
 //! | `propose.rs` | batching writes into entries, tracking proposals |
 //! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
 //! | `ready.rs` | turning raft-rs's Ready into outputs |
+//! | `elections.rs` | when a replica campaigns, votes and steps down |
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
@@ -36,6 +37,7 @@ pub mod storage;
 
 mod admin;
 mod backlog;
+mod elections;
 mod halted;
 mod heard;
 mod outline;
@@ -51,6 +53,7 @@ mod snapshots;
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
 
 use backlog::Backlog;
+use elections::SplitMix;
 use heard::LastContact;
 use lease::Lease;
 use memory::EntryMemory;
@@ -67,8 +70,8 @@ use std::time::Duration;
 use storage::{DurableState, PeerStorage};
 use troupe_storage::raft_log::RaftLog;
 use troupe_types::{
-    Key, LogIndex, Merge, Moment, Peer, PeerId, PeerRole, RAFT_INIT_TERM, Region, RegionEpoch,
-    RegionError, StoreId, Term,
+    Key, LogIndex, Merge, Moment, Peer, PeerId, RAFT_INIT_TERM, Region, RegionEpoch, RegionError,
+    StoreId, Term,
 };
 
 /// A replica's limits and timeouts.
@@ -178,19 +181,6 @@ pub struct RegionCore<W> {
     /// The peer that transferred leadership to this replica, and the resulting term.
     received_lead_from: Option<(PeerId, Term)>,
     role: StateRole,
-}
-
-/// Steele, Lea, Flood: "Fast splittable pseudorandom number generators" (2014), the finaliser.
-struct SplitMix(u64);
-
-impl SplitMix {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
 }
 
 impl<W> RegionCore<W> {
@@ -337,49 +327,6 @@ impl<W> RegionCore<W> {
         self.spread_elections();
     }
 
-    /// Campaigns immediately if this is the Region's only replica.
-    pub fn campaign_if_alone(&mut self) {
-        let alone = self.region().peers.len() == 1 && self.region().peer(self.me.id).is_some();
-        if alone {
-            // This fails only if a campaign is already in progress.
-            let _ = self.node.campaign();
-        }
-    }
-
-    /// Campaigns immediately, as after a leader transfer, so that the Region need not wait for an
-    /// election timeout. The replica must have led in `term` and just given up its lease, because
-    /// it crashed or because a leader transfer failed.
-    ///
-    /// Followers vote despite having just heard from a leader, which is safe because that leader
-    /// was this replica. A leader of a later term is not disrupted: its voters have moved past
-    /// `term` and reject the request. This holds only for the term after `term`, and only once.
-    pub fn resume_lead(&mut self, term: Term) {
-        let vote = self.node.raft.vote;
-        if self.term() != term || vote != self.me.id.get() {
-            return;
-        }
-        let mut order = Message::default();
-        order.set_msg_type(MessageType::MsgTimeoutNow);
-        order.from = self.me.id.get();
-        order.to = order.from;
-        order.term = term.get();
-        // Ignored if this replica may no longer lead; the others then hold an election.
-        let _ = self.node.step(order);
-        self.spread_elections();
-    }
-
-    /// Draws the election timeout from this core's seed, as raft-rs would use the process's random
-    /// source. Sets it on every call, because raft-rs may have drawn its own in the meantime.
-    fn spread_elections(&mut self) {
-        let key = (self.node.raft.term, self.node.raft.state);
-        if key != self.last_timeout_key {
-            self.last_timeout_key = key;
-            let ticks = self.options.election_ticks + self.rng.next() % self.options.election_ticks;
-            self.election_ticks = usize::try_from(ticks).unwrap_or(usize::MAX);
-        }
-        self.node.raft.set_randomized_election_timeout(self.election_ticks);
-    }
-
     fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
         if self.has_left() && self.snapshots.installing.is_none() {
             // The replica applied its own removal, but crashed before it was destroyed.
@@ -415,58 +362,6 @@ impl<W> RegionCore<W> {
             None if self.lease.is_forfeited() => self.end_term(),
             None if self.must_step_down() => self.step_aside(false, out),
             None => self.renew_idle_lease(),
-        }
-    }
-
-    /// Steps down when no replica has taken over. A forfeited lease cannot be renewed in the same
-    /// term (see `lease.rs`), so the leader campaigns for the next term unless it should not lead.
-    fn end_term(&mut self) {
-        let term = self.term();
-        let may_return = !self.must_step_down();
-        if self.is_only_voter() && self.has_unpersisted_entries() {
-            return; // It would win immediately, which raft-rs allows only with a durable log.
-        }
-        self.node.raft.become_follower(term.get(), raft::INVALID_ID);
-        if may_return {
-            self.resume_lead(term);
-        }
-    }
-
-    /// Returns whether this leader must step down. With a stuck disk it would complete no writes,
-    /// while its heartbeats kept other replicas from taking over (etcd#15247).
-    fn must_step_down(&self) -> bool {
-        self.halted || self.is_demoted() || self.is_stalled_alone()
-    }
-
-    fn is_only_voter(&self) -> bool {
-        self.is_majority(|_| false)
-    }
-
-    /// A replica may win an election while the entry that demotes it to learner is in flight.
-    /// raft-rs lets it keep leading, which would block its removal: a leader cannot be removed.
-    fn is_demoted(&self) -> bool {
-        self.region().peer(self.me.id).is_some_and(|peer| peer.role == PeerRole::Learner)
-    }
-
-    /// A campaign reads every committed entry that raft-rs considers unapplied. There must be few
-    /// of them, so a lagging replica catches up first; a halted one cannot, and may campaign anyway.
-    /// They must also be in the log, which after a snapshot holds only once the reset is durable.
-    fn may_campaign(&self) -> bool {
-        let has_caught_up = self.halted || !self.backlog.is_behind();
-        let has_entries = self.node.raft.raft_log.applied >= self.node.store().truncated().0.get();
-        self.node.raft.promotable() && has_caught_up && has_entries
-    }
-
-    /// Forgets a silent leader. raft-rs does so only when it campaigns, which a learner never does,
-    /// nor a replica that cannot apply a membership change. A removed replica must notice that it
-    /// has no leader, or it is never destroyed.
-    fn forget_silent_leader(&mut self) {
-        let leader = self.node.raft.leader_id;
-        if leader == raft::INVALID_ID || (self.may_campaign() && !self.halted) {
-            return;
-        }
-        if self.time_since_contact(PeerId(leader)) >= self.options.election_timeout() * 2 {
-            self.node.raft.become_follower(self.node.raft.term, raft::INVALID_ID);
         }
     }
 
@@ -512,22 +407,6 @@ impl<W> RegionCore<W> {
         // No response is needed if raft-rs rejects the message (unknown sender, stale term, or the
         // empty message sent for a quarantined replica).
         let _ = self.node.step(message);
-    }
-
-    /// A restarted replica does not know which leader it last acknowledged; see `lease.rs`.
-    fn may_vote(&self) -> bool {
-        self.is_newborn || self.now.since(self.started) >= self.options.election_timeout()
-    }
-
-    /// A response with a higher term makes raft-rs forget its leader, freeing it to vote at once.
-    /// That response may be a late one to an old campaign, while the leader's lease still relies on
-    /// this follower not voting for an election timeout. Leaders and candidates do step down.
-    fn would_abandon_leader(&self, message: &Message) -> bool {
-        let raft = &self.node.raft;
-        let follows = raft.state == StateRole::Follower
-            && raft.leader_id != raft::INVALID_ID
-            && raft.election_elapsed < raft.election_timeout();
-        follows && message.term > raft.term && is_response(message)
     }
 
     fn on_unreachable(&mut self, store: StoreId) {

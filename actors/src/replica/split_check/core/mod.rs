@@ -31,7 +31,7 @@ pub const MAX_SURVEY_AGE: Duration = Duration::from_secs(6 * 3600);
 /// Ticks until a survey that may have missed writes is repeated.
 const RETRY_TICKS: u32 = 10;
 /// The backoff starts at two ticks and doubles this many times.
-const MAX_DOUBLINGS: u32 = 6;
+const MAX_DOUBLINGS: u32 = 8;
 /// After a survey, the worker rests for this many times as long as the survey took.
 const REST_FACTOR: u32 = 3;
 /// The same for the Region. Skipping deleted rows can make its surveys slow, however small it is.

@@ -92,15 +92,15 @@ fn garbage_collection_causes_surveys_until_the_old_versions_are_gone() {
 fn requests_for_a_split_back_off_until_the_range_changes() {
     let mut rig = Rig::leading(REGION, pieces(110, 1000, 1));
     let mut asked_at = Vec::new();
-    for second in 1..=400 {
+    for second in 1..=1600 {
         let before = rig.splits.len();
         rig.tick(REGION, wrote(50_000, 1));
         asked_at.extend((rig.splits.len() > before).then_some(second));
     }
-    assert_eq!(asked_at, [2, 6, 14, 30, 62, 126, 254, 382]);
-    assert_eq!(rig.surveys.len(), 9);
+    assert_eq!(asked_at, [2, 6, 14, 30, 62, 126, 254, 510, 1022, 1534]);
+    assert_eq!(rig.surveys.len(), 11);
     rig.step(Input::Led(REGION, KeyRange::new(key(0), key(200))));
-    assert_eq!(rig.splits.len(), 10);
+    assert_eq!(rig.splits.len(), 12);
 }
 
 #[test]

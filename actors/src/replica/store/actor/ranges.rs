@@ -1,7 +1,7 @@
 //! Starts and stops replicas as Regions split and merge, and creates replicas for incoming messages.
 use super::Store;
 use crate::replica::log_writer::LogMessage;
-use crate::replica::ranges::{Neighbours, RangeEvent};
+use crate::replica::ranges::{MapChange, Neighbours};
 use crate::replica::region_peer::{Origin, PeerMessage};
 use crate::replica::store::core::{Addressee, Known, Unrouted, addressee, unrouted};
 use crate::replica::store::{chores, inbox, recovery};
@@ -62,6 +62,10 @@ impl Store {
     fn known(&self, region: RegionId, start: &Key) -> Known {
         // Apply writes a row before it updates the map, so check in the opposite order.
         let is_start_held = self.parts.ranges.lock().holder_of(start).is_some();
+        if is_start_held && !planted!(NewcomerUnderParent) {
+            // No row could make a difference, and a lagging Store gets many such messages.
+            return Known { is_start_held, ..Known::default() };
+        }
         let row = chores::or_fatal(recovery::replica_state(&*self.parts.engine, region));
         let log = chores::or_fatal(self.parts.log.state(region));
         Known { row, is_start_held, has_commits: log.is_some_and(|log| log.hard_state.commit > 0) }
@@ -75,12 +79,12 @@ impl Store {
         }
     }
 
-    pub(super) fn on_ranges_changed(&mut self, events: Vec<RangeEvent>, cx: &mut Cx<'_, Self>) {
+    pub(super) fn on_ranges_changed(&mut self, events: Vec<MapChange>, cx: &mut Cx<'_, Self>) {
         for event in events {
             match event {
-                RangeEvent::Created { region, parent } => self.on_created(region, parent, cx),
-                RangeEvent::Changed(region) => drop(self.empty.remove(&region)),
-                RangeEvent::Absorbed(region) => self.on_absorbed(region),
+                MapChange::Created { region, parent } => self.on_created(region, parent, cx),
+                MapChange::Changed(region) => drop(self.empty.remove(&region)),
+                MapChange::Absorbed(region) => self.on_absorbed(region),
             }
         }
         self.advance_merges();
@@ -106,8 +110,9 @@ impl Store {
 
     fn on_absorbed(&mut self, region: RegionId) {
         self.stop_peer(region);
-        self.quarantined.remove(&region);
-        self.forget_quarantined(region);
+        if self.quarantined.remove(&region).is_some() {
+            self.forget_quarantined(region);
+        }
         self.absorbed.insert(region);
         if planted!(SourceLogForgottenEarly) {
             let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));

@@ -1,5 +1,5 @@
 //! A stable reference to the mailbox of a restartable actor.
-use crate::runtime::cell::{ActorBehavior, Mailbox, Port, Refused};
+use super::{ActorBehavior, Mailbox, Port, Refused};
 use std::time::Duration;
 use tokio::sync::watch;
 use troupe_types::Moment;
