@@ -48,7 +48,7 @@ every_node_reads_all_keys
 
 step "a key outside the Region is rejected"
 post "/v1/regions/$first/split" '{"keys":["z"]}'
-expect_json .code BAD_RANGE
+expect_json .code BAD_PARAMETER
 
 step "the history names the split's trace"
 get /v1/regions/history

@@ -33,9 +33,8 @@ const fn advice_on(code: Code) -> Advice {
         ),
         Code::BadRange => advice(
             "A range has both `prefix` and `start` or `end`, starts after its end, or lacks a \
-             bound that a deletion needs. Or a split key does not lie inside its Region.",
-            "Specify `prefix`, or `start` and `end` with `start` before `end`. Keys sort in byte order. \
-             GET /v1/regions?key= finds the Region of a key.",
+             bound that a deletion needs.",
+            "Specify `prefix`, or `start` and `end` with `start` before `end`. Keys sort in byte order.",
         ),
         Code::BadCursor => advice(
             "The cursor was truncated or modified, comes from another cluster, or was sent with \

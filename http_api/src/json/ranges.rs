@@ -229,13 +229,16 @@ pub struct BoundaryOut {
     pub key: BytesOut,
     /// Whether automatic merges leave it in place.
     pub pinned: bool,
+    /// Whether it was pinned before the request; only in the response to unpinning it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub was_pinned: Option<bool>,
 }
 
 impl BoundaryOut {
     /// Describes the boundary at a stored key.
     #[must_use]
     pub fn new(stored: &Key, pinned: bool, enc: Enc) -> Self {
-        Self { space: space_of(stored), key: key_out(stored, enc), pinned }
+        Self { space: space_of(stored), key: key_out(stored, enc), pinned, was_pinned: None }
     }
 }
 

@@ -47,7 +47,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "regions",
         summary: "Unpin a boundary",
         about: "Allows the Regions on either side to merge automatically. Succeeds even if the boundary is not \
-                pinned.",
+                pinned; `was_pinned` shows whether it was.",
         params: &[
             query("key", ParamType::Text, "The first key after the boundary. Required."),
             SPACE,
@@ -143,8 +143,9 @@ async fn list(call: Call) -> HandlerResult {
 
 async fn unpin(call: Call) -> HandlerResult {
     let (key, enc) = (stored_key(&call, "key")?, call.enc()?.or_auto());
+    let pins = pd::pins(&call, KeyRange::new(key.clone(), successor(&key)), 1).await?;
     pd::command(&call, PdRequest::Unpin { key: key.clone() }).await?;
-    ok(&BoundaryOut::new(&key, false, enc))
+    ok(&BoundaryOut { was_pinned: Some(!pins.is_empty()), ..BoundaryOut::new(&key, false, enc) })
 }
 
 async fn rules(call: Call) -> HandlerResult {

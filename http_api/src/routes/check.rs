@@ -1,6 +1,7 @@
 //! `/v1/regions/{id}/consistency-check`: compares the replicas of a Region.
 use super::operation::{Operation, ParamType, READ, Reply, Verb, path};
 use super::{HandlerResult, ok, path_id};
+use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::check::CheckOut;
 use actix_web::{HttpRequest, web};
@@ -34,6 +35,13 @@ pub const OPERATIONS: &[Operation] = &[Operation {
 
 async fn check(request: HttpRequest, call: Call) -> HandlerResult {
     let region = RegionId(path_id(&request, "id", Code::RegionNotFound)?);
-    let report = call.service().check_region(region, &call.options()).await?;
+    let checked = call.service().check_region(region, &call.options()).await;
+    let report = checked.map_err(|error| match Problem::from(error) {
+        Problem { code: Code::OutcomeUnknown, .. } => {
+            let detail = "the check gave no result and may still be running; it is safe to repeat";
+            Problem::new(Code::OutcomeUnknown, detail)
+        }
+        problem => problem,
+    })?;
     ok(&CheckOut::from(report))
 }

@@ -1,6 +1,6 @@
 //! `/v1/operators`: running and recent changes to Regions.
 use super::operation::{Operation, ParamType, READ, Reply, path, query};
-use super::{HandlerResult, json_with, ok, path_id};
+use super::{HandlerResult, json_offloaded, json_with, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
 use crate::json::cluster::{OperatorOut, OperatorsOut};
@@ -21,7 +21,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "operators",
         tag: "regions",
         summary: "List operators",
-        about: "Lists running and recent changes to Regions, newest first.",
+        about: "Lists running and recent changes to Regions, newest first. Long split keys are truncated.",
         params: &[query("region", ParamType::Number, "Only operators for this Region.")],
         replies: &[Reply::json::<OperatorsOut>(200, "The operators.")],
         errors: &[Code::PdUnavailable],
@@ -46,9 +46,10 @@ pub const OPERATIONS: &[Operation] = &[
 
 async fn list(call: Call) -> HandlerResult {
     let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
-    let all = pd::operators(&call).await?;
-    let wanted = all.iter().filter(|view| region.is_none_or(|region| view.region == region));
-    ok(&OperatorsOut { items: wanted.map(OperatorOut::from).collect() })
+    let mut all = pd::operators(&call).await?;
+    all.retain(|view| region.is_none_or(|region| view.region == region));
+    let show = move || OperatorsOut { items: all.iter().map(OperatorOut::from).collect() };
+    json_offloaded(&call, show).await
 }
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {

@@ -54,7 +54,6 @@ pub const OPERATIONS: &[Operation] = &[
         errors: &[
             Code::BadJson,
             Code::BadEncoding,
-            Code::BadRange,
             Code::TooLarge,
             Code::PdUnavailable,
             Code::RegionNotFound,
@@ -127,9 +126,9 @@ fn split_key(region: &Region, space: Space, key: &Key) -> Result<Key, Problem> {
         return Ok(stored);
     } else {
         let key = display_key(key);
-        format!("key {key} is not in Region {id}")
+        format!("key {key} is not in Region {id}; list Regions by key to find the right one")
     };
-    Err(Problem::new(Code::BadRange, detail).with("region", id.get()))
+    Err(Problem::bad_parameter("keys", detail).with("region", id.get()))
 }
 
 /// Returns the key that divides the Region's data most evenly without cutting through a group.
@@ -146,7 +145,9 @@ async fn middle_key(call: &Call, region: &Region) -> Result<Key, Problem> {
     key.truncate(PREFIX_LEN + MAX_PIN_BYTES);
     match key > start {
         true => Ok(key),
-        false => Err(unusable("has its middle in the same group or long prefix as its start")),
+        false => Err(unusable(
+            "cannot be halved without dividing a keep-together group or a long common prefix",
+        )),
     }
 }
 
@@ -181,7 +182,7 @@ async fn right_neighbour(call: &Call, region: &Region) -> Result<Region, Problem
     let id = region.id;
     if region.range.start.first() != region.range.end.first() {
         return Err(conflict(format!(
-            "Region {id} is the last in its key space; name its left neighbour to merge with that"
+            "Region {id} has no right neighbour; use `with` to name its left one"
         )));
     }
     let found = pd::region_by_key(call, region.range.end.clone()).await?.into_iter().next();

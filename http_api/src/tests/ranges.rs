@@ -90,12 +90,12 @@ async fn impossible_splits_and_merges_are_explained() {
         ("5/split", json!({"keys": []}), "BAD_PARAMETER", "at least one key"),
         ("5/split", json!({"keys": [""]}), "BAD_PARAMETER", "empty"),
         ("5/split", json!({"keys": vec!["x"; 65]}), "TOO_LARGE", "64"),
-        ("5/split", json!({"keys": ["x", "a"]}), "BAD_RANGE", "key a is not in Region 5"),
-        ("5/split", json!({"keys": ["m"]}), "BAD_RANGE", "already starts at m"),
+        ("5/split", json!({"keys": ["x", "a"]}), "BAD_PARAMETER", "key a is not in Region 5"),
+        ("5/split", json!({"keys": ["m"]}), "BAD_PARAMETER", "already starts at m"),
         ("5/split", json!({}), "OPERATOR_CONFLICT", "too little data"),
         ("1/split", json!({"keys": ["m"]}), "OPERATOR_CONFLICT", "own rows"),
         ("9/split", json!({"keys": ["m"]}), "REGION_NOT_FOUND", "no Region 9"),
-        ("3/merge", json!({}), "OPERATOR_CONFLICT", "last in its key space"),
+        ("3/merge", json!({}), "OPERATOR_CONFLICT", "no right neighbour"),
         ("3/merge", json!({"with": 1}), "OPERATOR_CONFLICT", "not neighbours"),
         ("2/merge", json!({"with": 2}), "OPERATOR_CONFLICT", "not neighbours"),
         ("2/merge", json!({"with": 5}), "OPERATOR_CONFLICT", "not neighbours"),
@@ -166,7 +166,9 @@ async fn pinned_boundaries_are_listed_page_by_page_and_unpinned() {
     let next = format!("/v1/boundaries?limit=2&cursor={}", first["next_cursor"].as_str().unwrap());
     assert_eq!(send!(app, request("GET", &next)).json(), json!({"items": [pin("kv", "m")]}));
     let unpinned = send!(app, request("DELETE", "/v1/boundaries?key=6d&kenc=hex")).json();
-    assert_eq!(unpinned, json!({"space": "kv", "key": "m", "pinned": false}));
+    assert_eq!(unpinned, json!({"space": "kv", "key": "m", "pinned": false, "was_pinned": true}));
+    let again = send!(app, request("DELETE", "/v1/boundaries?key=m")).json();
+    assert_eq!(again["was_pinned"], false);
     let left = send!(app, request("GET", "/v1/boundaries?space=kv")).json();
     assert_eq!(left["items"], json!([pin("kv", "a")]));
     assert_eq!(send!(app, request("DELETE", "/v1/boundaries")).code(), "BAD_PARAMETER");

@@ -28,7 +28,13 @@ pub fn to_text(id: u64, trace: &Trace, all: bool) -> String {
 fn head(id: u64, trace: &Trace) -> String {
     let nodes: BTreeSet<NodeId> = trace.spans.iter().filter_map(|span| span.to.node).collect();
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    let (name, took) = trace.spans.first().map_or(("", 0), |first| (&first.name, first.done_us));
+    let (name, took) = trace.spans.first().map_or(("", 0), |first| match first.kind {
+        // A split or merge has no request that lasts until it is done.
+        SpanKind::Message => {
+            (&first.name, trace.spans.iter().fold(0, |end, it| it.done_us.max(end)))
+        }
+        _ => (&first.name, first.done_us),
+    });
     format!(
         "trace {id:016x}: {name} took {} ms; {} spans on nodes {}\n\n\
          {:>9} {:>9} {:>9}  NODE   WHAT\n",

@@ -1,4 +1,4 @@
-//! Starts merges and sees them through.
+//! Starts merges and tracks them until they finish.
 //!
 //! A merge is an operator of the target. It moves the source to the target's Stores, using ordinary
 //! operators of the source, and then tells the target to begin. From there the two leaders decide

@@ -10,7 +10,8 @@ use super::store_counts::StoreCounts;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_types::pd::{
-    MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RegionReport,
+    MAX_EVENT_KEY_BYTES, MergeCause, OperatorRequest, OperatorState, OperatorView, PdError,
+    RegionReport,
 };
 use troupe_types::request::AdminCommand;
 use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId};
@@ -147,10 +148,15 @@ impl Operator {
 
     fn view(&self, now: Moment) -> OperatorView {
         let steps = self.steps.iter().enumerate();
+        let mut request = self.request.clone();
+        if let OperatorRequest::Split { keys, .. } = &mut request {
+            // In full, the keys of all listed splits could take tens of megabytes.
+            keys.iter_mut().for_each(|key| key.truncate(MAX_EVENT_KEY_BYTES));
+        }
         OperatorView {
             id: self.id,
             region: self.region,
-            request: self.request.clone(),
+            request,
             state: self.state,
             steps: steps.map(|(i, step)| (step.text(), i < self.done)).collect(),
             age_ms: u64::try_from(now.since(self.made).as_millis()).unwrap_or(u64::MAX),

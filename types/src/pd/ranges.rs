@@ -15,7 +15,7 @@ pub const MAX_RULES: usize = 256;
 pub const MAX_RULE_BYTES: usize = 256;
 /// Number of splits and merges that PD remembers.
 pub const MAX_RANGE_EVENTS: usize = 500;
-/// Keys in the history are cut to this length.
+/// Keys in the history and in operator listings are cut to this length.
 pub const MAX_EVENT_KEY_BYTES: usize = 128;
 
 /// Keeps automatic splits from separating related keys. A *group* is the set of keys that start with

@@ -204,6 +204,8 @@ fn the_history_is_bounded_and_survives_a_change_of_leader() {
     assert_eq!(world.rows("s/event/"), MAX_RANGE_EVENTS);
     let RangeEventKind::Merge { source, boundary, .. } = &history[0].kind else { panic!("merge") };
     assert_eq!(boundary[..], key(&long)[..128]);
+    let keys = vec![boundary.clone()];
+    assert_eq!(views(&mut world.pd)[1].request, OperatorRequest::Split { keys, cause: BY_SIZE });
 
     world.fail_over();
     assert_eq!(world.history(), history);

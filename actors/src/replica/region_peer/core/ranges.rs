@@ -17,7 +17,7 @@ use troupe_types::{LogIndex, Merge, Moment, Peer, Region, RegionError, codec};
 pub(super) struct Steps {
     /// The index of the step that is proposed but not applied.
     pub(super) pending: Option<LogIndex>,
-    /// Since when this leader has been waiting to seal.
+    /// When this leader began waiting to seal.
     frozen_since: Option<Moment>,
 }
 
