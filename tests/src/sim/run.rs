@@ -1,7 +1,7 @@
 //! Runs one seed: creates a cluster, injects faults under load, heals them and checks the results.
 use super::checkers::linear;
 use super::checkers::logs::LogWatch;
-use super::checkers::order::{Claim, LeaderWatch, timestamps};
+use super::checkers::order::{LeaderWatch, timestamps};
 use super::checkers::ranges::Changes;
 use super::checkers::state::{differences, have_converged};
 use super::checkers::txn::book::{Counts, Verdict};
@@ -316,7 +316,7 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
 /// Checks that every key can be written and read through every node soon after the last fault.
 /// Waits for stale leaders to step down first, because writes that they accept may be lost.
 async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Clients>) {
-    let is_led = || std::future::ready(is_led(&world.claims()));
+    let is_led = || std::future::ready(is_led(world));
     world.until("one leader with a lease for each Region", LIVENESS, is_led).await;
     check_catching_up(world, rage).await;
     let mut value = 900_000_000;
@@ -353,7 +353,11 @@ async fn check_catching_up(world: &World, rage: &FaultInjector) {
     }
 }
 
-fn is_led(claims: &[Claim]) -> bool {
+/// Ignores merged Regions. A Store that missed the merge keeps its replica, without a leader, until
+/// the target's snapshot arrives. `check_replicas` checks that it is gone in the end.
+fn is_led(world: &World) -> bool {
+    let mut claims = world.claims();
+    claims.retain(|claim| !world.rows.watch().is_sealed(claim.region));
     let led = claims.iter().filter(|claim| claim.leads);
     let regions: BTreeSet<RegionId> = claims.iter().map(|claim| claim.region).collect();
     led.clone().count() == regions.len() && led.clone().all(|claim| claim.has_lease)

@@ -138,6 +138,13 @@ impl RangeWatch {
         self.shapes.entry((new.id, new.epoch.version)).or_insert_with(|| new.clone());
     }
 
+    /// Returns whether any Store has sealed `region` for a merge.
+    #[must_use]
+    pub fn is_sealed(&self, region: RegionId) -> bool {
+        let latest = self.shapes.range((region, 0)..=(region, u64::MAX)).next_back();
+        latest.is_some_and(|(_, shape)| matches!(shape.merge, Merge::Sealed(_)))
+    }
+
     /// Checks a descriptor whose leader holds a lease right now.
     pub fn leased(&mut self, now: &Region) {
         if now.is_frozen() {
