@@ -192,16 +192,19 @@ pub(crate) enum Step {
     /// Resets the log: (offset past its end, number of new entries).
     Reset(u64, u64),
     Remove,
+    /// Frees the files that the log has been written to so far.
+    Rewrite,
     Reopen,
 }
 
 pub(crate) fn step_strategy() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => (0..6_u64, 1..5_u64).prop_map(|(at, count)| Step::Append(at, count)),
-        2 => (0..6_u64).prop_map(Step::Compact),
+        4 => (0..9_u64).prop_map(Step::Compact),
         1 => (0..4_u64, 0..3_u64).prop_map(|(by, count)| Step::Reset(by, count)),
         1 => Just(Step::Remove),
-        2 => Just(Step::Reopen),
+        2 => Just(Step::Rewrite),
+        3 => Just(Step::Reopen),
     ]
 }
 
@@ -230,7 +233,7 @@ pub(crate) fn take_step(log: &dyn RaftLog, step: &Step, term: u64) {
             log.append(batch(REGION, write)).unwrap();
         }
         Step::Remove => log.remove(REGION).unwrap(),
-        Step::Reopen => {}
+        Step::Rewrite | Step::Reopen => {}
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! 'h'   HardState, protobuf
-//! 't'   truncation point: index u64 big endian | term u64 big endian
+//! 't'   truncation point, and whether the log is empty; see `span.rs`
 //! ```
 //! The first entry always directly follows the truncation point. A batch's changes to one Region go
 //! into a single raft-engine batch, or *block*, which is recovered atomically. To read an entry,
@@ -21,12 +21,14 @@ use crate::failure::{StorageCall, fatal};
 use cache::CacheOwner;
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
+use span::Span;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use troupe_types::{LogIndex, RegionId, Term};
 
 mod cache;
+mod span;
 
 const MIB: u64 = 1024 * 1024;
 /// No more Regions are added to a block once it reaches this size.
@@ -172,32 +174,34 @@ impl EngineRaftLog {
                 to.add_command(group, Command::Clean);
                 hard_state = hard_state.or(Some(known.hard_state));
             }
-            put_truncated(to, region, point)?;
+            Span::empty_at(point).with(&write.entries).put(to, region)?;
         }
         if let Some(hard_state) = hard_state {
             to.put_message(group, HARD_STATE_KEY.to_vec(), &hard_state)
                 .map_err(StorageError::Log)?;
         }
-        if !write.entries.is_empty() {
-            let span = match write.reset_to {
-                Some((index, _)) => (index, index),
-                None => self.span(region)?,
-            };
-            check_contiguous(region, span, &write.entries);
+        if write.entries.is_empty() {
+            return Ok(());
+        }
+        let span = match write.reset_to {
+            Some(point) => Span::empty_at(point),
+            None => self.span(region)?.unwrap_or_default(),
+        };
+        check_contiguous(region, (span.truncated.0, span.last), &write.entries);
+        if span.is_empty() && write.reset_to.is_none() {
+            if let Some(stale) = self.engine.last_index(group) {
+                to.add_command(group, Command::Compact { index: stale + 1 });
+            }
+            span.with(&write.entries).put(to, region)?;
         }
         to.add_entries::<RaftEntry>(group, &write.entries).map_err(StorageError::Log)
     }
 
-    /// Returns the indexes of the truncation point and the last entry.
-    fn span(&self, region: RegionId) -> Result<(LogIndex, LogIndex), StorageError> {
-        let group = region.get();
-        if let (Some(first), Some(last)) =
-            (self.engine.first_index(group), self.engine.last_index(group))
-        {
-            return Ok((LogIndex(first - 1), LogIndex(last)));
-        }
-        let (at, _) = self.truncated(region)?.unwrap_or_default();
-        Ok((at, at))
+    /// Returns the live part of the Region's log, or `None` if it has never had a start or entries.
+    fn span(&self, region: RegionId) -> Result<Option<Span>, StorageError> {
+        // A concurrent truncation stores the new start before it drops entries.
+        let last = self.engine.last_index(region.get()).map(LogIndex);
+        Span::read(region, self.engine.get(region.get(), TRUNCATED_KEY).as_deref(), last)
     }
 
     /// Writes `batch`. Note that raft-engine ignores an empty batch and does not even sync.
@@ -241,11 +245,6 @@ impl EngineRaftLog {
         self.lazy.lock().expect("invariant: a panic in the log aborts the process")
     }
 
-    fn truncated(&self, region: RegionId) -> Result<Option<(LogIndex, Term)>, StorageError> {
-        let stored = self.engine.get(region.get(), TRUNCATED_KEY);
-        stored.map(|bytes| decode_truncated(region, &bytes)).transpose()
-    }
-
     fn start_purge(&self) -> Result<bool, StorageError> {
         let mut lazy = self.lazy();
         if lazy.purging {
@@ -273,27 +272,6 @@ fn survivable(error: raft_engine::Error) -> StorageError {
     }
 }
 
-fn put_truncated(
-    to: &mut raft_engine::LogBatch,
-    region: RegionId,
-    (index, term): (LogIndex, Term),
-) -> Result<(), StorageError> {
-    let value = [index.get().to_be_bytes(), term.get().to_be_bytes()].concat();
-    to.put(region.get(), TRUNCATED_KEY.to_vec(), value).map_err(StorageError::Log)
-}
-
-fn decode_truncated(region: RegionId, bytes: &[u8]) -> Result<(LogIndex, Term), StorageError> {
-    let parts = bytes.first_chunk::<8>().zip(bytes.last_chunk::<8>());
-    match parts {
-        Some((index, term)) if bytes.len() == 16 => {
-            Ok((LogIndex(u64::from_be_bytes(*index)), Term(u64::from_be_bytes(*term))))
-        }
-        Some(_) | None => Err(StorageError::Inconsistent {
-            detail: format!("the truncation point of region {region} has {} bytes", bytes.len()),
-        }),
-    }
-}
-
 impl RaftLog for EngineRaftLog {
     fn append(&self, batch: LogBatch) -> Result<(), StorageError> {
         let (mut blocks, mut block) = (Vec::new(), raft_engine::LogBatch::default());
@@ -316,15 +294,12 @@ impl RaftLog for EngineRaftLog {
         let group = region.get();
         let hard_state: Option<HardState> =
             self.engine.get_message(group, HARD_STATE_KEY).map_err(StorageError::Log)?;
-        let truncated = self.truncated(region)?;
-        let last = self.engine.last_index(group).map(LogIndex);
-        if hard_state.is_none() && truncated.is_none() && last.is_none() {
+        let span = self.span(region)?;
+        if hard_state.is_none() && span.is_none() {
             return Ok(None);
         }
-        let truncated = truncated.unwrap_or_default();
-        let hard_state = hard_state.unwrap_or_default();
-        let last_index = last.unwrap_or(truncated.0).max(truncated.0);
-        Ok(Some(LogState { hard_state, truncated, last_index }))
+        let Span { truncated, last: last_index } = span.unwrap_or_default();
+        Ok(Some(LogState { hard_state: hard_state.unwrap_or_default(), truncated, last_index }))
     }
 
     fn regions(&self) -> Vec<RegionId> {
@@ -346,19 +321,23 @@ impl RaftLog for EngineRaftLog {
         if high <= low {
             return Ok(found);
         }
+        let last = LogIndex(high.get() - 1);
+        let span = self.span(region)?.unwrap_or_default();
+        if low <= span.truncated.0 {
+            return Err(StorageError::Compacted { first: span.truncated.0.next() });
+        }
+        span.check(last)?;
         let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-        let (group, low, high) = (region.get(), low.get(), high.get());
         let fetched = self.cache.run(|| {
-            let max_bytes = Some(max_bytes);
+            let (group, max_bytes) = (region.get(), Some(max_bytes));
+            let (low, high) = (low.get(), high.get());
             self.engine.fetch_entries_to::<RaftEntry>(group, low, high, max_bytes, &mut found)
         });
         match fetched {
             Ok(0) | Err(raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound) => {
-                let first = self.truncated(region)?.unwrap_or_default().0.next();
-                if low < first.get() {
-                    return Err(StorageError::Compacted { first });
-                }
-                Err(StorageError::Unavailable { index: LogIndex(high - 1) })
+                // The log has just changed.
+                self.span(region)?.unwrap_or_default().check(low)?;
+                Err(StorageError::Unavailable { index: last })
             }
             Ok(_) => Ok(found),
             Err(error) => Err(StorageError::Log(error)),
@@ -366,21 +345,15 @@ impl RaftLog for EngineRaftLog {
     }
 
     fn term(&self, region: RegionId, index: LogIndex) -> Result<Term, StorageError> {
-        let (at, term) = self.truncated(region)?.unwrap_or_default();
-        if at == index {
-            return Ok(term);
-        }
         let read = || self.engine.get_entry::<RaftEntry>(region.get(), index.get());
-        let entry = self.cache.run(read);
-        if let Some(entry) = entry.map_err(StorageError::Log)? {
-            return Ok(Term(entry.term));
+        let entry = self.cache.run(read).map_err(StorageError::Log)?;
+        // Read second, since the entry may be truncated at any moment.
+        let span = self.span(region)?.unwrap_or_default();
+        if span.truncated.0 == index {
+            return Ok(span.truncated.1);
         }
-        // Read the truncation point again, since the entry may have just been compacted.
-        let first = self.truncated(region)?.unwrap_or_default().0.next();
-        if index < first {
-            return Err(StorageError::Compacted { first });
-        }
-        Err(StorageError::Unavailable { index })
+        span.check(index)?;
+        entry.map(|entry| Term(entry.term)).ok_or(StorageError::Unavailable { index })
     }
 
     fn compact(&self, cuts: &[Cut]) -> Result<(), StorageError> {
@@ -391,7 +364,7 @@ impl RaftLog for EngineRaftLog {
                 return Err(StorageError::Unavailable { index: point.0 });
             }
             if point.0 > known.truncated.0 {
-                put_truncated(&mut batch, *region, *point)?;
+                Span { truncated: *point, last: known.last_index }.put(&mut batch, *region)?;
                 let index = point.0.next().get();
                 batch.add_command(region.get(), Command::Compact { index });
             }

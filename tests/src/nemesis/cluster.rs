@@ -240,6 +240,15 @@ impl Cluster {
         Some(status)
     }
 
+    /// Checks that a node has not exited on its own.
+    ///
+    /// # Errors
+    /// Fails with its exit status and the end of its log.
+    pub fn check_alive(&mut self, number: usize) -> Result<(), String> {
+        let Some(status) = self.take_exit_status(number) else { return Ok(()) };
+        Err(format!("node {} exited with {status}{}", number + 1, end_of(&self.nodes[number].log)))
+    }
+
     /// Returns whether a node was running when last checked.
     #[must_use]
     pub fn runs(&self, number: usize) -> bool {
@@ -289,12 +298,10 @@ impl Cluster {
         let url = format!("{}{path}", self.url(number));
         let started = Instant::now();
         while !client.get(&url).send().await.is_ok_and(|answer| answer.status().is_success()) {
-            let log = self.nodes[number].log.clone();
-            if let Some(status) = self.take_exit_status(number) {
-                return Err(format!("node {} exited with {status}{}", number + 1, end_of(&log)));
-            }
+            self.check_alive(number)?;
             if started.elapsed() > TIMEOUT {
-                return Err(format!("timed out waiting for {url}{}", end_of(&log)));
+                let log = end_of(&self.nodes[number].log);
+                return Err(format!("timed out waiting for {url}{log}"));
             }
             tokio::time::sleep(POLL).await;
         }

@@ -159,13 +159,9 @@ impl Run {
     /// Checks that no node has exited unexpectedly.
     fn check_lives(&mut self, kind: Kind) -> Result<(), String> {
         for node in 0..self.cluster.size() {
-            if let Some(status) = self.cluster.take_exit_status(node) {
-                return Err(format!(
-                    "node {} exited with {status} after {}",
-                    node + 1,
-                    kind.name()
-                ));
-            }
+            self.cluster
+                .check_alive(node)
+                .map_err(|why| format!("after {}, {why}", kind.name()))?;
         }
         Ok(())
     }

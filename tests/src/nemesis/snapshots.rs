@@ -167,9 +167,7 @@ async fn until_installed(
         if before + installed > 0 && !is_coming && in_flight >= min_in_flight {
             return Ok((installed, in_flight));
         }
-        if let Some(status) = cluster.take_exit_status(node) {
-            return Err(format!("node {} exited with {status}", node + 1));
-        }
+        cluster.check_alive(node)?;
         if now - started > TIMEOUT {
             let (node, limit) = (node + 1, TIMEOUT.as_secs());
             let took = in_flight.as_millis();

@@ -46,6 +46,24 @@ fn open_again(dir: &TempDir) -> EngineRaftLog {
     panic!("the directory is still locked after five seconds");
 }
 
+/// Fills enough files with another Region's obsolete entries that a purge frees all older files.
+fn churn(log: &EngineRaftLog) {
+    let other = RegionId(3);
+    let first = log.state(other).unwrap().map_or(1, |state| state.last_index.get() + 1);
+    for index in (first..first + 400).step_by(40) {
+        let write =
+            RegionLogWrite { entries: entries(index..=index + 39, 5), ..Default::default() };
+        log.append(batch(other, write)).unwrap();
+    }
+    log.compact(&[(other, (LogIndex(first + 398), Term(5)))]).unwrap();
+}
+
+/// Moves everything that is live to raft-engine's rewrite queue, and frees the files it was in.
+fn rewrite(log: &EngineRaftLog) {
+    churn(log);
+    log.purge().unwrap();
+}
+
 /// Returns the files of the append queue, oldest first.
 fn files(dir: &TempDir) -> Vec<PathBuf> {
     let all = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
@@ -172,9 +190,13 @@ proptest! {
         let (mut log, dir) = open();
         let twin = MemoryRaftLog::new();
         for (term, step) in (1..).zip(&steps) {
-            if matches!(step, Step::Reopen) {
-                log.purge().unwrap();
-                log = reopen(log, &dir);
+            match step {
+                Step::Rewrite => rewrite(&log),
+                Step::Reopen => {
+                    rewrite(&log);
+                    log = reopen(log, &dir);
+                }
+                _ => {}
             }
             take_step(&log, step, term);
             take_step(&twin, step, term);
@@ -361,4 +383,55 @@ fn a_log_whose_disk_was_full_survives_a_kill() {
     }
     let log = EngineRaftLog::open(killed.path(), &small()).unwrap();
     assert_eq!(read(&log, 6, 11).unwrap(), [entries(6..=8, 5), entries(9..=10, 6)].concat());
+}
+
+/// Regression test: the log seemed to end before its truncation point, and the next append aborted
+/// the process.
+#[test]
+fn truncated_entries_do_not_return_after_a_purge_and_a_restart() {
+    let (log, dir) = open();
+    append(&log, 6..=8, 5);
+    rewrite(&log);
+    append(&log, 9..=10, 5);
+    contract::cut(&log, 10).unwrap();
+    rewrite(&log);
+    let log = reopen(log, &dir);
+    append(&log, 11..=11, 6);
+    assert!(matches!(read(&log, 7, 8), Err(StorageError::Compacted { .. })));
+    assert_eq!(read(&reopen(log, &dir), 11, 12).unwrap(), entries(11..=11, 6));
+}
+
+/// A replica whose log ended in entry 8 of term 5 would vote for a candidate that lacks entry 7.
+#[test]
+fn overwritten_entries_do_not_return_after_a_purge_and_a_restart() {
+    let (log, dir) = open();
+    append(&log, 6..=8, 5);
+    rewrite(&log);
+    append(&log, 7..=7, 6);
+    contract::cut(&log, 7).unwrap();
+    rewrite(&log);
+    let log = reopen(log, &dir);
+    assert_eq!(state(&log).last_index, LogIndex(7));
+    assert!(matches!(log.term(REGION, LogIndex(6)), Err(StorageError::Compacted { .. })));
+    assert!(matches!(log.term(REGION, LogIndex(8)), Err(StorageError::Unavailable { .. })));
+}
+
+/// A purge that fails makes raft-engine forget the groups it has cleaned since the last one.
+#[test]
+fn a_reset_survives_a_purge_on_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let watch = Arc::new(DiskWatch::default());
+    let log = EngineRaftLog::open_watched(dir.path(), &small(), Arc::clone(&watch)).unwrap();
+    append(&log, 6..=9, 5);
+    rewrite(&log);
+    let reset_to = Some((LogIndex(8), Term(6)));
+    log.append(batch(REGION, RegionLogWrite { reset_to, ..Default::default() })).unwrap();
+    churn(&log);
+    // Skips the purge's own sync, which would fail before raft-engine does anything.
+    log.lazy().unsynced = false;
+    watch.set_disk_full(true);
+    assert!(matches!(log.purge(), Err(StorageError::DiskFull)));
+    watch.set_disk_full(false);
+    log.purge().unwrap();
+    assert_eq!(state(&reopen(log, &dir)).last_index, LogIndex(8));
 }
