@@ -29,7 +29,7 @@ BUILD := cargo build --locked --workspace --bin troupe
 BUILD_WITH_BENCH := $(BUILD) --bin troupe-bench
 
 .PHONY: help setup run test check fmt fmt-check lint unit mutants scenarios scenario sim sim-one \
-	bench bench-txn bench-quick bench-split crash replace golden-update doctor deny
+	bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -103,6 +103,10 @@ bench-split: ## measure a load before, while and after its Region splits into ei
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" split --dir "$(BENCH_DIR)" $(ARGS)
 
+bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (three minutes)
+	$(BUILD_WITH_BENCH)
+	"$(TROUPE_BENCH)" idle --dir "$(BENCH_DIR)" $(ARGS)
+
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
 	$(BUILD) --bin nemesis
 	exec "$(CARGO_TARGET_DIR)/debug/nemesis" --events "$(EVENTS)" --seed "$(SEED)" $(ARGS)
@@ -112,7 +116,7 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each
-	cargo test --locked --workspace --features troupe-tests/mutants --test mutants -- --nocapture
+	cargo test --locked --workspace --features troupe-tests/mutants --test mutants --test leases -- --nocapture
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace

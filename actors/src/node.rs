@@ -8,6 +8,7 @@ use troupe_types::moment::Moment;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::raw_value::value_hash;
 use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::{NodeId, RegionError, StoreId, Timestamp};
 
@@ -114,6 +115,9 @@ pub trait SessionService: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<SessionResult, RegionError>>;
 }
 
+/// Receives the answer to a request for support.
+pub type SupportReply = tokio::sync::oneshot::Receiver<Option<SupportAnswer>>;
+
 /// Accepts incoming Raft messages for the Stores on this node.
 pub trait RaftInbox: Send + Sync + 'static {
     /// Delivers `messages` to the replicas on `to`. A message for an unknown replica may create it.
@@ -129,6 +133,10 @@ pub trait RaftInbox: Send + Sync + 'static {
 
     /// Returns a directory for an incoming snapshot, on the same file system as Store `to`.
     fn snapshot_folder(&self, to: StoreId) -> Option<std::path::PathBuf>;
+
+    /// Passes a request for support to Store `to`, which answers `None` if it gives no support at
+    /// all. The channel closes if the Store cannot answer.
+    fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply;
 
     /// Reports that messages could not be delivered to Store `to`.
     fn report_unreachable(&self, to: StoreId);

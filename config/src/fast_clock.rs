@@ -13,6 +13,8 @@ impl Config {
         self.raft.heartbeat_ticks = 2;
         self.raft.election_ticks = 10;
         self.raft.lease = Duration::from_millis(800);
+        self.raft.support = Duration::from_secs(1);
+        self.raft.sleep_after = Duration::from_secs(3);
         self.storage.flush_interval = Duration::from_secs(10);
         self.storage.log_purge_interval = Duration::from_secs(2);
         self.storage.reserve = ByteSize::mib(64);

@@ -156,6 +156,7 @@ const BROKEN: &[Broken] = &[
     ("cluster.pd-replicas", |c| c.cluster.pd_replicas = 9),
     ("cluster.bootstrap-stores", |c| c.cluster.bootstrap_stores = 0),
     ("cluster.bootstrap-regions", |c| c.cluster.bootstrap_regions = 0),
+    ("cluster.bootstrap-regions", |c| c.cluster.bootstrap_regions = 50_000),
     ("raft.heartbeat-ticks", |c| c.raft.heartbeat_ticks = 0),
     ("raft.election-ticks", |c| {
         c.raft.heartbeat_ticks = 10;

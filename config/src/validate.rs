@@ -14,6 +14,9 @@ use std::time::Duration;
 /// Space a Raft entry needs in addition to the value: the key, its expiry and command framing.
 const ENTRY_OVERHEAD: u64 = 64 << 10;
 
+/// Space that PD's rows for one initial Region take in a Raft entry, at most.
+const INITIAL_REGION_BYTES: u64 = 256;
+
 /// Space an import line needs beyond twice the key and value: field names, the expiry and a few
 /// long escapes.
 const LINE_OVERHEAD: u64 = 4 << 10;
@@ -62,6 +65,7 @@ impl Config {
         let mut findings = Findings(Vec::new());
         node(&self.node, &mut findings);
         cluster(&self.cluster, &mut findings);
+        cluster_and_raft(&self.cluster, &self.raft, &mut findings);
         raft(&self.raft, &mut findings);
         raft_and_limits(&self.raft, &self.limits, &mut findings);
         storage(&self.storage, &self.snapshot, &mut findings);
@@ -174,6 +178,11 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
         crate::units::duration::to_text(longest)
     );
     findings.require(raft.lease <= longest, "raft.lease", problem);
+    findings.within(
+        "raft.support",
+        raft.support,
+        Duration::from_millis(500)..=Duration::from_secs(60),
+    );
     let entry = ByteSize::kib(64)..=ByteSize::mib(64);
     findings.size("raft.max-entry-bytes", raft.max_entry_bytes, entry);
     let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";
@@ -191,6 +200,16 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     findings.at_least_one("raft.max-inflight-messages", raft.max_inflight_messages);
     findings.at_least_one("raft.batch-commands", raft.batch_commands);
     findings.at_least_one("raft.proposals-per-region", raft.proposals_per_region);
+}
+
+/// PD writes all initial Regions in one entry, and would retry for ever if that is too large.
+fn cluster_and_raft(cluster: &ClusterConfig, raft: &RaftConfig, findings: &mut Findings) {
+    let needed = 2 * u64::from(cluster.bootstrap_regions) * INITIAL_REGION_BYTES;
+    let problem = format!(
+        "{} Regions in each key space do not fit into a Raft entry of {}; raise raft.max-entry-bytes",
+        cluster.bootstrap_regions, raft.max_entry_bytes
+    );
+    findings.require(needed <= raft.max_entry_bytes.bytes(), "cluster.bootstrap-regions", problem);
 }
 
 fn raft_and_limits(raft: &RaftConfig, limits: &LimitsConfig, findings: &mut Findings) {
@@ -275,6 +294,7 @@ fn actors(actors: &ActorsConfig, findings: &mut Findings) {
     findings.at_least_one("actors.mailbox-messages", actors.mailbox_messages);
     findings.size("actors.mailbox-bytes", actors.mailbox_bytes, ByteSize(1)..=ByteSize(1 << 50));
     findings.at_least_one("actors.yield-after-messages", actors.yield_after_messages as usize);
+    findings.within("actors.threads", actors.threads, 0..=64);
     findings.within("actors.network-threads", actors.network_threads, 0..=64);
     findings.positive("actors.restart-window", actors.restart_window);
     findings.positive("actors.backoff-min", actors.backoff_min);

@@ -5,9 +5,8 @@ use actix_web::http::StatusCode;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use troupe_actors::runtime::registry::ActorEntry;
+use troupe_actors::runtime::registry::Totals;
 
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
 const BUCKETS: [f64; 12] =
@@ -102,7 +101,7 @@ impl Metrics {
         let gathered = prometheus::TextEncoder::new().encode_to_string(&self.registry.gather());
         let mut text = gathered.unwrap_or_default();
         let mut samples = admission(state);
-        samples.extend(actors(&state.parts.env.registry.list()));
+        samples.extend(actors(&state.parts.env.registry.totals()));
         samples.extend((state.parts.extra_metrics)());
         write_samples(&mut text, &samples);
         text
@@ -174,51 +173,42 @@ fn admission(state: &HttpState) -> Vec<Sample> {
     ]
 }
 
-type ActorMetric = fn(&ActorEntry) -> u64;
+type ActorMetric = fn(&Totals) -> u64;
 
 /// Actor metrics, summed by kind.
-const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 8] = [
-    ("troupe_actors", "Number of actors.", SampleKind::Gauge, |_| 1),
-    ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |actor| {
-        actor.depth.load(Ordering::Relaxed) as u64
-    }),
+const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 9] = [
+    ("troupe_actors", "Number of actors.", SampleKind::Gauge, |it| it.actors),
+    ("troupe_actors_asleep", "Number of sleeping actors.", SampleKind::Gauge, |it| it.asleep),
+    ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |it| it.depth),
     (
         "troupe_actor_queued_bytes",
         "Total size of the messages waiting in mailboxes, in bytes.",
         SampleKind::Gauge,
-        |actor| actor.bytes.load(Ordering::Relaxed) as u64,
+        |it| it.bytes,
     ),
-    ("troupe_actor_handled_total", "Messages handled.", SampleKind::Counter, |actor| {
-        actor.handled.load(Ordering::Relaxed)
+    ("troupe_actor_handled_total", "Messages handled.", SampleKind::Counter, |it| it.handled),
+    ("troupe_actor_dropped_total", "Messages dropped.", SampleKind::Counter, |it| it.dropped),
+    ("troupe_actor_refused_total", "Requests rejected as busy.", SampleKind::Counter, |it| {
+        it.refused
     }),
-    ("troupe_actor_dropped_total", "Messages dropped.", SampleKind::Counter, |actor| {
-        actor.dropped.load(Ordering::Relaxed)
-    }),
-    ("troupe_actor_refused_total", "Requests rejected as busy.", SampleKind::Counter, |actor| {
-        actor.refused.load(Ordering::Relaxed)
-    }),
-    ("troupe_actor_restarts_total", "Restarts.", SampleKind::Counter, ActorEntry::restarts),
+    ("troupe_actor_restarts_total", "Restarts.", SampleKind::Counter, |it| it.restarts),
     (
         "troupe_actor_busy_microseconds_total",
         "Time spent in handlers, in microseconds.",
         SampleKind::Counter,
-        |actor| actor.busy_us.load(Ordering::Relaxed),
+        |it| it.busy_us,
     ),
 ];
 
-fn actors(all: &[std::sync::Arc<ActorEntry>]) -> Vec<Sample> {
-    let mut kinds: BTreeMap<&'static str, Vec<&ActorEntry>> = BTreeMap::new();
-    for actor in all {
-        kinds.entry(actor.kind).or_default().push(actor);
-    }
+fn actors(kinds: &BTreeMap<&'static str, Totals>) -> Vec<Sample> {
     let mut samples = Vec::new();
     for (name, help, kind, value_of) in ACTOR_METRICS {
-        samples.extend(kinds.iter().map(|(actor_kind, actors)| Sample {
+        samples.extend(kinds.iter().map(|(actor_kind, totals)| Sample {
             name,
             help,
             kind,
             labels: vec![("kind", (*actor_kind).to_owned())],
-            value: to_f64(actors.iter().map(|actor| value_of(actor)).sum()),
+            value: to_f64(value_of(totals)),
         }));
     }
     samples

@@ -5,6 +5,8 @@ use crate::core::{
 };
 use crate::oracle::TsoOracle;
 use crate::system_region::SystemRegionClient;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,31 +122,40 @@ impl PdActor {
                 }
             }
             Output::RequestReport { store, target } => {
-                self.tell_store(store, target, RegionBody::Admin(AdminCommand::Report), cx)
+                let asked =
+                    self.call_store(store, target, RegionBody::Admin(AdminCommand::Report), cx);
+                cx.spawn(asked, |_, _, _| {});
             }
             Output::RequestAllReports(store) => {
                 let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
-                self.tell_store(store, target, RegionBody::ReportAll, cx);
+                let (call, asked) =
+                    (self.call_store(store, target, RegionBody::ReportAll, cx), cx.now());
+                cx.spawn(call, move |actor, is_accepted, cx| {
+                    if is_accepted {
+                        actor.step(Input::Reporting { store, asked }, cx);
+                    }
+                });
             }
             Output::UpdateDirectory(list) => self.parts.directory.update(&list),
             Output::Note(text) => tracing::info!(node = %self.parts.node.id, "pd: {text}"),
         }
     }
 
-    /// Ignores the outcome, because the core asks again.
-    fn tell_store(
+    /// Returns whether the Store accepted the request. The core asks again if it has to.
+    fn call_store(
         &self,
         store: StoreId,
         target: RegionTarget,
         body: RegionBody,
-        cx: &mut Cx<'_, Self>,
-    ) {
+        cx: &Cx<'_, Self>,
+    ) -> BoxFuture<'static, bool> {
         let request = RegionRequest { store, target, body };
-        let deadline = cx.now().after(self.parts.options.tick * 2);
+        let deadline = cx.now().after(self.parts.options.tick * 4);
         if self.parts.regions.has_store(store) {
-            cx.spawn(self.parts.regions.serve(request, deadline), |_, _, _| {});
+            self.parts.regions.serve(request, deadline).map(|result| result.is_ok()).boxed()
         } else {
-            cx.spawn(self.parts.transport.call_region(request, deadline), |_, _, _| {});
+            let result = self.parts.transport.call_region(request, deadline);
+            result.map(|result| matches!(result, Ok(Ok(_)))).boxed()
         }
     }
 

@@ -74,11 +74,79 @@ pub enum Mutant {
     MaxTsKeptInMerge,
     /// In-memory locks survive on keys that have left the Region.
     MemoryLocksKept,
+    /// A requester counts support from receiving the answer.
+    CountedFromReceipt,
+    /// A requester counts the whole length of support.
+    NoClockMargin,
+    /// Pledges end when support expires, without a withdrawal.
+    EpochNotRaised,
+    /// Pledges end before their withdrawal is durable.
+    WithdrawalNotSynced,
+    /// A restarted Store considers its promises expired.
+    PromiseForgotten,
+    /// A restarted Store assumes that it granted support of its own configured length.
+    LengthNotStored,
+    /// A leader counts a supporting Store whose replica has not pledged.
+    SupportIsEnough,
+    /// A pledge is not written to disk.
+    PledgeNotSynced,
+    /// A pledged replica votes.
+    PledgedVotes,
+    /// A pledged replica campaigns.
+    PledgedCampaigns,
+    /// A pledge ends when the replica's term rises.
+    PledgeEndsWithTerm,
+    /// A vote request releases pledges of the term that it asks for.
+    LateVoteRequestFrees,
+    /// A release ends a pledge of any term.
+    ReleaseWithoutTerm,
+    /// A lease needs only the old half of a joint configuration.
+    HalfOfJoint,
+    /// A lease keeps relying on former members.
+    LeaseOutlivesMembers,
+    /// A reader does not read the clock again after taking its snapshot.
+    ClockReadBefore,
+    /// A restarted replica that voted for itself forces an election.
+    VotedMeansLed,
+    /// A leader that asks for pledges also renews a timed lease.
+    BothLeases,
+    /// Followers pledge to a leader with a timed lease.
+    PledgeUnasked,
+    /// A restarted replica without a pledge votes at once.
+    NoSilence,
+    /// A follower pledges to a leader whose Store it misses.
+    PledgeWithoutSupport,
+    /// A former leader's vote request releases no pledges.
+    CampaignDoesNotFree,
+    /// A former leader sends no releases.
+    NoRelease,
+    /// A pledged follower never reminds its leader.
+    NoReminder,
+    /// A Store with a stuck disk keeps getting support.
+    HungDiskLeads,
+    /// A Store that gets no answers keeps getting support.
+    DeafLeaderSupported,
+    /// Support is withdrawn as soon as it expires.
+    WithdrawnEarly,
+    /// A sleeping leader does not wake for a follower that lacks entries.
+    LaggardForgotten,
+    /// Followers wake although only their own Store misses the leader.
+    MissedAlone,
+    /// All followers of a lost leader campaign at once.
+    NoOrder,
+    /// Support in a new epoch counts for the old one.
+    OldEpochGranted,
+    /// A leader counts a pledge from an earlier term.
+    PledgeOfOldTerm,
+    /// A leader keeps its lease during a transfer.
+    TransferKeepsLease,
+    /// The lease returns when a transfer is abandoned.
+    LeaseReturns,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 65] = [
         Self::LeaseUnchecked,
         Self::AckBeforeSync,
         Self::SendBeforePersist,
@@ -110,6 +178,40 @@ impl Mutant {
         Self::WritesBehindFreeze,
         Self::MaxTsKeptInMerge,
         Self::MemoryLocksKept,
+        Self::CountedFromReceipt,
+        Self::NoClockMargin,
+        Self::EpochNotRaised,
+        Self::WithdrawalNotSynced,
+        Self::PromiseForgotten,
+        Self::LengthNotStored,
+        Self::SupportIsEnough,
+        Self::PledgeNotSynced,
+        Self::PledgedVotes,
+        Self::PledgedCampaigns,
+        Self::PledgeEndsWithTerm,
+        Self::LateVoteRequestFrees,
+        Self::ReleaseWithoutTerm,
+        Self::HalfOfJoint,
+        Self::LeaseOutlivesMembers,
+        Self::ClockReadBefore,
+        Self::VotedMeansLed,
+        Self::BothLeases,
+        Self::PledgeUnasked,
+        Self::NoSilence,
+        Self::PledgeWithoutSupport,
+        Self::CampaignDoesNotFree,
+        Self::NoRelease,
+        Self::NoReminder,
+        Self::HungDiskLeads,
+        Self::DeafLeaderSupported,
+        Self::WithdrawnEarly,
+        Self::LaggardForgotten,
+        Self::MissedAlone,
+        Self::NoOrder,
+        Self::OldEpochGranted,
+        Self::PledgeOfOldTerm,
+        Self::TransferKeepsLease,
+        Self::LeaseReturns,
     ];
 }
 

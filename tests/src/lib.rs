@@ -1,4 +1,5 @@
 //! Shared code for the test suites in `tests/tests/`.
+pub mod leases;
 pub mod nemesis;
 pub mod replace;
 pub mod sim;

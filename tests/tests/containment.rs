@@ -38,7 +38,9 @@ struct Cluster {
 /// Runs `test` on a bootstrapped three-node cluster.
 fn in_cluster<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(std::rc::Rc<Cluster>) -> F) {
     simulate(async {
-        let world = World::new(Plan { slow_job: 0, ..Plan::of_seed(seed) }, false);
+        // Most panics are planted at a tick, and a replica that sleeps gets none.
+        let plan = Plan { slow_job: 0, sleep_after: Duration::MAX, ..Plan::of_seed(seed) };
+        let world = World::new(plan, false);
         let mut planted = BTreeMap::new();
         for id in world.ids() {
             planted.insert(id, world.with_node(id, |node| node.planted.clone()));
@@ -103,7 +105,7 @@ impl Cluster {
 
     fn entry(&self, node: NodeId, region: RegionId) -> Arc<ActorEntry> {
         let name = format!("store-{node}/region-{region}");
-        let entries = self.world.with_life(node, |life| life.env.registry.list());
+        let entries = self.world.with_life(node, |life| life.env.registry.list(usize::MAX));
         let found = entries.into_iter().flatten().find(|entry| entry.name == name);
         found.expect("the replica is in the registry")
     }
@@ -174,6 +176,8 @@ fn a_panic_pauses_only_its_region_for_less_than_a_second() {
             let leader = cluster.wait_for_leader(region).await;
             cluster.planted[&leader].plan(point, region, 1);
             let back = async {
+                // An idle leader gets no messages.
+                let _ = cluster.serve(leader, region, RegionBody::Status).await;
                 cluster.until("the panic", SECOND, || cluster.planted[&leader].left() == 0).await;
                 let took = cluster.put(NodeId(1), VICTIM).await;
                 tokio::time::sleep(2 * SECOND).await;
@@ -480,7 +484,9 @@ fn a_dead_leader_serves_no_read() {
         assert!(view.leads(now()));
         cluster.planted[&leader].plan(FaultPoint::PeerTick, region, 1);
         let has_crashed = || cluster.planted[&leader].left() == 0;
+        let began = Instant::now();
         while !has_crashed() {
+            assert!(began.elapsed() < SECOND, "the replica got no tick");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(!view.leads(now()), "the crash revoked the lease");

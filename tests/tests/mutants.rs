@@ -1,6 +1,8 @@
 //! Deliberate bugs that the simulator must catch: `make mutants`. A mutant that survives all its
 //! seeds means that a fault, workload or checker is missing.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+#[path = "known_bugs/b04_reused_read_context.rs"]
+mod b04;
 #[path = "known_bugs/b06_read_across_a_split.rs"]
 mod b06;
 #[path = "known_bugs/b07_read_at_a_merged_source.rs"]
@@ -25,7 +27,8 @@ use troupe_tests::sim::run::{RunOptions, quiet_panics, try_run};
 
 /// The invariants that count, as worded in verdicts. Any other failure, such as a missed deadline,
 /// does not count as catching the mutant.
-const PROMISES: [&str; 16] = [
+const PROMISES: [&str; 17] = [
+    "a deposed leader returned",
     "is not linearizable",
     "logs match",
     "one vote per term",
@@ -141,14 +144,13 @@ fn send_before_persist_is_caught() {
     is_caught(Mutant::SendBeforePersist, World::Random(&[]), 10);
 }
 
-/// Needs a delayed response to an earlier round to reach a deposed leader that can receive from only
-/// one node and still believes it leads.
+/// Needs a delayed response to an earlier round to reach a deposed leader that still believes it leads.
 #[test]
 fn read_context_reused_is_caught() {
     is_caught(
         Mutant::ReadContextReused,
-        World::Random(&[Kind::ReceiveOnly, Kind::Heal, Kind::NetConditions]),
-        150,
+        World::Script(b04::a_deposed_leader_confirms_no_later_read),
+        1,
     );
 }
 

@@ -390,6 +390,8 @@ pub struct Orphan {
     pub start: Key,
     /// The Region's version, as far as the replica knows; 0 if it has no range yet.
     pub version: u64,
+    /// Without data, the replica knows no epoch with which to check an [`Expulsion`].
+    pub has_data: bool,
 }
 
 /// A replica that is missing from its Region's descriptor. PD's copy may be stale: a replica whose

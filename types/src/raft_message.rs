@@ -2,6 +2,7 @@
 use crate::ids::{ClusterId, LogIndex, RegionId, Term};
 use crate::key::Key;
 use crate::region::{Peer, Region, RegionEpoch};
+use crate::support::PledgeNote;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,9 @@ pub struct RaftEnvelope {
     pub is_tombstone: bool,
     /// The Region's start key, if the receiver may not exist yet. Without it, no replica is created.
     pub start: Option<Key>,
+    /// Travels beside the other fields, so that older builds can still read them.
+    #[serde(skip)]
+    pub note: PledgeNote,
 }
 
 /// Describes the files of a Region snapshot. Sent as the data of Raft's snapshot message.

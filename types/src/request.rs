@@ -103,6 +103,12 @@ pub enum RegionBody {
     MiddleKey,
     /// Starts a consistency check or takes part in one. Returns [`RegionReply::Check`].
     Check(CheckRequest),
+    /// Like [`RegionBody::LastLocks`], for all Regions that the Store leads, ignoring the Region.
+    /// Returns [`RegionReply::StoreLocks`].
+    StoreLocks {
+        /// A transaction safe point from PD.
+        safe_point: Timestamp,
+    },
 }
 
 /// A change to a Raft group.
@@ -201,6 +207,13 @@ pub enum RegionReply {
     CheckApplied {
         index: LogIndex,
         peers: Vec<Peer>,
+    },
+    /// Reply to [`RegionBody::StoreLocks`].
+    StoreLocks {
+        /// Some of the locks below the safe point.
+        locks: Vec<LockInfo>,
+        /// Ranges that hold no such lock, and never will again.
+        clear: crate::txn::gc::Coverage,
     },
 }
 

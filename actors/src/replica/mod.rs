@@ -11,6 +11,7 @@
 //! | [`router`] | finds a Region's replica and its lease |
 //! | [`ranges`] | which replica holds which keys; the steps of splits and merges |
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
+//! | [`support`] | support between Stores, on which leases rest |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
@@ -28,4 +29,5 @@ pub mod router;
 pub mod snapshot;
 pub mod split_check;
 pub mod store;
+pub mod support;
 pub mod txn_scheduler;

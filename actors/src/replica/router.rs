@@ -4,27 +4,66 @@
 //! the delegate and the lease, take the engine snapshot, then check both again with a fresh clock
 //! reading. A leader that stalled past its lease in between fails the second check.
 use crate::replica::region_peer::core::Delegate;
+use crate::replica::region_peer::core::sleep::{Sleeper, Slot};
 use crate::replica::region_peer::{PeerMessage, RegionPeer};
 use crate::replica::split_check::Meter;
+use crate::replica::support::{Backing, SharedSupport};
 use crate::runtime::cell::Mailbox;
 use crate::runtime::env::Clock;
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
+use troupe_types::pd::RegionReport;
 use troupe_types::{Generation, Moment, Peer, RegionId};
 
-/// The state that one incarnation of a replica publishes for readers.
+mod tenures;
+
+use tenures::SleepingLeaders;
+pub use tenures::Tenures;
+
+/// The state that one incarnation of a replica publishes for readers. It stays while the replica
+/// sleeps, so reads do not wake it.
 #[derive(Debug, Default)]
 pub struct RegionView {
     delegate: ArcSwapOption<Delegate>,
+    /// The end of a timed lease.
     lease_until: AtomicU64,
+    /// The pledges behind a lease by support.
+    backing: ArcSwapOption<Backing>,
+    support: Option<SharedSupport>,
+    slot: Mutex<Option<Slot>>,
     pub meter: Meter,
 }
 
 impl RegionView {
+    /// Creates the view of a replica that has published nothing yet.
+    #[must_use]
+    pub fn new(support: SharedSupport) -> Self {
+        Self { support: Some(support), ..Self::default() }
+    }
+
+    /// Creates the view of a replica that starts asleep.
+    #[must_use]
+    pub fn asleep(support: SharedSupport, delegate: Delegate, slot: Slot) -> Self {
+        let delegate = ArcSwapOption::from_pointee(delegate);
+        Self { delegate, slot: Mutex::new(Some(slot)), ..Self::new(support) }
+    }
+
+    /// Calls `look` with the replica's slot. Returns `None` if it is awake.
+    pub fn with_slot<T>(&self, look: impl FnOnce(&Slot) -> T) -> Option<T> {
+        self.slot.lock().as_ref().map(look)
+    }
+
+    /// Returns whether the replica sleeps.
+    #[must_use]
+    pub fn is_asleep(&self) -> bool {
+        self.slot.lock().is_some()
+    }
+
     /// Returns the latest delegate, or `None` if none has been published or the view is closed.
     #[must_use]
     pub fn delegate(&self) -> Option<Arc<Delegate>> {
@@ -39,9 +78,24 @@ impl RegionView {
         self.delegate.store(Some(Arc::new(delegate)));
     }
 
-    /// Sets the lease's expiry time.
+    /// Replaces the lease by one that expires at `until`.
     pub fn set_lease(&self, until: Moment) {
         self.lease_until.store(until.0, Ordering::SeqCst);
+        // Storing takes time even if nothing changes, and every commit renews a timed lease.
+        if self.backing.load().is_some() {
+            self.backing.store(None);
+        }
+    }
+
+    /// Gives the replica a lease for as long as enough of these pledges are supported.
+    pub fn set_backing(&self, backing: Arc<Backing>) {
+        self.backing.store(Some(backing));
+    }
+
+    /// Returns the pledges behind the lease, if it is one by support.
+    #[must_use]
+    pub fn backing(&self) -> Option<Arc<Backing>> {
+        self.backing.load_full()
     }
 
     /// Revokes the lease and withdraws the delegate.
@@ -51,7 +105,10 @@ impl RegionView {
     }
 
     fn has_lease(&self, now: Moment) -> bool {
-        now.0 < self.lease_until.load(Ordering::SeqCst)
+        let is_upheld =
+            |backing| self.support.as_ref().is_some_and(|it| it.load().upholds(backing, now));
+        self.backing.load().as_deref().is_some_and(is_upheld)
+            || now.0 < self.lease_until.load(Ordering::SeqCst)
     }
 
     /// Returns a snapshot for a linearizable read if the lease is valid before and after taking it.
@@ -62,13 +119,15 @@ impl RegionView {
         clock: &dyn Clock,
     ) -> Option<Arc<dyn KvSnapshot>> {
         let before = self.delegate()?;
-        if !before.may_serve || !(self.has_lease(clock.now()) || planted!(LeaseUnchecked)) {
+        let began = clock.now();
+        if !before.may_serve || !(self.has_lease(began) || planted!(LeaseUnchecked)) {
             return None;
         }
         let snapshot = engine.snapshot();
         let after = self.delegate()?;
         let is_same_leader = after.may_serve && after.term == before.term;
-        let has_lease = self.has_lease(clock.now()) || planted!(LeaseUnchecked);
+        let now = if planted!(ClockReadBefore) { began } else { clock.now() };
+        let has_lease = self.has_lease(now) || planted!(LeaseUnchecked);
         (is_same_leader && has_lease).then_some(snapshot)
     }
 
@@ -97,6 +156,31 @@ impl PeerHandle {
         leader.is_some_and(|leader| leader.id == self.peer.id)
     }
 
+    /// Returns whether the replica knows its Region's leader.
+    #[must_use]
+    pub fn knows_leader(&self) -> bool {
+        self.view.delegate().is_some_and(|delegate| delegate.leader.is_some())
+    }
+
+    /// Returns the report of a sleeping leader. One that is awake is asked to send its own.
+    #[must_use]
+    pub fn report(&self) -> Option<RegionReport> {
+        let delegate = self.view.delegate()?;
+        let asleep = self.view.with_slot(|slot| slot.report(&delegate, self.peer.store));
+        if asleep.is_none() && self.is_leader() {
+            let _ = self.mailbox.tell(PeerMessage::ReportNow);
+        }
+        asleep?
+    }
+
+    /// Asks a sleeping leader to make way for a replica with free disk space. The Store does that
+    /// only for those that are awake.
+    pub fn leave_full_disk(&self) {
+        if self.view.is_asleep() {
+            let _ = self.mailbox.tell(PeerMessage::StepAside { require_free_space: true });
+        }
+    }
+
     /// Returns whether the replica cannot apply an entry.
     #[must_use]
     pub fn is_halted(&self) -> bool {
@@ -104,12 +188,23 @@ impl PeerHandle {
     }
 }
 
-/// The replicas on a Store that currently accept messages.
+/// The replicas on a Store that currently accept messages, awake or asleep.
 #[derive(Default)]
 pub struct Router {
     peers: DashMap<RegionId, PeerHandle>,
+    index: Mutex<Index>,
+    /// The Store is working through replicas that must wake.
+    is_waking: AtomicBool,
+}
+
+#[derive(Default)]
+struct Index {
     /// The keys of `peers`, in order.
-    ids: Mutex<BTreeSet<RegionId>>,
+    all: BTreeSet<RegionId>,
+    awake: BTreeSet<RegionId>,
+    sleeping_leaders: SleepingLeaders,
+    /// The replicas that have fallen asleep since the last [`Router::take_newly_asleep`].
+    newly_asleep: BTreeSet<RegionId>,
 }
 
 impl Router {
@@ -131,8 +226,11 @@ impl Router {
 
     /// Registers an incarnation, replacing any previous one.
     pub fn install(&self, handle: PeerHandle) {
-        self.ids().insert(handle.region);
-        self.peers.insert(handle.region, handle);
+        let (region, is_awake) = (handle.region, !handle.view.is_asleep());
+        self.peers.insert(region, handle);
+        let mut index = self.index.lock();
+        index.all.insert(region);
+        index.awake.extend(is_awake.then_some(region));
     }
 
     /// Removes the replica of `region` and closes its view, if its generation still matches.
@@ -140,36 +238,105 @@ impl Router {
         if let Some((_, handle)) =
             self.peers.remove_if(&region, |_, handle| handle.generation == generation)
         {
+            self.wake(region, &handle.view);
             handle.view.close();
-            self.ids().remove(&region);
+            let mut index = self.index.lock();
+            index.all.remove(&region);
+            index.awake.remove(&region);
         }
+    }
+
+    /// Records that the replica of `region`, which publishes `view`, has fallen asleep.
+    pub fn put_to_sleep(&self, region: RegionId, view: &RegionView, slot: Slot) {
+        let mut index = self.index.lock();
+        if matches!(slot.role, Sleeper::Leader { .. }) {
+            index.sleeping_leaders.add(view);
+        }
+        *view.slot.lock() = Some(slot);
+        index.awake.remove(&region);
+        index.newly_asleep.insert(region);
+    }
+
+    /// Records that the replica is awake again, and returns its slot.
+    pub fn wake(&self, region: RegionId, view: &RegionView) -> Option<Slot> {
+        let mut index = self.index.lock();
+        let slot = view.slot.lock().take()?;
+        index.awake.insert(region);
+        if matches!(slot.role, Sleeper::Leader { .. }) {
+            index.sleeping_leaders.remove(view);
+        }
+        Some(slot)
+    }
+
+    /// Takes the replicas that have fallen asleep since the last call. They may have woken since.
+    pub fn take_newly_asleep(&self) -> BTreeSet<RegionId> {
+        std::mem::take(&mut self.index.lock().newly_asleep)
     }
 
     /// Returns the number of replicas.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.ids().len()
+        self.index.lock().all.len()
+    }
+
+    /// Returns the number of replicas that may serve and have a lease at `now`.
+    #[must_use]
+    pub fn leaders(&self, now: Moment) -> usize {
+        self.tenures(now).count
+    }
+
+    /// Sums up the replicas that may serve and have a lease at `now`.
+    #[must_use]
+    pub fn tenures(&self, now: Moment) -> Tenures {
+        let index = self.index.lock();
+        let mut sum = index.sleeping_leaders.with_lease(now);
+        for handle in index.awake.iter().filter_map(|id| self.peers.get(id)) {
+            let delegate = handle.view.delegate().filter(|it| it.may_serve);
+            if let Some(delegate) = delegate.filter(|_| handle.view.has_lease(now)) {
+                sum.add(Tenures::of(&delegate));
+            }
+        }
+        sum
+    }
+
+    /// Records whether the Store is working through replicas that must wake.
+    pub fn set_waking(&self, is_waking: bool) {
+        self.is_waking.store(is_waking, Ordering::Relaxed);
+    }
+
+    /// See [`Router::set_waking`].
+    #[must_use]
+    pub fn is_waking(&self) -> bool {
+        self.is_waking.load(Ordering::Relaxed)
     }
 
     /// Returns the next Region after `cursor`, which may be any number. Ids wrap around after the
     /// highest one in use.
     #[must_use]
     pub fn next_after(&self, cursor: RegionId) -> Option<RegionId> {
-        let ids = self.ids();
+        let ids = &self.index.lock().all;
         let first = cursor.get().wrapping_add(1) % ids.last()?.next().get();
         ids.range(RegionId(first)..).next().copied()
     }
 
-    fn ids(&self) -> MutexGuard<'_, BTreeSet<RegionId>> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the first `limit` replicas after `cursor`, ordered by Region id.
+    #[must_use]
+    pub fn page_after(&self, cursor: RegionId, limit: usize) -> Vec<PeerHandle> {
+        let index = self.index.lock();
+        index.all.range(cursor.next()..).filter_map(|id| self.get(*id)).take(limit).collect()
     }
 
-    /// Returns all replicas, ordered by Region id.
+    /// Returns the replicas that are awake, ordered by Region id.
+    #[must_use]
+    pub fn awake(&self) -> Vec<PeerHandle> {
+        self.index.lock().awake.iter().filter_map(|id| self.get(*id)).collect()
+    }
+
+    /// Returns all replicas, ordered by Region id. Not for anything periodic.
     #[must_use]
     pub fn list(&self) -> Vec<(RegionId, PeerHandle)> {
-        let mut all: Vec<_> = self.peers.iter().map(|e| (*e.key(), e.value().clone())).collect();
-        all.sort_by_key(|(region, _)| *region);
-        all
+        let all = self.page_after(RegionId(0), usize::MAX);
+        all.into_iter().map(|handle| (handle.region, handle)).collect()
     }
 }
 

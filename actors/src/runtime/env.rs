@@ -59,6 +59,16 @@ pub trait Worker: Send + Sync + 'static {
     fn run(&self, job: Job);
 }
 
+/// Maps `key` to one of `places`. Region ids advance in regular steps, which a plain remainder could
+/// all map to the same place.
+#[must_use]
+pub fn spread(key: u64, places: usize) -> usize {
+    (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as usize % places
+}
+
+/// Creates a future on the thread that will run it.
+pub type Task = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+
 /// Creates worker threads, tasks and timers.
 pub trait Spawner: Send + Sync + 'static {
     /// Creates a worker with `threads` threads.
@@ -66,6 +76,17 @@ pub trait Spawner: Send + Sync + 'static {
 
     /// Runs `future` on the caller's arbiter.
     fn spawn_local(&self, future: Pin<Box<dyn Future<Output = ()>>>);
+
+    /// Runs the future that `task` returns on one of the node's actor threads, which is always the
+    /// same for the same `key`. Must be called on the node's first actor thread.
+    fn spawn_on(&self, _key: u64, task: Task) {
+        self.spawn_local(task());
+    }
+
+    /// Completes once every other actor thread has shown that it still runs.
+    fn ping_threads(&self) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Completes after `duration`.
     fn sleep(&self, duration: std::time::Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -124,7 +145,11 @@ impl Default for CellOptions {
 
 /// The environment of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Env {
+pub struct Env(Arc<EnvParts>);
+
+/// What an [`Env`] consists of.
+#[derive(Clone)]
+pub struct EnvParts {
     pub clock: Arc<dyn Clock>,
     pub rngs: Arc<dyn Rngs>,
     pub spawner: Arc<dyn Spawner>,
@@ -175,7 +200,28 @@ impl Power {
     }
 }
 
+impl From<EnvParts> for Env {
+    fn from(parts: EnvParts) -> Self {
+        Self(Arc::new(parts))
+    }
+}
+
+impl std::ops::Deref for Env {
+    type Target = EnvParts;
+
+    fn deref(&self) -> &EnvParts {
+        &self.0
+    }
+}
+
 impl Env {
+    /// Returns the environment with some of its parts replaced.
+    #[must_use]
+    pub fn with(mut self, change: impl FnOnce(&mut EnvParts)) -> Self {
+        change(Arc::make_mut(&mut self.0));
+        self
+    }
+
     /// Returns the current monotonic time.
     #[must_use]
     pub fn now(&self) -> Moment {

@@ -1,9 +1,14 @@
 //! The production environment: system clocks, seeded generators and OS threads.
 use crate::runtime::env::{
-    CellOptions, Clock, Env, Job, NoFaults, Power, Rng, Rngs, Spawner, Worker,
+    CellOptions, Clock, Env, EnvParts, Job, NoFaults, Power, Rng, Rngs, Spawner, Task, Worker,
+    spread,
 };
 use crate::runtime::registry::Registry;
 use crate::runtime::trace::TraceRing;
+use actix_rt::{Arbiter, ArbiterHandle};
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::join_all;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use rustix::time::{ClockId, clock_gettime};
@@ -80,8 +85,27 @@ impl Rngs for SeededRngs {
 }
 
 /// A [`Spawner`] backed by OS threads and the arbiter's tokio runtime.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ThreadSpawner;
+#[derive(Debug, Default)]
+pub struct ThreadSpawner {
+    /// The actor threads besides the one that starts the node.
+    others: Vec<ArbiterHandle>,
+}
+
+impl ThreadSpawner {
+    /// Creates a spawner with `threads` actor threads, of which the caller's is the first.
+    #[must_use]
+    pub fn new(threads: usize) -> Self {
+        Self { others: (1..threads).map(|_| Arbiter::new().handle()).collect() }
+    }
+}
+
+impl Drop for ThreadSpawner {
+    fn drop(&mut self) {
+        for arbiter in &self.others {
+            arbiter.stop();
+        }
+    }
+}
 
 struct Threads {
     jobs: Sender<Job>,
@@ -111,6 +135,22 @@ impl Spawner for ThreadSpawner {
         actix_rt::spawn(future);
     }
 
+    fn spawn_on(&self, key: u64, task: Task) {
+        match self.others.get(spread(key, self.others.len() + 1)) {
+            Some(arbiter) => drop(arbiter.spawn_fn(move || drop(actix_rt::spawn(task())))),
+            None => self.spawn_local(task()),
+        }
+    }
+
+    fn ping_threads(&self) -> Pin<Box<dyn Future<Output = ()>>> {
+        let ping = |arbiter: &ArbiterHandle| {
+            let (sender, dropped) = oneshot::channel::<()>();
+            arbiter.spawn_fn(move || drop(sender));
+            dropped
+        };
+        Box::pin(join_all(self.others.iter().map(ping)).map(drop))
+    }
+
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(tokio::time::sleep(duration))
     }
@@ -134,16 +174,16 @@ fn work(queue: &std::sync::Mutex<Receiver<Job>>) {
 pub fn real_env(cells: CellOptions, trace_spans: usize) -> Env {
     let rngs = SeededRngs::from_system();
     let traces = TraceRing::new(trace_spans, rngs.rng("traces").next_u64());
-    Env {
+    Env::from(EnvParts {
         clock: Arc::new(SystemClock),
         rngs: Arc::new(rngs),
-        spawner: Arc::new(ThreadSpawner),
+        spawner: Arc::new(ThreadSpawner::default()),
         registry: Arc::new(Registry::new()),
         traces: Arc::new(traces),
         faults: Arc::new(NoFaults),
         cells,
         power: Power::default(),
-    }
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! The identity, state and statistics of every actor on a node. Cells update it with a few relaxed
 //! atomic operations per message; the actors page and the metrics read it.
 use crate::runtime::cell::recorder::Recorder;
-use dashmap::DashMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use troupe_types::{Generation, UnixMillis};
@@ -29,11 +28,19 @@ pub enum ActorState {
     Quarantined,
     /// Stopped normally.
     Stopped,
+    /// Idle, and not in memory until its next message arrives.
+    Asleep,
 }
 
 impl ActorState {
-    const ALL: [Self; 5] =
-        [Self::Starting, Self::Running, Self::BackingOff, Self::Quarantined, Self::Stopped];
+    const ALL: [Self; 6] = [
+        Self::Starting,
+        Self::Running,
+        Self::BackingOff,
+        Self::Quarantined,
+        Self::Stopped,
+        Self::Asleep,
+    ];
 
     /// Returns the name used in API responses and metrics.
     #[must_use]
@@ -44,6 +51,7 @@ impl ActorState {
             Self::BackingOff => "backing_off",
             Self::Quarantined => "quarantined",
             Self::Stopped => "stopped",
+            Self::Asleep => "asleep",
         }
     }
 }
@@ -141,11 +149,68 @@ pub struct RestartRecord {
 /// Number of recent crashes kept for diagnosis.
 const RESTARTS_KEPT: usize = 256;
 
+/// The summed statistics of the actors of one kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub actors: u64,
+    pub asleep: u64,
+    pub depth: u64,
+    pub bytes: u64,
+    pub handled: u64,
+    pub dropped: u64,
+    pub refused: u64,
+    pub restarts: u64,
+    pub busy_us: u64,
+}
+
+impl Totals {
+    /// Applies `change` to each total and the figure that `entry` contributes to it.
+    fn update(&mut self, entry: &ActorEntry, change: fn(u64, u64) -> u64) {
+        let figures = [
+            (&mut self.actors, 1),
+            (&mut self.depth, entry.depth.load(Ordering::Relaxed) as u64),
+            (&mut self.bytes, entry.bytes.load(Ordering::Relaxed) as u64),
+            (&mut self.handled, entry.handled.load(Ordering::Relaxed)),
+            (&mut self.dropped, entry.dropped.load(Ordering::Relaxed)),
+            (&mut self.refused, entry.refused.load(Ordering::Relaxed)),
+            (&mut self.restarts, entry.restarts()),
+            (&mut self.busy_us, entry.busy_us.load(Ordering::Relaxed)),
+        ];
+        figures.into_iter().for_each(|(total, figure)| *total = change(*total, figure));
+    }
+}
+
+/// Sleeping actors are kept apart, because nothing may loop over all of them.
+#[derive(Default)]
+struct Actors {
+    awake: BTreeMap<ActorId, Arc<ActorEntry>>,
+    asleep: BTreeMap<&'static str, Sleepers>,
+}
+
+/// The sleeping actors of one kind. Their statistics do not change.
+#[derive(Default)]
+struct Sleepers {
+    entries: BTreeMap<ActorId, Arc<ActorEntry>>,
+    totals: Totals,
+}
+
+impl Actors {
+    fn remove(&mut self, id: ActorId) -> Option<Arc<ActorEntry>> {
+        self.awake.remove(&id).or_else(|| {
+            self.asleep.values_mut().find_map(|sleepers| {
+                let entry = sleepers.entries.remove(&id)?;
+                sleepers.totals.update(&entry, u64::saturating_sub);
+                Some(entry)
+            })
+        })
+    }
+}
+
 /// The actors on a node and their recent crashes.
 #[derive(Default)]
 pub struct Registry {
     next: AtomicU64,
-    actors: DashMap<ActorId, Arc<ActorEntry>>,
+    actors: parking_lot::RwLock<Actors>,
     restarts: Mutex<VecDeque<RestartRecord>>,
 }
 
@@ -183,32 +248,66 @@ impl Registry {
             busy_us: AtomicU64::new(0),
             recorder: Recorder::new(recorder_inputs),
         });
-        self.actors.insert(id, entry.clone());
+        self.actors.write().awake.insert(id, entry.clone());
         entry
     }
 
     /// Removes an actor that has stopped permanently.
     pub fn remove(&self, id: ActorId) {
-        self.actors.remove(&id);
+        self.actors.write().remove(id);
+    }
+
+    /// Records that an actor has fallen asleep or woken.
+    pub(crate) fn set_asleep(&self, entry: &ActorEntry, is_asleep: bool) {
+        let mut actors = self.actors.write();
+        let Some(entry) = actors.remove(entry.id) else { return };
+        if is_asleep {
+            entry.set_state(ActorState::Asleep);
+            let sleepers = actors.asleep.entry(entry.kind).or_default();
+            sleepers.totals.update(&entry, u64::saturating_add);
+            sleepers.entries.insert(entry.id, entry);
+        } else {
+            entry.set_state(ActorState::Running);
+            actors.awake.insert(entry.id, entry);
+        }
     }
 
     /// Removes the quarantined actor called `name`, which will restart under a new id.
     pub fn forget_quarantined(&self, name: &str) {
-        self.actors
-            .retain(|_, entry| entry.name != name || entry.state() != ActorState::Quarantined);
+        let awake = &mut self.actors.write().awake;
+        awake.retain(|_, entry| entry.name != name || entry.state() != ActorState::Quarantined);
     }
 
     /// Returns the entry for `id`.
     #[must_use]
     pub fn get(&self, id: ActorId) -> Option<Arc<ActorEntry>> {
-        self.actors.get(&id).map(|entry| entry.value().clone())
+        let actors = self.actors.read();
+        let asleep = || actors.asleep.values().find_map(|sleepers| sleepers.entries.get(&id));
+        actors.awake.get(&id).or_else(asleep).cloned()
     }
 
-    /// Returns all entries, ordered by id.
+    /// Returns the actors that are awake and the first `sleepers` sleeping ones of each kind,
+    /// ordered by id.
     #[must_use]
-    pub fn list(&self) -> Vec<Arc<ActorEntry>> {
-        let mut all: Vec<_> = self.actors.iter().map(|entry| entry.value().clone()).collect();
+    pub fn list(&self, sleepers: usize) -> Vec<Arc<ActorEntry>> {
+        let actors = self.actors.read();
+        let asleep = actors.asleep.values().flat_map(|it| it.entries.values().take(sleepers));
+        let mut all: Vec<_> = actors.awake.values().chain(asleep).cloned().collect();
+        drop(actors);
         all.sort_by_key(|entry| entry.id);
+        all
+    }
+
+    /// Returns the statistics of each kind of actor.
+    #[must_use]
+    pub fn totals(&self) -> BTreeMap<&'static str, Totals> {
+        let actors = self.actors.read();
+        let asleep = |it: &Sleepers| Totals { asleep: it.totals.actors, ..it.totals };
+        let mut all: BTreeMap<_, _> =
+            actors.asleep.iter().map(|(kind, sleepers)| (*kind, asleep(sleepers))).collect();
+        for entry in actors.awake.values() {
+            all.entry(entry.kind).or_default().update(entry, u64::saturating_add);
+        }
         all
     }
 

@@ -44,9 +44,8 @@ pub fn run_with<F: Future<Output = ()>>(cells: CellOptions, test: impl FnOnce(En
         builder.enable_all().start_paused(true).build().unwrap()
     };
     actix::System::with_tokio_rt(runtime).block_on(async {
-        let mut env = real_env(cells, 100);
-        env.clock = Arc::new(PausedClock::starting_at(Moment(1_000_000_000), UnixMillis(0)));
-        test(env).await;
+        let clock = Arc::new(PausedClock::starting_at(Moment(1_000_000_000), UnixMillis(0)));
+        test(real_env(cells, 100).with(|it| it.clock = clock)).await;
     });
 }
 

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use troupe_types::pd::{PdRequest, PdResult};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::{Moment, NodeId, StoreId, TraceTags};
 
 type Response<T> = BoxFuture<'static, Result<T, TransportError>>;
@@ -62,6 +63,15 @@ impl Transport for FakeTransport {
 
     fn call_pd(&self, address: &str, request: PdRequest, _: Moment) -> Response<PdResult> {
         self.pds.as_ref().map_or_else(unknown_address, |serve| serve(address, request))
+    }
+
+    fn ask_support(
+        &self,
+        _: StoreId,
+        _: SupportRequest,
+        _: Moment,
+    ) -> Response<Option<SupportAnswer>> {
+        unknown_address()
     }
 
     fn fetch_trace(&self, _: NodeId, _: u64, _: Moment) -> Response<Vec<WireSpan>> {

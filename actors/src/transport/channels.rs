@@ -1,4 +1,4 @@
-//! Connections for requests that do not use a link: PD, traces and snapshots.
+//! Connections for requests that do not use a link: PD, support, traces and snapshots.
 use super::link::stream::{client, connect, describe};
 use super::options::TransportOptions;
 use super::port::TransportError;

@@ -24,6 +24,7 @@ use troupe_types::codec;
 use troupe_types::pd::{PdRequest, PdResult};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::{Moment, NodeId, StoreId, TraceTags};
 
 /// The transport's handle to a link actor.
@@ -57,6 +58,8 @@ pub struct GrpcTransport {
     /// Queue of the task that starts links on the arbiter.
     opener: mpsc::UnboundedSender<LinkSpec>,
     channels: Arc<Channels>,
+    /// Connections that carry nothing else.
+    support: Arc<Channels>,
     timestamps: TimestampStreams,
     snapshots: SnapshotSender,
 }
@@ -82,6 +85,7 @@ impl GrpcTransport {
             // which blocks the whole connection.
             snapshots: SnapshotSender::new(&parts, Arc::new(Channels::new(parts.options))),
             channels,
+            support: Arc::new(Channels::new(parts.options)),
             links: DashMap::new(),
             opener,
             parts,
@@ -222,6 +226,29 @@ impl Transport for GrpcTransport {
             let mut client = channels.client(&address).await?;
             match client.pd(wire::request(call.cluster, call)).await {
                 Ok(answer) => decode_answer(&answer.into_inner().answer),
+                Err(status) => Err(channels.failed(&address, &status)),
+            }
+        })
+    }
+
+    fn ask_support(
+        &self,
+        to: StoreId,
+        request: SupportRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>> {
+        let directory = self.parts.directory.load();
+        let Some(node) = directory.node_of(to) else {
+            return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
+        };
+        let (channels, address) = (self.support.clone(), node.grpc_address.clone());
+        let (cluster, request) = (self.parts.identity.cluster().get(), wire::to_bytes(&request));
+        let call = proto::SupportCall { cluster, to_store: to.get(), request };
+        self.run(deadline, async move {
+            let mut client = channels.client(&address).await?;
+            match client.support(wire::request(cluster, call)).await {
+                Ok(answer) => decode_answer(&answer.into_inner().answer),
+                Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
                 Err(status) => Err(channels.failed(&address, &status)),
             }
         })

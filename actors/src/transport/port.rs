@@ -5,6 +5,7 @@ use troupe_types::moment::Moment;
 use troupe_types::pd::{PdRequest, PdResult};
 use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::{NodeId, StoreId, TraceTags};
 
 /// A snapshot in transit: the Raft message, the manifest and the directory that holds the files.
@@ -65,6 +66,14 @@ pub trait Transport: Send + Sync + 'static {
         request: PdRequest,
         deadline: Moment,
     ) -> BoxFuture<'static, Result<PdResult, TransportError>>;
+
+    /// Asks Store `to` for support. Returns `None` if its build knows nothing of support.
+    fn ask_support(
+        &self,
+        to: StoreId,
+        request: SupportRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>>;
 
     /// Fetches the spans of trace `id` from `node`.
     fn fetch_trace(

@@ -148,6 +148,23 @@ impl proto::node_server::Node for NodeService {
         Ok(Response::new(Box::pin(answers.take_until(self.reached(Phase::Draining)))))
     }
 
+    async fn support(
+        &self,
+        request: Request<proto::SupportCall>,
+    ) -> Result<Response<proto::SupportAnswer>, Status> {
+        let call = request.into_inner();
+        self.check_cluster(call.cluster)?;
+        // A slow request would cost the Store its leases. This leaves room for thousands of Stores.
+        if call.request.len() > 16 << 10 {
+            return Err(Status::invalid_argument("the request for support is too large"));
+        }
+        let request = troupe_types::codec::decode(&call.request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let answer = self.parts.inbox.answer_support(StoreId(call.to_store), request).await;
+        let answer = answer.map_err(|_| Status::not_found("the Store is not ready"))?;
+        Ok(Response::new(proto::SupportAnswer { answer: wire::to_bytes(&answer) }))
+    }
+
     async fn trace(
         &self,
         request: Request<proto::TraceCall>,

@@ -5,7 +5,9 @@ use super::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, OutgoingSnapshot, ServerHandle,
     ServerOptions, ServerParts, Transport, TransportError, TransportOptions, serve,
 };
+use crate::node::SupportReply;
 use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
+use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{CellOptions, Env};
 use crate::runtime::real_env::real_env;
 use crate::runtime::registry::ActorId;
@@ -26,6 +28,7 @@ use troupe_types::raft_message::{DiskRoom, RaftEnvelope};
 use troupe_types::request::{
     Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
+use troupe_types::support::{PledgeNote, SupportAnswer, SupportEpoch, SupportRequest};
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{SessionReply, SessionRequest, TxnId, TxnOpResult};
 use troupe_types::{
@@ -34,7 +37,9 @@ use troupe_types::{
 };
 
 mod abandoned;
+mod non_members;
 mod snapshots;
+mod support;
 
 const CLUSTER: ClusterId = ClusterId(77);
 const REMOTE: StoreId = StoreId(2);
@@ -61,6 +66,19 @@ impl RaftInbox for Probe {
 
     fn snapshot_folder(&self, _: StoreId) -> Option<PathBuf> {
         self.folder.clone()
+    }
+
+    fn answer_support(&self, _: StoreId, request: SupportRequest) -> SupportReply {
+        let (reply, answer) = ReplyTo::channel();
+        let (epoch, room) = (SupportEpoch(request.from.get()), DiskRoom::PLENTY);
+        reply.send(Some(SupportAnswer {
+            is_granted: true,
+            epoch,
+            misses: request.misses,
+            room,
+            is_stalled: false,
+        }));
+        answer
     }
 
     fn report_unreachable(&self, to: StoreId) {
@@ -271,6 +289,7 @@ fn envelope(cluster: ClusterId, store: StoreId, number: u64) -> RaftEnvelope {
         room: DiskRoom::PLENTY,
         is_tombstone: false,
         start: None,
+        note: PledgeNote::None,
     }
 }
 
@@ -305,44 +324,6 @@ async fn misdirected_raft_messages_are_dropped_and_counted() {
     assert_eq!(net.counter("wrong_cluster"), 1);
     let taken = net.there.raft.lock().unwrap().clone();
     assert_eq!(taken, [(REMOTE, envelope(CLUSTER, REMOTE, 3))]);
-}
-
-#[actix::test]
-async fn traffic_from_another_cluster_is_rejected() {
-    let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
-    assert_eq!(net.call(2, 5000).await, Ok(Err(RegionError::WrongRecipient)));
-    net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
-    until("call and frame counted", || net.counter("wrong_cluster") == 2).await;
-    assert!(net.there.raft.lock().unwrap().is_empty());
-    let asked = net.transport.call_pd(&net.address, PdRequest::Cluster, net.deadline(5000)).await;
-    assert!(matches!(asked, Err(TransportError::Refused { .. })), "{asked:?}");
-    let span = net.transport.fetch_trace(NodeId(2), 1, net.deadline(5000)).await;
-    assert!(matches!(span, Err(TransportError::Refused { .. })), "{span:?}");
-    assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
-}
-
-/// Regression test: memory was allocated for a message before its sender was checked.
-#[actix::test]
-async fn a_non_member_may_send_only_small_messages() {
-    let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
-    let write = |bytes: usize| {
-        let change = RawChange::Put { value: vec![b'x'; bytes].into(), expires_at: None };
-        let command = WriteCommand::RawWrite { changes: vec![(Bytes::new(), change)] };
-        net.ask(REMOTE, 2, RegionBody::Write(command), 20_000)
-    };
-    assert_eq!(write(1000).await, Ok(Err(RegionError::WrongRecipient)));
-    let refused = write(1 << 20).await;
-    assert!(matches!(refused, Err(TransportError::Broken { .. })), "{refused:?}");
-}
-
-#[actix::test]
-async fn non_members_cannot_crowd_out_members() {
-    let net = Net::start();
-    let non_members: Vec<_> = (0..100).map(|_| TcpStream::connect(&net.address).unwrap()).collect();
-    net.connect().await;
-    let mut first = &non_members[0];
-    first.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    first.read_to_end(&mut Vec::new()).expect("the oldest connection is closed");
 }
 
 /// A client that reads responses only on demand.

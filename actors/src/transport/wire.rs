@@ -5,6 +5,7 @@ use troupe_types::codec::{self, CodecError};
 use troupe_types::error::{RegionError, UnknownReason};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionReply, RegionResult};
+use troupe_types::support::PledgeNote;
 use troupe_types::trace::MAX_TAGS;
 use troupe_types::{ClusterId, StoreId};
 
@@ -42,7 +43,9 @@ pub fn request<T>(cluster: u64, message: T) -> tonic::Request<T> {
 #[must_use]
 pub fn pack(mut envelope: RaftEnvelope) -> proto::RaftItem {
     let message = std::mem::take(&mut envelope.message);
-    proto::RaftItem { head: codec::encode(&envelope).into(), message }
+    let has_note = envelope.note != PledgeNote::None;
+    let note = if has_note { to_bytes(&envelope.note) } else { Bytes::new() };
+    proto::RaftItem { head: to_bytes(&envelope), message, note }
 }
 
 /// Reverses [`pack`]. The Raft message remains a slice of the receive buffer.
@@ -52,6 +55,9 @@ pub fn pack(mut envelope: RaftEnvelope) -> proto::RaftItem {
 pub fn unpack(item: proto::RaftItem) -> Result<RaftEnvelope, CodecError> {
     let mut envelope: RaftEnvelope = codec::decode(&item.head)?;
     envelope.message = item.message;
+    if !item.note.is_empty() {
+        envelope.note = codec::decode(&item.note)?;
+    }
     Ok(envelope)
 }
 

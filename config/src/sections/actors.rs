@@ -12,7 +12,10 @@ section! {
         mailbox_bytes: ByteSize = ByteSize::mib(64),
         /// Number of messages an actor handles before yielding to others on its thread. At least 1.
         yield_after_messages: u32 = 64,
-        /// Number of threads for traffic between nodes. 0 shares the actors' thread, which is
+        /// Number of threads that run the actors of Regions. Each Store also gets this many apply
+        /// threads and snapshot threads. 0 to 64; 0 means half the cores, and at least 1.
+        threads: usize = 0,
+        /// Number of threads for traffic between nodes. 0 shares the main actor thread, which is
         /// faster on one or two cores.
         network_threads: usize = 1,
         /// Number of recent inputs to keep per actor for crash reports. 0 keeps none.

@@ -8,7 +8,7 @@ section! {
         /// How often a Store reports to the Placement Driver.
         #[serde(with = "crate::units::duration")]
         store_heartbeat: Duration = Duration::from_secs(10),
-        /// How often a leader reports on an unchanged Region. Changes are reported immediately.
+        /// How often a leader that is awake reports on an unchanged Region. Changes are reported immediately.
         #[serde(with = "crate::units::duration")]
         region_heartbeat: Duration = Duration::from_secs(60),
         /// A Store that has been silent for this long counts as down. At least twice `store-heartbeat`.

@@ -11,10 +11,18 @@ section! {
         tick: Duration = Duration::from_secs(1),
         /// Ticks between leader heartbeats. At least 1.
         heartbeat_ticks: u32 = 2,
-        /// Ticks without a leader before a follower starts an election. The actual timeout is
+        /// Ticks without a leader before a follower with no pledge starts an election. To change how
+        /// soon a dead node's leaders are replaced, set `support`. The actual timeout is
         /// randomised, up to twice this value. Must be greater than `heartbeat-ticks`.
         election_ticks: u32 = 10,
-        /// How long a leader may serve reads after a majority has confirmed it. At most 90% of
+        /// How long one Store supports the leaders on another at a time. The leaders of a Store that
+        /// is silent for this long are replaced. 500ms to 1m.
+        #[serde(with = "crate::units::duration")]
+        support: Duration = Duration::from_secs(3),
+        /// How long a replica must be idle before it is put to sleep.
+        #[serde(with = "crate::units::duration")]
+        sleep_after: Duration = Duration::from_secs(10),
+        /// How long a leader without support may serve reads after a majority has confirmed it. At most 90% of
         /// `tick` times `election-ticks`, because clock rates may differ by up to 10%.
         #[serde(with = "crate::units::duration")]
         lease: Duration = Duration::from_secs(9),

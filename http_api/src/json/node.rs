@@ -16,7 +16,7 @@ pub struct ActorOut {
     pub name: String,
     /// Id of its supervisor; 0 if it has none.
     pub parent: u64,
-    /// `starting`, `running`, `backing_off`, `quarantined` or `stopped`.
+    /// `starting`, `running`, `asleep`, `backing_off`, `quarantined` or `stopped`.
     pub state: &'static str,
     /// Increases with each restart.
     pub generation: u64,

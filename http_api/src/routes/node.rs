@@ -7,12 +7,12 @@ use crate::json::node::{ActorDetail, ActorOut, ActorsOut, RestartOut, RestartsOu
 use actix_web::{HttpRequest, web};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
-use troupe_actors::runtime::registry::{ActorEntry, ActorId};
+use troupe_actors::runtime::registry::{ActorEntry, ActorId, ActorState};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 200;
 const LIMIT_MAX: u64 = 10_000;
-const STATES: &[&str] = &["starting", "running", "backing_off", "quarantined", "stopped"];
+const STATES: &[&str] = &["starting", "running", "asleep", "backing_off", "quarantined", "stopped"];
 const ORDERS: &[&str] = &["depth", "restarts", "handled", "max_wait"];
 
 pub const OPERATIONS: &[Operation] = &[
@@ -21,7 +21,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "actors",
         tag: "node",
         summary: "List actors",
-        about: "Lists the actors on this node, with their state and mailbox statistics.",
+        about: "Lists the actors on this node, with their state and mailbox statistics. Idle replicas are \
+                `asleep`; sorting considers only the `limit` of them with the lowest ids.",
         params: &[
             query("kind", ParamType::Text, "Only actors of this kind, e.g. `region_peer`."),
             query("state", ParamType::Choice(STATES), "Only actors in this state."),
@@ -77,17 +78,21 @@ async fn list(call: Call) -> HandlerResult {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let (registry, node) = (call.state.parts.env.registry.clone(), call.state.parts.node.id.get());
     let look = move || {
-        let mut all = registry.list();
-        all.retain(|actor| {
-            kind.as_ref().is_none_or(|kind| actor.kind == kind)
-                && state.as_ref().is_none_or(|state| actor.state().as_str() == state)
-        });
+        let is_kind = |it: &str| kind.as_ref().is_none_or(|kind| it == kind);
+        let is_state = |it: ActorState| state.as_ref().is_none_or(|state| it.as_str() == state);
+        let mut all = registry.list(limit);
+        all.retain(|actor| is_kind(actor.kind) && is_state(actor.state()));
+        let kinds = registry.totals().into_iter();
+        let kinds = kinds.filter(|(kind, _)| is_kind(kind) && is_state(ActorState::Asleep));
+        let unlisted: usize = kinds
+            .map(|(_, it)| usize::try_from(it.asleep).unwrap_or(usize::MAX).saturating_sub(limit))
+            .sum();
         if let Some(sort_key) = sort {
             // The statistics can change during the sort, so read each one only once.
             all.sort_by_cached_key(|actor| Reverse(sort_key(actor)));
         }
         let items = all.iter().take(limit).map(|actor| ActorOut::from(&**actor)).collect();
-        ActorsOut { node, items, total: all.len() }
+        ActorsOut { node, items, total: all.len() + unlisted }
     };
     json_offloaded(&call, look).await
 }

@@ -223,6 +223,7 @@ impl Fake {
             }
             RegionBody::SnapshotReadIndex { .. }
             | RegionBody::LastLocks { .. }
+            | RegionBody::StoreLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),
         }

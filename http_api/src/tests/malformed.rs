@@ -200,7 +200,7 @@ const URLS: &[Row] = &[
     ("GET", "/v1/ts?count=0", "", "BAD_PARAMETER"),
     ("GET", "/v1/ts?count=1025", "", "BAD_PARAMETER"),
     ("GET", "/v1/ts?consistency=leader", "", "UNKNOWN_FIELD"),
-    ("GET", "/v1/actors?state=asleep", "", "BAD_PARAMETER"),
+    ("GET", "/v1/actors?state=dozing", "", "BAD_PARAMETER"),
     ("GET", "/v1/actors?sort=name", "", "BAD_PARAMETER"),
     ("GET", "/v1/actors/abc", "", "BAD_PARAMETER"),
     ("GET", "/v1/traces/xyz", "", "BAD_PARAMETER"),

@@ -181,8 +181,8 @@ struct Node {
 
 impl Node {
     fn start(id: u64, region: &Arc<SystemRegion>) -> Self {
-        let mut env = real_env(CellOptions::default(), 16);
-        env.clock = Arc::new(PausedClock::starting_at(Moment(3_600_000_000_000), UNIX));
+        let clock = Arc::new(PausedClock::starting_at(Moment(3_600_000_000_000), UNIX));
+        let env = real_env(CellOptions::default(), 16).with(|it| it.clock = clock);
         let directory = SharedDirectory::default();
         let parts = PdParts {
             env: env.clone(),
@@ -277,7 +277,7 @@ fn one_batched_stream_gets_a_million_timestamps_a_second() {
         let region = SystemRegion::new();
         let node = Node::start(1, &region);
         let mut before = node.timestamp().await;
-        let handled = node.env.registry.list()[0].handled.load(Ordering::Relaxed);
+        let handled = node.env.registry.list(usize::MAX)[0].handled.load(Ordering::Relaxed);
         let began = std::time::Instant::now();
         for _ in 0..CALLS {
             match node.ask(PdRequest::Timestamps { count: COUNT }).await {
@@ -291,7 +291,8 @@ fn one_batched_stream_gets_a_million_timestamps_a_second() {
         let took = began.elapsed();
         let rate = f64::from(CALLS) * f64::from(COUNT) / took.as_secs_f64();
         assert!(rate >= 1e6, "{rate:.0} timestamps/s");
-        let messages = node.env.registry.list()[0].handled.load(Ordering::Relaxed) - handled;
+        let messages =
+            node.env.registry.list(usize::MAX)[0].handled.load(Ordering::Relaxed) - handled;
         assert_eq!(messages, 0, "timestamps must bypass the mailbox");
     });
 }

@@ -86,6 +86,17 @@ impl Serving {
         }
     }
 
+    /// Returns whether the Region was too busy to merge when it last reported.
+    pub(super) fn was_busy(&self, route: &RegionRoute) -> bool {
+        self.options.auto_merge.is_some_and(|limits| limits.is_busy(route))
+    }
+
+    /// Returns whether a busy Region has been silent for so long that it may have fallen asleep.
+    pub(super) fn may_have_calmed(&self, route: &RegionRoute, now: Moment) -> bool {
+        let both = self.options.auto_merge.zip(self.routes.reported(route.region.id));
+        both.is_some_and(|(limits, at)| limits.is_busy(route) && now.since(at) > limits.after)
+    }
+
     /// Reconsiders the Regions that were passed over because too many merges were under way.
     pub(super) fn resume_merges(&mut self, turn: &mut Turn<'_>) {
         while self.has_merge_slot()

@@ -43,7 +43,7 @@ pub struct Place {
 ///
 /// Most user keys start with printable ASCII, so half of the ranges evenly divide the two-byte
 /// prefixes from `20 00` to `7f ff`. A tenth lie below that (control characters, binary counters)
-/// and the rest above (non-ASCII UTF-8, hashes).
+/// and the rest above (non-ASCII UTF-8, hashes). Very many ranges need a third byte.
 #[must_use]
 pub fn initial_ranges(space: &KeyRange, count: u32) -> Vec<KeyRange> {
     assert!(count >= 1, "at least one range");
@@ -51,14 +51,14 @@ pub fn initial_ranges(space: &KeyRange, count: u32) -> Vec<KeyRange> {
         // In tenths of a range. 10% of the ranges lie below 0x20, 50% are printable, 40% lie above.
         let (at, count) = (u64::from(i) * 10, u64::from(count));
         let prefix = if at < count {
-            at * 0x2000 / count
+            at * 0x20_0000 / count
         } else if at < 6 * count {
-            0x2000 + (at - count) * 0x6000 / (5 * count)
+            0x20_0000 + (at - count) * 0x60_0000 / (5 * count)
         } else {
-            0x8000 + (at - 6 * count) * 0x8000 / (4 * count)
+            0x80_0000 + (at - 6 * count) * 0x80_0000 / (4 * count)
         };
-        let prefix = u16::try_from(prefix).expect("invariant: i < count");
-        [&space.start[..], &prefix.to_be_bytes()[..]].concat().into()
+        let length = if count <= 0x8000 { 2 } else { 3 };
+        [&space.start[..], &prefix.to_be_bytes()[5..5 + length]].concat().into()
     };
     split_space(space, (1..count).map(cut))
 }

@@ -91,11 +91,14 @@ impl Serving {
         let (merged, others): (Vec<_>, Vec<_>) = own.partition(|orphan| self.was_merged(orphan));
         let merged = merged.into_iter().map(|orphan| orphan.region).collect();
         let destroy = others.into_iter().filter_map(|it| self.expulsion(it, turn.now)).collect();
+        for orphan in orphans.iter().filter(|orphan| !orphan.has_data) {
+            self.request_report(orphan.region, turn);
+        }
         self.note_orphans(store, orphans, turn.now);
         // A new PD leader cannot order the directory until the system Region has reported.
-        let is_news = known_directory != self.directory_version
+        let affects_replicas = known_directory != self.directory_version
             && self.routes.reported(SYSTEM_REGION).is_some();
-        let directory = if is_news { self.directory() } else { Vec::new() };
+        let directory = if affects_replicas { self.directory() } else { Vec::new() };
         Ok(PdReply::StoreHeartbeat(StoreInstructions { create, destroy, directory, merged }))
     }
 
@@ -109,14 +112,15 @@ impl Serving {
         owner.is_some_and(|it| it.id != orphan.region && it.epoch.version > orphan.version)
     }
 
-    /// Returns an expulsion if the orphan is no longer a member: a Region report received after the
-    /// orphan was first reported omits it, and no operator could be adding it. That report may have
-    /// been delayed, so the expulsion carries its epoch for the orphan to check.
+    /// Returns an expulsion if the orphan is no longer a member: the Region's route omits it, and no
+    /// operator could be adding it. The route may be stale, so the expulsion carries its epoch for
+    /// the orphan to check. A replica without data knows no epoch, so the route must then come from
+    /// a report received after the orphan was first reported.
     fn expulsion(&self, orphan: &Orphan, now: Moment) -> Option<Expulsion> {
-        let Orphan { region, peer, .. } = *orphan;
+        let Orphan { region, peer, has_data, .. } = *orphan;
         let named = self.heard.orphans.get(&peer.store).and_then(|o| o.get(&(region, peer.id)));
         let named = named.copied().unwrap_or(now);
-        let is_newer = self.routes.reported(region).is_some_and(|at| at > named);
+        let is_newer = self.routes.reported(region).is_some_and(|at| at > named || has_data);
         let shape = &self.routes.get(region)?.region;
         let is_out = is_newer && shape.peer(peer.id).is_none() && !self.operators.is_busy(region);
         is_out.then_some(Expulsion { region, peer, epoch: shape.epoch })

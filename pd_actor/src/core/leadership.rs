@@ -105,6 +105,11 @@ impl Core {
             Input::LocalStatus(status) => self.on_status(status, &mut turn),
             Input::RowsLoaded { id, rows } => self.on_rows(id, rows, &mut turn),
             Input::WriteDone { id, outcome } => self.on_write_done(id, outcome, &mut turn),
+            Input::Reporting { store, asked } => {
+                if let Some(Tenure { stage: Stage::Serving(serving), .. }) = &mut self.tenure {
+                    serving.on_reporting(store, asked);
+                }
+            }
             Input::Request { id, request } => self.on_request(id, request, &mut turn),
         }
         if let Some(Stage::Serving(serving)) = self.tenure.as_mut().map(|tenure| &mut tenure.stage)

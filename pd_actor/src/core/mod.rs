@@ -37,6 +37,7 @@ pub mod leadership;
 pub mod members;
 pub mod merges;
 pub mod operators;
+mod patrol;
 pub mod placement;
 pub mod plan;
 pub mod routes;
@@ -79,6 +80,11 @@ pub enum Input {
     WriteDone {
         id: EffectId,
         outcome: WriteOutcome,
+    },
+    /// The Store has accepted [`Output::RequestAllReports`].
+    Reporting {
+        store: StoreId,
+        asked: Moment,
     },
     Request {
         /// Echoed in the reply.
@@ -131,7 +137,7 @@ pub enum Output {
         store: StoreId,
         target: RegionTarget,
     },
-    /// Ask every leader on the Store to report now. Best effort.
+    /// Ask every leader on the Store to report now. Repeated until [`Input::Reporting`].
     RequestAllReports(StoreId),
     /// Publish the current nodes and their Stores.
     UpdateDirectory(Vec<(NodeInfo, Vec<StoreId>)>),

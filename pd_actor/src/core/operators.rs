@@ -4,6 +4,8 @@
 //! placement deals with any leftover learner.
 mod start;
 
+pub(super) use start::as_report;
+
 use super::plan::{LeaderCost, Step};
 use super::serving::refuse;
 use super::store_counts::StoreCounts;
@@ -179,6 +181,10 @@ fn own_peers(step: &Step) -> Vec<PeerId> {
     }
 }
 
+/// The number of operators for which PD asks for reports. It moves no further leaders by itself
+/// while so many are running.
+const MAX_FOLLOWED: usize = 256;
+
 /// The running and recently finished operators.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
@@ -201,6 +207,12 @@ impl Operators {
     #[must_use]
     pub fn is_busy(&self, region: RegionId) -> bool {
         self.running.contains_key(&region) || self.targets.contains_key(&region)
+    }
+
+    /// Returns whether PD may start another leader transfer by itself.
+    #[must_use]
+    pub fn has_room_for_transfer(&self) -> bool {
+        self.running.len() < MAX_FOLLOWED
     }
 
     /// Returns the running operator of `region`.

@@ -100,7 +100,7 @@ impl Placement {
     }
 
     /// Returns whether the replica was reported down and no single leader has since seen it stay up.
-    fn may_be_down(&self, region: RegionId, peer: PeerId) -> bool {
+    pub(super) fn may_be_down(&self, region: RegionId, peer: PeerId) -> bool {
         self.down.contains_key(&(region, peer))
     }
 
@@ -156,34 +156,48 @@ impl Serving {
     pub(super) fn place(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
         let region = report.region.id;
         let has_operator = self.operators.is_busy(region);
-        self.placement.note(report, has_operator, self.options.silent_after, turn.now);
+        let silent_after = self.options.silent_after;
+        self.placement.note(report, has_operator, silent_after, turn.now);
+        // A sleeping leader reports a dead follower late, but it has been down as long as its Store.
+        for peer in &report.region.peers {
+            let heard = self.heard.since(peer.store).map(|at| at.after(silent_after));
+            if let Some((down, at)) = self.placement.down.get_mut(&(region, peer.id)).zip(heard) {
+                down.since = down.since.min(at);
+            }
+        }
         self.give_up_on_dead_replica(report, turn);
         self.repair(report, turn);
+    }
+
+    /// Returns the operator that `report` calls for, and the reason.
+    pub(super) fn needed_repair(
+        &self,
+        report: &RegionReport,
+        now: Moment,
+    ) -> Option<(OperatorRequest, String)> {
+        let region = report.region.id;
+        let is_busy = self.operators.is_busy(region) || check_settled(&report.region).is_err();
+        // A leader that reports itself as down cannot apply an entry. Nor can the other replicas,
+        // or one of them would lead. A new replica would fail on the same entry.
+        if is_busy || self.state.cluster.is_none() || report.down.contains(&report.leader.id) {
+            return None;
+        }
+        let is_free = region == SYSTEM_REGION
+            || self.operators.slots_taken() < self.options.max_concurrent_operators;
+        let backs_off = self.placement.is_backing_off(region, self.options.silent_after, now);
+        match (is_free, backs_off) {
+            (true, false) => self.wanted(report, now),
+            (true, true) => {
+                self.remove_dead_learner(report, now).or_else(|| self.evict_leader(report))
+            }
+            (false, _) => self.evict_leader(report),
+        }
     }
 
     /// Starts the operator that the Region needs, if any.
     pub(super) fn repair(&mut self, report: &RegionReport, turn: &mut Turn<'_>) {
         let region = report.region.id;
-        let is_busy = self.operators.is_busy(region) || check_settled(&report.region).is_err();
-        if is_busy || self.state.cluster.is_none() {
-            return;
-        }
-        // A leader that reports itself as down cannot apply an entry. Nor can the other replicas,
-        // or one of them would lead. A new replica would fail on the same entry.
-        if report.down.contains(&report.leader.id) {
-            return;
-        }
-        let is_free = region == SYSTEM_REGION
-            || self.operators.slots_taken() < self.options.max_concurrent_operators;
-        let backs_off = self.placement.is_backing_off(region, self.options.silent_after, turn.now);
-        let wanted = match (is_free, backs_off) {
-            (true, false) => self.wanted(report, turn.now),
-            (true, true) => {
-                self.remove_dead_learner(report, turn.now).or_else(|| self.evict_leader(report))
-            }
-            (false, _) => self.evict_leader(report),
-        };
-        let Some((request, why)) = wanted else { return };
+        let Some((request, why)) = self.needed_repair(report, turn.now) else { return };
         match self.make_operator(report, request, Origin::Placement, turn.now) {
             Ok(made) => {
                 turn.note(format!("operator {} for Region {region}: {why}", made.id));
@@ -284,7 +298,7 @@ impl Serving {
 
     fn evict_leader(&self, report: &RegionReport) -> Option<(OperatorRequest, String)> {
         let from = report.leader.store;
-        if !self.is_leaving(from) {
+        if !self.is_leaving(from) || !self.operators.has_room_for_transfer() {
             return None;
         }
         let burden = |store| self.burden(report, store);

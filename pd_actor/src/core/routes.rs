@@ -47,7 +47,8 @@ impl Entry {
 /// counts match the routes.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
-    regions: BTreeMap<RegionId, Entry>,
+    /// Boxed, because the nodes of a map are half empty when ids arrive in order.
+    regions: BTreeMap<RegionId, Box<Entry>>,
     by_start: BTreeMap<Key, RegionId>,
     replicas: StoreCounts,
     leaders: StoreCounts,
@@ -95,7 +96,7 @@ impl Routes {
         let region = &report.region;
         let absorbed = self.absorbed_by(region);
         let mut times = Times { reported: now, changed: now, calm_since: now, merge_tried: None };
-        if let Some(Entry { route, times: Some(before), .. }) = self.regions.get(&region.id)
+        if let Some(Entry { route, times: Some(before), .. }) = self.entry(region.id)
             && region.range.covers(&route.region.range)
         {
             let is_same = route.region.epoch.version == region.epoch.version;
@@ -122,12 +123,16 @@ impl Routes {
         self.regions.get(&region).is_some_and(|entry| entry.is_surveyed)
     }
 
+    fn entry(&self, id: RegionId) -> Option<&Entry> {
+        self.regions.get(&id).map(Box::as_ref)
+    }
+
     fn is_stale(&self, report: &RegionReport) -> bool {
         let epoch = report.region.epoch;
         let is_behind =
             |known: &Entry| epoch.is_stale(known.route.region.epoch) || report.term < known.term;
         let is_newer = |other: &Entry| other.route.region.epoch.version > epoch.version;
-        self.regions.get(&report.region.id).is_some_and(is_behind)
+        self.entry(report.region.id).is_some_and(is_behind)
             || self.in_order(&report.region.range).any(is_newer)
     }
 
@@ -160,12 +165,12 @@ impl Routes {
         self.by_start.insert(range.start.clone(), id);
         entry.route.region.peers.iter().for_each(|peer| self.replicas.add(peer.store));
         entry.route.leader.iter().for_each(|leader| self.leaders.add(leader.store));
-        self.regions.insert(id, entry);
+        self.regions.insert(id, Box::new(entry));
         debug_assert_eq!(self.regions.len(), self.by_start.len(), "indexes are out of sync");
     }
 
     fn remove(&mut self, id: RegionId) {
-        let Some(Entry { route, .. }) = self.regions.remove(&id) else { return };
+        let Some(Entry { route, .. }) = self.regions.remove(&id).map(|it| *it) else { return };
         self.by_start.remove(&route.region.range.start);
         route.region.peers.iter().for_each(|peer| self.replicas.remove(peer.store));
         route.leader.iter().for_each(|leader| self.leaders.remove(leader.store));
@@ -179,7 +184,7 @@ impl Routes {
     fn in_order<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Entry> {
         let before = self.by_start.range(..=range.start.clone()).next_back();
         let first = before.map_or_else(|| range.start.clone(), |(start, _)| start.clone());
-        let entries = self.by_start.range(first..).map(|(_, id)| &self.regions[id]);
+        let entries = self.by_start.range(first..).map(|(_, id)| &*self.regions[id]);
         let is_behind =
             move |e: &&Entry| range.end.is_empty() || e.route.region.range.start < range.end;
         let entries = entries.take_while(is_behind);
@@ -244,6 +249,11 @@ impl Routes {
     #[must_use]
     pub fn overlapping(&self, range: &KeyRange, limit: usize) -> Vec<RegionRoute> {
         self.in_order(range).take(limit).map(|entry| entry.route.clone()).collect()
+    }
+
+    /// Returns the ids of the Regions after `id`, in order.
+    pub fn after(&self, id: RegionId) -> impl Iterator<Item = RegionId> {
+        self.regions.range(id.next()..).map(|(id, _)| *id)
     }
 
     /// Returns the number of known Regions.

@@ -3,6 +3,7 @@ use super::bootstrap::BootstrapPlan;
 use super::heartbeats::StoreReports;
 use super::ids::{Ids, MAX_IDS};
 use super::operators::Operators;
+use super::patrol::Patrol;
 use super::placement::Placement;
 use super::routes::Routes;
 use super::rows::{ClusterRow, State};
@@ -34,8 +35,7 @@ pub struct Serving {
     pub(super) routes: Routes,
     pub(super) operators: Operators,
     pub(super) placement: Placement,
-    /// Ticks since this leader took office.
-    ticks: u64,
+    pub(super) patrol: Patrol,
     /// Targets of automatic merges that could not start yet.
     pub(super) waiting_to_merge: BTreeSet<RegionId>,
     /// The latest round reported by this node's garbage collector.
@@ -79,7 +79,7 @@ impl Serving {
             routes: Routes::seeded(state.initial.values()),
             operators: Operators::default(),
             placement: Placement::default(),
-            ticks: 0,
+            patrol: Patrol::default(),
             waiting_to_merge: BTreeSet::new(),
             gc_round: None,
             directory_version: 0,
@@ -141,23 +141,10 @@ impl Serving {
         for (region, store) in self.operators.tick(turn.now) {
             self.note_late_replica(region, store, turn.now);
         }
-        self.gather_routes(turn);
+        self.patrol(turn);
         self.request_reports(turn);
         self.resume_merges(turn);
         self.bootstrap_regions(turn);
-    }
-
-    /// Asks all leaders to report, at growing intervals, while this new leader lacks routes. Routes
-    /// are not stored, and an idle Region would leave its keys without one for a minute.
-    fn gather_routes(&mut self, turn: &mut Turn<'_>) {
-        const LAST_TICK: u64 = 32;
-        self.ticks += 1;
-        let is_due = self.ticks <= LAST_TICK && self.ticks.is_power_of_two();
-        let is_bootstrapped = self.state.cluster.as_ref().is_some_and(|it| it.bootstrapped);
-        if is_due && is_bootstrapped && !self.routes.are_complete(true) {
-            let stores = self.state.stores.values().filter(|it| it.state != StoreState::Removed);
-            turn.out.extend(stores.map(|store| Output::RequestAllReports(store.id)));
-        }
     }
 
     /// Runs after each input. Serves queued timestamp requests and sends staged rows in one write.

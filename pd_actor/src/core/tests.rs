@@ -8,6 +8,7 @@ mod leadership;
 mod members;
 mod merges;
 mod operators;
+mod patrol;
 mod placement;
 mod random;
 mod random_ranges;

@@ -94,9 +94,10 @@ pub(super) fn checks(stores: LocalStores, progress: Arc<Progress>) -> ReadyCheck
         let holds = |flag: &AtomicBool, why: &str| {
             if flag.load(Ordering::Relaxed) { Ok(()) } else { Err(why.to_owned()) }
         };
-        let leaderless = stores.iter().flat_map(|store| store.router.list()).filter(|(_, peer)| {
-            peer.view.delegate().is_none_or(|delegate| delegate.leader.is_none())
-        });
+        // A Store that is still waking its replicas serves any of them on demand.
+        let settled = stores.iter().filter(|store| !store.router.is_waking());
+        let leaderless =
+            settled.flat_map(|store| store.router.awake()).filter(|it| !it.knows_leader());
         let regions = match leaderless.count() {
             0 => Ok(()),
             count => Err(format!("{count} replicas do not know their Region's leader yet")),
@@ -192,8 +193,7 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
         let id = store.id.to_string();
         let log = store.log.figures();
         let now = store.env.now();
-        let peers = store.router.list();
-        let leaders = peers.iter().filter(|(_, peer)| peer.view.leads(now)).count() as u64;
+        let (replicas, leaders) = (store.router.count() as u64, store.router.leaders(now) as u64);
         let (counter, gauge) = (SampleKind::Counter, SampleKind::Gauge);
         let commands = store.figures.commands.load(Ordering::Relaxed);
         let batches = store.figures.batches.load(Ordering::Relaxed);
@@ -223,8 +223,8 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
                 ("troupe_collections_total", "Garbage collection runs.", counter),
                 store.garbage.runs.load(Ordering::Relaxed),
             ),
-            (("troupe_replicas", "Replicas that accept messages.", gauge), peers.len() as u64),
-            (("troupe_leaders", "Replicas that lead with a valid lease.", gauge), leaders),
+            (("troupe_replicas", "Replicas that accept messages.", gauge), replicas),
+            (("troupe_leaders", "Leaders that sleep or have a valid lease.", gauge), leaders),
         ];
         samples.extend(rows.into_iter().map(|(meta, value)| sample(&id, meta, value)));
         samples.extend(consistency_checks(&id, &store.checker.stats));

@@ -1,10 +1,11 @@
 //! Breaks a startup cycle: Stores need the transport, which reports back to the Stores.
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use troupe_actors::node::RaftInbox;
+use troupe_actors::node::{RaftInbox, SupportReply};
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::transport::OutgoingSnapshot;
 use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::support::SupportRequest;
 use troupe_types::{StoreId, TraceTags};
 
 /// This node's Stores. Until they start, messages are dropped.
@@ -32,6 +33,13 @@ impl RaftInbox for LateStores {
 
     fn snapshot_folder(&self, to: StoreId) -> Option<PathBuf> {
         self.0.get().and_then(|stores| stores.snapshot_folder(to))
+    }
+
+    fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply {
+        match self.0.get() {
+            Some(stores) => stores.answer_support(to, request),
+            None => tokio::sync::oneshot::channel().1,
+        }
     }
 
     fn report_unreachable(&self, to: StoreId) {

@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
-use troupe_actors::runtime::real_env::real_env;
+use troupe_actors::runtime::real_env::{ThreadSpawner, real_env};
 use troupe_config::Config;
 use troupe_storage::error::with_causes;
 use troupe_storage::{StorageError, failure};
@@ -126,8 +126,8 @@ pub enum BootError {
 #[must_use]
 pub fn run(config: Config) -> ExitCode {
     failure::install_panic_hook(|_| {});
-    let env = environment(&config);
     let result = actix_rt::System::new().block_on(async move {
+        let env = environment(&config);
         let listeners = listen(&config)?;
         let http = config.node.reachable_http().to_owned();
         let marks = config.node.data.first().cloned();
@@ -176,10 +176,11 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
     }
 }
 
-/// Creates the environment for one node in this process.
+/// Creates the environment for one node, and starts its actor threads in the current actix system.
 #[must_use]
 pub fn environment(config: &Config) -> Env {
-    real_env(options::cells(config), config.actors.trace_spans)
+    let spawner = Arc::new(ThreadSpawner::new(options::actor_threads(config)));
+    real_env(options::cells(config), config.actors.trace_spans).with(|it| it.spawner = spawner)
 }
 
 /// Binds the HTTP and gRPC addresses in `config`.

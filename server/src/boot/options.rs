@@ -27,6 +27,12 @@ pub(super) fn cells(config: &Config) -> CellOptions {
     }
 }
 
+/// The gateway, the network and the disk threads need the other half of the cores.
+pub(super) fn actor_threads(config: &Config) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if config.actors.threads == 0 { (cores / 2).clamp(1, 64) } else { config.actors.threads }
+}
+
 pub(super) fn node(config: &Config) -> NodeOptions {
     NodeOptions {
         store: store(config),
@@ -82,6 +88,7 @@ fn core(config: &Config) -> CoreOptions {
         log_memory: raft.log_memory.bytes(),
         down_after: config.pd.store_silent_after,
         report_interval: config.pd.region_heartbeat,
+        sleep_after: raft.sleep_after,
     }
 }
 
@@ -97,6 +104,7 @@ fn store(config: &Config) -> StoreOptions {
             check_health: Duration::from_secs(1),
             collect: Duration::from_secs(1),
         },
+        support: config.raft.support,
         policy: Policy {
             restarts: config.actors.restarts,
             window: config.actors.restart_window,
@@ -108,6 +116,7 @@ fn store(config: &Config) -> StoreOptions {
         orphan_after: election * 5,
         space_of,
         reserve_bytes: config.storage.reserve.bytes(),
+        apply_threads: actor_threads(config),
         read_threads: 2,
         txn_threads: 2,
         trust: config.gc.safe_point_trust,

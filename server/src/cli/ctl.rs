@@ -38,7 +38,7 @@ pub enum CtlCommand {
         /// Only actors of this kind, e.g. region_peer
         #[arg(long)]
         kind: Option<String>,
-        /// Only actors in this state: starting, running, backing_off, quarantined or stopped
+        /// Only actors in this state: starting, running, asleep, backing_off, quarantined or stopped
         #[arg(long)]
         state: Option<String>,
         /// Sort by depth, restarts, handled or max_wait, largest first

@@ -51,7 +51,8 @@ async fn ready(client: &reqwest::Client, url: &str) -> Result<(), String> {
 /// Prints URLs and the first commands to try.
 pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     let Some(first) = urls.first() else { return };
-    println!("\nTroupe is ready: {} nodes", urls.len());
+    let noun = if urls.len() == 1 { "node" } else { "nodes" };
+    println!("\nTroupe is ready: {} {noun}", urls.len());
     for (i, url) in urls.iter().enumerate() {
         println!("  node {}   {url}   (API: {url}/docs/   actors: {url}/v1/actors)", i + 1);
     }

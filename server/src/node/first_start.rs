@@ -8,11 +8,9 @@ use troupe_actors::replica::store::{self, StoreDisks};
 use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_storage::StorageError;
-use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
-use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
-use troupe_types::{
-    KeyRange, Merge, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId, codec,
-};
+use troupe_storage::engine::{Durability, KvEngine, WriteBatch};
+use troupe_storage::region_state::{StoreIdent, ident_row};
+use troupe_types::{KeyRange, Merge, Peer, PeerId, Region, RegionEpoch, SYSTEM_REGION, StoreId};
 
 /// Creates the system Region's first replica on `disks`, which become Store 1 of a new cluster.
 pub fn create_system_region(disks: &StoreDisks) -> Result<(), StorageError> {
@@ -46,6 +44,6 @@ pub fn joining_client(
 
 /// Durably writes a Store's identity.
 pub fn write_ident(engine: &dyn KvEngine, ident: &StoreIdent) -> Result<(), StorageError> {
-    let put = Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(ident).into());
+    let put = ident_row(ident);
     engine.write(WriteBatch { changes: vec![put] }, Durability::Synced)
 }

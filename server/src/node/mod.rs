@@ -167,7 +167,9 @@ fn start_store(
         env: env.clone(),
         store: data.ident.store,
         engine: engine.clone(),
-        worker: env.spawner.worker(&format!("s{}-snap", data.ident.store), 1),
+        worker: env
+            .spawner
+            .worker(&format!("s{}-snap", data.ident.store), parts.options.store.apply_threads),
         transport: parts.transport.clone(),
         folder: data.snapshot_folder.clone(),
         options: parts.options.snapshots,

@@ -52,6 +52,8 @@ impl Cluster {
     ) -> Result<Self, CliError> {
         let failed = |source| CliError::io("cannot start a cluster", source);
         let (control, log) = (folder.join("control.json"), folder.join("demo.log"));
+        // An earlier cluster in the same folder has left one.
+        let _ = fs::remove_file(&control);
         let output = File::create(&log).map_err(failed)?;
         let demo = Command::new(&program)
             .args(["demo", "--processes", "--nodes", &nodes.to_string()])
@@ -99,6 +101,11 @@ impl Cluster {
     /// Returns the nodes' process ids.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes().into_iter().map(|node| node.pid).collect()
+    }
+
+    /// Kills the node at `index` in [`Cluster::urls`].
+    pub fn kill_node(&self, index: usize) {
+        signal_process(self.nodes()[index].pid, libc::SIGKILL);
     }
 
     fn nodes(&self) -> Vec<Node> {

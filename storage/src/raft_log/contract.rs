@@ -68,6 +68,7 @@ pub(crate) fn append(log: &dyn RaftLog, indexes: RangeInclusive<u64>, term: u64)
         entries: entries(indexes, term),
         hard_state: is_new.then(|| hard_state(term, 5)),
         reset_to: is_new.then_some((LogIndex(5), Term(5))),
+        pledge: None,
     };
     log.append(batch(REGION, write)).unwrap();
 }
@@ -91,6 +92,7 @@ pub(crate) fn a_log_remembers_what_was_appended(log: &dyn RaftLog) {
         hard_state: hard_state(5, 5),
         truncated: (LogIndex(5), Term(5)),
         last_index: LogIndex(8),
+        pledge: None,
     };
     assert_eq!(state(log), expected);
     assert_eq!(read(log, 6, 9).unwrap(), entries(6..=8, 5));
@@ -173,6 +175,7 @@ pub(crate) fn a_reset_empties_the_log(log: &dyn RaftLog) {
         entries: entries(21..=22, 7),
         hard_state: None,
         reset_to: Some((LogIndex(20), Term(6))),
+        pledge: None,
     };
     log.append(batch(REGION, write)).unwrap();
     assert_eq!(state(log).hard_state, hard_state(5, 5), "a reset keeps the vote");
@@ -219,6 +222,7 @@ pub(crate) fn take_step(log: &dyn RaftLog, step: &Step, term: u64) {
                 entries: entries(first..=first + count - 1, term),
                 hard_state: Some(hard_state(term, start)),
                 reset_to: None,
+                pledge: None,
             };
             log.append(batch(REGION, write)).unwrap();
         }
@@ -229,6 +233,7 @@ pub(crate) fn take_step(log: &dyn RaftLog, step: &Step, term: u64) {
                 entries: entries(point + 1..=point + count, term),
                 hard_state: None,
                 reset_to: Some((LogIndex(point), Term(term))),
+                pledge: None,
             };
             log.append(batch(REGION, write)).unwrap();
         }

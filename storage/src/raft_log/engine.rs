@@ -1,9 +1,10 @@
 //! The raft-engine implementation of [`RaftLog`].
 //!
-//! Each Region is a raft-engine group with its entries and two values:
+//! Each Region is a raft-engine group with its entries and three values:
 //!
 //! ```text
 //! 'h'   HardState, protobuf
+//! 'p'   Pledge, if any
 //! 't'   truncation point, and whether the log is empty; see `span.rs`
 //! ```
 //! The first entry always directly follows the truncation point. A batch's changes to one Region go
@@ -12,7 +13,8 @@
 //! split into several blocks followed by one sync. Their order does not matter, and a crash may
 //! keep any of them: none has been acknowledged, and Regions are independent.
 //!
-//! Group 0 is not a Region; see [`EngineRaftLog::purge`].
+//! Group 0 is not a Region. It holds the Store's promises, the marker of [`EngineRaftLog::purge`],
+//! and the logs that have no entries (see `parked.rs`).
 use super::file_system::{AbortingFileSystem, DiskWatch};
 use super::synced::SyncedEnds;
 use super::{Cut, LogBatch, LogState, LogStats, RaftLog, RegionLogWrite, check_contiguous};
@@ -22,12 +24,14 @@ use cache::CacheOwner;
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, MessageExt, ReadableSize, RecoveryMode};
 use span::Span;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use troupe_types::{LogIndex, RegionId, Term};
+use troupe_types::{LogIndex, RegionId, Term, codec};
 
 mod cache;
+mod parked;
 mod span;
 
 const MIB: u64 = 1024 * 1024;
@@ -35,9 +39,11 @@ const MIB: u64 = 1024 * 1024;
 const BLOCK_BYTES: usize = 16 * 1024;
 const HARD_STATE_KEY: &[u8] = b"h";
 const TRUNCATED_KEY: &[u8] = b"t";
-/// The group that holds the purge marker. No Region has this id.
-const MARKER_GROUP: u64 = 0;
+const PLEDGE_KEY: &[u8] = b"p";
+/// The group for everything that is not in a Region's own. No Region has this id.
+const STORE_GROUP: u64 = 0;
 const MARKER_KEY: &[u8] = b"p";
+const PROMISES_KEY: &[u8] = b"s";
 
 /// Tunable raft-engine settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +114,8 @@ pub struct EngineRaftLog {
     batches: AtomicU64,
     entries: AtomicU64,
     lazy: Mutex<LazyWrites>,
+    /// Held by each append, so that no parked log gets a group while groups are dropped again.
+    appending: Mutex<()>,
 }
 
 /// Tracks unsynced writes, which must become durable before a purge acts on them.
@@ -117,6 +125,8 @@ struct LazyWrites {
     purging: bool,
     /// There has been an unsynced write since the last purge.
     unsynced: bool,
+    /// The last purge failed. raft-engine may then have forgotten which groups it has dropped.
+    has_failed: bool,
 }
 
 impl EngineRaftLog {
@@ -151,6 +161,7 @@ impl EngineRaftLog {
             batches: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             lazy: Mutex::default(),
+            appending: Mutex::default(),
         })
     }
 
@@ -167,38 +178,40 @@ impl EngineRaftLog {
         write: &RegionLogWrite,
     ) -> Result<(), StorageError> {
         let group = region.get();
-        let mut hard_state = write.hard_state.clone();
-        if let Some(point) = write.reset_to {
-            if let Some(known) = self.state(region)? {
-                // Cleaning a group drops its values too.
-                to.add_command(group, Command::Clean);
-                hard_state = hard_state.or(Some(known.hard_state));
-            }
-            Span::empty_at(point).with(&write.entries).put(to, region)?;
+        // A reset drops the group's values, and an empty log may be parked.
+        let live = self.own_span(region)?.filter(|it| write.reset_to.is_none() && !it.is_empty());
+        let known = if live.is_none() { self.state(region)? } else { None };
+        let start = write.reset_to.or(known.as_ref().map(|it| it.truncated));
+        let span = live.unwrap_or(Span::empty_at(start.unwrap_or_default()));
+        check_contiguous(region, (span.truncated.0, span.last), &write.entries);
+        if write.reset_to.is_some() && known.is_some() {
+            to.add_command(group, Command::Clean);
+        } else if let Some(stale) = self.engine.last_index(group).filter(|_| live.is_none()) {
+            to.add_command(group, Command::Compact { index: stale + 1 });
         }
-        if let Some(hard_state) = hard_state {
-            to.put_message(group, HARD_STATE_KEY.to_vec(), &hard_state)
+        if live.is_none() {
+            span.with(&write.entries).put(to, region)?;
+        }
+        let known = known.as_ref();
+        if let Some(hard_state) = write.hard_state.as_ref().or(known.map(|it| &it.hard_state)) {
+            to.put_message(group, HARD_STATE_KEY.to_vec(), hard_state)
                 .map_err(StorageError::Log)?;
         }
-        if write.entries.is_empty() {
-            return Ok(());
-        }
-        let span = match write.reset_to {
-            Some(point) => Span::empty_at(point),
-            None => self.span(region)?.unwrap_or_default(),
-        };
-        check_contiguous(region, (span.truncated.0, span.last), &write.entries);
-        if span.is_empty() && write.reset_to.is_none() {
-            if let Some(stale) = self.engine.last_index(group) {
-                to.add_command(group, Command::Compact { index: stale + 1 });
-            }
-            span.with(&write.entries).put(to, region)?;
+        if let Some(pledge) = write.pledge.or(known.and_then(|it| it.pledge)) {
+            to.put(group, PLEDGE_KEY.to_vec(), codec::encode(&pledge))
+                .map_err(StorageError::Log)?;
         }
         to.add_entries::<RaftEntry>(group, &write.entries).map_err(StorageError::Log)
     }
 
-    /// Returns the live part of the Region's log, or `None` if it has never had a start or entries.
-    fn span(&self, region: RegionId) -> Result<Option<Span>, StorageError> {
+    /// Returns the live entries of the Region's log, which may be parked.
+    fn span(&self, region: RegionId) -> Result<Span, StorageError> {
+        let LogState { truncated, last_index, .. } = self.state(region)?.unwrap_or_default();
+        Ok(Span { truncated, last: last_index })
+    }
+
+    /// Returns the live entries of the Region's own group, if it has a start or entries.
+    fn own_span(&self, region: RegionId) -> Result<Option<Span>, StorageError> {
         // A concurrent truncation stores the new start before it drops entries.
         let last = self.engine.last_index(region.get()).map(LogIndex);
         Span::read(region, self.engine.get(region.get(), TRUNCATED_KEY).as_deref(), last)
@@ -245,6 +258,33 @@ impl EngineRaftLog {
         self.lazy.lock().expect("invariant: a panic in the log aborts the process")
     }
 
+    fn appending(&self) -> MutexGuard<'_, ()> {
+        self.appending.lock().expect("invariant: a panic in the log aborts the process")
+    }
+
+    /// Returns the state in the Region's own group, if it has one.
+    fn own_state(&self, region: RegionId) -> Result<Option<LogState>, StorageError> {
+        let group = region.get();
+        let hard_state: Option<HardState> =
+            self.engine.get_message(group, HARD_STATE_KEY).map_err(StorageError::Log)?;
+        let pledge = self.engine.get(group, PLEDGE_KEY).map(|bytes| codec::decode(&bytes));
+        let pledge = pledge
+            .transpose()
+            .map_err(|source| StorageError::Corrupt { what: "pledge", source })?;
+        let span = self.own_span(region)?;
+        if hard_state.is_none() && span.is_none() {
+            return Ok(None);
+        }
+        let Span { truncated, last: last_index } = span.unwrap_or_default();
+        let hard_state = hard_state.unwrap_or_default();
+        Ok(Some(LogState { hard_state, pledge, truncated, last_index }))
+    }
+
+    fn has_own_group(&self, region: RegionId) -> bool {
+        let has = |key| self.engine.get(region.get(), key).is_some();
+        self.engine.last_index(region.get()).is_some() || has(HARD_STATE_KEY) || has(TRUNCATED_KEY)
+    }
+
     fn start_purge(&self) -> Result<bool, StorageError> {
         let mut lazy = self.lazy();
         if lazy.purging {
@@ -252,7 +292,7 @@ impl EngineRaftLog {
         }
         if lazy.unsynced {
             let mut marker = raft_engine::LogBatch::default();
-            marker.put(MARKER_GROUP, MARKER_KEY.to_vec(), Vec::new()).map_err(StorageError::Log)?;
+            marker.put(STORE_GROUP, MARKER_KEY.to_vec(), Vec::new()).map_err(StorageError::Log)?;
             self.write(marker, true)?;
             lazy.unsynced = false;
         }
@@ -274,6 +314,7 @@ fn survivable(error: raft_engine::Error) -> StorageError {
 
 impl RaftLog for EngineRaftLog {
     fn append(&self, batch: LogBatch) -> Result<(), StorageError> {
+        let _appending = self.appending();
         let (mut blocks, mut block) = (Vec::new(), raft_engine::LogBatch::default());
         let mut entries = 0;
         for (region, write) in &batch.regions {
@@ -291,23 +332,19 @@ impl RaftLog for EngineRaftLog {
     }
 
     fn state(&self, region: RegionId) -> Result<Option<LogState>, StorageError> {
-        let group = region.get();
-        let hard_state: Option<HardState> =
-            self.engine.get_message(group, HARD_STATE_KEY).map_err(StorageError::Log)?;
-        let span = self.span(region)?;
-        if hard_state.is_none() && span.is_none() {
-            return Ok(None);
+        // A replica may wake while its log is being parked. The group is then dropped at once, after
+        // the parked state is in place, so its values are complete if it still exists afterwards.
+        let own = self.own_state(region)?;
+        match own.is_some() && self.has_own_group(region) {
+            true => Ok(own),
+            false => self.parked_state(region),
         }
-        let Span { truncated, last: last_index } = span.unwrap_or_default();
-        Ok(Some(LogState { hard_state: hard_state.unwrap_or_default(), truncated, last_index }))
     }
 
     fn regions(&self) -> Vec<RegionId> {
-        let groups = self.engine.raft_groups().into_iter();
-        let mut regions: Vec<_> =
-            groups.filter(|group| *group != MARKER_GROUP).map(RegionId).collect();
-        regions.sort_unstable();
-        regions
+        let groups = self.engine.raft_groups().into_iter().filter(|group| *group != STORE_GROUP);
+        let all: BTreeSet<_> = groups.map(RegionId).chain(self.parked_regions()).collect();
+        all.into_iter().collect()
     }
 
     fn entries(
@@ -322,7 +359,7 @@ impl RaftLog for EngineRaftLog {
             return Ok(found);
         }
         let last = LogIndex(high.get() - 1);
-        let span = self.span(region)?.unwrap_or_default();
+        let span = self.span(region)?;
         if low <= span.truncated.0 {
             return Err(StorageError::Compacted { first: span.truncated.0.next() });
         }
@@ -336,7 +373,7 @@ impl RaftLog for EngineRaftLog {
         match fetched {
             Ok(0) | Err(raft_engine::Error::EntryCompacted | raft_engine::Error::EntryNotFound) => {
                 // The log has just changed.
-                self.span(region)?.unwrap_or_default().check(low)?;
+                self.span(region)?.check(low)?;
                 Err(StorageError::Unavailable { index: last })
             }
             Ok(_) => Ok(found),
@@ -348,7 +385,7 @@ impl RaftLog for EngineRaftLog {
         let read = || self.engine.get_entry::<RaftEntry>(region.get(), index.get());
         let entry = self.cache.run(read).map_err(StorageError::Log)?;
         // Read second, since the entry may be truncated at any moment.
-        let span = self.span(region)?.unwrap_or_default();
+        let span = self.span(region)?;
         if span.truncated.0 == index {
             return Ok(span.truncated.1);
         }
@@ -359,11 +396,13 @@ impl RaftLog for EngineRaftLog {
     fn compact(&self, cuts: &[Cut]) -> Result<(), StorageError> {
         let mut batch = raft_engine::LogBatch::with_capacity(2 * cuts.len());
         for (region, point) in cuts {
-            let Some(known) = self.state(*region)? else { continue };
+            let Some(known) = self.own_state(*region)? else { continue };
             if point.0 > known.last_index {
                 return Err(StorageError::Unavailable { index: point.0 });
             }
-            if point.0 > known.truncated.0 {
+            if point.0 == known.last_index && point.0 > LogIndex(0) {
+                parked::park(&mut batch, *region, LogState { truncated: *point, ..known })?;
+            } else if point.0 > known.truncated.0 {
                 Span { truncated: *point, last: known.last_index }.put(&mut batch, *region)?;
                 let index = point.0.next().get();
                 batch.add_command(region.get(), Command::Compact { index });
@@ -380,6 +419,7 @@ impl RaftLog for EngineRaftLog {
             return Ok(());
         }
         let mut batch = raft_engine::LogBatch::with_capacity(1);
+        batch.delete(STORE_GROUP, parked::key(region));
         batch.add_command(region.get(), Command::Clean);
         self.write_lazily(batch)
     }
@@ -388,6 +428,9 @@ impl RaftLog for EngineRaftLog {
     /// compaction whose entries were already freed. To prevent that, this first syncs by writing a
     /// marker (an empty batch would not be synced), and compactions during the purge are synced.
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError> {
+        if self.lazy().has_failed {
+            self.drop_parked_groups()?;
+        }
         if !self.start_purge()? {
             return Ok(Vec::new());
         }
@@ -395,10 +438,24 @@ impl RaftLog for EngineRaftLog {
             let _call = StorageCall::enter();
             self.engine.purge_expired_files()
         });
-        self.lazy().purging = false;
+        let mut lazy = self.lazy();
+        (lazy.purging, lazy.has_failed) = (false, purged.is_err());
+        drop(lazy);
         let heavy = purged.map_err(survivable)?;
         let last = |group| Some((RegionId(group), LogIndex(self.engine.last_index(group)?)));
         Ok(heavy.into_iter().filter_map(last).collect())
+    }
+
+    fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {
+        let mut batch = raft_engine::LogBatch::with_capacity(1);
+        batch
+            .put(STORE_GROUP, PROMISES_KEY.to_vec(), record.to_vec())
+            .map_err(StorageError::Log)?;
+        self.write(batch, true)
+    }
+
+    fn promises(&self) -> Option<Vec<u8>> {
+        self.engine.get(STORE_GROUP, PROMISES_KEY)
     }
 
     fn figures(&self) -> LogStats {

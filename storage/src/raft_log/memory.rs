@@ -9,6 +9,7 @@ use protobuf::Message;
 use raft::eraftpb::{Entry, HardState};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
+use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, RegionId, Term};
 
 /// An in-memory [`RaftLog`] that can simulate crashes and I/O failures.
@@ -36,16 +37,19 @@ enum Change {
     Append(LogBatch),
     Compact(Vec<Cut>),
     Remove(RegionId),
+    Promises(Vec<u8>),
 }
 
 #[derive(Clone, Default)]
 struct Image {
     regions: BTreeMap<RegionId, RegionLog>,
+    promises: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Default)]
 struct RegionLog {
     hard_state: HardState,
+    pledge: Option<Pledge>,
     truncated: (LogIndex, Term),
     /// Contiguous, starting right after the truncation point.
     entries: Vec<Entry>,
@@ -83,6 +87,7 @@ impl RegionLog {
         if let Some(hard_state) = &write.hard_state {
             self.hard_state = hard_state.clone();
         }
+        self.pledge = write.pledge.or(self.pledge);
         if let Some(first) = write.entries.first() {
             let kept = first.index - self.truncated.0.next().get();
             self.entries
@@ -116,6 +121,7 @@ impl Image {
             Change::Remove(region) => {
                 self.regions.remove(region);
             }
+            Change::Promises(record) => self.promises = Some(record.clone()),
         }
     }
 
@@ -135,6 +141,13 @@ impl State {
         for change in std::mem::take(&mut self.last) {
             self.durable.apply(&change);
         }
+    }
+
+    fn sync(&mut self, change: Change) {
+        self.now.apply(&change);
+        self.settle();
+        self.last = std::mem::take(&mut self.lazy);
+        self.last.push(change);
     }
 
     fn lazily(&mut self, change: Change) {
@@ -203,11 +216,7 @@ impl RaftLog for MemoryRaftLog {
             let bytes: u32 = write.entries.iter().map(Message::compute_size).sum();
             state.figures.bytes_written += u64::from(bytes);
         }
-        let change = Change::Append(batch);
-        state.now.apply(&change);
-        state.settle();
-        state.last = std::mem::take(&mut state.lazy);
-        state.last.push(change);
+        state.sync(Change::Append(batch));
         Ok(())
     }
 
@@ -215,6 +224,7 @@ impl RaftLog for MemoryRaftLog {
         let state = self.state();
         Ok(state.now.regions.get(&region).map(|log| LogState {
             hard_state: log.hard_state.clone(),
+            pledge: log.pledge,
             truncated: log.truncated,
             last_index: log.last_index(),
         }))
@@ -282,6 +292,20 @@ impl RaftLog for MemoryRaftLog {
 
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError> {
         Ok(Vec::new())
+    }
+
+    fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {
+        let mut state = self.state();
+        if state.disk_full {
+            return Err(StorageError::DiskFull);
+        }
+        state.figures.syncs += 1;
+        state.sync(Change::Promises(record.to_vec()));
+        Ok(())
+    }
+
+    fn promises(&self) -> Option<Vec<u8>> {
+        self.state().now.promises.clone()
     }
 
     fn figures(&self) -> LogStats {

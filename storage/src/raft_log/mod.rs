@@ -4,6 +4,7 @@
 //! failed sync is never returned or retried: it aborts the process (see [`crate::failure`]).
 use crate::error::StorageError;
 use raft::eraftpb::{Entry, HardState};
+use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, RegionId, Term};
 
 pub mod engine;
@@ -20,6 +21,8 @@ pub struct RegionLogWrite {
     /// Entries to append. They replace all existing entries from their first index onwards.
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
+    /// Replaces the stored pledge.
+    pub pledge: Option<Pledge>,
     /// Empties the log and restarts it after this point, because a snapshot was accepted. Takes
     /// effect before `entries` are appended.
     pub reset_to: Option<(LogIndex, Term)>,
@@ -40,6 +43,8 @@ pub type Cut = (RegionId, (LogIndex, Term));
 pub struct LogState {
     /// Term, vote and commit index.
     pub hard_state: HardState,
+    /// The latest pledge. It may have ended since, which is not recorded.
+    pub pledge: Option<Pledge>,
     /// The truncation point: the last entry that has been removed.
     pub truncated: (LogIndex, Term),
     /// Equals the truncation point if the log is empty.
@@ -91,7 +96,8 @@ pub trait RaftLog: Send + Sync + 'static {
     /// any of the entries is past the end of its log.
     fn compact(&self, cuts: &[Cut]) -> Result<(), StorageError>;
 
-    /// Removes the log of a destroyed replica. Lazy, like [`RaftLog::compact`].
+    /// Removes the log of a destroyed replica. Lazy, like [`RaftLog::compact`]. A log that had no
+    /// entries may even return after a later sync, so a Store removes such logs again when it starts.
     ///
     /// # Errors
     /// See [`RaftLog::append`].
@@ -104,6 +110,16 @@ pub trait RaftLog: Send + Sync + 'static {
     /// # Errors
     /// See [`RaftLog::append`].
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError>;
+
+    /// Durably replaces the record of the support that the Store has promised to others. It is kept
+    /// with the votes and pledges, so that one is never lost without the others.
+    ///
+    /// # Errors
+    /// See [`RaftLog::append`].
+    fn save_promises(&self, record: &[u8]) -> Result<(), StorageError>;
+
+    /// Returns the record that was saved last, if any.
+    fn promises(&self) -> Option<Vec<u8>>;
 
     /// Returns the I/O statistics since the log was opened.
     fn figures(&self) -> LogStats;

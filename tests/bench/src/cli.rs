@@ -23,6 +23,8 @@ pub enum Command {
     Run(Box<RunArgs>),
     /// Measure a load before, while and after its only Region splits into eight
     Split(SplitArgs),
+    /// Measure what idle Regions cost, and how fast they wake, fail over and restart
+    Idle(IdleArgs),
     /// Compare two results, and fail if a metric has regressed beyond noise
     Compare {
         /// Baseline result file
@@ -98,6 +100,9 @@ pub struct RunArgs {
     /// Number of Regions in each of Troupe's two key spaces
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub regions: u32,
+    /// Set a configuration key on every Troupe node; may be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub set: Vec<String>,
     /// Parent directory for the servers' temporary data
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
@@ -145,6 +150,26 @@ pub struct SplitArgs {
     /// Duration of each measurement
     #[arg(long, default_value = "8s", value_parser = humantime::parse_duration)]
     pub duration: Duration,
+    /// Parent directory for the servers' temporary data
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// Measure what idle Regions cost, and how fast they wake, fail over and restart.
+#[derive(Clone, Debug, Args)]
+pub struct IdleArgs {
+    /// Number of Regions, in both key spaces together
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1000..=200_000))]
+    pub regions: u32,
+    /// Number of nodes; a failover needs three
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub nodes: u32,
+    /// How long to measure the idle cluster
+    #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
+    pub duration: Duration,
+    /// Set a configuration key on every node; may be repeated
+    #[arg(long, value_name = "SECTION.KEY=VALUE")]
+    pub set: Vec<String>,
     /// Parent directory for the servers' temporary data
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

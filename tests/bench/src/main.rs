@@ -15,6 +15,7 @@
 //! | `machine.rs`, `result.rs` | the result file, and details of the machine |
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
+//! | `idle.rs` | the cost of many idle Regions, and how fast they wake |
 //! | `table.rs`, `progress.rs` | terminal output |
 //! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
 //! | `echo/` | the server that the load generator is measured against |
@@ -32,6 +33,7 @@ mod etcd;
 mod fill;
 mod groups;
 mod http;
+mod idle;
 mod ledger;
 mod load;
 mod machine;
@@ -76,6 +78,9 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Run(args) => in_runtime(run_matrix(&args, cli.output)),
         Command::Split(args) => {
             in_runtime(until_stopped(split::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Idle(args) => {
+            in_runtime(until_stopped(idle::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
         }
         Command::Compare { before, after } => {
             compare::run(&before, &after, cli.output).map(|()| ExitCode::SUCCESS)

@@ -36,6 +36,15 @@ impl Regions {
         (0..keys.count()).map(region).collect()
     }
 
+    /// Returns a raw key in each Region but the first, and the server that leads it.
+    pub fn raw_starts(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        let space = raw_key(0, b"");
+        let starts = self.0.iter().map(|(start, server)| (start, usize::from(*server)));
+        starts
+            .filter_map(move |(start, server)| Some((start.strip_prefix(&space[..])?, server)))
+            .filter(|(key, _)| !key.is_empty())
+    }
+
     fn servers(&self, space: Space, keys: &Keys) -> Vec<u16> {
         let server = |region: u32| self.0.get(region as usize).map_or(0, |(_, server)| *server);
         self.of(space, keys).into_iter().map(server).collect()

@@ -60,7 +60,7 @@ struct Row {
 /// Fails if a request fails, a write is lost, or the splits outlast their measurement.
 pub async fn run(args: &SplitArgs, format: OutputFormat) -> Result<(), CliError> {
     let folder = matrix::folder(&args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
-    let servers = Servers::troupe(1, folder.path()).await?;
+    let servers = Servers::troupe((3, 1), &[], folder.path()).await?;
     let measured = measure_all(args, &servers).await;
     servers.stop().await;
     let rows = measured?;

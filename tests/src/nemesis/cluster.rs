@@ -42,6 +42,8 @@ impl Plan {
         let mut config = Config::default().fast_clock().fixed_regions();
         config.storage.block_cache = ByteSize::mib(32);
         config.http.workers = 1;
+        // The simulator has one thread, so races between actor threads can only show up here.
+        config.actors.threads = 2;
         Self { troupe, folder, nodes, regions, config, has_proxies: true }
     }
 }

@@ -258,6 +258,14 @@ impl RaftLog for Mounted {
         self.disk.log.purge()
     }
 
+    fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {
+        self.write("promises", || self.disk.log.save_promises(record))
+    }
+
+    fn promises(&self) -> Option<Vec<u8>> {
+        self.disk.log.promises()
+    }
+
     fn figures(&self) -> LogStats {
         self.disk.log.figures()
     }

@@ -12,7 +12,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::runtime::env::{CellOptions, Env, Faults, Job, Rng, Rngs, Spawner, Worker};
+use troupe_actors::runtime::env::{
+    CellOptions, Env, EnvParts, Faults, Job, Rng, Rngs, Spawner, Worker,
+};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::registry::Registry;
 use troupe_actors::runtime::trace::TraceRing;
@@ -52,7 +54,7 @@ pub fn sim_env(parts: LifeParts) -> Env {
     let spawner = Arc::new(SimSpawner { gate, clock: clock.clone(), pace, holds });
     let traces = Arc::new(TraceRing::new(TRACE_SPANS, rngs.rng("traces").next_u64()));
     let registry = Arc::new(Registry::new());
-    Env { clock, rngs, spawner, registry, traces, faults, cells, power }
+    EnvParts { clock, rngs, spawner, registry, traces, faults, cells, power }.into()
 }
 
 /// How long jobs take.

@@ -49,6 +49,8 @@ pub enum Fault {
     FullDisk(NodeId, Duration),
     /// Disk writes are delayed by up to the first duration. The fault lasts for the second.
     SlowDisk(NodeId, Duration, Duration),
+    /// Syncs of the Raft log hang for this long.
+    StuckDisk(NodeId, Duration),
     /// A node's clock and timers drift by this many parts per million.
     Drift(NodeId, i64),
     /// A monotonic clock freezes for this duration, then resumes from the same reading.
@@ -94,6 +96,7 @@ impl Fault {
             Self::CorruptSnapshot(_) => "disk: file of a snapshot lost",
             Self::FullDisk(..) => "disk: full",
             Self::SlowDisk(..) => "disk: slow",
+            Self::StuckDisk(..) => "disk: stuck",
             Self::Drift(..) => "clock: pace",
             Self::Freeze(..) => "clock: monotonic stands still",
             Self::Step(..) => "clock: wall steps",
@@ -151,6 +154,7 @@ impl fmt::Display for Fault {
                 write!(f, "the next snapshot that node {node} receives loses a file")
             }
             Self::FullDisk(node, time) => write!(f, "the disk of node {node} is full for {time:?}"),
+            Self::StuckDisk(node, time) => write!(f, "the log of node {node} hangs for {time:?}"),
             Self::SlowDisk(node, extra, time) => {
                 write!(f, "writes on node {node} take up to {extra:?} longer, for {time:?}")
             }
@@ -198,6 +202,7 @@ pub enum Kind {
     CorruptSnapshot,
     FullDisk,
     SlowDisk,
+    StuckDisk,
     Drift,
     Freeze,
     Step,
@@ -210,7 +215,7 @@ pub enum Kind {
 }
 
 /// All kinds and their default weights.
-const KINDS: [(Kind, u64); 27] = [
+const KINDS: [(Kind, u64); 28] = [
     (Kind::Isolate, 10),
     (Kind::Split, 6),
     (Kind::Bridge, 4),
@@ -229,6 +234,7 @@ const KINDS: [(Kind, u64); 27] = [
     (Kind::CorruptSnapshot, 4),
     (Kind::FullDisk, 4),
     (Kind::SlowDisk, 5),
+    (Kind::StuckDisk, 4),
     (Kind::Drift, 4),
     (Kind::Freeze, 4),
     (Kind::Step, 4),
@@ -329,6 +335,7 @@ impl Draw {
             Kind::CorruptSnapshot => Fault::CorruptSnapshot(node),
             Kind::FullDisk => Fault::FullDisk(node, seconds(rng, 5)),
             Kind::SlowDisk => Fault::SlowDisk(node, leases(rng, 0, 2), seconds(rng, 5)),
+            Kind::StuckDisk => Fault::StuckDisk(node, seconds(rng, 8)),
             Kind::Drift => Fault::Drift(node, signed(rng, world.plan.drift_ppm)),
             Kind::Freeze if !world.plan.has_freezes() => return None,
             Kind::Freeze => Fault::Freeze(node, millis(rng.between(FREEZE_MS.0, FREEZE_MS.1))),

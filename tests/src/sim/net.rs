@@ -62,6 +62,7 @@ pub struct NetFaultCounts {
 /// A directed link: (sender, receiver).
 pub type Link = (NodeId, NodeId);
 
+#[expect(clippy::large_enum_variant, reason = "most packets are Raft messages")]
 pub(super) enum Load {
     Raft {
         store: StoreId,

@@ -70,6 +70,8 @@ pub struct SimNode {
     pub failed_starts: u32,
     /// Whether a restart is already scheduled.
     pub is_start_planned: bool,
+    /// Whether the node runs a build without support between Stores.
+    pub is_outdated: bool,
     /// `None` while the node is down.
     pub life: Option<Life>,
 }
@@ -98,6 +100,7 @@ impl SimNode {
             starts: 0,
             failed_starts: 0,
             is_start_planned: false,
+            is_outdated: plan.outdated.contains(&id),
             life: None,
         }
     }
@@ -204,6 +207,8 @@ impl SimNode {
     pub fn start(&mut self) {
         assert!(self.life.is_none(), "node {} is already up", self.id);
         self.starts += 1;
+        // Some restarts are upgrades.
+        self.is_outdated &= self.starts < 3;
         let gate = self.gate();
         let born = gate.within(|| catch_unwind(AssertUnwindSafe(|| self.boot(&gate))));
         match born {
@@ -232,7 +237,7 @@ impl SimNode {
             transport: self.transport(&env),
             directory: self.directory.clone(),
             seeds: self.seeds(),
-            options: self.plan.node(),
+            options: self.plan.node(self.is_outdated),
         };
         let node = Node::start(&parts).expect("the replicas and snapshots can be listed");
         let end = Endpoint {

@@ -27,6 +27,9 @@ pub const ELECTION_TICKS: u64 = 10;
 /// Length of a leader's lease.
 pub const LEASE: Duration = Duration::from_millis(800);
 
+/// How long support lasts.
+pub const SUPPORT: Duration = Duration::from_secs(1);
+
 /// Downtime after which PD replaces a replica, in worlds that can lose replicas permanently.
 const REPLACE_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How long a Store trusts the last safe point it received: a few heartbeat intervals.
@@ -119,6 +122,12 @@ pub struct Plan {
     /// Whether disks occasionally run low on space.
     pub has_full_disks: bool,
     pub reshaping: Reshaping,
+    /// How long a replica must be idle before it sleeps.
+    pub sleep_after: Duration,
+    /// Number of lanes in which a Store applies entries.
+    pub apply_threads: usize,
+    /// The nodes that run a build without support between Stores.
+    pub outdated: Vec<NodeId>,
 }
 
 impl Plan {
@@ -156,6 +165,9 @@ impl Plan {
             keep_received: SnapshotOptions::default().keep_received,
             has_full_disks: false,
             reshaping: Reshaping::NONE,
+            sleep_after: millis(300),
+            apply_threads: 1,
+            outdated: Vec::new(),
         }
     }
 
@@ -196,6 +208,9 @@ impl Plan {
             ),
             reshaping: Reshaping::draw(rng),
             check_interval: Duration::from_secs(one_of(rng, &[3, 10, 30])),
+            sleep_after: one_of(rng, &[plain.sleep_after, Duration::ZERO, millis(2_000)]),
+            outdated: (1..=one_of(rng, &[0, 0, 0, 0, 0, 1, 2, 3])).map(NodeId).collect(),
+            apply_threads: one_of(rng, &[1, 3]),
             ..plain
         }
     }
@@ -228,9 +243,12 @@ impl Plan {
         }
     }
 
-    pub(super) fn node(&self) -> NodeOptions {
+    pub(super) fn node(&self, is_outdated: bool) -> NodeOptions {
         NodeOptions {
-            store: self.store(),
+            store: StoreOptions {
+                support: if is_outdated { Duration::ZERO } else { SUPPORT },
+                ..self.store()
+            },
             snapshots: self.snapshots(),
             pd: self.pd(),
             sessions: SessionOptions {
@@ -265,8 +283,10 @@ impl Plan {
         }
     }
 
-    fn store(&self) -> StoreOptions {
-        let core = CoreOptions {
+    /// Returns the options of a replica.
+    #[must_use]
+    pub fn core(&self) -> CoreOptions {
+        CoreOptions {
             tick: TICK,
             heartbeat_ticks: 2,
             election_ticks: ELECTION_TICKS,
@@ -284,7 +304,11 @@ impl Plan {
             log_memory: self.log_memory,
             down_after: Duration::from_secs(30),
             report_interval: Duration::from_secs(5),
-        };
+            sleep_after: self.sleep_after,
+        }
+    }
+
+    fn store(&self) -> StoreOptions {
         let times = ChoreTimes {
             tick: TICK,
             heartbeat: Duration::from_secs(1),
@@ -294,8 +318,9 @@ impl Plan {
             collect: millis(500),
         };
         StoreOptions {
-            core,
+            core: self.core(),
             times,
+            support: SUPPORT,
             policy: Policy {
                 restarts: self.restarts,
                 backoff_min: self.restart_after,
@@ -306,6 +331,7 @@ impl Plan {
             orphan_after: TICK * 50,
             space_of: self.space_of,
             reserve_bytes: self.reserve_bytes,
+            apply_threads: self.apply_threads,
             read_threads: 1,
             txn_threads: 1,
             trust: TRUST,
@@ -343,7 +369,7 @@ const DRIFT_WITH_FREEZES_PPM: u64 = 15_000;
 /// loses less than 10 % of the time between two votes.
 pub const FREEZE_MS: (u64, u64) = (5, 40);
 
-pub(super) fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
+pub(crate) fn one_of<T: Copy>(rng: &mut dyn Rng, choices: &[T]) -> T {
     choices[usize::try_from(rng.between(0, choices.len() as u64)).unwrap()]
 }
 

@@ -189,6 +189,12 @@ impl FaultInjector {
                     world.with_node(node, |node| node.disk.slow_ms.store(0, Ordering::Relaxed));
                 });
             }
+            Fault::StuckDisk(node, time) => {
+                world.with_node(node, |node| node.holds.hold("log"));
+                self.later(time, move |world| {
+                    world.with_node(node, |node| node.holds.release("log"))
+                });
+            }
             Fault::Drift(node, ppm) => world.with_node(node, |node| node.clock.set_drift(ppm)),
             Fault::Freeze(node, time) => return self.freeze(node, time),
             Fault::Step(node, ms) => world.with_node(node, |node| node.clock.step_unix(ms)),

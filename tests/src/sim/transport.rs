@@ -25,6 +25,7 @@ use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
 use troupe_types::pd::{PdRequest, PdResult, snapshot_fits};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
+use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::{Moment, NodeId, PeerId, StoreId, Term, TraceTags, codec};
 
 /// The parts of a running node that handle incoming traffic.
@@ -183,6 +184,18 @@ impl Transport for SimTransport {
             let trace_header = TraceHeader::new(&self.env, self.node, tags.clone());
             self.net.send_raft((self.node, home), to, envelope, trace_header);
         }
+    }
+
+    fn ask_support(
+        &self,
+        to: StoreId,
+        request: SupportRequest,
+        deadline: Moment,
+    ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>> {
+        let what = "request for support".to_owned();
+        self.call(self.net.home(to), what, self.patience(deadline), move |end| async move {
+            end.stores.answer_support(to, request).await.map_err(|_| broken("the Store is busy"))
+        })
     }
 
     fn send_snapshot(
@@ -409,6 +422,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::LockWaits => "lock-waits",
         RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
+        RegionBody::StoreLocks { .. } => "store-locks",
     };
     let crc = crc32c::crc32c(&codec::encode(request));
     let (region, store) = (request.target.region, request.store);

@@ -301,7 +301,7 @@ impl World {
             for (region, handle) in life.store.router.list() {
                 let led = handle.view.delegate().filter(|_| handle.view.leads(node.clock.now()));
                 if let Some(delegate) = led {
-                    shapes.insert(region, delegate.region.clone());
+                    shapes.insert(region, Region::clone(&delegate.region));
                 }
             }
         }
@@ -322,7 +322,7 @@ impl World {
         let delegates = handles.filter_map(|(_, handle)| handle.view.delegate());
         let wanted = delegates.filter(|d| !d.region.peers.is_empty() && is_wanted(&d.region));
         let newest = wanted.max_by_key(|d| (d.region.epoch.version, d.region.epoch.conf_ver));
-        newest.map(|delegate| delegate.region.clone())
+        newest.map(|delegate| Region::clone(&delegate.region))
     }
 
     /// Returns the nodes that repeatedly fail to start.

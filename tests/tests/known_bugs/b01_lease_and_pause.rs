@@ -115,7 +115,7 @@ fn a_lease_read_fails_if_the_lease_expires_between_checks() {
     };
     let view = RegionView::default();
     view.publish(Delegate {
-        region,
+        region: region.into(),
         term: Term(6),
         leader: Some(me),
         may_serve: true,

@@ -145,7 +145,7 @@ fn the_crate_confirms_nothing_when_the_context_is_fresh() {
 }
 
 #[test]
-fn a_deposed_leader_confirms_no_later_read() {
+pub fn a_deposed_leader_confirms_no_later_read() {
     in_cluster(plan(1_401), |cluster| async move {
         let net = &cluster.world.net;
         let region = cluster.region_of(KEY).await;
@@ -171,7 +171,9 @@ fn a_deposed_leader_confirms_no_later_read() {
         // deposed. The delayed response still matches its term.
         cluster.world.with_node(old, |node| node.clock.freeze(10 * SECOND));
         let alone = net.add_filter(isolates(old));
+        cluster.cut_off(old);
         let new = cluster.wait_for_other_leader(region, old).await;
+        net.heal();
         assert!(cluster.write_at(new, region, (KEY, 2)).await.is_ok());
         assert!(
             cluster.status(old, region).await.leader.is_some_and(|l| l.store.get() == old.get())

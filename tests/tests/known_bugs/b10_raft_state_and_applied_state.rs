@@ -89,6 +89,7 @@ fn run_until(engine: &Arc<dyn KvEngine>, log: &Arc<dyn RaftLog>, end: End) {
             entries: vec![entry_at(index)],
             hard_state: Some(hard_state),
             reset_to: None,
+            pledge: None,
         };
         log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
         if end == End::Logged(index) {

@@ -44,7 +44,10 @@ fn a_child_whose_split_was_undone_keeps_its_log_and_vote() {
             cluster.until("the child to start", SECOND, runs).await;
             assert_eq!(cluster.status(alone, child).await.last_index, before.last_index);
             let after = log.state(child).unwrap().unwrap().hard_state;
-            assert_eq!((after.term, after.vote), (before.hard_state.term, before.hard_state.vote));
+            let (term, vote) = (before.hard_state.term, before.hard_state.vote);
+            // A former leader campaigns at once, and so votes for itself again.
+            let has_led = before.pledge.is_some_and(|it| it.leader == cluster.peer(alone, child));
+            assert_eq!((after.term, after.vote), (term + u64::from(has_led), vote));
             cluster.others(alone).into_iter().for_each(|node| world.start(node));
             cluster.converge().await;
             assert_eq!(cluster.get(alone, RIGHT, READ).await.unwrap(), 1);

@@ -5,7 +5,7 @@
 //! follows a gap. An entry persisted then makes the log start beyond the applied data.
 //!
 //! The first tests give a replica's core entries and a snapshot in one batch, in both orders. The
-//! last one blocks a node's apply thread at that point while the leader continues, and crashes the
+//! last one blocks a node's installer at that point while the leader continues, and crashes the
 //! node in half of the runs.
 use super::cluster::{KEY, SECOND, in_cluster, millis, plan, sleep};
 use super::one_replica::{TestReplica, applies, entry, message, persists, region, sends, voter};
@@ -16,6 +16,7 @@ use troupe_actors::replica::region_peer::core::{ApplyOutcome, Input, Output};
 use troupe_storage::region_state::{ReplicaState, read_apply_state, read_replica_state};
 use troupe_types::key::raw_key;
 use troupe_types::raft_message::{DiskRoom, SnapshotManifest};
+use troupe_types::support::PledgeNote;
 use troupe_types::{LogIndex, RegionEpoch, Term, WriteCommand};
 
 /// Index and term of the snapshot.
@@ -42,7 +43,8 @@ fn raft(message: Message) -> Input<u64> {
         epoch: RegionEpoch::INITIAL,
         is_halted: false,
         room: DiskRoom::PLENTY,
-        message,
+        message: Box::new(message),
+        note: PledgeNote::None,
     }
 }
 
@@ -158,7 +160,7 @@ fn catch_up(seed: u64, crashes: bool) {
         assert!(first > logged.last_index.next(), "the replica must need a snapshot: {first}");
 
         let holds = cluster.world.with_node(slow, |node| node.holds.clone());
-        holds.hold("apply");
+        holds.hold("install");
         cluster.world.net.heal();
         let accepted = || cluster.probe(slow, region).view.delegate().is_some();
         cluster.until("the replica to be running", SECOND, accepted).await;
@@ -176,7 +178,7 @@ fn catch_up(seed: u64, crashes: bool) {
         if crashes {
             cluster.world.crash(slow, 0);
         }
-        holds.release("apply");
+        holds.release("install");
         if crashes {
             cluster.world.start(slow);
         }

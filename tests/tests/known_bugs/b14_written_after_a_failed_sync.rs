@@ -40,6 +40,7 @@ fn write(round: u64) -> RegionLogWrite {
         entries: vec![entry],
         hard_state: Some(HardState { term: 6, commit: index - 1, ..HardState::default() }),
         reset_to: (round == 1).then_some((LogIndex(5), Term(5))),
+        pledge: None,
     }
 }
 

@@ -8,6 +8,7 @@ use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::command::EntryPayload;
 use troupe_types::raft_message::DiskRoom;
+use troupe_types::support::PledgeNote;
 use troupe_types::{
     KeyRange, Merge, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, RegionEpoch,
     RegionId, StoreId, WriteCommand, codec,
@@ -35,6 +36,7 @@ fn options() -> CoreOptions {
         log_memory: 1 << 20,
         down_after: Duration::from_secs(30),
         report_interval: Duration::from_secs(60),
+        sleep_after: Duration::MAX,
     }
 }
 
@@ -96,6 +98,7 @@ impl TestReplica {
             last_index: applied,
             applied,
             applied_term,
+            pledge: None,
         };
         let core = RegionCore::new(options(), voter(1), &state, log.clone(), (now, 1)).unwrap();
         Self { core, log, now }
@@ -115,7 +118,8 @@ impl TestReplica {
             epoch,
             is_halted: false,
             room: DiskRoom::PLENTY,
-            message,
+            message: Box::new(message),
+            note: PledgeNote::None,
         })
     }
 

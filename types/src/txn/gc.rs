@@ -4,7 +4,44 @@
 //! first, and reads and writes below it are rejected. Once every Store knows it and no locks remain
 //! below it, the *GC safe point* follows, and versions shadowed at that point are removed.
 use crate::ids::{Timestamp, UnixMillis};
+use crate::key::KeyRange;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// A fingerprint of any number of key ranges that shows whether they leave a gap.
+///
+/// Each range adds a hash of its end and subtracts a hash of its start, so the boundary between two
+/// neighbours cancels out. A sum can therefore equal the fingerprint of a single range only if some
+/// of its ranges lead, one after the other, from that range's start to its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage(u128);
+
+impl Coverage {
+    /// Returns the fingerprint of the part of `range` that lies in the transactional space.
+    #[must_use]
+    pub fn of(range: &KeyRange) -> Self {
+        let Some(part) = range.intersect(&KeyRange::txn_space()) else { return Self::default() };
+        Self(xxh3_128(&part.end).wrapping_sub(xxh3_128(&part.start)))
+    }
+
+    /// Returns whether the ranges cover the transactional space.
+    #[must_use]
+    pub fn is_complete(self) -> bool {
+        self == Self::of(&KeyRange::txn_space())
+    }
+}
+
+impl std::ops::AddAssign for Coverage {
+    fn add_assign(&mut self, other: Self) {
+        self.0 = self.0.wrapping_add(other.0);
+    }
+}
+
+impl std::ops::SubAssign for Coverage {
+    fn sub_assign(&mut self, other: Self) {
+        self.0 = self.0.wrapping_sub(other.0);
+    }
+}
 
 /// Holds back garbage collection for a service: reads at or above `ts` stay valid until it expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,3 +117,6 @@ pub struct GcRound {
     /// The error from the last failed round. Cleared when a round completes.
     pub last_error: Option<String>,
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,7 +13,7 @@
 //!
 //!   now − lifetime, or the lowest barrier ─► AdvanceTxnSafePoint(S) ─► durable in PD
 //!   wait until every Store's cached safe point has expired     (store/safe_point.rs)
-//!   in each Region, resolve transactions that began below S    (RegionBody::LastLocks)
+//!   resolve transactions that began below S                    (store/serve/last_locks.rs)
 //!   AdvanceGcSafePoint(S) ─► Stores remove old versions        (store/collector.rs)
 //!   delete expired values transactionally, covering part of the key space each round
 //! ```

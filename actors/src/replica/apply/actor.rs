@@ -11,7 +11,7 @@ use crate::replica::router::Router;
 use crate::replica::snapshot::folders::{self, FoldersInUse, Hold};
 use crate::replica::store::StoreMessage;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
-use crate::runtime::env::{Worker, essential};
+use crate::runtime::env::{Worker, essential, spread};
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +49,10 @@ pub struct Install {
 pub struct ApplyParts {
     pub executor: Executor,
     pub engine: Arc<dyn KvEngine>,
-    /// Runs the executor. Must be single-threaded.
+    /// Runs the executor.
     pub thread: Arc<dyn Worker>,
+    /// The number of rounds that may run at once; at least 1.
+    pub lanes: usize,
     /// Installs snapshots and removes replica data.
     pub installer: Arc<dyn Worker>,
     pub router: Arc<Router>,
@@ -59,9 +61,16 @@ pub struct ApplyParts {
     pub snapshots_in_use: FoldersInUse,
 }
 
+/// The Regions whose entries are applied in the same rounds. A Region never changes its lane.
+#[derive(Default)]
+struct Lane {
+    core: ApplyCore<Task, Job, ReplyTo<()>>,
+    traces: RoundTraces,
+}
+
 /// The actor that applies the committed entries of all Regions on a Store.
 pub struct Apply {
-    core: ApplyCore<Task, Job, ReplyTo<()>>,
+    lanes: Vec<Lane>,
     executor: SharedExecutor,
     ranges: Ranges,
     engine: Arc<dyn KvEngine>,
@@ -72,7 +81,6 @@ pub struct Apply {
     snapshots_in_use: FoldersInUse,
     /// Jobs waiting for free disk space.
     interrupted: Vec<Job>,
-    traces: RoundTraces,
     me: Mailbox<Self>,
 }
 
@@ -80,10 +88,18 @@ impl Apply {
     /// Creates an idle actor.
     #[must_use]
     pub fn new(me: &Mailbox<Self>, parts: ApplyParts) -> Self {
-        let ApplyParts { executor, engine, thread, installer, router, store, snapshots_in_use } =
-            parts;
+        let ApplyParts {
+            executor,
+            engine,
+            thread,
+            lanes,
+            installer,
+            router,
+            store,
+            snapshots_in_use,
+        } = parts;
         Self {
-            core: ApplyCore::default(),
+            lanes: std::iter::repeat_with(Lane::default).take(lanes).collect(),
             ranges: executor.ranges().clone(),
             executor: SharedExecutor::new(executor),
             engine,
@@ -93,17 +109,20 @@ impl Apply {
             store,
             snapshots_in_use,
             interrupted: Vec::new(),
-            traces: RoundTraces::default(),
             me: me.clone(),
         }
     }
 
-    fn step(&mut self, input: Input<Task, Job, ReplyTo<()>>) {
+    fn lane(&self, region: RegionId) -> usize {
+        spread(region.get(), self.lanes.len())
+    }
+
+    fn step(&mut self, lane: usize, input: Input<Task, Job, ReplyTo<()>>) {
         let mut out = Vec::new();
-        self.core.step(input, &mut out);
+        self.lanes[lane].core.step(input, &mut out);
         for output in out {
             match output {
-                Output::Run(tasks) => self.submit(tasks),
+                Output::Run(tasks) => self.submit(lane, tasks),
                 Output::RunJob(Job::Install(job)) => self.install(job),
                 Output::RunJob(Job::Remove(job)) => self.remove(job),
                 Output::Fenced(reply) => reply.send(()),
@@ -150,7 +169,11 @@ impl Apply {
     /// Retries an installation interrupted by a full disk, unless the replica is being removed.
     fn resume(&mut self, job: Install) {
         let region = job.installation.region();
-        if !self.core.queued_jobs(region).any(|job| matches!(job, Job::Remove(_))) {
+        if !self.lanes[self.lane(region)]
+            .core
+            .queued_jobs(region)
+            .any(|job| matches!(job, Job::Remove(_)))
+        {
             self.install(job);
             return;
         }
@@ -158,28 +181,30 @@ impl Apply {
         // Delete the snapshot files first, because removing the old data also needs free space.
         // After a crash in between, the replica does not start.
         self.installer.run(Box::new(move || folders::remove(&job.installation.folder)));
-        self.step(Input::JobDone(region, None));
+        self.step(self.lane(region), Input::JobDone(region, None));
     }
 
-    fn submit(&mut self, tasks: Vec<Task>) {
+    fn submit(&mut self, lane: usize, tasks: Vec<Task>) {
         let (executor, me) = (self.executor.clone(), self.me.clone());
-        let (traces, queued) = (self.traces.begin_round(), me.env().now());
+        let (traces, queued) = (self.lanes[lane].traces.begin_round(), me.env().now());
         self.thread.run(essential("the apply thread", move || {
             let engine = (me.entry().as_ref(), "engine");
             let write = OpenSpan::begin(me.env(), &traces, SpanKind::EngineWrite, "write", engine)
                 .map(|write| write.queued_at(queued));
-            let done = executor.lock().run(tasks);
-            let tags = trace::tags_of(write.as_ref());
-            drop(write);
-            let is_sent = trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(done)).is_ok());
-            assert!(is_sent, "Apply outlives its thread's work");
+            executor.run(tasks, |done| {
+                let tags = trace::tags_of(write.as_ref());
+                drop(write);
+                let told =
+                    trace::with_tags(tags, || me.tell(ApplyMessage::RoundDone(lane, done)).is_ok());
+                assert!(told, "Apply outlives its thread's work");
+            });
         }));
     }
 
-    fn on_round_done(&mut self, round: Vec<Done>) {
-        self.step(Input::Done);
+    fn on_round_done(&mut self, lane: usize, round: Vec<Done>) {
+        self.step(lane, Input::Done);
         for Done { region, generation, outcome } in round {
-            let tags = self.traces.next_reply_tags(region);
+            let tags = self.lanes[lane].traces.next_reply_tags(region);
             let message = PeerMessage::EntriesApplied(outcome);
             trace::with_tags(tags, || self.router.complete(region, generation, message));
         }
@@ -198,43 +223,47 @@ impl Apply {
         let adopt = Task::AdoptRegion { region, generation, committed: LogIndex(0) };
         tracing::info!(%region, %index, "a snapshot is installed");
         // Runs before any entry that the peer sends once it knows that the snapshot is installed.
-        self.step(Input::JobDone(region, Some(adopt)));
+        self.step(self.lane(region), Input::JobDone(region, Some(adopt)));
         self.router.complete(region, generation, PeerMessage::SnapshotInstalled { index, term });
     }
 
     fn on_unusable(&mut self, Install { generation, installation, .. }: Install, why: &str) {
         let (region, index) = (installation.region(), installation.manifest.index);
         tracing::error!(%region, %index, why, "cannot install the snapshot");
-        self.step(Input::JobDone(region, None));
+        self.step(self.lane(region), Input::JobDone(region, None));
         self.router.complete(region, generation, PeerMessage::SnapshotUnusable);
     }
 }
 
 impl ActorBehavior for Apply {
     const KIND: &'static str = "apply";
+    const IS_SHARED: bool = true;
     type Message = ApplyMessage;
 
     fn on(&mut self, message: ApplyMessage, cx: &mut Cx<'_, Self>) {
         match message {
             ApplyMessage::Task(task) => {
+                let lane = self.lane(task.region());
                 if let Task::ApplyCommitted { region, .. } = task {
-                    self.traces.add(region);
+                    self.lanes[lane].traces.add(region);
                 }
-                self.step(Input::Task(task.region(), task));
+                self.step(lane, Input::Task(task.region(), task));
             }
             ApplyMessage::InstallSnapshot { generation, installation } => {
                 let region = installation.region();
                 let _hold = self.snapshots_in_use.hold(&installation.folder);
                 let job = Install { generation, installation, is_checked: false, _hold };
-                self.step(Input::Job(region, Job::Install(job)));
+                self.step(self.lane(region), Input::Job(region, Job::Install(job)));
             }
             ApplyMessage::DestroyData { region, peer, reply } => {
                 let job = Removal { region, peer, reply };
-                self.step(Input::Job(region, Job::Remove(job)));
+                self.step(self.lane(region), Input::Job(region, Job::Remove(job)));
             }
-            ApplyMessage::FenceApply { region, reply } => self.step(Input::Fence(region, reply)),
-            ApplyMessage::RoundDone(done) => {
-                self.on_round_done(done);
+            ApplyMessage::FenceApply { region, reply } => {
+                self.step(self.lane(region), Input::Fence(region, reply))
+            }
+            ApplyMessage::RoundDone(lane, done) => {
+                self.on_round_done(lane, done);
                 self.tell_store();
             }
             ApplyMessage::InstallEnded { job, result } => {
@@ -248,7 +277,7 @@ impl ActorBehavior for Apply {
                 self.tell_store();
             }
             ApplyMessage::RemovalEnded { job, is_done: true } => {
-                self.step(Input::JobDone(job.region, None));
+                self.step(self.lane(job.region), Input::JobDone(job.region, None));
                 job.reply.send(());
             }
             ApplyMessage::RemovalEnded { job, is_done: false } => {
@@ -258,7 +287,9 @@ impl ActorBehavior for Apply {
     }
 
     fn flush(&mut self, _cx: &mut Cx<'_, Self>) {
-        self.step(Input::Flush);
+        for lane in 0..self.lanes.len() {
+            self.step(lane, Input::Flush);
+        }
     }
 
     fn wake(&mut self, token: u64, _cx: &mut Cx<'_, Self>) {

@@ -19,8 +19,8 @@ pub enum ApplyMessage {
     DestroyData { region: RegionId, peer: PeerId, reply: ReplyTo<()> },
     /// Supervisor → Apply: reply once the Region has no work queued or in progress.
     FenceApply { region: RegionId, reply: ReplyTo<()> },
-    /// Apply thread → Apply: the round has finished.
-    RoundDone(Vec<Done>),
+    /// Apply thread → Apply: the round of this lane has finished.
+    RoundDone(usize, Vec<Done>),
     /// Installer thread → Apply: the installation finished, or the disk is full.
     InstallEnded { job: Install, result: Result<(), InstallError> },
     /// Installer thread → Apply: a replica's data was removed, or the disk is full.
@@ -37,7 +37,7 @@ impl Message for ApplyMessage {
             Self::InstallSnapshot { .. } => ("InstallSnapshot", Must),
             Self::DestroyData { .. } => ("DestroyData", Must),
             Self::FenceApply { .. } => ("FenceApply", Must),
-            Self::RoundDone(_) => ("RoundDone", Must),
+            Self::RoundDone(..) => ("RoundDone", Must),
             Self::InstallEnded { .. } => ("InstallEnded", Must),
             Self::RemovalEnded { .. } => ("RemovalEnded", Must),
         }

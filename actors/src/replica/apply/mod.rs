@@ -10,6 +10,7 @@
 //!     ▲                                                    │ takes minutes; other Regions continue
 //!     └── SnapshotInstalled ◄──── Apply ◄─ InstallEnded
 //! ```
+//! Regions are divided among *lanes*, each of which runs one round at a time on a thread of its own.
 //! The installer thread also removes the data of replicas that have left their group.
 //!
 //! [`core`] decides which tasks share a round and which wait for a job of their Region.

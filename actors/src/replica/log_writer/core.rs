@@ -3,7 +3,7 @@
 //! A round takes queued writes, oldest first, up to [`ROUND_BYTES`]; the rest wait for the next
 //! round. This keeps each Region's writes in order and bounds the round that follows a stall:
 //! raft-engine always rejects a batch of 2 GiB.
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use troupe_storage::raft_log::{Cut, LogBatch, RegionLogWrite};
 use troupe_types::{Generation, LogIndex, RegionId, Term, TraceTags};
 
@@ -38,7 +38,7 @@ pub enum Input<F> {
     CompactLog(RegionId, (LogIndex, Term)),
     /// Store → LogWriter: delete a destroyed Region's log and drop its queued writes. Idempotent.
     ForgetLog(RegionId),
-    /// Supervisor → LogWriter: reply once the Region has no write queued or in flight.
+    /// Supervisor → LogWriter: reply once the Region has no write or truncation queued or in flight.
     FenceLog(RegionId, F),
     /// Log thread → LogWriter: the in-flight batch is durable.
     BatchDone,
@@ -89,6 +89,8 @@ pub struct LogWriterCore<F> {
     forget: Vec<RegionId>,
     /// Acknowledgements to send when the current round finishes; `None` when idle.
     in_flight: Option<BTreeMap<RegionId, Ack>>,
+    /// The Regions whose logs the current round truncates.
+    truncating: BTreeSet<RegionId>,
     stalled: Option<LogBatch>,
     fences: Vec<(RegionId, F)>,
 }
@@ -100,6 +102,7 @@ impl<F> Default for LogWriterCore<F> {
             compact: BTreeMap::new(),
             forget: Vec::new(),
             in_flight: None,
+            truncating: BTreeSet::new(),
             stalled: None,
             fences: Vec::new(),
         }
@@ -147,6 +150,7 @@ impl<F> LogWriterCore<F> {
 
     fn on_done(&mut self, out: &mut Vec<Output<F>>) {
         let acks = self.in_flight.take().expect("invariant: a round ends once");
+        self.truncating.clear();
         if !planted!(AckBeforeSync) {
             Self::acknowledge(acks, out);
         }
@@ -164,6 +168,10 @@ impl<F> LogWriterCore<F> {
         if self.in_flight.is_some() || is_idle {
             return;
         }
+        // A round truncates first, but a cut may lie in a log that a queued write has yet to begin.
+        let resets = self.queued.iter().filter(|append| append.write.reset_to.is_some());
+        let later = resets.filter_map(|append| self.compact.remove_entry(&append.region)).collect();
+        let compact = std::mem::replace(&mut self.compact, later);
         let mut acks: BTreeMap<RegionId, Ack> = BTreeMap::new();
         let mut writes: BTreeMap<RegionId, RegionLogWrite> = BTreeMap::new();
         for append in self.next_round() {
@@ -178,9 +186,10 @@ impl<F> LogWriterCore<F> {
             Self::acknowledge(acks.clone(), out);
         }
         self.in_flight = Some(acks);
+        self.truncating = compact.keys().copied().collect();
         out.push(Output::Write(Work {
             batch: LogBatch { regions: writes.into_iter().collect() },
-            compact: std::mem::take(&mut self.compact).into_iter().collect(),
+            compact: compact.into_iter().collect(),
             forget: std::mem::take(&mut self.forget),
         }));
     }
@@ -201,7 +210,9 @@ impl<F> LogWriterCore<F> {
         let mut waiting = Vec::new();
         for (region, waiter) in std::mem::take(&mut self.fences) {
             let is_busy = self.queued.iter().any(|append| append.region == region)
-                || self.in_flight.as_ref().is_some_and(|acks| acks.contains_key(&region));
+                || self.in_flight.as_ref().is_some_and(|acks| acks.contains_key(&region))
+                || self.compact.contains_key(&region)
+                || self.truncating.contains(&region);
             if is_busy {
                 waiting.push((region, waiter));
             } else {
@@ -216,13 +227,14 @@ impl<F> LogWriterCore<F> {
 fn merge(earlier: &mut RegionLogWrite, later: RegionLogWrite) {
     if later.reset_to.is_some() {
         let hard_state = later.hard_state.or_else(|| earlier.hard_state.take());
-        *earlier = RegionLogWrite { hard_state, ..later };
+        *earlier = RegionLogWrite { hard_state, pledge: later.pledge.or(earlier.pledge), ..later };
         return;
     }
     if let Some(first) = later.entries.first().map(|entry| entry.index) {
         earlier.entries.retain(|entry| entry.index < first);
         earlier.entries.extend(later.entries);
     }
+    earlier.pledge = later.pledge.or(earlier.pledge);
     if later.hard_state.is_some() {
         earlier.hard_state = later.hard_state;
     }

@@ -230,3 +230,15 @@ fn a_forgotten_region_is_not_written_again() {
     let work = Work { batch: LogBatch { regions }, compact: Vec::new(), forget: vec![A] };
     assert_eq!(steps(&mut core, inputs), [Output::Write(work)]);
 }
+
+#[test]
+fn a_cut_waits_for_a_queued_reset_and_a_fence_waits_for_the_cut() {
+    let (mut core, point) = (LogWriterCore::default(), (LogIndex(9), Term(6)));
+    let reset = RegionLogWrite { reset_to: Some(point), ..RegionLogWrite::default() };
+    let inputs = vec![append(A, 1, reset.clone()), Input::CompactLog(A, point), Input::Flush];
+    assert_eq!(steps(&mut core, inputs), [batch(vec![(A, reset)])]);
+    let cut = Output::Write(Work { compact: vec![(A, point)], ..Work::default() });
+    let inputs = vec![Input::FenceLog(A, 7), Input::BatchDone, Input::Flush];
+    assert_eq!(steps(&mut core, inputs), [acked(A, 1), cut]);
+    assert_eq!(steps(&mut core, vec![Input::BatchDone]), [Output::Fenced(7)]);
+}

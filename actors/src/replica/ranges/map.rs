@@ -5,13 +5,14 @@
 use super::MapChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use troupe_types::{Key, KeyRange, Merge, Region, RegionId};
+use std::sync::Arc;
+use troupe_types::{Key, KeyRange, Merge, Region, RegionId, StoreId};
 
 /// A replica that has data on this Store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The applied descriptor, or that of the snapshot being installed.
-    pub region: Region,
+    pub region: Arc<Region>,
     /// The Region's range. During an installation, also the old keys that are being deleted.
     pub keys: KeyRange,
     pub phase: Phase,
@@ -44,6 +45,8 @@ pub struct RangeMap {
     by_start: BTreeMap<Key, RegionId>,
     /// The holders that take part in a merge.
     merging: BTreeSet<RegionId>,
+    /// The number of holders that have a replica on each Store.
+    stores: BTreeMap<StoreId, usize>,
     /// What the Store has yet to be told, oldest first.
     events: Vec<MapChange>,
 }
@@ -60,7 +63,8 @@ impl Neighbours {
 impl Holder {
     /// Creates a holder of exactly the Region's range.
     #[must_use]
-    pub fn new(region: Region, phase: Phase) -> Self {
+    pub fn new(region: impl Into<Arc<Region>>, phase: Phase) -> Self {
+        let region = region.into();
         Self { keys: region.range.clone(), region, phase }
     }
 }
@@ -75,6 +79,9 @@ impl RangeMap {
         if holder.region.merge != Merge::None {
             self.merging.insert(id);
         }
+        for peer in &holder.region.peers {
+            *self.stores.entry(peer.store).or_default() += 1;
+        }
         self.by_start.insert(holder.keys.start.clone(), id);
         self.holders.insert(id, holder);
     }
@@ -84,7 +91,15 @@ impl RangeMap {
         if let Some(holder) = self.holders.remove(&region) {
             self.by_start.remove(&holder.keys.start);
             self.merging.remove(&region);
+            for peer in &holder.region.peers {
+                self.stores.entry(peer.store).and_modify(|count| *count -= 1);
+            }
         }
+    }
+
+    /// Returns the Stores that have a replica of any of these Regions, in order.
+    pub fn stores(&self) -> impl Iterator<Item = StoreId> {
+        self.stores.iter().filter(|(_, count)| **count > 0).map(|(store, _)| *store)
     }
 
     /// Replaces a holder's descriptor and range, keeping its phase.
@@ -114,6 +129,14 @@ impl RangeMap {
     #[must_use]
     pub fn get(&self, region: RegionId) -> Option<&Holder> {
         self.holders.get(&region)
+    }
+
+    /// Returns the map's own copy of `region` if it has an equal one, so that an idle replica keeps
+    /// its descriptor in memory only once.
+    #[must_use]
+    pub fn share(&self, region: Arc<Region>) -> Arc<Region> {
+        let own = self.get(region.id).map(|holder| &holder.region);
+        own.filter(|own| **own == region).cloned().unwrap_or(region)
     }
 
     /// Returns the holder of `key`.
@@ -162,7 +185,7 @@ impl RangeMap {
         };
         let before = self.by_start.range::<Key, _>(..start).next_back();
         let left = before.and_then(|(_, id)| self.get(*id)).filter(|left| left.keys.end == start);
-        let descriptor = |holder: &Holder| holder.region.clone();
+        let descriptor = |holder: &Holder| Region::clone(&holder.region);
         let right = self.holder_of(end).filter(|_| !end.is_empty());
         Neighbours { left: left.map(descriptor), right: right.map(descriptor), is_merged: false }
     }
@@ -184,7 +207,7 @@ impl RangeMap {
             let is_sibling = holder.keys.start == before.range.end
                 && holder.keys.start.first() == region.range.start.first()
                 && holder.region.epoch.version == region.epoch.version;
-            is_sibling.then_some(&holder.region)
+            is_sibling.then_some(&*holder.region)
         };
         std::iter::successors(Some(region), next).skip(1)
     }

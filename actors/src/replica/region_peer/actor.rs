@@ -1,24 +1,23 @@
 //! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
 //! `core/io.rs` for the messages.
 use super::core::{Delegate, Input, Output, RegionCore};
-use super::{PeerMessage, Waiter};
+use super::{PeerMessage, PeerParts, Waiter};
+use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
 use crate::replica::apply::install::Installation;
-use crate::replica::apply::{Apply, ApplyMessage};
-use crate::replica::log_writer::{LogMessage, LogWriter};
+use crate::replica::log_writer::LogMessage;
 use crate::replica::router::RegionView;
 use crate::replica::snapshot::{
     GenerateSnapshot, NoSnapshot, Receivers, SendSnapshot, SnapshotMessage, folders,
 };
-use crate::replica::split_check::SplitCheckHandle;
-use crate::replica::store::space::DiskSpace;
-use crate::replica::store::{Store, StoreMessage};
+use crate::replica::store::StoreMessage;
+use crate::replica::support::SupportMessage;
 use crate::replica::txn_scheduler::core::{Input as SchedulerInput, Tenure};
 use crate::replica::txn_scheduler::{SchedulerMessage, Waiter as SchedulerWaiter};
-use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, Port, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, ReplyTo};
 use crate::runtime::env::FaultPoint;
 use crate::runtime::trace;
-use crate::transport::{OutgoingSnapshot, Transport};
+use crate::transport::OutgoingSnapshot;
 use bytes::Bytes;
 use hand_over::HandOvers;
 use protobuf::Message as _;
@@ -31,24 +30,10 @@ use troupe_storage::failure::RegionScope;
 use troupe_types::key::TXN_PREFIX;
 use troupe_types::raft_message::{RaftEnvelope, SnapshotManifest};
 use troupe_types::request::{AdminCommand, RegionReply};
-use troupe_types::{ClusterId, Generation, Peer, RegionEpoch, RegionId, StoreId, TraceTags};
+use troupe_types::{Generation, Peer, Region, RegionEpoch, RegionId, StoreId, TraceTags};
 
 mod hand_over;
 mod traces;
-
-/// Dependencies of a peer. All of them live as long as its Store.
-#[derive(Clone)]
-pub struct PeerParts {
-    pub cluster: ClusterId,
-    pub store: Mailbox<Store>,
-    pub log_writer: Mailbox<LogWriter>,
-    pub apply: Mailbox<Apply>,
-    pub snapshots: Port<SnapshotMessage>,
-    pub scheduler: Port<SchedulerMessage>,
-    pub split_check: SplitCheckHandle,
-    pub transport: Arc<dyn Transport>,
-    pub space: Arc<DiskSpace>,
-}
 
 /// The actor that runs one replica of a Region.
 pub struct RegionPeer {
@@ -59,7 +44,7 @@ pub struct RegionPeer {
     generation: Generation,
     core: RegionCore<Waiter>,
     view: Arc<RegionView>,
-    parts: PeerParts,
+    parts: Arc<PeerParts>,
     /// The tenure in which this replica serves as leader, as last reported to the scheduler.
     serves: Option<Tenure>,
     hand_overs: HandOvers,
@@ -68,25 +53,26 @@ pub struct RegionPeer {
 }
 
 impl RegionPeer {
-    /// Creates one incarnation of a replica.
+    /// Creates a replica that has just started or woken.
     #[must_use]
     pub fn new(
-        (region, me, epoch): (RegionId, Peer, RegionEpoch),
+        me: Peer,
         generation: Generation,
         core: RegionCore<Waiter>,
         view: Arc<RegionView>,
-        parts: PeerParts,
+        parts: Arc<PeerParts>,
     ) -> Self {
+        let serves = view.delegate().and_then(|delegate| tenure(&delegate));
         Self {
-            region,
+            region: core.region().id,
             me,
-            epoch,
+            epoch: core.region().epoch,
             is_halted: false,
             generation,
             core,
             view,
             parts,
-            serves: None,
+            serves,
             hand_overs: HandOvers::default(),
             traces: EntryTraces::default(),
             out: Vec::new(),
@@ -102,6 +88,7 @@ impl RegionPeer {
         let _scope = RegionScope::enter(self.region);
         cx.env().faults.hit(point, self.region);
         let mut out = std::mem::take(&mut self.out);
+        self.core.set_support_view(&self.parts.support_view.load());
         self.core.step(cx.now(), input, &mut out);
         let step_tags = self.trace_proposed_step(&out, cx);
         self.traces.note(&out, cx.now());
@@ -142,7 +129,8 @@ impl RegionPeer {
             Output::Reply(waiter, result) => waiter.send(result),
             Output::Permit(waiter, index) => waiter.send(Ok(RegionReply::ReadIndex(index))),
             Output::Describe(waiter, status) => waiter.send(Ok(RegionReply::Status(status))),
-            Output::Publish(delegate) => {
+            Output::Publish(mut delegate) => {
+                delegate.region = self.parts.ranges.lock().share(delegate.region);
                 self.epoch = delegate.region.epoch;
                 self.is_halted = delegate.halted;
                 self.parts.split_check.published(self.me.id, &delegate);
@@ -151,6 +139,15 @@ impl RegionPeer {
                 self.view.publish(delegate);
             }
             Output::Lease(until) => self.view.set_lease(until),
+            Output::Backed(backing) => self.view.set_backing(backing),
+            Output::Note(to, note) => {
+                let envelope =
+                    RaftEnvelope { note, ..self.envelope(to, &eraftpb::Message::default()) };
+                self.parts.transport.send_raft(to.store, vec![envelope], TraceTags::NONE);
+            }
+            Output::Withdraw(store) => {
+                self.parts.support.cast(SupportMessage::WithdrawSupport(store))
+            }
             Output::Compact(through) => {
                 let message = LogMessage::CompactLog(region, through);
                 must(self.parts.log_writer.tell(message), "the log writer");
@@ -177,15 +174,14 @@ impl RegionPeer {
 
     /// Tells the scheduler when a transactional Region's tenure begins or ends.
     fn notify_leader_change(&mut self, delegate: &Delegate) {
-        let serves = delegate.may_serve.then(|| Tenure::of(&delegate.region, delegate.term));
-        let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
-        if !is_txn || serves == self.serves {
+        let serves = tenure(delegate);
+        if serves == self.serves {
             return;
         }
         self.serves = serves;
         let Delegate { region, term, leader, .. } = delegate.clone();
         self.tell_scheduler(match serves {
-            Some(_) => SchedulerInput::Led { region: Box::new(region), term },
+            Some(_) => SchedulerInput::Led { region: Box::new(Region::clone(&region)), term },
             None => SchedulerInput::LeadLost { region: region.id, leader },
         });
     }
@@ -207,6 +203,7 @@ impl RegionPeer {
             message: Bytes::from(bytes),
             is_tombstone: false,
             start: self.core.start_key_for(message),
+            note: self.core.note_for(message),
         }
     }
 
@@ -289,6 +286,12 @@ impl RegionPeer {
     }
 }
 
+/// Returns the tenure in which the replica serves transactions, if it does.
+fn tenure(delegate: &Delegate) -> Option<Tenure> {
+    let is_txn = delegate.region.range.start.first() == Some(&TXN_PREFIX);
+    (is_txn && delegate.may_serve).then(|| Tenure::of(&delegate.region, delegate.term))
+}
+
 /// Panics if a *Must* message was rejected. The recipient has to outlive the sender.
 fn must<M>(told: Result<(), (crate::runtime::cell::Refused, M)>, who: &str) {
     if let Err((refused, _)) = told {
@@ -332,15 +335,24 @@ impl ActorBehavior for RegionPeer {
         self.step(input, cx);
     }
 
-    fn started(&mut self, _cx: &mut Cx<'_, Self>) {
+    fn started(&mut self, cx: &mut Cx<'_, Self>) {
         // A previous incarnation may have crashed while leader and left locks in memory.
-        self.tell_scheduler(SchedulerInput::LeadLost { region: self.region, leader: None });
+        if self.view.delegate().is_none() {
+            self.tell_scheduler(SchedulerInput::LeadLost { region: self.region, leader: None });
+        }
         self.core.campaign_if_alone();
+        self.step(Input::SupportChanged, cx);
     }
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
         self.reopen_lock_table();
         self.traces.end_flush();
+        if self.hand_overs.is_idle()
+            && let Some(slot) = self.core.slot()
+            && cx.try_sleep()
+        {
+            self.parts.router.put_to_sleep(self.region, &self.view, slot);
+        }
     }
 }

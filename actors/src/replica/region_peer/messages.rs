@@ -43,6 +43,8 @@ impl Message for PeerMessage {
             Self::StepAside { .. } => ("StepAside", Droppable),
             Self::Expelled { .. } => ("Expelled", Droppable),
             Self::NeighboursSeen(_) => ("NeighboursSeen", Droppable),
+            Self::SupportChanged => ("SupportChanged", Droppable),
+            Self::LeaderSought => ("LeaderSought", Droppable),
             Self::StateCreated => ("StateCreated", Must),
             Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)
@@ -59,6 +61,10 @@ impl Message for PeerMessage {
             }
             _ => 0,
         }
+    }
+
+    fn wakes(&self) -> bool {
+        !matches!(self, Self::PeerTick | Self::LogMayBeCut { .. } | Self::StoreUnreachable { .. })
     }
 
     fn about(&self) -> &'static str {

@@ -23,9 +23,9 @@ pub mod core;
 mod messages;
 mod spec;
 
-pub use actor::{PeerParts, RegionPeer};
+pub use actor::RegionPeer;
 pub use messages::{PeerMessage, Waiter};
-pub use spec::{Origin, PeerSpec};
+pub use spec::{Origin, PeerParts, PeerSpec};
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ fn delegate(term: u64, may_serve: bool) -> Delegate {
         peers: Vec::new(),
         merge: Merge::None,
     };
-    Delegate { region, term: Term(term), leader: None, may_serve, halted: false }
+    Delegate { region: region.into(), term: Term(term), leader: None, may_serve, halted: false }
 }
 
 /// A clock that advances by `step` each time it is read.

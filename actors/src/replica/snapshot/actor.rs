@@ -219,6 +219,10 @@ fn scan_directories(
 ) -> Result<Input, String> {
     // List the names first, so that a directory created in the meantime is never removed.
     let names = folders::list(parent).map_err(|error| error.to_string())?;
+    if names.is_empty() {
+        // Finding out which directories are needed reads the state of every replica.
+        return Ok(Input::Listed { folders: Default::default(), needed: Default::default() });
+    }
     let with_bytes = |name: String| {
         let bytes = folders::bytes(&parent.join(&name));
         (name, bytes)

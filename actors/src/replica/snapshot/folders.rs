@@ -257,12 +257,14 @@ pub fn needed(engine: &dyn KvEngine) -> Result<BTreeSet<String>, StorageError> {
 /// # Errors
 /// Fails if the engine cannot be read or `parent` cannot be listed.
 pub fn left_over(parent: &Path, engine: &dyn KvEngine) -> Result<Vec<PathBuf>, StorageError> {
-    let needed = needed(engine)?;
     let mut names = list(parent).map_err(|source| StorageError::Io {
         what: "listing",
         path: parent.display().to_string(),
         source,
     })?;
-    names.retain(|name| !needed.contains(name));
+    if !names.is_empty() {
+        let needed = needed(engine)?;
+        names.retain(|name| !needed.contains(name));
+    }
     Ok(names.iter().map(|name| parent.join(name)).collect())
 }

@@ -5,9 +5,10 @@ use crate::node::PdCaller;
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::region_peer::{PeerMessage, Waiter};
 use crate::replica::router::Router;
+use crate::replica::store::StoreMessage;
 use crate::runtime::cell::Delivery::{self, Must};
 use crate::runtime::cell::slot::MailboxSlot;
-use crate::runtime::cell::{ActorBehavior, Cx, Message, ReplyTo};
+use crate::runtime::cell::{ActorBehavior, Cx, Message, Port, ReplyTo};
 use crate::runtime::env::{Env, Worker, essential};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, start_service};
@@ -59,6 +60,8 @@ pub struct SplitCheckParts {
     pub router: Arc<Router>,
     pub engine: Arc<dyn KvEngine>,
     pub pd: Arc<dyn PdCaller>,
+    /// Takes the reports of sleeping leaders.
+    pub reports: Port<StoreMessage>,
     /// Runs surveys.
     pub worker: Arc<dyn Worker>,
     pub options: SplitOptions,
@@ -195,8 +198,8 @@ impl SplitChecker {
             Output::SampleEvery(region, n) => self.with_meter(region, |it| it.sample_every(n)),
             Output::Publish(region, figures) => self.with_meter(region, |it| it.publish(figures)),
             Output::Report(region) => {
-                if let Some(peer) = self.parts.router.get(region) {
-                    let _ = peer.mailbox.tell(PeerMessage::ReportNow);
+                if let Some(report) = self.parts.router.get(region).and_then(|it| it.report()) {
+                    self.parts.reports.cast(StoreMessage::RegionReported(Box::new(report)));
                 }
             }
             Output::Survey(region, range) => {
@@ -258,6 +261,9 @@ impl SplitCheckParts {
 
     /// Waits until the replica has applied everything that is in its log now.
     async fn until_applied(&self, region: RegionId, deadline: Moment) -> Option<()> {
+        if self.router.get(region)?.view.is_asleep() {
+            return Some(());
+        }
         let status = self.ask(region, deadline, |waiter| PeerMessage::StatusQuery { waiter });
         let RegionReply::Status(status) = status.await? else { return None };
         let index = status.last_index;
@@ -279,6 +285,7 @@ impl SplitCheckParts {
 
 impl ActorBehavior for SplitChecker {
     const KIND: &'static str = "split_check";
+    const IS_SHARED: bool = true;
     type Message = SplitCheckMessage;
 
     fn on(&mut self, message: SplitCheckMessage, cx: &mut Cx<'_, Self>) {

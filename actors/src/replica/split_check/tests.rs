@@ -1,7 +1,8 @@
 //! Tests of the SplitChecker's core and meter. `txn_scheduler/tests/store/splits.rs` tests the actor
 //! in a whole Store.
 use super::core::{
-    Activity, BUSY_TICKS, Figures, Input, MAX_SURVEY_AGE, Output, Sample, SplitCore, Written,
+    Activity, BUSY_TICKS, FIRST_SURVEY_GAP, FIRST_SURVEYS_AT_ONCE, Figures, Input, MAX_SURVEY_AGE,
+    Output, Sample, SplitCore, Written,
 };
 use super::{Meter, SplitOptions};
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ mod garbage;
 mod pd;
 mod quarantine;
 mod ranges;
+mod sleepers;
 
 use super::chores;
 use super::collector::Collector;
@@ -12,14 +13,16 @@ use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
+use super::wake::{MAX_WAKING, WakeQueue};
 use crate::replica::log_writer::LogMessage;
 use crate::replica::region_peer::core::memory::EntryMemory;
 use crate::replica::region_peer::{Origin, PeerMessage, PeerParts, PeerSpec};
-use crate::replica::router::{PeerHandle, Router};
+use crate::replica::router::PeerHandle;
 use crate::replica::snapshot::folders;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
-use crate::runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervise};
+use crate::runtime::registry::ActorId;
+use crate::runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervise_on};
 use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
 use raft::eraftpb;
@@ -29,8 +32,12 @@ use std::time::Duration;
 use troupe_types::pd::{Orphan, RegionReport};
 use troupe_types::{LogIndex, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
 
+/// PD handles a call in one piece, on the thread that also renews support.
+const REPORTS_PER_CALL: usize = 512;
+
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
+const WAKE: u64 = 3;
 /// Interval at which a stopping Store checks on its leader transfers.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -39,6 +46,8 @@ struct Stopping {
     until: Moment,
     reply: Option<ReplyTo<()>>,
     hand_overs: LeaderTransfers,
+    /// The sleeping leaders that have not been asked to step aside yet.
+    asleep: Vec<PeerHandle>,
 }
 
 /// The actor that supervises a Store's replicas, runs its chores and reports to PD.
@@ -64,8 +73,14 @@ pub struct Store {
     /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
     /// that log, so it is deleted only after the next flush.
     absorbed: BTreeSet<RegionId>,
-    storm: Arc<Mutex<CrashRateMeter>>,
-    memory: Arc<EntryMemory>,
+    peer_parts: Arc<PeerParts>,
+    wakes: WakeQueue,
+    /// The last Region whose sleeping replica PD was asked about.
+    audited: RegionId,
+    /// Replicas that a split gave their state while they were starting. They must start again.
+    created_late: BTreeSet<RegionId>,
+    /// While PD is being sent the reports of all leaders, the last Region that has been queued.
+    reported_through: Option<RegionId>,
     bootstrapped: bool,
     bootstrapping: bool,
     reports: BTreeMap<RegionId, RegionReport>,
@@ -74,9 +89,11 @@ pub struct Store {
     /// Whether `reports` should go out without waiting for the next tick.
     has_new_reports: bool,
     truncating: bool,
+    /// The replicas that fell asleep before the current flush, and whose logs are cut after it.
+    uncut: BTreeSet<RegionId>,
     space: (u64, u64),
-    /// When each Region was last seen with a leader.
-    led: BTreeMap<RegionId, Moment>,
+    /// Since when each replica without a leader has had none.
+    leaderless: BTreeMap<RegionId, Moment>,
     stopping: Option<Stopping>,
     hand_overs: LeaderTransfers,
     collector: Collector,
@@ -89,13 +106,12 @@ pub struct Store {
 impl Store {
     /// See [`super::start()`].
     pub(super) fn new(me: &Mailbox<Self>, parts: StoreParts) -> Self {
-        let storm = CrashRateMeter::new(parts.options.storm_min, parts.options.storm_window);
         let bootstrapped = parts.ident.bootstrapped;
         let collector = Collector::new(parts.options.collect);
-        let memory = EntryMemory::new(parts.options.core.log_memory);
         let space_checker = parts.env.spawner.worker(&format!("s{}-look", parts.ident.store), 1);
-        let quarantined = parts.found.quarantined.iter().copied().collect();
+        let quarantined = parts.quarantined.iter().copied().collect();
         Self {
+            peer_parts: Arc::new(peer_parts(me, &parts)),
             parts,
             me: me.clone(),
             timetable: None,
@@ -107,8 +123,10 @@ impl Store {
             empty: BTreeMap::new(),
             early: EarlyMessages::default(),
             absorbed: BTreeSet::new(),
-            storm: Arc::new(Mutex::new(storm)),
-            memory,
+            wakes: WakeQueue::default(),
+            audited: RegionId(0),
+            created_late: BTreeSet::new(),
+            reported_through: None,
             bootstrapped,
             bootstrapping: false,
             reports: BTreeMap::new(),
@@ -116,8 +134,9 @@ impl Store {
             reporting: false,
             has_new_reports: false,
             truncating: false,
+            uncut: BTreeSet::new(),
             space: (0, 0),
-            led: BTreeMap::new(),
+            leaderless: BTreeMap::new(),
             stopping: None,
             hand_overs: LeaderTransfers::default(),
             collector,
@@ -127,38 +146,11 @@ impl Store {
     }
 
     fn start_peer(&mut self, region: RegionId, origin: Origin, cx: &Cx<'_, Self>) {
-        let p = &self.parts;
-        let spec = PeerSpec {
-            region,
-            store: p.ident.store,
-            origin,
-            env: p.env.clone(),
-            options: p.options.core,
-            policy: p.options.policy,
-            storm: self.storm.clone(),
-            engine: p.engine.clone(),
-            log: p.log.clone(),
-            snapshot_folder: p.snapshot_folder.clone(),
-            memory: self.memory.clone(),
-            router: p.router.clone(),
-            parts: PeerParts {
-                cluster: p.ident.cluster,
-                store: self.me.clone(),
-                log_writer: p.log_writer.clone(),
-                apply: p.apply.clone(),
-                snapshots: p.snapshots.clone(),
-                scheduler: p.scheduler.clone(),
-                split_check: p.split_check.clone(),
-                transport: p.transport.clone(),
-                space: p.space.clone(),
-            },
-            has_started: false,
-            life: None,
-            led: None,
-        };
-        self.led.insert(region, cx.now());
-        let child = supervise(&p.env, cx.id(), spec);
-        self.children.insert(region, child);
+        self.supervise(region, PeerSpec::new(region, origin, self.peer_parts.clone()), cx.id());
+    }
+
+    fn supervise(&mut self, region: RegionId, spec: PeerSpec, parent: ActorId) {
+        self.children.insert(region, supervise_on(&self.parts.env, (parent, region.get()), spec));
     }
 
     fn do_chore(&mut self, chore: Chore, cx: &mut Cx<'_, Self>) {
@@ -177,10 +169,12 @@ impl Store {
 
     fn tick(&mut self, cx: &mut Cx<'_, Self>) {
         let now = cx.now();
-        for (region, handle) in self.parts.router.list() {
+        let before = std::mem::take(&mut self.leaderless);
+        for handle in self.parts.router.awake() {
             let _ = handle.mailbox.tell(PeerMessage::PeerTick);
-            if handle.view.delegate().is_some_and(|delegate| delegate.leader.is_some()) {
-                self.led.insert(region, now);
+            if !handle.knows_leader() {
+                let since = before.get(&handle.region).copied().unwrap_or(now);
+                self.leaderless.insert(handle.region, since);
             }
         }
         self.early.expire(now, self.parts.options.core.election_timeout());
@@ -207,12 +201,14 @@ impl Store {
     }
 
     fn measure_reports(&mut self) {
+        self.queue_more_reports();
         if self.reports.is_empty() || self.reporting {
             return;
         }
-        let mut reports =
-            one_call(std::iter::from_fn(|| self.reports.pop_first().map(|(_, it)| it)));
-        (self.reporting, self.has_new_reports) = (true, !self.reports.is_empty());
+        let reports = std::iter::from_fn(|| self.reports.pop_first().map(|(_, it)| it));
+        let mut reports = one_call(reports.take(REPORTS_PER_CALL));
+        self.reporting = true;
+        self.has_new_reports = !self.reports.is_empty() || self.reported_through.is_some();
         let (split_check, me) = (self.parts.split_check.clone(), self.me.clone());
         self.on_disk("the Store's chores", move || {
             reports.iter_mut().for_each(|report| split_check.measure(report));
@@ -226,7 +222,9 @@ impl Store {
         }
         self.truncating = true;
         let (engine, me) = (self.parts.engine.clone(), self.me.clone());
-        let regions: Vec<_> = self.parts.router.list().into_iter().map(|(id, _)| id).collect();
+        self.uncut.extend(self.parts.router.take_newly_asleep());
+        let awake = self.parts.router.awake().into_iter().map(|handle| handle.region);
+        let regions: Vec<_> = self.uncut.iter().copied().chain(awake).collect();
         let all = std::mem::take(&mut self.absorbed).into_iter();
         let (stopping, absorbed) = all.partition(|id| self.children.contains_key(id));
         self.absorbed = stopping;
@@ -296,7 +294,8 @@ impl Store {
             child.stop();
         }
         self.reports.remove(&region);
-        self.led.remove(&region);
+        self.created_late.remove(&region);
+        self.leaderless.remove(&region);
         self.starting.remove(&region);
         self.empty.remove(&region);
     }
@@ -328,10 +327,9 @@ impl Store {
             self.collector.request();
         }
         let is_nearly_full = self.parts.space.is_nearly_full();
+        self.uncut.clear();
         for (region, durable) in indexes {
-            if let Some(handle) = self.parts.router.get(region) {
-                let _ = handle.mailbox.tell(PeerMessage::LogMayBeCut { durable, is_nearly_full });
-            }
+            self.cut_log(region, durable, is_nearly_full);
         }
     }
 
@@ -350,14 +348,23 @@ impl Store {
     fn stop(&mut self, within: Duration, reply: ReplyTo<()>, cx: &mut Cx<'_, Self>) {
         let until = cx.now().after(within);
         let (reply, hand_overs) = (Some(reply), LeaderTransfers::default());
-        self.stopping = Some(Stopping { until, reply, hand_overs });
+        let all = self.parts.router.list().into_iter().map(|(_, handle)| handle);
+        let asleep = all.filter(|it| it.view.is_asleep() && shared_lead(it).is_some()).collect();
+        self.stopping = Some(Stopping { until, reply, hand_overs, asleep });
         self.hand_over(cx);
     }
 
     fn hand_over(&mut self, cx: &mut Cx<'_, Self>) {
         let Some(stopping) = &mut self.stopping else { return };
         let is_late = cx.now() >= stopping.until;
-        if is_late || step_aside(&self.parts.router, &mut stopping.hand_overs, true).is_empty() {
+        let mut handles = self.parts.router.awake();
+        let places = MAX_WAKING.saturating_sub(handles.iter().filter_map(shared_lead).count());
+        let woken = stopping.asleep.drain(stopping.asleep.len().saturating_sub(places)..);
+        handles.extend(woken.filter(|handle| handle.view.is_asleep()));
+        if is_late
+            || step_aside(&handles, &mut stopping.hand_overs, true).is_empty()
+                && stopping.asleep.is_empty()
+        {
             self.stop_children();
             return;
         }
@@ -373,9 +380,11 @@ impl Store {
         } else if was_refused {
             // Move the system Region only if the log is blocked on a full disk: it stores no client
             // values, and each move stalls PD for seconds.
-            let asked = step_aside(&self.parts.router, &mut self.hand_overs, log_waits);
+            let awake = self.parts.router.awake();
+            let asked = step_aside(&awake, &mut self.hand_overs, log_waits);
             // If leadership has come back, transfer it again only to a replica with free space.
-            for (region, _, handle) in leaders(&self.parts.router) {
+            for handle in awake.iter().filter(|handle| shared_lead(handle).is_some()) {
+                let region = handle.region;
                 if !asked.contains(&region) && (log_waits || region != SYSTEM_REGION) {
                     let _ =
                         handle.mailbox.tell(PeerMessage::StepAside { require_free_space: true });
@@ -406,29 +415,54 @@ impl Store {
     }
 }
 
-/// Requests a transfer from each local leader that `hand_overs` selects. Returns their Regions.
+/// Requests a transfer from each of the leaders among `handles` that `hand_overs` selects. Returns
+/// their Regions.
 fn step_aside(
-    router: &Router,
+    handles: &[PeerHandle],
     hand_overs: &mut LeaderTransfers,
     with_system_region: bool,
-) -> Vec<RegionId> {
-    let leaders = leaders(router);
-    let led: Vec<_> = leaders.iter().map(|(region, term, _)| (*region, *term)).collect();
-    let chosen = hand_overs.choose(&led, with_system_region);
-    for (_, _, handle) in leaders.iter().filter(|led| chosen.contains(&led.0)) {
+) -> BTreeSet<RegionId> {
+    let led: Vec<_> = handles.iter().filter_map(shared_lead).collect();
+    let chosen: BTreeSet<_> = hand_overs.choose(&led, with_system_region).into_iter().collect();
+    for handle in handles.iter().filter(|handle| chosen.contains(&handle.region)) {
         let _ = handle.mailbox.tell(PeerMessage::StepAside { require_free_space: false });
     }
     chosen
 }
 
-/// Returns the local leaders of Regions with more than one replica, and their terms.
-fn leaders(router: &Router) -> Vec<(RegionId, Term, PeerHandle)> {
-    let led = |(region, handle): (RegionId, PeerHandle)| {
-        let delegate = handle.view.delegate()?;
-        let leads = delegate.leader.is_some_and(|leader| leader.id == handle.peer.id);
-        (leads && delegate.region.peers.len() > 1).then_some((region, delegate.term, handle))
-    };
-    router.list().into_iter().filter_map(led).collect()
+/// Returns the Region and term of a replica that leads a Region with more than one replica.
+fn shared_lead(handle: &PeerHandle) -> Option<(RegionId, Term)> {
+    let delegate = handle.view.delegate()?;
+    let leads = delegate.leader.is_some_and(|leader| leader.id == handle.peer.id);
+    (leads && delegate.region.peers.len() > 1).then_some((handle.region, delegate.term))
+}
+
+fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {
+    let options = &parts.options;
+    PeerParts {
+        env: parts.env.clone(),
+        cluster: parts.ident.cluster,
+        id: parts.ident.store,
+        options: options.core,
+        policy: options.policy,
+        storm: Mutex::new(CrashRateMeter::new(options.storm_min, options.storm_window)),
+        engine: parts.engine.clone(),
+        log: parts.log.clone(),
+        ranges: parts.ranges.clone(),
+        snapshot_folder: parts.snapshot_folder.clone(),
+        memory: EntryMemory::new(options.core.log_memory),
+        router: parts.router.clone(),
+        store: store.clone(),
+        log_writer: parts.log_writer.clone(),
+        apply: parts.apply.clone(),
+        snapshots: parts.snapshots.clone(),
+        scheduler: parts.scheduler.clone(),
+        split_check: parts.split_check.clone(),
+        support: parts.support.clone(),
+        support_view: parts.support_view.clone(),
+        transport: parts.transport.clone(),
+        space: parts.space.clone(),
+    }
 }
 
 /// Sends a worker's result to the Store, which outlives its worker's jobs.
@@ -439,6 +473,7 @@ fn tell(store: &Mailbox<Store>, message: StoreMessage) {
 
 impl ActorBehavior for Store {
     const KIND: &'static str = "store";
+    const IS_SHARED: bool = true;
     type Message = StoreMessage;
 
     fn on(&mut self, message: StoreMessage, cx: &mut Cx<'_, Self>) {
@@ -461,6 +496,10 @@ impl ActorBehavior for Store {
             StoreMessage::StopStore { within, reply } => self.stop(within, reply, cx),
             StoreMessage::PeerStarted(region) => self.on_peer_started(region),
             StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
+            StoreMessage::SupportChanged => self.on_support_changed(cx),
+            StoreMessage::ReportAll => {
+                (self.reported_through, self.has_new_reports) = (Some(RegionId(0)), true);
+            }
             StoreMessage::LogsDurable { indexes, absorbed } => {
                 self.on_logs_durable(indexes, absorbed)
             }
@@ -472,8 +511,8 @@ impl ActorBehavior for Store {
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.timetable = Some(Timetable::new(self.parts.options.times, cx.now()));
-        for region in std::mem::take(&mut self.parts.found.replicas) {
-            self.start_peer(region, Origin::Stored, cx);
+        for region in std::mem::take(&mut self.parts.replicas) {
+            self.start_asleep(region, Origin::Stored, cx);
         }
         cx.wake_after(Duration::from_millis(1), TIMETABLE);
     }
@@ -486,9 +525,10 @@ impl ActorBehavior for Store {
     }
 
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
-        if token == STOPPING {
-            self.hand_over(cx);
-            return;
+        match token {
+            STOPPING => return self.hand_over(cx),
+            WAKE => return self.wake_sleepers(cx),
+            _ => {}
         }
         let now = cx.now();
         let Some(timetable) = &mut self.timetable else { return };

@@ -1,9 +1,11 @@
 //! Routes incoming messages to the replicas on this node's Stores. Runs on the network threads.
 use super::core::{Addressee, addressee};
 use super::{StoreHandle, StoreMessage};
-use crate::node::{RaftInbox, SessionService};
+use crate::node::{RaftInbox, SessionService, SupportReply};
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::PeerHandle;
+use crate::replica::support::SupportMessage;
+use crate::runtime::cell::ReplyTo;
 use crate::runtime::trace;
 use crate::transport::OutgoingSnapshot;
 use protobuf::Message as _;
@@ -13,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use troupe_types::raft_message::RaftEnvelope;
+use troupe_types::support::{PledgeNote, SupportRequest};
 use troupe_types::{StoreId, TraceTags};
 
 /// The Stores of this node.
@@ -86,7 +89,10 @@ impl LocalStores {
             self.0.misdirected.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        let Some(handle) = store.router.get(envelope.region) else {
+        // The Store answers a reminder for a replica that has been replaced since.
+        let is_reminder = matches!(envelope.note, PledgeNote::Reminder(_));
+        let handle = store.router.get(envelope.region);
+        let Some(handle) = handle.filter(|it| !is_reminder || it.peer.id == envelope.to.id) else {
             let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(Box::new(envelope)));
             return;
         };
@@ -98,12 +104,19 @@ impl LocalStores {
 
 /// Passes a message to a running replica. Returns `false` if it is undecodable or for an older one.
 pub(super) fn deliver(handle: &PeerHandle, envelope: RaftEnvelope) -> bool {
-    let RaftEnvelope { from, epoch, is_halted, room, .. } = envelope;
+    let RaftEnvelope { from, epoch, is_halted, room, note, .. } = envelope;
     let message = match addressee(handle.peer.id, &envelope) {
         Addressee::Nobody => return false,
         Addressee::Here if !envelope.is_tombstone => {
             let Some(message) = parse(&envelope) else { return false };
-            PeerMessage::RaftReceived { from, epoch, is_halted, room, message }
+            PeerMessage::RaftReceived {
+                from,
+                epoch,
+                is_halted,
+                room,
+                note,
+                message: Box::new(message),
+            }
         }
         Addressee::Here | Addressee::Successor => PeerMessage::Expelled { epoch },
     };
@@ -143,9 +156,17 @@ impl RaftInbox for LocalStores {
         self.0.stores.get(&to).map(|store| store.snapshot_folder.clone())
     }
 
+    fn answer_support(&self, to: StoreId, request: SupportRequest) -> SupportReply {
+        let (waiter, answer) = ReplyTo::channel();
+        if let Some(store) = self.0.stores.get(&to) {
+            store.support.cast(SupportMessage::SupportRequested { request, waiter });
+        }
+        answer
+    }
+
     fn report_unreachable(&self, to: StoreId) {
         for store in self.0.stores.values() {
-            for (_, handle) in store.router.list() {
+            for handle in store.router.awake() {
                 let talks_to_it = handle
                     .view
                     .delegate()

@@ -19,7 +19,7 @@ pub enum StoreMessage {
     UnroutedRaft(Box<RaftEnvelope>),
     /// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
     SnapshotArrived(Box<OutgoingSnapshot>),
-    /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
+    /// RegionPeer, SplitChecker → Store: a report to forward to PD. Best effort; repeated by the sender.
     RegionReported(Box<RegionReport>),
     /// RegionPeer → Store: the replica has left its group, and its data is durably removed.
     PeerDestroyed(RegionId),
@@ -50,6 +50,10 @@ pub enum StoreMessage {
     StopStore { within: Duration, reply: ReplyTo<()> },
     /// Apply → Store: replicas were created, changed their ranges or were absorbed.
     RangesChanged(Vec<MapChange>),
+    /// Support → Store: a Store has lost or regained support, so replicas may have to wake.
+    SupportChanged,
+    /// PD → Store: send the reports of all leaders, because PD has a new leader. Idempotent.
+    ReportAll,
     /// Worker → Store: the engine was flushed, unless the disk is full.
     LogsDurable {
         /// Logs may be truncated up to these indexes. `None` if the disk is full.
@@ -79,6 +83,8 @@ impl Message for StoreMessage {
             Self::StopStore { .. } => ("StopStore", Must),
             Self::PeerStarted(_) => ("PeerStarted", Must),
             Self::RangesChanged(_) => ("RangesChanged", Must),
+            Self::SupportChanged => ("SupportChanged", Must),
+            Self::ReportAll => ("ReportAll", Ask),
             Self::LogsDurable { .. } => ("LogsDurable", Must),
             Self::DiskMeasured { .. } => ("Measured", Must),
             Self::RegionsMeasured { .. } => ("Measured", Must),

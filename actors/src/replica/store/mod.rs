@@ -25,7 +25,7 @@
 //! | [`serve`] | serves region-scoped requests on this Store |
 //! | [`inbox`] | routes incoming messages to the replicas |
 mod actor;
-mod chores;
+pub(crate) mod chores;
 pub mod collector;
 pub mod core;
 pub mod inbox;
@@ -36,6 +36,7 @@ pub mod safe_point;
 pub mod serve;
 pub mod space;
 pub mod start;
+pub mod wake;
 
 pub use actor::Store;
 pub use messages::StoreMessage;

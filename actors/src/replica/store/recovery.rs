@@ -11,15 +11,19 @@
 //! | a tombstone, and a log with commits | an earlier replica was destroyed, but its log was not yet deleted | ignore that log |
 //! | a new child, and a log with commits | a crash undid the split, which was then repeated | continue with that log |
 //! | `Applying` row | a snapshot was being installed | finish the installation first; if that fails, the replica does not start |
+use crate::replica::ranges::RangeMap;
+use crate::replica::region_peer::core::Delegate;
+use crate::replica::region_peer::core::sleep::{Sleeper, Slot};
 use crate::replica::region_peer::core::storage::DurableState;
 use raft::eraftpb::HardState;
+use std::sync::Arc;
 use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, KvEngine};
 use troupe_storage::raft_log::{LogState, RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::{
-    KeyRange, LogIndex, Merge, Peer, PeerId, RAFT_INIT_INDEX, Region, RegionEpoch, RegionId,
-    StoreId, Term, codec,
+    KeyRange, LogIndex, Merge, Moment, Peer, PeerId, RAFT_INIT_INDEX, Region, RegionEpoch,
+    RegionId, StoreId, Term, codec,
 };
 
 /// A replica's recovered state.
@@ -93,6 +97,31 @@ pub fn recover(
     }
 }
 
+/// Returns what replica `me` of `region` publishes, and its slot, while it has not been recovered.
+/// This reads one row, and nothing of the Raft log that is not in memory.
+pub fn unrecovered(
+    (me, region): (PeerId, Arc<Region>),
+    now: Moment,
+    engine: &dyn KvEngine,
+    log: &dyn RaftLog,
+) -> Result<(Delegate, Slot), StorageError> {
+    let log = log.state(region.id)?.unwrap_or_default();
+    // The row is read again when the replica wakes, which quarantines it if the row is damaged.
+    let apply = row::<ApplyState>(engine, &apply_key(region.id), "applied index").ok().flatten();
+    let applied = apply.filter(|it| it.halted.is_none()).map(|it| it.applied);
+    let term = Term(log.hard_state.term);
+    let leader = log.pledge.filter(|it| it.term == term).and_then(|it| region.peer(it.leader.id));
+    let has_led = leader.is_some_and(|leader| leader.id == me);
+    let is_quiet =
+        applied == Some(log.last_index) && region.merge == Merge::None && !region.is_joint();
+    let leader = leader.filter(|_| is_quiet && !has_led);
+    let must_replay = applied.is_none_or(|applied| applied.get() < log.hard_state.commit);
+    let stored = Sleeper::Stored { since: now, has_led, must_replay };
+    let role = leader.map_or(stored, |leader| Sleeper::Follower(leader.store));
+    let delegate = Delegate { region, term, leader, may_serve: false, halted: false };
+    Ok((delegate, Slot { role, last_used: Moment(0), cut: None }))
+}
+
 fn uninitialised(region: RegionId, peer: Peer, log: LogState) -> Recovered {
     let region = Region {
         id: region,
@@ -107,6 +136,7 @@ fn uninitialised(region: RegionId, peer: Peer, log: LogState) -> Recovered {
     let state = DurableState {
         region,
         hard_state: if is_own { log.hard_state } else { HardState::default() },
+        pledge: None,
         truncated: (LogIndex(0), Term(0)),
         last_index: LogIndex(0),
         applied: LogIndex(0),
@@ -135,6 +165,7 @@ fn reconcile(
     let mut state = DurableState {
         region: shape.clone(),
         hard_state: found.hard_state,
+        pledge: found.pledge,
         truncated: found.truncated,
         last_index: found.last_index,
         applied,
@@ -162,6 +193,7 @@ fn reset_log(state: &mut DurableState) -> RegionLogWrite {
     RegionLogWrite {
         entries: Vec::new(),
         hard_state: Some(state.hard_state.clone()),
+        pledge: None,
         reset_to: Some(start),
     }
 }
@@ -171,9 +203,10 @@ fn reset_log(state: &mut DurableState) -> RegionLogWrite {
 pub fn logs_of_destroyed(
     engine: &dyn KvEngine,
     log: &dyn RaftLog,
+    ranges: &RangeMap,
 ) -> Result<Vec<RegionId>, StorageError> {
     let mut left = Vec::new();
-    for region in log.regions() {
+    for region in log.regions().into_iter().filter(|region| ranges.get(*region).is_none()) {
         let state = replica_state(engine, region)?;
         let is_destroyed = matches!(state, Some(ReplicaState::Tombstone { .. }));
         // A log without commits may hold the vote of a newer replica that has no data yet.

@@ -31,6 +31,7 @@ use troupe_types::{
 };
 
 mod check;
+mod last_locks;
 mod locks;
 mod middle;
 mod txn;
@@ -106,8 +107,11 @@ impl LocalStores {
             RegionBody::LastLocks { range, safe_point, limit } => {
                 store.last_locks(target, (range, safe_point, limit), deadline).await
             }
+            RegionBody::StoreLocks { safe_point } => {
+                store.store_locks(target.region, safe_point, deadline).await
+            }
             RegionBody::LockWaits => store.lock_waits(target, deadline).await,
-            RegionBody::ReportAll => Ok(store.report_all()),
+            RegionBody::ReportAll => store.report_all(),
             RegionBody::MiddleKey => store.middle_key(target, deadline).await,
         }
     }
@@ -203,6 +207,7 @@ impl StoreHandle {
         // A leader with a full disk steps down. Once it has, let the replica return `NotLeader`:
         // `DiskFull` would keep gateways from finding the new leader.
         if handle.is_leader() && self.space.refuses(command.stores_values()) {
+            handle.leave_full_disk();
             return Err(RegionError::DiskFull { store: self.id });
         }
         // A source stops once it is absorbed, and a write in its mailbox would go unanswered.
@@ -231,11 +236,9 @@ impl StoreHandle {
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
-    fn report_all(&self) -> RegionReply {
-        for (_, handle) in self.router.list().iter().filter(|(_, handle)| handle.is_leader()) {
-            let _ = handle.mailbox.tell(PeerMessage::ReportNow);
-        }
-        RegionReply::Reporting
+    fn report_all(&self) -> RegionResult {
+        let told = self.mailbox.tell(StoreMessage::ReportAll);
+        told.map(|()| RegionReply::Reporting).map_err(|_| busy(BusyReason::Mailbox))
     }
 
     async fn release(&self, target: RegionTarget, force: bool, deadline: Moment) -> RegionResult {

@@ -18,10 +18,12 @@ use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::snapshot::folders::FoldersInUse;
 use crate::replica::split_check::{self, SplitCheckHandle, SplitCheckParts, SplitOptions};
+use crate::replica::support::{SharedSupport, Support, SupportMessage, SupportParts};
 use crate::replica::txn_scheduler;
 use crate::replica::txn_scheduler::{
     ConcurrencyManager, SchedulerHandle, SchedulerMessage, SchedulerOptions, SchedulerParts,
 };
+use crate::runtime::cell::slot::MailboxSlot;
 use crate::runtime::cell::{ActorBehavior, Mailbox, Port};
 use crate::runtime::env::{Env, Worker};
 use crate::runtime::registry::ActorId;
@@ -38,7 +40,7 @@ use troupe_storage::StorageError;
 use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::read::Lengths;
-use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows};
+use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows, upgrade_layout};
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
@@ -51,6 +53,8 @@ const QUEUED_READ_BYTES: usize = 1 << 30;
 pub struct StoreOptions {
     pub core: CoreOptions,
     pub times: ChoreTimes,
+    /// How long other Stores' support lasts. Zero makes the Store act as a build without support.
+    pub support: Duration,
     /// How often a replica may crash and be restarted.
     pub policy: Policy,
     /// The process aborts if the replica crashes within `storm_window` exceed both this number and
@@ -64,6 +68,8 @@ pub struct StoreOptions {
     pub space_of: SpaceOf,
     /// Size of the reserve file, which is released when the disk fills up.
     pub reserve_bytes: u64,
+    /// Number of threads that apply entries, and also of those that generate snapshots.
+    pub apply_threads: usize,
     /// Number of scan threads, and also of point read threads.
     pub read_threads: usize,
     /// Number of threads for transactional commands.
@@ -148,7 +154,11 @@ pub struct StoreParts {
     pub(super) figures: Arc<ApplyStats>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
-    pub(super) found: Found,
+    pub(super) support: Port<SupportMessage>,
+    pub(super) support_view: SharedSupport,
+    /// The replicas to start, and the quarantined ones; see [`Found`].
+    pub(super) replicas: Vec<RegionId>,
+    pub(super) quarantined: Vec<(RegionId, (PeerId, RegionEpoch))>,
     pub(super) options: StoreOptions,
 }
 
@@ -184,6 +194,8 @@ pub struct StoreHandle {
     /// Executes transactional commands.
     pub scheduler: SchedulerHandle,
     pub split_check: SplitCheckHandle,
+    pub support: Port<SupportMessage>,
+    pub support_view: SharedSupport,
     pub checker: CheckerHandle,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
@@ -230,7 +242,7 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
             // An unfinished installation is completed before the replica starts (see `PeerSpec`).
             ReplicaState::Applying { manifest, held, .. } => {
                 found.replicas.push(region);
-                Holder { region: manifest.region, keys: held, phase: Phase::Replacing }
+                Holder { region: manifest.region.into(), keys: held, phase: Phase::Replacing }
             }
             ReplicaState::Quarantined { peer, region: descriptor, .. } => {
                 found.quarantined.push((region, (peer, descriptor.epoch)));
@@ -263,11 +275,15 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     space.look(chores::or_fatal(disks.engine.adapt_to_disk()));
     let figures = Arc::new(ApplyStats::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
+    chores::or_fatal(upgrade_layout(&*engine, ident));
+    let log_thread = thread("log", 1);
     let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
-        LogWriter::new(me, log, thread("log", 1), router.clone(), space.clone())
+        LogWriter::new(me, log, log_thread.clone(), router.clone(), space.clone())
     });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
-    for region in chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log)) {
+    for region in
+        chores::or_fatal(recovery::logs_of_destroyed(&*engine, &*disks.log, &setup.found.ranges))
+    {
         let told = log_writer.tell(LogMessage::ForgetLog(region));
         assert!(told.is_ok(), "the log writer has just been started");
     }
@@ -277,7 +293,8 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         executor: Executor::new(both, ranges.clone(), faults, ident.store, figures.clone()),
         store: store.port(),
         engine,
-        thread: thread("apply", 1),
+        thread: thread("apply", options.apply_threads),
+        lanes: options.apply_threads,
         installer: thread("install", 1),
         router: router.clone(),
         snapshots_in_use: setup.snapshots_in_use.clone(),
@@ -308,12 +325,14 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         policy: options.policy,
     };
     let scheduler = txn_scheduler::start(scheduler, entry.id);
+    let store_slot = MailboxSlot::empty();
     let split_check = SplitCheckParts {
         env: env.clone(),
         store: ident.store,
         router: router.clone(),
         engine: disks.engine.clone(),
         pd: setup.pd.clone(),
+        reports: store_slot.port(),
         worker: thread("survey", 1),
         options: options.split,
     };
@@ -329,7 +348,20 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         interval: options.check_interval,
     };
     let checker = consistency::start(checker, entry.id);
-    let parts = |apply| StoreParts {
+    let support_view = SharedSupport::default();
+    let support = |store: &Mailbox<Store>| SupportParts {
+        me: ident.store,
+        length: options.support,
+        log: disks.log.clone(),
+        log_thread,
+        ranges: ranges.clone(),
+        space: space.clone(),
+        transport: setup.transport.clone(),
+        directory: setup.directory.clone(),
+        shared: support_view.clone(),
+        store: store.port(),
+    };
+    let parts = |apply, support| StoreParts {
         env: env.clone(),
         ident: ident.clone(),
         engine: disks.engine.clone(),
@@ -354,13 +386,20 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         figures: figures.clone(),
         reads: reads.clone(),
         health: health.clone(),
-        found: setup.found.clone(),
+        support,
+        support_view: support_view.clone(),
+        replicas: setup.found.replicas.clone(),
+        quarantined: setup.found.quarantined.clone(),
         options: *options,
     };
     let id = entry.id;
+    let mut support_port = None;
     let mailbox = start_essential_as(env, entry, |store| {
+        store_slot.install(store);
         let apply = start_essential(env, id, name("apply"), |me| Apply::new(me, apply(store)));
-        Store::new(store, parts(apply))
+        let support = |_: &_| Support::new(support(store), env.now());
+        let support = start_essential(env, id, name("support"), support).port();
+        Store::new(store, parts(apply, support_port.insert(support).clone()))
     });
     StoreHandle {
         id: ident.store,
@@ -383,6 +422,8 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         oracle_time,
         scheduler,
         split_check,
+        support: support_port.expect("invariant: the Store has been built"),
+        support_view,
         checker,
         concurrency,
         deadlocks: Arc::default(),

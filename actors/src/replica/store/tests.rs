@@ -14,6 +14,7 @@ use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_storage::region_state::{ApplyState, ReplicaState, apply_key, replica_key};
 use troupe_types::raft_message::{DiskRoom, RaftEnvelope};
+use troupe_types::support::PledgeNote;
 use troupe_types::{
     ClusterId, KeyRange, LogIndex, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId,
     StoreId, Term, codec,
@@ -170,6 +171,7 @@ fn envelope(peer: u64, is_tombstone: bool) -> RaftEnvelope {
         room: DiskRoom::PLENTY,
         is_tombstone,
         start: None,
+        note: PledgeNote::None,
     }
 }
 
@@ -265,7 +267,8 @@ impl Disks {
     fn log(&self, indexes: std::ops::RangeInclusive<u64>, term: u64, hard_state: HardState) {
         let reset_to = Some((LogIndex(indexes.start() - 1), Term(term)));
         let entries = indexes.map(|index| Entry { index, term, ..Entry::default() }).collect();
-        let write = RegionLogWrite { entries, hard_state: Some(hard_state), reset_to };
+        let write =
+            RegionLogWrite { entries, hard_state: Some(hard_state), reset_to, pledge: None };
         self.log.append(LogBatch { regions: vec![(REGION, write)] }).unwrap();
     }
 
@@ -385,7 +388,7 @@ fn a_new_replica_takes_nothing_from_the_log_of_an_earlier_one() {
 #[test]
 fn a_log_whose_replica_was_destroyed_is_found() {
     let disks = Disks::new();
-    let left = || logs_of_destroyed(&disks.engine, &disks.log).unwrap();
+    let left = || logs_of_destroyed(&disks.engine, &disks.log, &Default::default()).unwrap();
     disks.log(21..=38, 6, state(6, 101, 38));
     disks.applied(38, 6, Durability::Synced);
     assert_eq!(left(), []);

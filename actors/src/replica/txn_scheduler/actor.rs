@@ -23,7 +23,7 @@ use std::time::Duration;
 use troupe_storage::engine::KvEngine;
 use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest, LockWait, WaitChange, WaitReport};
-use troupe_types::{Generation, Moment, RegionId, StoreId, Term};
+use troupe_types::{Generation, Moment, Region, RegionId, StoreId, Term};
 
 const WAKE: u64 = 1;
 const DOUBTS: u64 = 2;
@@ -251,7 +251,7 @@ impl ActorBehavior for TxnScheduler {
         for (_, handle) in self.parts.router.list() {
             let delegate = handle.view.delegate();
             if let Some(delegate) = delegate.filter(|delegate| delegate.may_serve) {
-                let region = Box::new(delegate.region.clone());
+                let region = Box::new(Region::clone(&delegate.region));
                 self.step(Input::Led { region, term: delegate.term }, cx);
             }
         }

@@ -234,6 +234,8 @@ impl Executor {
             return Err(RegionError::RegionHalted { region, store: self.store });
         }
         if delegate.leader.is_none_or(|leader| leader.id != handle.peer.id) {
+            // The leader may be dead, and the replica far back in the queue of those to wake.
+            let _ = handle.mailbox.tell(PeerMessage::LeaderSought);
             return Err(RegionError::NotLeader { region, leader: delegate.leader });
         }
         if !delegate.may_serve {
@@ -333,6 +335,7 @@ impl Executor {
         }
         let stores_values = task.command.stores_values();
         if self.space.refuses(stores_values) {
+            place.handle.leave_full_disk();
             landing.without_effect(RegionError::DiskFull { store: self.store });
             return;
         }

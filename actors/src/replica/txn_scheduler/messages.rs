@@ -32,7 +32,8 @@ pub enum SchedulerMessage {
     InDoubt(CommandId),
     /// Gateway → TxnScheduler: list a Region's in-memory locks, in key order. Idempotent.
     RememberedLocksQuery {
-        region: RegionId,
+        /// `None` for all Regions, in which case the order is by Region.
+        region: Option<RegionId>,
         range: KeyRange,
         /// Only locks with `start_ts <= max_ts` are returned.
         max_ts: Timestamp,

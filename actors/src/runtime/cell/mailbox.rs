@@ -1,11 +1,15 @@
 //! Mailboxes with admission control, and ports: typed senders that hide the receiver.
 use super::{ActorBehavior, Cell, Delivery, Message};
+use crate::runtime::env::Env;
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState};
 use crate::runtime::trace;
 use actix::Addr;
+use actix::dev::channel::{AddressReceiver, channel};
+use parking_lot::RwLock;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::{Poll, Waker};
 use troupe_types::{Generation, Moment, TraceTags};
 
 /// Metadata attached to every message.
@@ -40,11 +44,29 @@ pub enum Refused {
 }
 
 struct Inner<A: ActorBehavior> {
-    addr: Addr<Cell<A>>,
+    line: RwLock<Line<A>>,
     entry: Arc<ActorEntry>,
-    /// The incarnation that `addr` points to. `entry` is shared by all incarnations.
+    /// The incarnation that `line` leads to. `entry` is shared by all incarnations.
     generation: Generation,
-    env: crate::runtime::env::Env,
+    env: Env,
+}
+
+/// Where messages go. Senders hold the lock while they send, so that none is lost to sleep.
+enum Line<A: ActorBehavior> {
+    Open(Addr<Cell<A>>),
+    /// There is no cell. The waker is the supervisor's.
+    Asleep(Option<Waker>),
+    /// Messages are waiting for the supervisor to build a new cell.
+    Woken(Addr<Cell<A>>, AddressReceiver<Cell<A>>),
+}
+
+/// A reference to a mailbox that does not keep its actor alive.
+pub(crate) struct WeakMailbox<A: ActorBehavior>(Weak<Inner<A>>);
+
+impl<A: ActorBehavior> WeakMailbox<A> {
+    pub(crate) fn upgrade(&self) -> Option<Mailbox<A>> {
+        self.0.upgrade().map(Mailbox)
+    }
 }
 
 /// The address of one incarnation of an actor. Cheap to clone.
@@ -57,13 +79,53 @@ impl<A: ActorBehavior> Clone for Mailbox<A> {
 }
 
 impl<A: ActorBehavior> Mailbox<A> {
-    pub(crate) fn new(
-        addr: Addr<Cell<A>>,
-        entry: Arc<ActorEntry>,
-        env: crate::runtime::env::Env,
-    ) -> Self {
+    pub(crate) fn new(addr: Addr<Cell<A>>, entry: Arc<ActorEntry>, env: Env) -> Self {
+        Self::with_line(Line::Open(addr), entry, env)
+    }
+
+    /// Creates the mailbox of an actor that is not built until its first message arrives.
+    pub(crate) fn asleep(entry: Arc<ActorEntry>, env: Env) -> Self {
+        env.registry.set_asleep(&entry, true);
+        Self::with_line(Line::Asleep(None), entry, env)
+    }
+
+    fn with_line(line: Line<A>, entry: Arc<ActorEntry>, env: Env) -> Self {
         let generation = entry.generation();
-        Self(Arc::new(Inner { addr, entry, generation, env }))
+        Self(Arc::new(Inner { line: RwLock::new(line), entry, generation, env }))
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakMailbox<A> {
+        WeakMailbox(Arc::downgrade(&self.0))
+    }
+
+    /// Disconnects the cell, unless a message is waiting for it. Returns whether it did.
+    pub(super) fn try_sleep(&self) -> bool {
+        let Inner { line, entry, env, .. } = &*self.0;
+        let mut line = line.write();
+        let is_empty = entry.depth.load(Ordering::Relaxed) == 0;
+        if is_empty {
+            *line = Line::Asleep(None);
+            env.registry.set_asleep(entry, true);
+        }
+        is_empty
+    }
+
+    /// Returns whether the actor has fallen asleep and has no new cell yet.
+    pub(crate) fn lacks_cell(&self) -> bool {
+        !matches!(*self.0.line.read(), Line::Open(_))
+    }
+
+    /// Waits for the message that wakes the actor, and returns the queue for its new cell.
+    pub(crate) fn poll_woken(&self, waker: &Waker) -> Poll<AddressReceiver<Cell<A>>> {
+        let mut line = self.0.line.write();
+        match std::mem::replace(&mut *line, Line::Asleep(Some(waker.clone()))) {
+            Line::Woken(addr, queue) => {
+                *line = Line::Open(addr);
+                Poll::Ready(queue)
+            }
+            Line::Asleep(_) => Poll::Pending,
+            Line::Open(_) => unreachable!("only a sleeping actor is waited for"),
+        }
     }
 
     /// Returns the actor's registry entry.
@@ -74,11 +136,12 @@ impl<A: ActorBehavior> Mailbox<A> {
 
     /// Returns the actor's environment.
     #[must_use]
-    pub fn env(&self) -> &crate::runtime::env::Env {
+    pub fn env(&self) -> &Env {
         &self.0.env
     }
 
-    /// Sends a message with no deadline.
+    /// Sends a message with no deadline. A sleeping actor wakes, if the message [asks for
+    /// that](Message::wakes).
     ///
     /// # Errors
     /// Returns the message if the actor is down, or if the mailbox is full and the delivery class
@@ -93,7 +156,35 @@ impl<A: ActorBehavior> Mailbox<A> {
         message: A::Message,
         deadline: Moment,
     ) -> Result<(), (Refused, A::Message)> {
-        let Inner { addr, entry, generation, env } = &*self.0;
+        let Inner { line, entry, generation, env } = &*self.0;
+        if let Line::Open(addr) | Line::Woken(addr, _) = &*line.read() {
+            return self.send(addr, message, deadline);
+        }
+        let mut line = line.write();
+        if let Line::Asleep(waker) = &mut *line {
+            if !message.wakes() {
+                return Ok(());
+            }
+            if let Err(refused) = check_alive(entry, *generation) {
+                return Err((refused, message));
+            }
+            waker.take().into_iter().for_each(Waker::wake);
+            // The capacity does not matter, because `do_send` ignores it.
+            let (sender, queue) = channel(16);
+            *line = Line::Woken(Addr::new(sender), queue);
+            env.registry.set_asleep(entry, false);
+        }
+        let (Line::Open(addr) | Line::Woken(addr, _)) = &*line else { unreachable!("just woken") };
+        self.send(addr, message, deadline)
+    }
+
+    fn send(
+        &self,
+        addr: &Addr<Cell<A>>,
+        message: A::Message,
+        deadline: Moment,
+    ) -> Result<(), (Refused, A::Message)> {
+        let Inner { entry, generation, env, .. } = &*self.0;
         let ((_, delivery), bytes) = (message.label(), message.bytes());
         let admitted =
             check_alive(entry, *generation).and_then(|()| admit(entry, env, delivery, bytes));
@@ -124,7 +215,9 @@ impl<A: ActorBehavior> Mailbox<A> {
 /// Checks that incarnation `generation` is still running.
 fn check_alive(entry: &ActorEntry, generation: Generation) -> Result<(), Refused> {
     let runs = match entry.state() {
-        ActorState::Running | ActorState::Starting => entry.generation() == generation,
+        ActorState::Running | ActorState::Starting | ActorState::Asleep => {
+            entry.generation() == generation
+        }
         ActorState::BackingOff | ActorState::Quarantined | ActorState::Stopped => false,
     };
     if runs {
@@ -134,12 +227,7 @@ fn check_alive(entry: &ActorEntry, generation: Generation) -> Result<(), Refused
     Err(Refused::Down { kind: entry.kind })
 }
 
-fn admit(
-    entry: &ActorEntry,
-    env: &crate::runtime::env::Env,
-    delivery: Delivery,
-    bytes: usize,
-) -> Result<(), Refused> {
+fn admit(entry: &ActorEntry, env: &Env, delivery: Delivery, bytes: usize) -> Result<(), Refused> {
     let depth = entry.depth.load(Ordering::Relaxed);
     let held = entry.bytes.load(Ordering::Relaxed);
     let full = depth >= env.cells.mailbox_messages || held + bytes > env.cells.mailbox_bytes;

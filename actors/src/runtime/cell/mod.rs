@@ -5,7 +5,7 @@
 //!
 //! | file | what every actor gets |
 //! |---|---|
-//! | [`mailbox`] | admission control by depth and bytes, delivery classes, ports |
+//! | [`mailbox`] | admission control by depth and bytes, delivery classes, waking, ports |
 //! | [`shell`] | tracing, deadlines, recording, end-of-batch flush, yielding |
 //! | [`recorder`] | a record of recent inputs, for crash reports |
 //!
@@ -48,6 +48,11 @@ pub trait Message: Send + 'static {
         0
     }
 
+    /// Returns whether the message wakes a sleeping actor. Otherwise it is dropped silently.
+    fn wakes(&self) -> bool {
+        true
+    }
+
     /// Returns a short description for traces, where the name alone is not enough.
     fn about(&self) -> &'static str {
         ""
@@ -77,6 +82,9 @@ impl Message for Infallible {
 pub trait ActorBehavior: Sized + Unpin + 'static {
     /// Label in the registry and in metrics.
     const KIND: &'static str;
+    /// Whether all replicas of a Store send to this actor. With turns no longer than theirs, it would
+    /// fall ever further behind once thousands are awake.
+    const IS_SHARED: bool = false;
     type Message: Message;
 
     /// Handles a message, typically by stepping the core and performing its outputs.

@@ -40,6 +40,13 @@ impl Recorder {
         }
     }
 
+    /// Forgets all inputs and frees their memory.
+    pub fn clear(&self) {
+        if let Ok(mut inputs) = self.inputs.lock() {
+            *inputs = VecDeque::new();
+        }
+    }
+
     /// Returns one line per input, oldest first.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The actix actor that wraps each of our actors. It adds tracing, deadlines and recording, flushes
 //! after each batch, and yields so that a hot actor cannot starve its arbiter.
-use super::mailbox::{Header, Traced};
+use super::mailbox::{Header, Traced, WeakMailbox};
 use super::recorder::Recorded;
 use super::{ActorBehavior, Mailbox, Message};
 use crate::runtime::env::Env;
@@ -12,6 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_types::{Generation, Moment, TraceTags};
+
+/// A shared actor with more messages than this gets longer turns.
+const LONG_QUEUE: usize = 1024;
 
 /// Maximum number of messages between flushes. Bounds the latency that a full mailbox adds.
 const MAX_BATCH: u32 = 512;
@@ -29,32 +32,37 @@ struct Frame {
     streak: u32,
     /// Tags of all messages since the last flush.
     batch_tags: TraceTags,
+    /// Timers and futures that have yet to complete.
+    pending: usize,
 }
 
 /// The generic actix actor that runs an `A`.
 pub struct Cell<A: ActorBehavior> {
     actor: A,
     frame: Frame,
+    mailbox: WeakMailbox<A>,
 }
 
 /// The context passed to an actor's handlers.
 pub struct Cx<'a, A: ActorBehavior> {
     ctx: &'a mut Context<Cell<A>>,
     frame: &'a mut Frame,
+    mailbox: &'a WeakMailbox<A>,
 }
 
 impl<A: ActorBehavior> Cell<A> {
-    pub(crate) fn new(actor: A, env: Env, entry: Arc<ActorEntry>, generation: Generation) -> Self {
+    pub(crate) fn new(actor: A, mailbox: &Mailbox<A>) -> Self {
         let frame = Frame {
-            env,
-            entry,
-            generation,
+            env: mailbox.env().clone(),
+            entry: mailbox.entry().clone(),
+            generation: mailbox.entry().generation(),
+            pending: 0,
             is_dirty: false,
             batch: 0,
             streak: 0,
             batch_tags: TraceTags::NONE,
         };
-        Self { actor, frame }
+        Self { actor, frame, mailbox: mailbox.downgrade() }
     }
 
     fn enter(
@@ -64,7 +72,7 @@ impl<A: ActorBehavior> Cell<A> {
         act: impl FnOnce(&mut A, &mut Cx<'_, A>),
     ) {
         let current = Current { actor: self.frame.entry.id, tags };
-        let mut cx = Cx { ctx, frame: &mut self.frame };
+        let mut cx = Cx { ctx, frame: &mut self.frame, mailbox: &self.mailbox };
         let actor = &mut self.actor;
         trace::with(current, || act(actor, &mut cx));
     }
@@ -92,7 +100,10 @@ impl<A: ActorBehavior> Cell<A> {
             self.frame.is_dirty = true;
             ctx.notify(FlushBatch);
         }
-        if self.frame.streak >= self.frame.env.cells.yield_after_messages {
+        let backlog = self.frame.entry.depth.load(Ordering::Relaxed).saturating_sub(LONG_QUEUE);
+        let usual = self.frame.env.cells.yield_after_messages as usize;
+        let turn = if A::IS_SHARED { backlog.max(usual) } else { usual };
+        if self.frame.streak as usize >= turn {
             self.frame.streak = 0;
             ctx.wait(actix::fut::wrap_future(tokio::task::yield_now()));
         }
@@ -209,7 +220,9 @@ impl<A: ActorBehavior> Cx<'_, A> {
         use actix::ActorFutureExt;
         let sleep = self.frame.env.spawner.sleep(delay);
         let timer = actix::fut::wrap_future::<_, Cell<A>>(sleep);
+        self.frame.pending += 1;
         self.ctx.spawn(timer.map(move |(), cell: &mut Cell<A>, ctx| {
+            cell.frame.pending -= 1;
             cell.record(cell.frame.env.now(), "wake", [token, 0]);
             cell.enter(TraceTags::NONE, ctx, |actor, cx| actor.wake(token, cx));
             cell.after_input(ctx);
@@ -226,10 +239,25 @@ impl<A: ActorBehavior> Cx<'_, A> {
         use actix::ActorFutureExt;
         let tags = trace::current().tags;
         let future = actix::fut::wrap_future::<_, Cell<A>>(future);
+        self.frame.pending += 1;
         self.ctx.spawn(future.map(move |result, cell: &mut Cell<A>, ctx| {
+            cell.frame.pending -= 1;
             cell.enter(tags, ctx, |actor, cx| then(actor, result, cx));
             cell.after_input(ctx);
         }));
+    }
+
+    /// Drops this actor until its next message, for which its supervisor builds it again. Returns
+    /// `false`, and does nothing, if a message, timer or future is pending. Only for the
+    /// [`ActorBehavior::flush`] of a supervised actor.
+    pub fn try_sleep(&mut self) -> bool {
+        let sleeps = self.frame.pending == 0
+            && self.mailbox.upgrade().is_some_and(|mailbox| mailbox.try_sleep());
+        if sleeps {
+            self.frame.entry.recorder.clear();
+            self.stop();
+        }
+        sleeps
     }
 
     /// Stops this actor after the current message.

@@ -68,6 +68,10 @@ impl Message for ProbeMessage {
         if let Say(word) = self { word.len() } else { 0 }
     }
 
+    fn wakes(&self) -> bool {
+        !matches!(self, Poke)
+    }
+
     fn expire(self) {
         if let Question { reply } = self {
             reply.send("expired");
@@ -119,6 +123,7 @@ impl Probe {
             "break in future" => {
                 cx.spawn(async { panic!("planted in a future") }, |_, (), _| {});
             }
+            "sleep" => self.seen.note(if cx.try_sleep() { "asleep" } else { "kept awake" }),
             "wake" => cx.wake_after(Duration::from_millis(10), 7),
             "relay" => {
                 let told = self.relay.as_ref().map(|port| port.tell(Say("relayed")).is_ok());

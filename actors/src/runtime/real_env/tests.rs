@@ -1,4 +1,4 @@
-//! Tests of the system clock.
+//! Tests of the system clock and the actor threads.
 use super::*;
 
 /// Regression test: `std::time::Instant` stops during suspend, so a resumed leader used its old lease
@@ -9,4 +9,17 @@ fn the_clock_includes_time_spent_suspended() {
     let before = since_boot();
     let now = SystemClock.now().since(Moment(0).after(OFFSET));
     assert!((before..=since_boot()).contains(&now), "{now:?} since boot");
+}
+
+#[test]
+fn a_ping_waits_for_a_blocked_actor_thread() {
+    actix_rt::System::new().block_on(async {
+        let spawner = ThreadSpawner::new(3);
+        let (release, released) = channel::<()>();
+        spawner.others[1].spawn_fn(move || released.recv().unwrap());
+        let mut ping = spawner.ping_threads();
+        assert!(tokio::time::timeout(Duration::from_millis(50), &mut ping).await.is_err());
+        release.send(()).unwrap();
+        ping.await;
+    });
 }

@@ -66,7 +66,7 @@ fn forget_quarantined_removes_only_the_matching_entry() {
     old.set_state(ActorState::Quarantined);
     other.set_state(ActorState::Quarantined);
     registry.forget_quarantined("name");
-    let left: Vec<_> = registry.list().iter().map(|entry| entry.id).collect();
+    let left: Vec<_> = registry.list(usize::MAX).iter().map(|entry| entry.id).collect();
     assert_eq!(left, [new.id, other.id]);
 }
 

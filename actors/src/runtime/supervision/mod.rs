@@ -15,6 +15,9 @@
 //! (read delegate, lease, router entry); (2) the context is terminated, so no queued message runs
 //! on corrupt state; (3) the actor is dropped. A second panic during the drop aborts the process.
 //!
+//! An idle actor may put itself to sleep. It is dropped, while its mailbox, registry entry and
+//! supervisor remain, and is built again for its next message as the same incarnation.
+//!
 //! | file | subject |
 //! |---|---|
 //! | [`core`] | pure: intensity window, backoff, crash storms |
@@ -30,6 +33,7 @@ pub use core::{CrashRateMeter, Policy, RestartPolicy};
 pub(crate) use service::start_service;
 pub use supervisor::{
     ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as, supervise,
+    supervise_on,
 };
 
 #[cfg(test)]

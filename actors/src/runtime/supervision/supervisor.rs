@@ -2,15 +2,19 @@
 use super::core::{Decision, Policy, RestartPolicy};
 use super::life::{Exit, Life, panic_message};
 use crate::runtime::cell::{ActorBehavior, Cell, Mailbox};
-use crate::runtime::env::Env;
+use crate::runtime::env::{Env, Rng};
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState, RestartRecord};
-use actix::{AsyncContext, Context};
-use std::future::Future;
+use actix::dev::channel::AddressReceiver;
+use actix::{Addr, AsyncContext, Context};
+use futures::task::AtomicWaker;
+use std::future::{Future, poll_fn};
+use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
-use tokio::sync::watch;
 use troupe_types::Generation;
 
 /// A failure to build a child from durable state.
@@ -53,7 +57,13 @@ pub trait ChildSpec: 'static {
         Box::pin(std::future::ready(()))
     }
 
-    /// Builds the next incarnation from durable state.
+    /// Returns whether the first incarnation is not built until it gets a message. It is then
+    /// installed at once, and does not wait until it is [settled](ChildSpec::settled).
+    fn starts_asleep(&self) -> bool {
+        false
+    }
+
+    /// Builds the next incarnation from durable state, or the current one again after it has slept.
     ///
     /// # Errors
     /// A transient failure is retried. Any other, such as corrupt state, quarantines the child.
@@ -80,145 +90,216 @@ pub trait ChildSpec: 'static {
 /// A handle for stopping a supervised child.
 #[derive(Debug)]
 pub struct ChildHandle {
-    stop: watch::Sender<bool>,
+    stop: Arc<Stop>,
     pub id: ActorId,
 }
 
 impl ChildHandle {
-    /// Stops the child. It handles no further messages and is not restarted.
+    /// Stops the child. It is not restarted.
     pub fn stop(&self) {
-        let _ = self.stop.send(true);
+        self.stop.is_requested.store(true, Ordering::SeqCst);
+        self.stop.waker.wake();
+    }
+}
+
+/// A request to stop. A `watch` channel would be larger than everything else about a sleeping child.
+#[derive(Debug, Default)]
+struct Stop {
+    is_requested: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Stop {
+    fn requested(&self) -> impl Future<Output = ()> {
+        poll_fn(|cx| {
+            self.waker.register(cx.waker());
+            if self.is_requested.load(Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 }
 
 /// Starts the child described by `spec` under `parent`, on the caller's arbiter.
 pub fn supervise<S: ChildSpec>(env: &Env, parent: ActorId, spec: S) -> ChildHandle {
-    let kind = S::Actor::KIND;
-    let entry = env.registry.register(kind, spec.name(), parent, env.cells.recorder_inputs);
-    let (stop, stopped) = watch::channel(false);
-    let id = entry.id;
-    let env = env.clone();
-    let spawner = env.spawner.clone();
-    let until_cut = env.power.until_cut();
-    spawner.spawn_local(Box::pin(async move {
-        tokio::select! {
-            biased;
-            () = until_cut => {}
-            () = supervision_loop(env, entry, spec, stopped) => {}
-        }
-    }));
-    ChildHandle { stop, id }
+    let (supervisor, child) = Supervisor::new(env, parent, spec);
+    env.spawner.spawn_local(supervisor.run());
+    child
 }
 
-async fn supervision_loop<S: ChildSpec>(
+/// Like [`supervise`], on the actor thread that `key` selects.
+pub fn supervise_on<S: ChildSpec + Send>(
+    env: &Env,
+    (parent, key): (ActorId, u64),
+    spec: S,
+) -> ChildHandle {
+    let (supervisor, child) = Supervisor::new(env, parent, spec);
+    env.spawner.spawn_on(key, Box::new(move || supervisor.run()));
+    child
+}
+
+/// The supervision of one child. It stays in memory while the child sleeps, so it is kept small.
+struct Supervisor<S: ChildSpec> {
     env: Env,
     entry: Arc<ActorEntry>,
-    mut spec: S,
-    mut stopped: watch::Receiver<bool>,
-) {
-    let mut policy = RestartPolicy::new(spec.policy());
-    let mut jitter = env.rngs.rng(&entry.name);
-    let verdict = loop {
-        entry.set_state(ActorState::Starting);
-        let generation = entry.next_generation();
-        tokio::select! {
-            biased;
-            () = until_stopped(&mut stopped) => break Verdict::Stopped,
-            () = spec.settled() => {}
-        }
-        let built = catch_unwind(AssertUnwindSafe(|| spec.build(generation)));
-        let built = built.unwrap_or_else(|panic| {
-            let why = panic_message(panic.as_ref());
-            Err(StartFailure { name: entry.name.clone(), why, is_transient: false })
+    spec: S,
+    stop: Arc<Stop>,
+    /// The mailbox of a sleeping child.
+    asleep: Option<Mailbox<S::Actor>>,
+    /// Whether the child has published something that must be fenced.
+    is_installed: bool,
+    /// The child's crashes and the jitter for its restarts, from the first crash on.
+    crashes: Option<Box<(RestartPolicy, Box<dyn Rng>)>>,
+}
+
+/// Why an incarnation ended.
+enum End {
+    Stopped,
+    Crashed(String),
+    NotBuilt(Box<StartFailure>),
+}
+
+impl<S: ChildSpec> Supervisor<S> {
+    fn new(env: &Env, parent: ActorId, mut spec: S) -> (Box<Self>, ChildHandle) {
+        let kind = S::Actor::KIND;
+        let entry = env.registry.register(kind, spec.name(), parent, env.cells.recorder_inputs);
+        let child = ChildHandle { stop: Arc::default(), id: entry.id };
+        let asleep = spec.starts_asleep().then(|| {
+            entry.next_generation();
+            Mailbox::asleep(entry.clone(), env.clone())
         });
-        let actor = match built {
+        asleep.iter().for_each(|mailbox| spec.install(mailbox));
+        let (env, stop, is_installed) = (env.clone(), child.stop.clone(), asleep.is_some());
+        (Box::new(Self { env, entry, spec, stop, asleep, is_installed, crashes: None }), child)
+    }
+
+    fn run(mut self: Box<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(async move {
+            let (power, stop) = (self.env.power.clone(), self.stop.clone());
+            let verdict = tokio::select! {
+                biased;
+                () = power.until_cut() => return,
+                () = stop.requested() => Verdict::Stopped,
+                verdict = self.keep_running() => verdict,
+            };
+            self.end(&verdict);
+        })
+    }
+
+    async fn keep_running(&mut self) -> Verdict {
+        loop {
+            let end = self.incarnation().await;
+            self.fence();
+            let wait = match self.judge(end) {
+                ControlFlow::Continue(wait) => wait,
+                ControlFlow::Break(verdict) => return verdict,
+            };
+            if !wait.is_zero() {
+                self.env.spawner.sleep(wait).await;
+            }
+        }
+    }
+
+    /// Runs one incarnation, however often it sleeps.
+    async fn incarnation(&mut self) -> End {
+        if self.asleep.is_none() {
+            self.entry.set_state(ActorState::Starting);
+            self.entry.next_generation();
+            self.spec.settled().await;
+        }
+        loop {
+            let queue = match &self.asleep {
+                Some(mailbox) => Some(poll_fn(|cx| mailbox.poll_woken(cx.waker())).await),
+                None => None,
+            };
+            if let Some(end) = Box::pin(self.stay_awake(queue)).await {
+                return end;
+            }
+        }
+    }
+
+    /// Builds the child and runs it. Returns `None` once it sleeps.
+    async fn stay_awake(&mut self, queue: Option<AddressReceiver<Cell<S::Actor>>>) -> Option<End> {
+        let woken = self.asleep.take();
+        let context = queue.map_or_else(Context::new, Context::with_receiver);
+        let actor = match self.build() {
             Ok(actor) => actor,
-            Err(failure) if failure.is_transient => {
-                entry.set_state(ActorState::BackingOff);
-                record(&env, &entry, "wait", &failure.why);
-                tokio::select! {
-                    biased;
-                    () = until_stopped(&mut stopped) => break Verdict::Stopped,
-                    () = env.spawner.sleep(BUILD_RETRY_DELAY) => continue,
-                }
-            }
-            Err(failure) => {
-                record(&env, &entry, "quarantine", &failure.why);
-                break Verdict::Quarantined { reason: failure.why };
-            }
+            Err(failure) => return Some(End::NotBuilt(Box::new(failure))),
         };
-        let Some(panic) = run_incarnation(&env, &entry, &mut spec, actor, &mut stopped).await
-        else {
-            if spec.restarts_after_stop() && !*stopped.borrow() {
-                continue;
+        let mailbox = woken.unwrap_or_else(|| self.install(context.address()));
+        let (cell, weak) = (Cell::new(actor, &mailbox), mailbox.downgrade());
+        drop(mailbox);
+        match Life::new(context, cell, || self.fence()).await {
+            Exit::Panicked(panic) => Some(End::Crashed(panic)),
+            Exit::Stopped => {
+                self.asleep = weak.upgrade().filter(Mailbox::lacks_cell);
+                self.asleep.is_none().then_some(End::Stopped)
             }
-            break Verdict::Stopped;
-        };
+        }
+    }
+
+    fn build(&mut self) -> Result<S::Actor, StartFailure> {
+        let built = catch_unwind(AssertUnwindSafe(|| self.spec.build(self.entry.generation())));
+        built.unwrap_or_else(|panic| {
+            let why = panic_message(panic.as_ref());
+            Err(StartFailure { name: self.entry.name.clone(), why, is_transient: false })
+        })
+    }
+
+    fn install(&mut self, addr: Addr<Cell<S::Actor>>) -> Mailbox<S::Actor> {
+        let mailbox = Mailbox::new(addr, self.entry.clone(), self.env.clone());
+        self.entry.set_state(ActorState::Running);
+        self.spec.install(&mailbox);
+        self.is_installed = true;
+        mailbox
+    }
+
+    fn fence(&mut self) {
+        if std::mem::take(&mut self.is_installed) {
+            self.entry.set_state(ActorState::BackingOff);
+            self.spec.fence();
+        }
+    }
+
+    /// Returns the delay before the next incarnation, or the verdict if there is none.
+    fn judge(&mut self, end: End) -> ControlFlow<Verdict, Duration> {
+        let Self { env, entry, spec, crashes, .. } = self;
         entry.set_state(ActorState::BackingOff);
-        match policy.on_crash(env.now(), jitter.next_u64()) {
-            Decision::RestartAfter(wait) => {
-                record(&env, &entry, "restart", &panic);
+        match end {
+            End::Stopped if spec.restarts_after_stop() => ControlFlow::Continue(Duration::ZERO),
+            End::Stopped => ControlFlow::Break(Verdict::Stopped),
+            End::NotBuilt(failure) if failure.is_transient => {
+                record(env, entry, "wait", &failure.why);
+                ControlFlow::Continue(BUILD_RETRY_DELAY)
+            }
+            End::NotBuilt(failure) => {
+                record(env, entry, "quarantine", &failure.why);
+                ControlFlow::Break(Verdict::Quarantined { reason: failure.why })
+            }
+            End::Crashed(panic) => {
+                let first =
+                    || Box::new((RestartPolicy::new(spec.policy()), env.rngs.rng(&entry.name)));
+                let (policy, jitter) = &mut **crashes.get_or_insert_with(first);
+                let decision = policy.on_crash(env.now(), jitter.next_u64());
+                let verdict = if decision == Decision::GiveUp { "quarantine" } else { "restart" };
+                record(env, entry, verdict, &panic);
                 spec.crashed(&panic);
-                tokio::select! {
-                    biased;
-                    () = until_stopped(&mut stopped) => break Verdict::Stopped,
-                    () = env.spawner.sleep(wait) => {}
+                match decision {
+                    Decision::RestartAfter(wait) => ControlFlow::Continue(wait),
+                    Decision::GiveUp => ControlFlow::Break(Verdict::Quarantined { reason: panic }),
                 }
             }
-            Decision::GiveUp => {
-                record(&env, &entry, "quarantine", &panic);
-                spec.crashed(&panic);
-                break Verdict::Quarantined { reason: panic };
+        }
+    }
+
+    fn end(&mut self, verdict: &Verdict) {
+        self.fence();
+        match verdict {
+            Verdict::Stopped => {
+                self.env.registry.remove(self.entry.id);
+                self.entry.set_state(ActorState::Stopped);
             }
+            Verdict::Quarantined { .. } => self.entry.set_state(ActorState::Quarantined),
         }
-    };
-    match verdict {
-        Verdict::Stopped => {
-            entry.set_state(ActorState::Stopped);
-            env.registry.remove(entry.id);
-        }
-        Verdict::Quarantined { .. } => entry.set_state(ActorState::Quarantined),
-    }
-    spec.ended(&verdict);
-}
-
-/// Runs one incarnation. Returns the panic message, or `None` if it stopped normally.
-async fn run_incarnation<S: ChildSpec>(
-    env: &Env,
-    entry: &Arc<ActorEntry>,
-    spec: &mut S,
-    actor: S::Actor,
-    stopped: &mut watch::Receiver<bool>,
-) -> Option<String> {
-    let context = Context::<Cell<S::Actor>>::new();
-    let mailbox = Mailbox::new(context.address(), entry.clone(), env.clone());
-    let cell = Cell::new(actor, env.clone(), entry.clone(), entry.generation());
-    entry.set_state(ActorState::Running);
-    spec.install(&mailbox);
-    drop(mailbox);
-    let fenced = entry.clone();
-    let life = Life::new(context, cell, || {
-        fenced.set_state(ActorState::BackingOff);
-        spec.fence();
-    });
-    let exit = tokio::select! {
-        biased;
-        () = until_stopped(stopped) => Exit::Stopped,
-        exit = life => exit,
-    };
-    match exit {
-        Exit::Stopped => {
-            spec.fence();
-            None
-        }
-        Exit::Panicked(panic) => Some(panic),
-    }
-}
-
-async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
-    // An error means the handle was dropped, so no stop request can arrive.
-    if stopped.wait_for(|stop| *stop).await.is_err() {
-        std::future::pending::<()>().await;
+        self.spec.ended(verdict);
     }
 }
 
@@ -262,10 +343,10 @@ pub fn start_essential_as<A: ActorBehavior>(
     entry: Arc<ActorEntry>,
     build: impl FnOnce(&Mailbox<A>) -> A,
 ) -> Mailbox<A> {
-    let generation = entry.next_generation();
+    entry.next_generation();
     let context = Context::<Cell<A>>::new();
     let mailbox = Mailbox::new(context.address(), entry.clone(), env.clone());
-    let cell = Cell::new(build(&mailbox), env.clone(), entry.clone(), generation);
+    let cell = Cell::new(build(&mailbox), &mailbox);
     entry.set_state(ActorState::Running);
     let life = Life::new(context, cell, || {});
     let env = env.clone();

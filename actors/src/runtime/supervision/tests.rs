@@ -3,7 +3,7 @@ use super::core::Decision;
 use super::{
     ChildHandle, ChildSpec, CrashRateMeter, Policy, RestartPolicy, StartFailure, Verdict, supervise,
 };
-use crate::runtime::cell::tests::ProbeMessage::Say;
+use crate::runtime::cell::tests::ProbeMessage::{Poke, Say};
 use crate::runtime::cell::tests::{Probe, Seen};
 use crate::runtime::cell::{Mailbox, Refused};
 use crate::runtime::env::Env;
@@ -343,4 +343,62 @@ fn a_storm_must_exceed_both_the_minimum_and_one_percent() {
     }
     let mut slow = CrashRateMeter::new(2, minute);
     assert!((0..50).all(|n| !slow.on_crash(second(31 * n), 10)), "two per minute is not a storm");
+}
+
+async fn asleep(env: &Env) -> Child {
+    let child = Child::running(env).await;
+    child.tell("sleep");
+    until("the actor to be dropped", || child.seen.has("drop")).await;
+    assert_eq!(child.entry.state(), ActorState::Asleep);
+    child.seen.take();
+    child
+}
+
+#[test]
+fn a_sleeping_child_is_rebuilt_in_the_same_generation_and_loses_no_message() {
+    run(|env| async move {
+        let child = asleep(&env).await;
+        assert!(child.mailbox().tell(Poke).is_ok());
+        assert_eq!(child.entry.state(), ActorState::Asleep, "this message does not wake it");
+        child.tell("one");
+        child.tell("two");
+        until("both messages", || child.seen.has("two")).await;
+        let mut seen = child.seen.take();
+        seen.retain(|event| event != "flush");
+        assert_eq!(seen, ["life 1", "started", "one", "two"]);
+        assert_eq!((child.entry.state(), child.entry.restarts()), (ActorState::Running, 0));
+    });
+}
+
+#[test]
+fn a_waiting_message_keeps_a_child_awake() {
+    run(|env| async move {
+        let child = Child::running(&env).await;
+        child.tell("sleep");
+        child.tell("more");
+        until("the second message", || child.seen.has("more")).await;
+        assert!(child.seen.has("kept awake") && !child.seen.has("drop"));
+    });
+}
+
+#[test]
+fn a_sleeping_child_stops_without_waking() {
+    run(|env| async move {
+        let child = asleep(&env).await;
+        child.handle.stop();
+        until("the verdict", || child.seen.has("Stopped")).await;
+        assert_eq!(child.seen.take(), ["fence", "Stopped"]);
+        assert!(matches!(child.mailbox().tell(Say("late")), Err((Refused::Down { .. }, _))));
+    });
+}
+
+#[test]
+fn a_child_that_panics_after_waking_is_restarted() {
+    run(|env| async move {
+        let child = asleep(&env).await;
+        child.tell("break in handler");
+        until("the next incarnation", || child.seen.has("life 2")).await;
+        assert!(child.seen.has("fence"));
+        assert_eq!(child.entry.restarts(), 1);
+    });
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use troupe_types::key::{successor, txn_key};
 use troupe_types::raft_message::{DiskRoom, RaftEnvelope};
 use troupe_types::request::{RegionBody, RegionRequest, RegionTarget};
+use troupe_types::support::PledgeNote;
 use troupe_types::txn::ReadView;
 use troupe_types::{
     ClusterId, KeyRange, Moment, Peer, PeerId, RegionEpoch, RegionId, StoreId, Timestamp,
@@ -38,6 +39,7 @@ fn envelope(number: u64, bytes: usize) -> RaftEnvelope {
         room: DiskRoom::PLENTY,
         is_tombstone: false,
         start: None,
+        note: PledgeNote::None,
     }
 }
 

@@ -1,5 +1,5 @@
 //! Checks requests for operators and starts them.
-use super::{Operator, Origin, members, time_to_copy};
+use super::{MAX_FOLLOWED, Operator, Origin, members, time_to_copy};
 use crate::core::plan::{PlanError, Step, plan};
 use crate::core::serving::{Serving, refuse};
 use crate::core::{Output, Turn};
@@ -15,7 +15,7 @@ use troupe_types::{Code, Moment, PeerId, RegionId, StoreId, Term};
 const MAX_REQUESTED: usize = 32;
 
 /// Converts a route to a report, if its leader is known.
-fn as_report(route: &RegionRoute) -> Option<RegionReport> {
+pub(in crate::core) fn as_report(route: &RegionRoute) -> Option<RegionReport> {
     Some(RegionReport {
         region: route.region.clone(),
         leader: route.leader?,
@@ -64,7 +64,9 @@ impl Serving {
             }
         }
         self.operators.make_way(&[region], Origin::Manual)?;
-        self.make_operator(&report, request, Origin::Manual, now).map(PdReply::Operator)
+        let started = self.make_operator(&report, request, Origin::Manual, now)?;
+        self.request_report(region, turn);
+        Ok(PdReply::Operator(started))
     }
 
     /// Returns what PD knows about `region`, in the form of a report.
@@ -87,9 +89,14 @@ impl Serving {
         }
     }
 
-    /// Keeps splits and merges going, even if a command is lost or refused.
+    /// Keeps operators going, even if a command is lost or refused. Splits and merges block writes,
+    /// so they cannot wait.
     pub(in crate::core) fn request_reports(&self, turn: &mut Turn<'_>) {
-        for region in self.operators.range_changes.iter().chain(self.operators.targets.keys()) {
+        let (operators, now) = (&self.operators, turn.now);
+        let others = operators.by_deadline.values().take(MAX_FOLLOWED).filter(|region| {
+            !operators.range_changes.contains(region) && !self.has_fresh_report(**region, now)
+        });
+        for region in operators.range_changes.iter().chain(operators.targets.keys()).chain(others) {
             self.request_report(*region, turn);
         }
     }

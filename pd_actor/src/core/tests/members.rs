@@ -151,6 +151,7 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
                     peer,
                     start: data.range.start.clone(),
                     version: 1,
+                    has_data: false,
                 })
                 .to_vec(),
             directory: 0,

@@ -251,16 +251,24 @@ fn a_split_does_not_succeed_because_an_earlier_one_had_the_same_first_key() {
 
 /// Found by the simulator: idle children had no route until their next periodic report.
 #[test]
-fn a_new_leader_asks_for_reports_while_it_lacks_routes() {
+fn a_new_leader_asks_each_store_for_reports_until_it_agrees() {
     let mut world = World::new();
     world.split_at(&["g"], BY_SIZE);
+    let inside_old_lease = world.pd.now.after(TICK * 4);
     world.fail_over();
     world.pd.tick(true);
     assert!((1..=3).all(|store| world.pd.polled.contains(&StoreId(store))));
 
-    world.report_all();
-    send(report(&region(900, KeyRange::txn_space(), &[1, 2, 3]), 1), &mut world.pd);
-    world.pd.polled.clear();
-    (0..8).for_each(|_| world.pd.tick(true));
-    assert_eq!(world.pd.polled, []);
+    let mut agree_and_wait = |asked: Option<Moment>, ticks| {
+        for store in (2..=super::world::STORES).map(StoreId) {
+            world.pd.step(Input::Reporting { store, asked: asked.unwrap_or(world.pd.now) });
+        }
+        world.pd.polled.clear();
+        (0..ticks).for_each(|_| world.pd.tick(true));
+        BTreeSet::from_iter(world.pd.polled.clone())
+    };
+    let asked = agree_and_wait(Some(inside_old_lease), 8);
+    assert!(asked.contains(&StoreId(2)), "the old leader may have got the reports");
+    assert_eq!(agree_and_wait(None, 8), [StoreId(1)].into());
+    assert!(agree_and_wait(None, 64).contains(&StoreId(2)), "the reports never arrived");
 }

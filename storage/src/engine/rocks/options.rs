@@ -63,7 +63,7 @@ impl RocksOptions {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_atomic_flush(true);
-        // Entries are applied by a single thread, so concurrent memtable writes only add overhead.
+        // Apply threads take turns at the memtable. With one of them, concurrent writes only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         options.set_paranoid_checks(true);
         options.set_max_background_jobs(i32::from(self.max_background_jobs.max(2)));

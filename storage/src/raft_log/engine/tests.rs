@@ -131,8 +131,12 @@ fn reading_an_entry_does_not_read_the_whole_batch() {
     let options = RaftLogOptions { target_file_bytes, purge_threshold_bytes, ..small() };
     let log = EngineRaftLog::open_watched(dir.path(), &options, Arc::clone(&watch)).unwrap();
     let start = (LogIndex(5), Term(5));
-    let write =
-        RegionLogWrite { entries: entries(6..=25, 5), hard_state: None, reset_to: Some(start) };
+    let write = RegionLogWrite {
+        entries: entries(6..=25, 5),
+        hard_state: None,
+        reset_to: Some(start),
+        pledge: None,
+    };
     let round = |from: u64| LogBatch {
         regions: (from..from + 100).map(|id| (RegionId(id), write.clone())).collect(),
     };
@@ -195,6 +199,10 @@ proptest! {
                 Step::Reopen => {
                     rewrite(&log);
                     log = reopen(log, &dir);
+                    if twin.state(REGION).unwrap().is_none() && !log.has_own_group(REGION) {
+                        // A parked log may have returned. A Store removes it when it starts.
+                        log.remove(REGION).unwrap();
+                    }
                 }
                 _ => {}
             }
@@ -314,7 +322,8 @@ fn logs_are_truncated_in_one_batch() {
     let options = RaftLogOptions { target_file_bytes, purge_threshold_bytes, ..small() };
     let log = EngineRaftLog::open_watched(dir.path(), &options, Arc::clone(&watch)).unwrap();
     let reset_to = Some((LogIndex(5), Term(5)));
-    let write = RegionLogWrite { entries: entries(6..=8, 5), hard_state: None, reset_to };
+    let write =
+        RegionLogWrite { entries: entries(6..=8, 5), hard_state: None, reset_to, pledge: None };
     let regions = || (1..=100).map(RegionId);
     log.append(LogBatch { regions: regions().map(|id| (id, write.clone())).collect() }).unwrap();
     log.lazy().purging = true;
@@ -337,6 +346,7 @@ fn a_reset_survives_a_purge_and_a_restart() {
         entries: entries(501..=502, 7),
         hard_state: None,
         reset_to: Some((LogIndex(500), Term(6))),
+        pledge: None,
     };
     log.append(batch(REGION, write)).unwrap();
     log.purge().unwrap();
@@ -434,4 +444,47 @@ fn a_reset_survives_a_purge_on_a_full_disk() {
     watch.set_disk_full(false);
     log.purge().unwrap();
     assert_eq!(state(&reopen(log, &dir)).last_index, LogIndex(8));
+}
+
+fn enter_term(log: &EngineRaftLog, term: u64) {
+    let hard_state = Some(contract::hard_state(term, 8));
+    log.append(batch(REGION, RegionLogWrite { hard_state, ..Default::default() })).unwrap();
+}
+
+#[test]
+fn a_log_without_entries_is_parked_until_its_next_write() {
+    let (log, dir) = open();
+    append(&log, 6..=8, 5);
+    enter_term(&log, 7);
+    contract::cut(&log, 8).unwrap();
+    let log = reopen(log, &dir);
+    assert!(!log.has_own_group(REGION));
+    assert_eq!((log.regions(), state(&log).hard_state.term), (vec![REGION], 7));
+    assert_eq!(log.term(REGION, LogIndex(8)).unwrap(), Term(5));
+
+    append(&log, 9..=9, 7);
+    let log = reopen(log, &dir);
+    assert_eq!((state(&log).truncated.0, state(&log).hard_state.term), (LogIndex(8), 7));
+    assert_eq!(read(&log, 9, 10).unwrap(), entries(9..=9, 7));
+}
+
+#[test]
+fn a_purge_on_a_full_disk_does_not_bring_back_the_group_of_a_parked_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let watch = Arc::new(DiskWatch::default());
+    let log = EngineRaftLog::open_watched(dir.path(), &small(), Arc::clone(&watch)).unwrap();
+    append(&log, 6..=8, 5);
+    enter_term(&log, 5);
+    churn(&log);
+    log.purge().unwrap();
+    enter_term(&log, 7);
+    contract::cut(&log, 8).unwrap();
+    churn(&log);
+    // Skips the purge's own sync, which would fail before raft-engine does anything.
+    log.lazy().unsynced = false;
+    watch.set_disk_full(true);
+    assert!(matches!(log.purge(), Err(StorageError::DiskFull)));
+    watch.set_disk_full(false);
+    log.purge().unwrap();
+    assert_eq!(state(&reopen(log, &dir)).hard_state.term, 7);
 }

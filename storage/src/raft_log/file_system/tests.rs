@@ -29,6 +29,7 @@ fn append_until_death(dir: PathBuf, fail: fn(&DiskWatch)) {
                     entries: entries(6..=6, 5),
                     hard_state: Some(hard_state(5, 5)),
                     reset_to: Some((LogIndex(5), Term(5))),
+                    pledge: None,
                 };
                 let result = log.append(batch(RegionId(id), write));
                 println!("confirmed after the failure: {result:?}");

@@ -69,7 +69,9 @@ impl Servers {
     /// Starts the servers and waits until they are ready.
     pub async fn start(name: TargetName, start: &Start<'_>) -> Result<Self, CliError> {
         let servers = match name {
-            TargetName::Troupe => Self::troupe(start.args.regions, start.folder).await,
+            TargetName::Troupe => {
+                Self::troupe((3, start.args.regions), &start.args.set, start.folder).await
+            }
             TargetName::Etcd => etcd::start(start.folder).await,
             TargetName::Running => return running::find(start).await,
             TargetName::EchoHttp => echo::start(name, Protocol::Http, start.value_bytes).await,
@@ -78,9 +80,13 @@ impl Servers {
         Ok(Self { disk: Disk::under(start.folder), ..servers })
     }
 
-    /// Starts a Troupe cluster with a fixed number of Regions in each key space.
-    pub async fn troupe(regions: u32, folder: &Path) -> Result<Self, CliError> {
-        troupe::start(regions, folder).await
+    /// Starts a Troupe cluster. `size` is the number of nodes, and of Regions in each key space.
+    pub async fn troupe(
+        size: (u32, u32),
+        settings: &[String],
+        folder: &Path,
+    ) -> Result<Self, CliError> {
+        troupe::start(size, settings, folder).await
     }
 
     /// Samples the usage so far. Returns `None` if the process ids are unknown.
@@ -101,14 +107,14 @@ impl Servers {
         if self.syncs.is_empty() {
             return None;
         }
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build().ok()?;
-        let mut sum = 0;
-        for address in &self.addresses {
-            let answer = client.get(format!("http://{address}/metrics")).send().await.ok()?;
-            let text = answer.text().await.ok()?;
-            sum += self.syncs.iter().map(|name| counter(&text, name)).sum::<Option<u64>>()?;
+        sum_metrics(&self.addresses, self.syncs).await
+    }
+
+    /// Kills one server of a Troupe cluster that this program has started.
+    pub fn kill(&self, server: usize) {
+        if let Guard::Cluster(cluster) = &self.guard {
+            cluster.kill_node(server);
         }
-        Some(sum)
     }
 
     /// Stops the servers gracefully.
@@ -120,6 +126,18 @@ impl Servers {
             Guard::NotOurs => {}
         }
     }
+}
+
+/// Sums the metrics `names` over `addresses`. Returns `None` if a server does not report one.
+pub async fn sum_metrics(addresses: &[String], names: &[&str]) -> Option<u64> {
+    let client = reqwest::Client::builder().timeout(Duration::from_secs(5)).build().ok()?;
+    let mut sum = 0;
+    for address in addresses {
+        let answer = client.get(format!("http://{address}/metrics")).send().await.ok()?;
+        let text = answer.text().await.ok()?;
+        sum += names.iter().map(|name| counter(&text, name)).sum::<Option<u64>>()?;
+    }
+    Some(sum)
 }
 
 /// Sums a counter over its labels in Prometheus text format. Returns `None` if it is absent.

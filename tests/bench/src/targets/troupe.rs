@@ -1,4 +1,4 @@
-//! A three-node Troupe cluster, run from the `troupe` binary next to this program.
+//! A Troupe cluster, run from the `troupe` binary next to this program.
 use super::{Guard, Servers};
 use crate::client::Protocol;
 use crate::options::TargetName;
@@ -6,12 +6,16 @@ use std::path::{Path, PathBuf};
 use troupe_server::CliError;
 use troupe_server::scenario::Cluster;
 
-const NODES: u32 = 3;
 pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
 
-pub(super) async fn start(regions: u32, folder: &Path) -> Result<Servers, CliError> {
-    let options = ["--fixed-regions".to_owned()];
-    let mut cluster = Cluster::start(program()?, (NODES, regions), &options, folder)?;
+pub(super) async fn start(
+    (nodes, regions): (u32, u32),
+    settings: &[String],
+    folder: &Path,
+) -> Result<Servers, CliError> {
+    let mut options = vec!["--fixed-regions".to_owned()];
+    options.extend(settings.iter().map(|setting| format!("--set={setting}")));
+    let mut cluster = Cluster::start(program()?, (nodes, regions), &options, folder)?;
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
     Ok(Servers {

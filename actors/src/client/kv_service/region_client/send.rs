@@ -277,6 +277,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::LastLocks { .. }
         | RegionBody::MiddleKey
         | RegionBody::ReportAll
+        | RegionBody::StoreLocks { .. }
         | RegionBody::LockWaits => false,
     }
 }
@@ -302,6 +303,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Session(_)
         | RegionBody::MiddleKey
         | RegionBody::ReportAll
+        | RegionBody::StoreLocks { .. }
         | RegionBody::LockWaits => true,
     }
 }

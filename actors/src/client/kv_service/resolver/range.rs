@@ -2,16 +2,28 @@
 use super::LockResolver;
 use crate::client::kv_service::region_client::{Causes, RequestOutcome, remaining_range};
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError, Walked};
+use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use troupe_types::request::{RegionBody, RegionReply};
+use std::time::Duration;
+use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
+use troupe_types::txn::gc::Coverage;
 use troupe_types::txn::{LockInfo, LockKind};
-use troupe_types::{Code, Footprint, KeyRange, ReadCommand, ReadReply, Timestamp};
+use troupe_types::{
+    Code, Footprint, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
+};
 
 /// Maximum number of locks scanned per batch.
 const LOCKS_PER_BATCH: u32 = 256;
 /// Size at which a page of locks ends. A thousand locks on short keys fit.
 const LOCK_PAGE_BYTES: u64 = 512 << 10;
+/// The pauses between garbage collection's attempts to cover the key space by asking the Stores.
+/// After the last, it asks each Region instead.
+const STORE_PAUSES_MS: [u64; 5] = [10, 40, 160, 640, 2560];
+/// The time allowed for one attempt, and the limits on its requests and results.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+const STORES_AT_ONCE: usize = 64;
+const STORE_LOCK_BYTES: u64 = 4 << 20;
 
 /// Selects the locks to list.
 #[derive(Clone, Copy)]
@@ -103,8 +115,34 @@ impl LockResolver {
         options: &CallOptions,
     ) -> Result<Walked, ServiceError> {
         let options = &options.at_leaders();
-        let (locks, rest) = self.last_locks(&range, safe_point, options).await?;
         let mut done = 0;
+        let mut pauses = STORE_PAUSES_MS.into_iter().map(Duration::from_millis);
+        let half_time = self.client.half_time(options);
+        // Asking the Stores settles the whole space, unless a Region lacks a leader or changes it.
+        while range == KeyRange::txn_space()
+            && self.client.now() < half_time
+            && let Some((locks, clear)) = self.store_locks(safe_point, options).await
+        {
+            if clear.is_complete() {
+                return Ok(Walked { done, rest: None });
+            }
+            if locks.is_empty() {
+                let Some(pause) = pauses.next() else { break };
+                self.client.env.spawner.sleep(pause).await;
+            }
+            done += self.resolve_old(locks, options).await?;
+        }
+        let (locks, rest) = self.last_locks(&range, safe_point, options).await?;
+        Ok(Walked { done: done + self.resolve_old(locks, options).await?, rest })
+    }
+
+    /// Resolves locks below the safe point, and returns their number.
+    async fn resolve_old(
+        self: &Arc<Self>,
+        locks: Vec<LockInfo>,
+        options: &CallOptions,
+    ) -> Result<u64, ServiceError> {
+        let count = locks.len() as u64;
         for locks in group_by_txn(locks) {
             let first = &locks[0];
             let outcome =
@@ -113,9 +151,36 @@ impl LockResolver {
                 let detail = format!("could not resolve transaction {}", first.start_ts);
                 return Err(ServiceError::new(Code::LockWaitTimeout, detail));
             }
-            done += locks.len() as u64;
         }
-        Ok(Walked { done, rest })
+        Ok(count)
+    }
+
+    /// Asks every Store for old locks, and for the ranges that have none. One that fails to answer
+    /// leaves a gap, unless it leads nothing. Returns `None` if none answers.
+    async fn store_locks(
+        &self,
+        safe_point: Timestamp,
+        options: &CallOptions,
+    ) -> Option<(Vec<LockInfo>, Coverage)> {
+        let deadline = options.deadline.min(self.client.now().after(STORE_TIMEOUT));
+        let options = &CallOptions { deadline, ..options.clone() };
+        let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+        let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
+        let ask = |store| {
+            let body = RegionBody::StoreLocks { safe_point };
+            self.client.send_to_store(RegionRequest { store, target, body }, false, options)
+        };
+        let mut found: Option<(Vec<LockInfo>, Coverage)> = None;
+        let mut replies = stream::iter(stores).map(ask).buffered(STORES_AT_ONCE);
+        while let Some(reply) = replies.next().await {
+            let Ok(RegionReply::StoreLocks { locks, clear }) = reply else { continue };
+            let (all, sum) = found.get_or_insert_default();
+            *sum += clear;
+            if all.footprint() < STORE_LOCK_BYTES {
+                all.extend(locks);
+            }
+        }
+        found
     }
 
     async fn last_locks(

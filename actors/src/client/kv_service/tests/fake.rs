@@ -133,6 +133,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::LockWaits => "lock_waits",
         RegionBody::ReportAll => "report_all",
         RegionBody::MiddleKey => "middle_key",
+        RegionBody::StoreLocks { .. } => "store_locks",
     }
 }
 
@@ -177,6 +178,7 @@ impl World {
             | RegionBody::Session(_)
             | RegionBody::MiddleKey
             | RegionBody::ReportAll
+            | RegionBody::StoreLocks { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })
             }

@@ -9,6 +9,9 @@
 //! The executor is also the only writer of the rows that describe replicas, and of the range map.
 mod ranges;
 mod replicas;
+mod shared;
+
+pub use shared::SharedExecutor;
 
 use super::ExpirySchedule;
 use crate::replica::consistency::PinnedSnapshots;
@@ -21,15 +24,12 @@ use crate::runtime::cell::ReplyTo;
 use crate::runtime::env::{FaultPoint, Faults};
 use crate::runtime::supervision::life::panic_message;
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-use troupe_storage::StorageError;
 use troupe_storage::apply::ApplyBatch;
 use troupe_storage::engine::{Cf, Durability, KvEngine, Modify, WriteBatch};
 use troupe_storage::failure;
@@ -100,7 +100,7 @@ struct Replica {
     generation: Generation,
     peer: PeerId,
     /// The Region descriptor as of `applied`.
-    region: Region,
+    region: Arc<Region>,
     applied: LogIndex,
     applied_term: Term,
     /// The entry that halted the replica, if any.
@@ -121,7 +121,7 @@ impl Replica {
     }
 
     fn replica_row(&self) -> Modify {
-        let state = ReplicaState::Normal { peer: self.peer, region: self.region.clone() };
+        let state = ReplicaState::Normal { peer: self.peer, region: Region::clone(&self.region) };
         replica_row(self.region.id, &state)
     }
 
@@ -163,36 +163,8 @@ pub struct Executor {
     ranges: Ranges,
 }
 
-/// The executor, as shared by the apply thread and the installer thread.
-#[derive(Clone)]
-pub struct SharedExecutor(Arc<Mutex<Executor>>);
-
-impl SharedExecutor {
-    /// Shares `executor` between threads.
-    #[must_use]
-    pub fn new(executor: Executor) -> Self {
-        Self(Arc::new(Mutex::new(executor)))
-    }
-
-    /// Waits until the executor is free. Only for the apply thread.
-    pub fn lock(&self) -> MutexGuard<'_, Executor> {
-        self.0.lock()
-    }
-
-    /// Flushes `engine`, then waits until the executor is free. On a full disk a write blocks, and
-    /// the apply thread with it, whereas a flush fails. The installer thread must not block, because
-    /// its next job may free the space.
-    pub fn lock_unless_full(
-        &self,
-        engine: &dyn KvEngine,
-    ) -> Result<MutexGuard<'_, Executor>, StorageError> {
-        loop {
-            engine.make_durable()?;
-            if let Some(executor) = self.0.try_lock_for(Duration::from_secs(1)) {
-                return Ok(executor);
-            }
-        }
-    }
+fn is_special(entry: &Entry) -> bool {
+    is_range_step(entry) || is_check(entry)
 }
 
 /// The result of applying a run of one Region's entries. Several runs may share a write batch, but
@@ -268,7 +240,6 @@ impl Executor {
         together: &mut Vec<EntriesOfRegion>,
         done: &mut Vec<Done>,
     ) {
-        let is_special = |entry: &Entry| is_range_step(entry) || is_check(entry);
         while let Some(at) = entries.iter().position(|one| is_special(&one.entry)) {
             if is_check(&entries[at].entry) {
                 let index = LogIndex(entries[at].entry.index);
@@ -562,7 +533,7 @@ fn members(state: &mut Replica, entry: &Entry, batch: &mut ApplyBatch<'_>) -> Ap
     } else {
         codec::decode(&change.context).expect("invariant: written by `conf_change`")
     };
-    state.region = after_entry(&state.region, &changes);
+    state.region = after_entry(&state.region, &changes).into();
     batch.push(state.replica_row());
-    AppliedConfChange { change, region: state.region.clone() }
+    AppliedConfChange { change, region: Region::clone(&state.region) }
 }

@@ -69,7 +69,7 @@ impl Executor {
             return Ok(None);
         };
         let (region, mut children) = change::apply(&state.region, &step, state.applied);
-        state.region = region.clone();
+        state.region = region.clone().into();
         let mut changes = vec![state.replica_row(), state.apply_row()];
         children.retain(|child| self.add_child_rows(child, id, &mut changes));
         let source = match &step {

@@ -36,7 +36,7 @@ impl Executor {
         Some(Replica {
             generation,
             peer,
-            region,
+            region: self.ranges.lock().share(region.into()),
             applied,
             applied_term,
             halted: None,
@@ -134,7 +134,7 @@ impl Executor {
             ranges.announce(MapChange::Absorbed(id));
         }
         ranges.insert(Holder {
-            region: region.clone(),
+            region: region.clone().into(),
             keys: held.clone(),
             phase: Phase::Replacing,
         });

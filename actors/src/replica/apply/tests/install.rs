@@ -155,6 +155,7 @@ fn a_full_disk_interrupts_an_installation_without_aborting() {
 
 fn start_apply(env: &Env, engine: Arc<dyn KvEngine>, installer: Arc<dyn Worker>) -> Mailbox<Apply> {
     let parts = ApplyParts {
+        lanes: 1,
         executor: executor(engine.clone()),
         store: Port::from_fn(|_, _| Ok(())),
         engine,

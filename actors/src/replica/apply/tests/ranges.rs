@@ -40,7 +40,12 @@ impl Bench {
 
     fn store_log(&self, region: u64, entries: Vec<Entry>, commit: u64) {
         let hard_state = Some(HardState { term: 6, commit, ..HardState::default() });
-        let write = RegionLogWrite { entries, hard_state, reset_to: Some((LogIndex(5), Term(5))) };
+        let write = RegionLogWrite {
+            entries,
+            hard_state,
+            reset_to: Some((LogIndex(5), Term(5))),
+            pledge: None,
+        };
         self.log.append(LogBatch { regions: vec![(RegionId(region), write)] }).unwrap();
     }
 

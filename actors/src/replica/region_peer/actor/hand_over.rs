@@ -52,6 +52,12 @@ pub(super) struct HandOvers {
     is_closed: bool,
 }
 
+impl HandOvers {
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting == 0 && !self.is_closed
+    }
+}
+
 impl RegionPeer {
     /// The Store repeats this request until it succeeds, so close the Region only if another replica
     /// can take over.

@@ -147,8 +147,11 @@ impl<W> RegionCore<W> {
     }
 
     fn hand_over(&mut self, to: Peer, out: &mut Vec<Output<W>>) {
-        self.lease.forfeit();
-        out.push(Output::Lease(Moment(0)));
+        let keeps_lease = [planted!(TransferKeepsLease), planted!(LeaseReturns)].contains(&true);
+        if !keeps_lease {
+            self.lease.forfeit();
+            out.push(Output::Lease(Moment(0)));
+        }
         self.send_to_next_leader(to.id);
         self.node.transfer_leader(to.id.get());
     }

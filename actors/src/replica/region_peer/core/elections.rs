@@ -2,6 +2,7 @@
 use super::{RegionCore, is_response};
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
+use troupe_types::support::Pledge;
 use troupe_types::{PeerId, PeerRole, Term};
 
 /// Steele, Lea, Flood: "Fast splittable pseudorandom number generators" (2014), the finaliser.
@@ -21,7 +22,7 @@ impl<W> RegionCore<W> {
     /// Campaigns immediately if this is the Region's only replica.
     pub fn campaign_if_alone(&mut self) {
         let alone = self.region().peers.len() == 1 && self.region().peer(self.me.id).is_some();
-        if alone {
+        if alone && !self.is_leader() {
             // This fails only if a campaign is already in progress.
             let _ = self.node.campaign();
         }
@@ -47,6 +48,14 @@ impl<W> RegionCore<W> {
         // Ignored if this replica may no longer lead; the others then hold an election.
         let _ = self.node.step(order);
         self.spread_elections();
+    }
+
+    /// Returns the current term if the stored pledge shows that this replica led it. Having voted
+    /// for itself would prove nothing.
+    pub fn term_led_before_restart(&self) -> Option<Term> {
+        let is_own = |it: &Pledge| (it.leader.id, it.term) == (self.me.id, self.term());
+        let has_led = self.pledged.durable.as_ref().is_some_and(is_own) || planted!(VotedMeansLed);
+        (has_led && self.may_campaign()).then(|| self.term())
     }
 
     /// Draws the election timeout from this core's seed, as raft-rs would use the process's random
@@ -78,7 +87,9 @@ impl<W> RegionCore<W> {
     /// Returns whether this leader must step down. With a stuck disk it would complete no writes,
     /// while its heartbeats kept other replicas from taking over (etcd#15247).
     pub(super) fn must_step_down(&self) -> bool {
-        self.halted || self.is_demoted() || self.is_stalled_alone()
+        let has_lost_support =
+            self.support.is_stalled && self.lease.backing.is_some() && !self.is_backed();
+        self.halted || self.is_demoted() || self.is_stalled_alone() || has_lost_support
     }
 
     pub(super) fn is_only_voter(&self) -> bool {
@@ -105,7 +116,11 @@ impl<W> RegionCore<W> {
     /// has no leader, or it is never destroyed.
     pub(super) fn forget_silent_leader(&mut self) {
         let leader = self.node.raft.leader_id;
-        if leader == raft::INVALID_ID || (self.may_campaign() && !self.halted) {
+        let keeps_leader = match self.binding_pledge() {
+            Some(_) => !self.pledged.has_doubts,
+            None => self.may_campaign() && !self.halted,
+        };
+        if leader == raft::INVALID_ID || keeps_leader {
             return;
         }
         if self.time_since_contact(PeerId(leader)) >= self.options.election_timeout() * 2 {
@@ -113,9 +128,10 @@ impl<W> RegionCore<W> {
         }
     }
 
-    /// A restarted replica does not know which leader it last acknowledged; see `lease.rs`.
+    /// A restarted replica without a pledge does not know which leader it last acknowledged; see
+    /// `lease.rs`.
     pub(super) fn may_vote(&self) -> bool {
-        self.is_newborn || self.now.since(self.started) >= self.options.election_timeout()
+        self.now >= self.votes_from || planted!(NoSilence)
     }
 
     /// A response with a higher term makes raft-rs forget its leader, freeing it to vote at once.

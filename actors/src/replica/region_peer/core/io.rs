@@ -1,12 +1,15 @@
 //! Inputs and outputs of a replica's core. See `mod.rs` for an overview.
 use crate::replica::ranges::Neighbours;
 use crate::replica::snapshot::{NoSnapshot, Receivers};
+use crate::replica::support::Backing;
 use raft::eraftpb::Message;
 use std::path::PathBuf;
+use std::sync::Arc;
 use troupe_storage::raft_log::RegionLogWrite;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, SnapshotManifest};
 use troupe_types::request::{AdminCommand, PeerStatus, RegionResult};
+use troupe_types::support::PledgeNote;
 use troupe_types::{
     LogIndex, Moment, Peer, PeerId, Region, RegionEpoch, StoreId, Term, WriteCommand,
 };
@@ -47,7 +50,8 @@ pub enum Input<W> {
         is_halted: bool,
         /// Free disk space on the sender's Store.
         room: DiskRoom,
-        message: Message,
+        note: PledgeNote,
+        message: Box<Message>,
     },
     /// Store → RegionPeer: a snapshot's files have arrived. Raft retries if it is dropped.
     SnapshotReceived {
@@ -142,6 +146,12 @@ pub enum Input<W> {
     NeighboursSeen(Box<Neighbours>),
     /// Store → RegionPeer: a split gave this empty replica its data, so it restarts from disk.
     StateCreated,
+    /// Store → RegionPeer: the support between Stores has changed in a way that may concern this
+    /// replica. If it is dropped, the replica is awake and sees that with its next tick.
+    SupportChanged,
+    /// TxnScheduler → RegionPeer: a command was refused because this replica does not lead. Best
+    /// effort; the client retries.
+    LeaderSought,
     /// End of a batch.
     Flush,
 }
@@ -173,6 +183,8 @@ impl<W> Input<W> {
             | Self::Expelled { .. }
             | Self::NeighboursSeen(_)
             | Self::StateCreated
+            | Self::SupportChanged
+            | Self::LeaderSought
             | Self::Flush => None,
         }
     }
@@ -190,7 +202,7 @@ pub struct CommittedEntry<W> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delegate {
     /// The applied Region descriptor.
-    pub region: Region,
+    pub region: Arc<Region>,
     pub term: Term,
     /// The current leader, if known.
     pub leader: Option<Peer>,
@@ -238,8 +250,14 @@ pub enum Output<W> {
     Describe(W, Box<PeerStatus>),
     /// Replace the delegate.
     Publish(Delegate),
-    /// The lease's new expiry time; 0 means no lease.
+    /// The new expiry time of a timed lease; 0 means no lease of either kind.
     Lease(Moment),
+    /// The replica has a lease for as long as enough of these pledges are supported.
+    Backed(Arc<Backing>),
+    /// Send a note about pledges without a Raft message.
+    Note(Peer, PledgeNote),
+    /// Ask for the expired support of this Store to be withdrawn.
+    Withdraw(StoreId),
     /// Discard log entries up to and including this one.
     Compact((LogIndex, Term)),
     /// Report to PD.

@@ -1,5 +1,8 @@
 //! The leader lease: the period during which no other replica can become leader.
 //!
+//! A lease normally rests on support between Stores (`pledges.rs`). Until a majority of the voters'
+//! Stores gives support, as during an upgrade, it is *timed*:
+//!
 //! If a majority acknowledges a message that the leader sent at time `t`, it votes for no other
 //! replica before `t` plus the election timeout (check-quorum). The leader may therefore serve
 //! reads locally for part of that period (Raft thesis 6.4.1). Three cases need care; each has a test:
@@ -9,23 +12,30 @@
 //!   election timeout (see `RegionCore::may_vote`).
 //! * A leader may be paused (suspended process, stuck disk), so it must check the clock after
 //!   taking its snapshot of the data, not just before.
+use super::pledges::Collected;
+use crate::replica::support::Backing;
+use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::{Moment, Term};
 
 /// Lease of one leader in one term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     term: Term,
     until: Moment,
     /// A transfer was started in this term.
     forfeited: bool,
+    /// `Some` once the leader has switched from a timed lease to one by support.
+    pub(super) collected: Option<Collected>,
+    /// What readers currently rely on, in a lease by support.
+    pub(super) backing: Option<Arc<Backing>>,
 }
 
 impl Lease {
     /// Creates a lease for `term` that is invalid until first renewed.
     #[must_use]
     pub fn of_term(term: Term) -> Self {
-        Self { term, until: Moment(0), forfeited: false }
+        Self { term, ..Self::default() }
     }
 
     /// Returns the term that the lease belongs to.
@@ -38,7 +48,8 @@ impl Lease {
     /// the new expiry time if it moved.
     pub fn renew(&mut self, term: Term, sent: Moment, length: Duration) -> Option<Moment> {
         let until = sent.after(length);
-        if term != self.term || self.forfeited || until <= self.until {
+        let is_timed = self.collected.is_none() || planted!(BothLeases);
+        if term != self.term || self.forfeited || !is_timed || until <= self.until {
             return None;
         }
         self.until = until;
@@ -47,13 +58,13 @@ impl Lease {
 
     /// Ends the lease until it is next renewed.
     pub fn suspend(&mut self) {
-        self.until = Moment(0);
+        (self.until, self.backing) = (Moment(0), None);
     }
 
     /// Gives up the lease for the rest of the term.
     pub fn forfeit(&mut self) {
         self.forfeited = true;
-        self.until = Moment(0);
+        self.suspend();
     }
 
     /// Returns whether the lease was given up for the rest of the term.

@@ -19,6 +19,8 @@
 //! | `read.rs` | ReadIndex with leader-generated contexts, waiting for an applied index |
 //! | `ready.rs` | turning raft-rs's Ready into outputs |
 //! | `elections.rs` | when a replica campaigns, votes and steps down |
+//! | `pledges.rs` | pledges, and leases by support between Stores |
+//! | `sleep.rs` | when an idle replica rests and sleeps, and how it wakes |
 //! | `admin.rs` | membership changes and leader transfer |
 //! | `ranges.rs` | proposing the steps of splits and merges |
 //! | `snapshots.rs` | requesting, sending, receiving and installing snapshots |
@@ -33,6 +35,7 @@ mod io;
 pub mod lease;
 pub mod members;
 pub mod memory;
+pub mod sleep;
 pub mod storage;
 
 mod admin;
@@ -42,6 +45,7 @@ mod halted;
 mod heard;
 mod outline;
 mod plausible;
+mod pledges;
 mod propose;
 mod ranges;
 mod read;
@@ -52,23 +56,27 @@ mod snapshots;
 
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
 
+use crate::replica::support::SupportView;
 use backlog::Backlog;
 use elections::SplitMix;
 use heard::LastContact;
 use lease::Lease;
 use memory::EntryMemory;
+use pledges::Pledged;
 use propose::Proposals;
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use ranges::Steps;
 use read::{Reader, Reads};
 use room::Throttle;
+use sleep::Rest;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{DurableState, PeerStorage};
 use troupe_storage::raft_log::RaftLog;
+use troupe_types::support::PledgeNote;
 use troupe_types::{
     Key, LogIndex, Merge, Moment, Peer, PeerId, RAFT_INIT_TERM, Region, RegionEpoch, RegionError,
     StoreId, Term,
@@ -111,6 +119,8 @@ pub struct CoreOptions {
     pub down_after: Duration,
     /// Interval between reports to PD when nothing changes.
     pub report_interval: Duration,
+    /// How long a replica must be idle before it sleeps.
+    pub sleep_after: Duration,
 }
 
 impl CoreOptions {
@@ -121,6 +131,12 @@ impl CoreOptions {
     pub fn lease_length(&self) -> Duration {
         let ticks = u32::try_from(self.election_ticks.saturating_sub(1)).unwrap_or(u32::MAX);
         self.lease.min(self.tick * ticks * 9 / 10)
+    }
+
+    /// Returns the time between a leader's heartbeats.
+    #[must_use]
+    pub fn heartbeat_interval(&self) -> Duration {
+        self.tick * u32::try_from(self.heartbeat_ticks).unwrap_or(u32::MAX)
     }
 
     /// Returns the minimum time before a silent leader can be replaced.
@@ -138,8 +154,11 @@ pub struct RegionCore<W> {
     rng: SplitMix,
     now: Moment,
     started: Moment,
-    /// The replica has never voted or appended, so it may vote immediately.
-    is_newborn: bool,
+    /// Until then, a timed lease may rely on what an earlier incarnation acknowledged.
+    votes_from: Moment,
+    support: Arc<SupportView>,
+    pledged: Pledged,
+    rest: Rest,
     /// Randomised election timeout in ticks, and the term and role it was drawn for.
     election_ticks: usize,
     last_timeout_key: (u64, StateRole),
@@ -218,6 +237,8 @@ impl<W> RegionCore<W> {
         };
         let is_newborn =
             state.hard_state.vote == 0 && state.hard_state.term <= RAFT_INIT_TERM.get();
+        let pledge = state.pledge.filter(|pledge| pledge.term.get() == state.hard_state.term);
+        let may_vote = is_newborn || pledge.is_some();
         let memory = EntryMemory::new(options.log_memory);
         let storage = PeerStorage::new(log, state, &memory, options.log_keep_bytes / 16);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -228,7 +249,10 @@ impl<W> RegionCore<W> {
             rng: SplitMix(seed),
             now,
             started: now,
-            is_newborn,
+            votes_from: if may_vote { now } else { now.after(options.election_timeout()) },
+            support: Arc::default(),
+            pledged: Pledged::recovered(state.pledge),
+            rest: Rest::default(),
             election_ticks: election,
             last_timeout_key: (u64::MAX, StateRole::Follower),
             lease: Lease::default(),
@@ -260,6 +284,9 @@ impl<W> RegionCore<W> {
             received_lead_from: None,
             role: StateRole::Follower,
         };
+        if let Some(pledge) = pledge.filter(|pledge| pledge.leader.id != me.id) {
+            core.node.raft.leader_id = pledge.leader.id.get();
+        }
         core.spread_elections();
         Ok(core)
     }
@@ -271,9 +298,10 @@ impl<W> RegionCore<W> {
         if self.destroyed {
             return self.refuse(input, out);
         }
+        self.note_use(&input);
         match input {
             Input::PeerTick => self.on_tick(out),
-            Input::RaftReceived { from, epoch, is_halted, room, message } => {
+            Input::RaftReceived { from, epoch, is_halted, room, note, message } => {
                 if let Some(why) = self.invalid_reason(from.id, &message) {
                     return out.push(Output::Refuse { from: from.id, why });
                 }
@@ -282,7 +310,8 @@ impl<W> RegionCore<W> {
                 self.throttle_full_disks();
                 self.forget_snapshot_request(from.id, is_halted);
                 self.note_refused_snapshot(from.id, &message);
-                self.on_message(from, epoch, message, out);
+                self.before_message(from, note, out);
+                self.on_message(from, epoch, (*message, note), out);
                 self.note_progress(from.id);
             }
             Input::SnapshotReceived { from, message, manifest, folder } => {
@@ -322,9 +351,34 @@ impl<W> RegionCore<W> {
             Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::NeighboursSeen(neighbours) => self.on_neighbours(&neighbours, out),
+            Input::SupportChanged | Input::LeaderSought => self.follow_support(out),
             Input::Flush => self.on_flush(out),
         }
         self.spread_elections();
+    }
+
+    /// Records that the replica is in use. A client that turns to a follower may have found no leader.
+    fn note_use(&mut self, input: &Input<W>) {
+        if !matches!(input, Input::Flush) {
+            self.rest.is_undisturbed = matches!(input, Input::PeerTick);
+        }
+        match input {
+            Input::ProposeWrite { .. } | Input::ReadIndexQuery { .. } | Input::LeaderSought => {
+                self.rest.last_used = self.now;
+                self.pledged.has_doubts |= self.binding_pledge().is_some();
+            }
+            Input::RaftReceived { is_halted: true, from, .. } => {
+                self.pledged.has_doubts |=
+                    self.binding_pledge().is_some_and(|it| it.leader.id == from.id);
+            }
+            Input::RaftReceived { message, .. } => {
+                let has_data = message.entries.iter().any(|entry| !entry.data.is_empty());
+                if has_data || !message.context.is_empty() && !is_vote_request(message) {
+                    self.rest.last_used = self.now;
+                }
+            }
+            _ => {}
+        }
     }
 
     fn on_tick(&mut self, out: &mut Vec<Output<W>>) {
@@ -334,11 +388,22 @@ impl<W> RegionCore<W> {
         }
         self.set_priority();
         self.campaign_early();
-        if self.is_leader() || self.may_campaign() {
-            self.node.tick();
+        self.follow_support(out);
+        if self.is_leader() {
+            if !self.rest_as_leader() {
+                self.node.tick();
+            }
         } else {
-            // Keep the election clock running so that this replica can still vote for another.
-            self.node.raft.election_elapsed += 1;
+            self.rest_as_follower();
+            if self.may_campaign()
+                && (self.binding_pledge().is_none() || planted!(PledgedCampaigns))
+            {
+                self.node.tick();
+            } else {
+                // Keep the election clock running so that this replica can still vote for another.
+                self.node.raft.election_elapsed += 1;
+            }
+            self.send_notes(out);
         }
         self.expire_reads(out);
         if self.is_leader() {
@@ -369,7 +434,7 @@ impl<W> RegionCore<W> {
         &mut self,
         from: Peer,
         epoch: RegionEpoch,
-        mut message: Message,
+        (message, note): (Message, PledgeNote),
         out: &mut Vec<Output<W>>,
     ) {
         if self.region().peer(from.id).is_none() {
@@ -380,6 +445,21 @@ impl<W> RegionCore<W> {
             }
             self.unknown_peers.insert(from.id, from);
         }
+        let term = Term(message.term);
+        let is_leader_message =
+            matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);
+        if self.is_leader() && message.get_msg_type() == MessageType::MsgRequestPreVote {
+            // The candidate may not know of this leader, which sends no heartbeats while it rests.
+            self.ping();
+        }
+        self.step_message(message, out);
+        if is_leader_message {
+            self.after_leader_message(from, term, note);
+        }
+    }
+
+    fn step_message(&mut self, message: Message, out: &mut Vec<Output<W>>) {
+        let Some(mut message) = self.filter_vote_request(message, out) else { return };
         let is_refused = is_vote_request(&message) && !self.may_vote()
             || message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign()
             || self.would_abandon_leader(&message)
@@ -402,7 +482,7 @@ impl<W> RegionCore<W> {
             return;
         }
         if message.get_msg_type() == MessageType::MsgTimeoutNow {
-            self.received_lead_from = Some((from.id, Term(message.term).next()));
+            self.received_lead_from = Some((PeerId(message.from), Term(message.term).next()));
         }
         // No response is needed if raft-rs rejects the message (unknown sender, stale term, or the
         // empty message sent for a quarantined replica).
@@ -427,20 +507,12 @@ impl<W> RegionCore<W> {
 
     fn on_cut_log(&mut self, durable: LogIndex, is_nearly_full: bool, out: &mut Vec<Output<W>>) {
         let durable = durable.min(self.applied);
-        let CoreOptions { log_keep_entries, log_keep_bytes, log_after_snapshot, .. } = self.options;
-        let kept = self.node.mut_store().keeping(log_keep_entries, log_keep_bytes, durable);
-        let for_snapshots = if is_nearly_full { 0 } else { log_after_snapshot };
+        let kept = self.kept_after(durable);
+        let for_snapshots = if is_nearly_full { 0 } else { self.options.log_after_snapshot };
         let oldest = self.node.store().before_last(for_snapshots, durable);
-        let slowest = if self.is_leader() {
-            let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min();
-            LogIndex(matched.unwrap_or(durable.get()))
-        } else {
-            // Only the leader knows which entries the others lack, and this replica may lead next.
-            LogIndex(0)
-        };
         let needed = self.needed_after_snapshots(kept, oldest, out);
         let needed = needed.filter(|_| !planted!(SnapshotsOutrun)).unwrap_or(durable);
-        let through = durable.min(slowest.max(kept)).min(needed);
+        let through = durable.min(self.held_by_all().max(kept)).min(needed);
         // A frozen replica must not need a snapshot: its target may be about to absorb it.
         let frozen = self.region().merge.handover().map(|it| LogIndex(it.frozen_at.get() - 1));
         let through = frozen.map_or(through, |last| through.min(last));
@@ -448,6 +520,19 @@ impl<W> RegionCore<W> {
         if through > truncated && self.node.mut_store().compact(through).is_ok() {
             out.push(Output::Compact(self.node.store().truncated()));
         }
+    }
+
+    /// Returns the index after which entries up to `end` are kept for slow replicas.
+    fn kept_after(&mut self, end: LogIndex) -> LogIndex {
+        let CoreOptions { log_keep_entries, log_keep_bytes, .. } = self.options;
+        self.node.mut_store().keeping(log_keep_entries, log_keep_bytes, end)
+    }
+
+    /// Returns the last entry that every replica is known to have.
+    fn held_by_all(&self) -> LogIndex {
+        // Only the leader knows which entries the others lack, and this replica may lead next.
+        let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched).min();
+        LogIndex(matched.filter(|_| self.is_leader()).unwrap_or(0))
     }
 
     /// Returns the Region's start key if `message` may be the first that its receiver's Store gets.
@@ -465,7 +550,8 @@ impl<W> RegionCore<W> {
         self.node.raft.state == StateRole::Leader
     }
 
-    fn region(&self) -> &Region {
+    /// Returns the applied descriptor.
+    pub fn region(&self) -> &Region {
         self.node.store().region()
     }
 

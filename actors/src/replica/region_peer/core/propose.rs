@@ -92,6 +92,10 @@ impl<W> Proposals<W> {
         lost
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.outstanding.is_empty()
+    }
+
     pub(super) fn take_all(&mut self) -> Vec<W> {
         self.in_flight = 0;
         let pending = std::mem::take(&mut self.pending).into_iter().map(|one| one.waiter);

@@ -185,8 +185,9 @@ impl<W> RegionCore<W> {
     }
 
     /// Makes a child whose parent leads on this Store campaign without waiting for a timeout. This is
-    /// safe because a new Region has never had a lease.
-    pub fn campaign_as_child(&mut self) {
+    /// safe because a new Region has never had a lease, unless a crash has made the Store repeat the
+    /// split. The replica has then voted or pledged.
+    pub fn campaign_at_once(&mut self) {
         self.campaigns_until = self.now.after(self.options.election_timeout());
         self.campaign_early();
     }
@@ -195,7 +196,8 @@ impl<W> RegionCore<W> {
     pub(super) fn campaign_early(&mut self) {
         let raft = &self.node.raft;
         let is_waiting = raft.leader_id == raft::INVALID_ID && raft.state != StateRole::Candidate;
-        if self.now < self.campaigns_until && is_waiting && raft.vote == 0 && self.may_campaign() {
+        let is_new = raft.vote == 0 && self.pledged.current.is_none();
+        if self.now < self.campaigns_until && is_waiting && is_new && self.may_campaign() {
             // This fails only if a campaign is already in progress.
             let _ = self.node.campaign();
         }

@@ -45,6 +45,12 @@ impl<W> Default for Reads<W> {
     }
 }
 
+impl<W> Reads<W> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.unsent.is_empty() && self.rounds.is_empty() && self.applying.is_empty()
+    }
+}
+
 /// Encodes a read context: term and number, big-endian.
 fn context(term: Term, number: u64) -> Vec<u8> {
     [term.get().to_be_bytes(), number.to_be_bytes()].concat()
@@ -103,7 +109,8 @@ impl<W> RegionCore<W> {
     pub(super) fn renew_idle_lease(&mut self) {
         let is_fresh = self.lease.left(self.now) >= self.options.lease_length() / 2;
         let may_ask = self.node.raft.commit_to_current_term() && !self.lease.is_forfeited();
-        if may_ask && !is_fresh && self.reads.rounds.is_empty() {
+        let is_timed = self.lease.collected.is_none() || planted!(BothLeases);
+        if is_timed && may_ask && !is_fresh && self.reads.rounds.is_empty() {
             self.start_round();
         }
     }
@@ -119,7 +126,8 @@ impl<W> RegionCore<W> {
 
     fn start_round(&mut self) {
         if !planted!(ReadContextReused) || !self.reads.rounds.is_empty() {
-            self.reads.last_number += 1;
+            // Numbers must not repeat in a term, even after the replica has slept.
+            self.reads.last_number = (self.reads.last_number + 1).max(self.started.0);
         }
         let round = Round {
             term: self.term(),

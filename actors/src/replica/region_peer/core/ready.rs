@@ -20,6 +20,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use std::time::Duration;
 use troupe_storage::raft_log::RegionLogWrite;
 use troupe_types::error::UnknownReason;
+use troupe_types::support::Pledge;
 use troupe_types::{Moment, PeerId, RegionError, Term};
 
 /// A Ready whose write is not durable yet.
@@ -28,6 +29,7 @@ pub(super) struct Unpersisted {
     /// The term that this write persists.
     term: Term,
     needs_sync: bool,
+    pledge: Option<Pledge>,
     messages: Vec<Message>,
     /// When the write was issued.
     since: Moment,
@@ -35,6 +37,14 @@ pub(super) struct Unpersisted {
 
 impl<W> RegionCore<W> {
     pub(super) fn on_flush(&mut self, out: &mut Vec<Output<W>>) {
+        if self.is_leader() && self.role == StateRole::Leader && self.ask_for_pledges_if_supported()
+        {
+            if !planted!(BothLeases) {
+                self.lease.suspend();
+                out.push(Output::Lease(Moment(0)));
+            }
+            self.ping();
+        }
         self.throttle_full_disks();
         self.seal_or_cancel(out);
         self.submit_proposals(out);
@@ -46,6 +56,7 @@ impl<W> RegionCore<W> {
         self.maybe_generate_snapshot(out);
         self.drop_refused_snapshots(out);
         self.publish(out);
+        self.publish_backing(out);
         self.report(out);
         self.evict_entries();
     }
@@ -86,15 +97,21 @@ impl<W> RegionCore<W> {
         let commits_step = self.node.store().hard_state().commit > committed_before
             && self.node.store().may_have_step_after(committed_before)
             && !planted!(ParentCommitVolatile);
-        let needs_sync =
-            has_snapshot || commits_step || ready.must_sync() || !ready.entries().is_empty();
+        let pledge = self.pledged.take_unwritten();
+        write.pledge = pledge.filter(|_| !planted!(PledgeNotSynced));
+        let needs_sync = has_snapshot
+            || commits_step
+            || pledge.is_some()
+            || ready.must_sync()
+            || !ready.entries().is_empty();
         write.entries = ready.take_entries();
         self.node.mut_store().append(&write.entries);
         let reads = ready.take_read_states();
         let committed = ready.take_committed_entries();
         self.node.advance_append_async(ready);
         let (term, since) = (self.term(), self.now);
-        let unpersisted = Unpersisted { number, term, needs_sync, messages: answers, since };
+        let unpersisted =
+            Unpersisted { number, term, needs_sync, pledge, messages: answers, since };
         self.persist(unpersisted, write, out);
         self.release(committed, out);
         self.on_read_states(reads, out);
@@ -135,6 +152,7 @@ impl<W> RegionCore<W> {
             if let Some(first) = self.unpersisted.pop_front() {
                 last = Some(first.number);
                 self.durable_term = first.term;
+                self.pledged.durable = first.pledge.or(self.pledged.durable);
                 self.send(first.messages, out);
             }
         }
@@ -215,6 +233,8 @@ impl<W> RegionCore<W> {
             assert!(state.is_ok(), "raft-rs rejected a committed membership change: {state:?}");
             self.node.mut_store().set_region(applied.region);
             self.report_due = true;
+            // The old members' pledges need not overlap a majority of the next change's.
+            self.publish_backing(out);
         }
         self.applied = outcome.applied;
         self.applied_term = outcome.applied_term;
@@ -263,7 +283,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Handles a change of Raft role, if there was one.
-    fn on_role(&mut self, out: &mut Vec<Output<W>>) {
+    pub(super) fn on_role(&mut self, out: &mut Vec<Output<W>>) {
         let role = self.node.raft.state;
         // A leader may have lost a term and won the next one within a batch.
         let is_same_term = role != StateRole::Leader || self.lease.term() == self.term();
@@ -284,6 +304,7 @@ impl<W> RegionCore<W> {
         }
         if role == StateRole::Leader {
             self.lease = Lease::of_term(self.term());
+            self.pledge_to_self();
             self.led_since = self.now;
             self.report_due = true;
         }
@@ -301,7 +322,7 @@ impl<W> RegionCore<W> {
         let is_frozen = self.region().is_frozen() && !planted!(FrozenServes);
         let is_settled = has_applied && !self.halted && !is_frozen;
         let delegate = Delegate {
-            region: self.region().clone(),
+            region: self.node.store().region().clone(),
             term: self.term(),
             leader: self.leader(),
             may_serve: self.is_leader() && is_settled,

@@ -2,11 +2,29 @@
 use super::{Output, RegionCore};
 use raft::ProgressState;
 use troupe_types::pd::RegionReport;
+use troupe_types::range_change::RegionLoad;
 use troupe_types::request::PeerStatus;
-use troupe_types::{LogIndex, Peer, PeerId, PeerRole};
+use troupe_types::{LogIndex, Peer, PeerId, PeerRole, Region, Term};
 
 /// A replica that lacks more entries than this is reported as behind.
 const BEHIND_ENTRIES: u64 = 512;
+
+/// Returns the report of a Region without trouble. The Store fills in the size and load.
+pub(super) fn plain(region: Region, leader: Peer, term: Term) -> RegionReport {
+    RegionReport {
+        region,
+        leader,
+        term,
+        down: Vec::new(),
+        without_room: Vec::new(),
+        pending: Vec::new(),
+        lacks_room: false,
+        approximate_bytes: 0,
+        approximate_keys: 0,
+        load: RegionLoad::default(),
+        is_surveyed: false,
+    }
+}
 
 impl<W> RegionCore<W> {
     pub(super) fn status(&self) -> PeerStatus {
@@ -22,7 +40,7 @@ impl<W> RegionCore<W> {
             committed: LogIndex(log.committed),
             applied: self.applied,
             matched,
-            lease_valid: self.is_leader() && self.lease.is_valid(self.now),
+            lease_valid: self.is_leader() && (self.lease.is_valid(self.now) || self.is_backed()),
         }
     }
 
@@ -50,21 +68,10 @@ impl<W> RegionCore<W> {
         self.report_due = false;
         self.last_report = self.now;
         self.reported_trouble = trouble;
-        out.push(Output::Report(RegionReport {
-            region: self.region().clone(),
-            // `self.me` has the role that the replica started with, which may be learner.
-            leader: self.region().peer(self.me.id).unwrap_or(self.me),
-            term: self.term(),
-            down,
-            without_room,
-            pending,
-            lacks_room,
-            // The Store fills in the size and load.
-            approximate_bytes: 0,
-            approximate_keys: 0,
-            load: Default::default(),
-            is_surveyed: false,
-        }));
+        // `self.me` has the role that the replica started with, which may be learner.
+        let leader = self.region().peer(self.me.id).unwrap_or(self.me);
+        let plain = plain(self.region().clone(), leader, self.term());
+        out.push(Output::Report(RegionReport { down, without_room, pending, lacks_room, ..plain }));
     }
 
     /// Makes the next report due immediately.

@@ -124,6 +124,13 @@ impl<W> Default for Snapshots<W> {
 }
 
 impl<W> Snapshots<W> {
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.next, NextSnapshot::Idle { .. })
+            && self.catching_up.is_empty()
+            && self.incoming.is_empty()
+            && self.installing.is_none()
+    }
+
     /// Handles a change in a replica's snapshot capacity from `before` to `now` bytes. Cancels the
     /// backoff if the last snapshot did not fit but now would.
     pub(super) fn note_room(&mut self, before: u64, now: u64) {

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use troupe_storage::raft_log::RaftLog;
 use troupe_types::raft_message::SnapshotManifest;
+use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, PeerId, Region, RegionId, Term, codec};
 
 /// Durable state that a peer starts from.
@@ -21,6 +22,7 @@ pub struct DurableState {
     /// The applied descriptor; has no peers if the replica was never initialised.
     pub region: Region,
     pub hard_state: HardState,
+    pub pledge: Option<Pledge>,
     /// Index and term of the entry just before the first one in the log.
     pub truncated: (LogIndex, Term),
     pub last_index: LogIndex,
@@ -31,7 +33,7 @@ pub struct DurableState {
 /// One replica's implementation of raft-rs's [`Storage`].
 pub struct PeerStorage {
     log: Arc<dyn RaftLog>,
-    region: Region,
+    region: Arc<Region>,
     hard_state: HardState,
     truncated: (LogIndex, Term),
     last_index: LogIndex,
@@ -107,7 +109,7 @@ impl PeerStorage {
     ) -> Self {
         Self {
             log,
-            region: state.region.clone(),
+            region: state.region.clone().into(),
             hard_state: state.hard_state.clone(),
             truncated: state.truncated,
             last_index: state.last_index,
@@ -126,13 +128,13 @@ impl PeerStorage {
 
     /// Returns the applied Region descriptor.
     #[must_use]
-    pub fn region(&self) -> &Region {
+    pub fn region(&self) -> &Arc<Region> {
         &self.region
     }
 
     /// Sets the applied Region descriptor.
     pub fn set_region(&mut self, region: Region) {
-        self.region = region;
+        self.region = region.into();
     }
 
     /// Returns the latest hard state, which may not be durable yet.
@@ -266,7 +268,7 @@ impl PeerStorage {
         self.truncated = (manifest.index, manifest.term);
         self.last_index = manifest.index;
         self.last_value = manifest.index;
-        self.region = manifest.region.clone();
+        self.region = manifest.region.clone().into();
         self.snapshot = None;
     }
 

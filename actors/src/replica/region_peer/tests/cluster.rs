@@ -12,6 +12,7 @@ use troupe_storage::raft_log::{LogBatch, RaftLog};
 use troupe_types::command::RawChange;
 use troupe_types::raft_message::{DiskRoom, SnapshotFile, SnapshotManifest};
 use troupe_types::request::{AdminCommand, PeerChange, PeerStatus, RegionResult};
+use troupe_types::support::PledgeNote;
 use troupe_types::{
     KeyRange, Merge, Moment, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, WriteCommand,
 };
@@ -45,6 +46,7 @@ pub(super) fn options() -> CoreOptions {
         log_memory: 1 << 20,
         down_after: Duration::from_secs(5),
         report_interval: Duration::from_secs(60),
+        sleep_after: Duration::MAX,
     }
 }
 
@@ -97,7 +99,14 @@ impl Packet {
             Some((manifest, folder)) => {
                 Input::SnapshotReceived { from, message, manifest: Box::new(manifest), folder }
             }
-            None => Input::RaftReceived { from, epoch, is_halted, room, message },
+            None => Input::RaftReceived {
+                from,
+                epoch,
+                is_halted,
+                room,
+                message: Box::new(message),
+                note: PledgeNote::None,
+            },
         }
     }
 }

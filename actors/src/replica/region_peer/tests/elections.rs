@@ -4,6 +4,7 @@ use crate::replica::region_peer::core::Input;
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::RegionEpoch;
 use troupe_types::raft_message::DiskRoom;
+use troupe_types::support::PledgeNote;
 
 #[test]
 fn a_sole_replica_leads_immediately() {
@@ -56,7 +57,8 @@ fn ask_for_vote(cluster: &mut Cluster) {
             epoch: RegionEpoch::INITIAL,
             is_halted: false,
             room: DiskRoom::PLENTY,
-            message,
+            message: Box::new(message),
+            note: PledgeNote::None,
         },
     );
 }

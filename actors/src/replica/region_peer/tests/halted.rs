@@ -5,6 +5,7 @@ use raft::eraftpb::Message;
 use troupe_types::error::UnknownReason;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::request::{AdminCommand, PeerChange};
+use troupe_types::support::PledgeNote;
 use troupe_types::{RegionError, StoreId};
 
 /// Simulates Apply reporting that `store` cannot apply its next entry.
@@ -121,7 +122,14 @@ fn a_quarantined_replica_is_reported_as_down_immediately() {
     let message = Message::default();
     cluster.give(
         1,
-        Input::RaftReceived { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message },
+        Input::RaftReceived {
+            from,
+            epoch,
+            is_halted: true,
+            room: DiskRoom::PLENTY,
+            message: Box::new(message),
+            note: PledgeNote::None,
+        },
     );
     cluster.tick(&[1], 1);
     assert_eq!(cluster.node(1).reports.last().unwrap().down, [from.id]);

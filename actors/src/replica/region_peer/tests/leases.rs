@@ -1,11 +1,12 @@
 //! Tests of how the leader lease is renewed and lost.
 use super::cluster::{Cluster, LEASE, options, put, voter};
-use crate::replica::region_peer::core::Input;
 use crate::replica::region_peer::core::lease::Lease;
+use crate::replica::region_peer::core::{Input, Output};
 use raft::eraftpb::{Message, MessageType};
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::request::AdminCommand;
+use troupe_types::support::PledgeNote;
 use troupe_types::{Moment, RegionEpoch, Term};
 
 #[test]
@@ -135,7 +136,8 @@ fn a_late_response_does_not_let_a_follower_vote_within_the_lease() {
                 epoch,
                 is_halted: false,
                 room: DiskRoom::PLENTY,
-                message: answer,
+                message: Box::new(answer),
+                note: PledgeNote::None,
             },
         );
         assert_eq!(cluster.status(2).term, status.term, "{kind:?}");
@@ -219,4 +221,29 @@ fn a_lone_leader_waits_for_its_disk() {
     cluster.node(1).hold_disk = false;
     cluster.settle();
     assert!(matches!(cluster.reply(1, written), Some(Ok(_))));
+}
+
+/// Readers on other threads go on until they see the revocation, which a flush would be too late for.
+#[test]
+fn a_deposed_leader_revokes_its_lease_before_it_releases_a_pledge() {
+    let mut cluster = Cluster::led();
+    let term = cluster.node(1).delegate.as_ref().unwrap().term;
+    let from_follower = |message: Message, note| Input::RaftReceived {
+        from: voter(2),
+        epoch: RegionEpoch::INITIAL,
+        is_halted: false,
+        room: DiskRoom::PLENTY,
+        message: Box::new(Message { from: 102, to: 101, ..message }),
+        note,
+    };
+    let mut newer = Message { term: term.next().get(), ..Message::default() };
+    newer.set_msg_type(MessageType::MsgAppendResponse);
+    let (now, mut out) = (cluster.now, Vec::new());
+    let core = &mut cluster.node(1).core;
+    core.step(now, from_follower(newer, PledgeNote::None), &mut out);
+    let mut reminder = Message::default();
+    reminder.set_msg_type(MessageType::MsgHup);
+    core.step(now, from_follower(reminder, PledgeNote::Reminder(term)), &mut out);
+    let released = out.iter().position(|it| matches!(it, Output::Note(..))).unwrap();
+    assert!(out[..released].iter().any(|it| matches!(it, Output::Lease(Moment(0)))));
 }

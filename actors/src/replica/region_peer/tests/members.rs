@@ -5,6 +5,7 @@ use crate::replica::region_peer::core::members::{after_entry, conf_change, conf_
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::request::{AdminCommand, PeerChange};
+use troupe_types::support::PledgeNote;
 use troupe_types::{Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError, StoreId};
 
 fn with_role(store: u64, role: PeerRole) -> Peer {
@@ -108,7 +109,14 @@ fn an_unresponsive_learner_is_not_promoted() {
     let (from, epoch, message) = (learner(4), cluster.status(1).region.epoch, Message::default());
     cluster.give(
         1,
-        Input::RaftReceived { from, epoch, is_halted: true, room: DiskRoom::PLENTY, message },
+        Input::RaftReceived {
+            from,
+            epoch,
+            is_halted: true,
+            room: DiskRoom::PLENTY,
+            message: Box::new(message),
+            note: PledgeNote::None,
+        },
     );
     assert!(matches!(promote(&mut cluster), Err(RegionError::ChangeRefused { .. })));
     cluster.heal();
@@ -303,7 +311,8 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
             epoch,
             is_halted: false,
             room: DiskRoom::PLENTY,
-            message: message.clone(),
+            message: Box::new(message.clone()),
+            note: PledgeNote::None,
         },
     );
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);
@@ -318,7 +327,8 @@ fn a_non_member_campaigning_with_a_stale_epoch_gets_a_tombstone() {
             epoch,
             is_halted: false,
             room: DiskRoom::PLENTY,
-            message,
+            message: Box::new(message),
+            note: PledgeNote::None,
         },
     );
     assert_eq!(cluster.node(1).tombstones, [learner(4)]);

@@ -215,6 +215,7 @@ impl Node {
             Output::Destroy => self.is_destroyed = true,
             Output::Refuse { why, .. } => self.refused.push(why),
             Output::Role { .. } => {}
+            Output::Backed(_) | Output::Note(..) | Output::Withdraw(_) => panic!("no support here"),
         }
     }
 }
@@ -239,6 +240,7 @@ fn kind(output: &Output<u64>) -> &'static str {
         Output::Destroy => "destroy",
         Output::Refuse { .. } => "refuse",
         Output::Role { .. } => "role",
+        Output::Backed(_) | Output::Note(..) | Output::Withdraw(_) => "pledges",
     }
 }
 
@@ -259,6 +261,7 @@ pub(super) fn build(
         last_index: found.last_index,
         applied,
         applied_term,
+        pledge: None,
     };
     RegionCore::new(options(), me, &state, log.clone(), (now, me.id.get())).unwrap()
 }

@@ -7,6 +7,7 @@ use protobuf::ProtobufEnum;
 use raft::eraftpb::{Entry, Message, MessageType};
 use troupe_types::RegionEpoch;
 use troupe_types::raft_message::DiskRoom;
+use troupe_types::support::PledgeNote;
 
 /// Sends a `kind` message, altered by `edit`, from Store `from` to Store `to`.
 fn send(
@@ -26,7 +27,14 @@ fn send(
     let (from, epoch) = (voter(from), RegionEpoch::INITIAL);
     cluster.give(
         to,
-        Input::RaftReceived { from, epoch, is_halted: false, room: DiskRoom::PLENTY, message },
+        Input::RaftReceived {
+            from,
+            epoch,
+            is_halted: false,
+            room: DiskRoom::PLENTY,
+            message: Box::new(message),
+            note: PledgeNote::None,
+        },
     );
 }
 

@@ -148,7 +148,7 @@ fn a_replica_is_not_removed_before_it_has_replayed_its_log() {
 fn a_child_beside_its_parents_leader_repeats_a_lost_campaign_with_the_next_tick() {
     let mut cluster = Cluster::of(3);
     cluster.isolate(1);
-    cluster.node(1).core.campaign_as_child();
+    cluster.node(1).core.campaign_at_once();
     cluster.give(1, Input::Flush);
     cluster.settle();
     cluster.heal();

@@ -421,7 +421,7 @@ fn a_membership_change_covered_by_a_snapshot_is_not_reapplied() {
     cluster.tick(&[1], 2);
     let expected = cluster.node(1).region.clone();
     assert_eq!(cluster.status(3).region, expected);
-    assert_eq!(cluster.node(3).delegate.clone().unwrap().region, expected);
+    assert_eq!(*cluster.node(3).delegate.clone().unwrap().region, expected);
 }
 
 #[test]

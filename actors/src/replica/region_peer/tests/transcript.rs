@@ -77,7 +77,13 @@ pub(super) fn output(node: &Node, output: &Output<u64>) -> Option<String> {
         Output::Tombstone(peer) => format!("sends a tombstone to {}", name(*peer)),
         Output::Destroy => "destroys itself".to_owned(),
         Output::Refuse { why, .. } => format!("drops a message: {why}"),
-        Output::Send(_) | Output::SendSnapshot { .. } | Output::Apply(_) | Output::Describe(..) => {
+        Output::Backed(_)
+        | Output::Note(..)
+        | Output::Withdraw(_)
+        | Output::Send(_)
+        | Output::SendSnapshot { .. }
+        | Output::Apply(_)
+        | Output::Describe(..) => {
             return None;
         }
     };
@@ -118,9 +124,10 @@ fn reply(me: Peer, waiter: u64, result: &RegionResult) -> String {
 fn message(message: &Message) -> String {
     let Message { term, index, log_term, commit, reject, .. } = message;
     let kind = message.get_msg_type();
-    // A read round's context is its term and number, eight bytes each.
+    // A read round's context is its term and number, eight bytes each. Numbers start at the time.
     let round = message.context.get(8..).and_then(|number| number.try_into().ok());
-    let round = round.map_or(String::new(), |it| format!(" round={}", u64::from_be_bytes(it)));
+    let round = round
+        .map_or(String::new(), |it| format!(" round={}", u64::from_be_bytes(it) - START.0 + 1));
     let details = match kind {
         MessageType::MsgRequestPreVote | MessageType::MsgRequestVote => {
             let reason = if message.context.is_empty() { "" } else { " transfer" };
@@ -165,7 +172,7 @@ fn published(node: &Node, delegate: &Delegate) -> String {
         text += " serving";
     }
     let before = node.delegate.as_ref().map_or(&node.region, |before| &before.region);
-    if *before != delegate.region {
+    if *before != *delegate.region {
         text += &format!(" {}", members(&delegate.region));
     }
     text

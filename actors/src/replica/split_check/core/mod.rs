@@ -5,12 +5,13 @@
 //! | reason | priority | due |
 //! |---|---|---|
 //! | writes may have taken the Region over a limit | high | now |
-//! | this Store has begun to lead the Region, or its range has changed | normal | now |
+//! | this Store has begun to lead the Region | normal | now, or in turn if thousands have |
+//! | its range has changed | normal | now |
 //! | writes have deleted a range | normal | now |
 //! | writes may have changed the size by an eighth | normal | when they pause, or after [`BUSY_TICKS`] |
 //! | PD was asked for a split by size, but the range is unchanged | normal | after the backoff |
 //! | garbage collection has run, and the Region had many old versions | low | now |
-//! | none | normal | after [`MAX_SURVEY_AGE`] |
+//! | any other write | normal | after [`MAX_SURVEY_AGE`] |
 mod load;
 mod queue;
 
@@ -26,7 +27,7 @@ use troupe_types::{Key, KeyRange, Moment, RegionId, SYSTEM_REGION};
 
 /// Ticks between the surveys of a Region that is written continuously but is not near a limit.
 pub const BUSY_TICKS: u32 = 60;
-/// Catches changes that nothing announces, such as a compaction that drops expired values.
+/// The longest time for which a write can go unsurveyed.
 pub const MAX_SURVEY_AGE: Duration = Duration::from_secs(6 * 3600);
 /// Ticks until a survey that may have missed writes is repeated.
 const RETRY_TICKS: u32 = 10;
@@ -36,6 +37,9 @@ const MAX_DOUBLINGS: u32 = 8;
 const REST_FACTOR: u32 = 3;
 /// The same for the Region. Skipping deleted rows can make its surveys slow, however small it is.
 const SPACING_FACTOR: u32 = 16;
+/// After a restart, this many Regions get their first survey at once, and the others one per gap.
+pub const FIRST_SURVEYS_AT_ONCE: u32 = 4096;
+pub const FIRST_SURVEY_GAP: Duration = Duration::from_millis(50);
 /// The weight of the past in the reported load, where a tick weighs as much as it lasts.
 const LOAD_MEMORY_MILLIS: u64 = 2000;
 /// Number of requests to sample per tick from a busy Region.
@@ -238,7 +242,7 @@ enum Worker {
 #[derive(Debug)]
 pub struct SplitCore {
     options: SplitOptions,
-    regions: BTreeMap<RegionId, Led>,
+    regions: BTreeMap<RegionId, Box<Led>>,
     queue: Queue,
     /// Regions that the next tick must visit even if they had no requests.
     active: BTreeSet<RegionId>,
@@ -246,6 +250,8 @@ pub struct SplitCore {
     with_garbage: BTreeSet<RegionId>,
     worker: Worker,
     last_tick: Moment,
+    /// When the first surveys so far would be over, at one per [`FIRST_SURVEY_GAP`].
+    first_surveys_end: Moment,
 }
 
 impl SplitCore {
@@ -260,6 +266,7 @@ impl SplitCore {
             with_garbage: BTreeSet::new(),
             worker: Worker::IdleFrom(now),
             last_tick: now,
+            first_surveys_end: now,
         }
     }
 
@@ -300,7 +307,7 @@ impl SplitCore {
         if self.regions.get(&region).is_some_and(|led| led.figures.range == range) {
             return;
         }
-        self.remove(region);
+        let due = if self.remove(region) { now } else { self.next_first_survey(now) };
         let figures = Figures { range, size: None, load: RegionLoad::default() };
         let led = Led {
             reported: figures.clone(),
@@ -311,9 +318,15 @@ impl SplitCore {
             attempts: 0,
             not_before: now,
         };
-        self.regions.insert(region, led);
+        self.regions.insert(region, Box::new(led));
         out.push(Output::ResetMeter(region));
-        self.survey_by(region, Priority::Normal, now);
+        self.survey_by(region, Priority::Normal, due);
+    }
+
+    fn next_first_survey(&mut self, now: Moment) -> Moment {
+        self.first_surveys_end = self.first_surveys_end.max(now).after(FIRST_SURVEY_GAP);
+        let backlog = self.first_surveys_end.since(now);
+        now.after(backlog.saturating_sub(FIRST_SURVEY_GAP * FIRST_SURVEYS_AT_ONCE))
     }
 
     fn forget(&mut self, region: RegionId, out: &mut Vec<Output>) {
@@ -371,15 +384,14 @@ impl SplitCore {
         if size.old_versions > size.keys / 8 {
             self.with_garbage.insert(region);
         }
-        let mut next = now.after(MAX_SURVEY_AGE);
         if let Some((keys, cause)) = self.options.split(found).filter(|_| region != SYSTEM_REGION) {
             if now >= led.not_before {
                 led.back_off(now, self.options.tick);
                 out.push(Output::Split { region, keys, cause });
             }
-            next = led.not_before;
+            let next = led.not_before;
+            self.survey_by(region, Priority::Normal, next);
         }
-        self.survey_by(region, Priority::Normal, next);
     }
 
     fn on_tick(
@@ -408,8 +420,10 @@ impl SplitCore {
         written.rows += more.rows;
         let (priority, due) = if self.options.may_exceed(size, *written) {
             (Priority::High, now.max(led.not_before))
-        } else if written.bytes <= size.bytes / 8 && written.rows <= size.keys / 8 {
+        } else if written.bytes == 0 && written.rows == 0 {
             return;
+        } else if written.bytes <= size.bytes / 8 && written.rows <= size.keys / 8 {
+            (Priority::Normal, now.after(MAX_SURVEY_AGE))
         } else if more.rows == 0 {
             (Priority::Normal, now)
         } else {

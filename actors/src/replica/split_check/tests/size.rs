@@ -39,6 +39,16 @@ fn a_new_leader_surveys_and_reports_once() {
     rig.step(Input::GarbageCollected);
     rig.idle(1000);
     assert_eq!((rig.surveys.len(), rig.reports, rig.size().bytes), (1, 1, 10_000));
+}
+
+#[test]
+fn only_a_region_that_was_written_is_surveyed_again() {
+    let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
+    rig.now = rig.now.after(MAX_SURVEY_AGE);
+    rig.idle(1);
+    rig.tick(REGION, wrote(1, 1));
+    rig.idle(1000);
+    assert_eq!(rig.surveys.len(), 1);
     rig.now = rig.now.after(MAX_SURVEY_AGE);
     rig.idle(1);
     assert_eq!((rig.surveys.len(), rig.reports), (2, 1));
@@ -191,4 +201,14 @@ fn a_survey_that_missed_writes_is_repeated() {
     rig.data = Survey::default();
     rig.idle(10);
     assert_eq!(rig.size().keys, 0);
+}
+
+#[test]
+fn the_first_surveys_of_very_many_leaders_are_spread_out() {
+    let mut rig = Rig::leading(REGION, pieces(10, 1000, 10));
+    (10_000..20_000).for_each(|id| rig.step(Input::Led(RegionId(id), KeyRange::raw_space())));
+    assert_eq!(rig.surveys.len(), FIRST_SURVEYS_AT_ONCE as usize);
+    rig.surveys.clear();
+    rig.idle(1);
+    assert_eq!(FIRST_SURVEY_GAP * u32::try_from(rig.surveys.len()).unwrap(), TICK);
 }

@@ -2,29 +2,31 @@
 use super::Store;
 use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
+use crate::replica::ranges::Phase;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::store::core::{Chore, one_call};
 use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use std::time::Duration;
-use troupe_storage::engine::{Cf, Modify};
-use troupe_storage::region_state::{STORE_IDENT_KEY, StoreIdent};
+use troupe_storage::region_state::{StoreIdent, ident_row};
 use troupe_types::pd::{
     Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
     StoreInstructions, StoreStats,
 };
 use troupe_types::request::AdminCommand;
 use troupe_types::trace::{merge_trace, split_trace};
-use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, TraceTags, codec};
+use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, TraceTags};
 
 /// Minimum timeout for a call to PD.
 const PD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Number of replicas that each heartbeat may ask PD about because they sleep.
+const AUDITED_PER_HEARTBEAT: usize = 64;
+
 impl Store {
     fn stats(&self, now: Moment) -> StoreStats {
-        let peers = self.parts.router.list();
-        let leaders = peers.iter().filter(|(_, handle)| handle.view.leads(now)).count();
-        let halted = peers.iter().filter(|(_, handle)| handle.is_halted()).count();
+        let leaders = self.parts.router.leaders(now);
+        let halted = self.parts.router.awake().iter().filter(|handle| handle.is_halted()).count();
         use std::sync::atomic::Ordering::Relaxed;
         StoreStats {
             capacity_bytes: self.space.0,
@@ -39,20 +41,24 @@ impl Store {
 
     /// Returns the replicas that may have been removed or merged without knowing it: those that have long had
     /// no leader, and those that cannot apply entries or receive messages.
-    fn orphans(&self, now: Moment) -> Vec<Orphan> {
+    /// A sleeping replica would not notice either, so a few of them take their turn as well.
+    fn orphans(&mut self, now: Moment) -> Vec<Orphan> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
+        let page = self.parts.router.page_after(self.audited, AUDITED_PER_HEARTBEAT);
+        self.audited = page.get(AUDITED_PER_HEARTBEAT - 1).map_or(RegionId(0), |last| last.region);
+        let asleep = page.into_iter().filter(|it| it.view.is_asleep() && !it.is_leader());
         let is_lost = |region: &RegionId| {
-            self.led.get(region).is_some_and(|seen| now.since(*seen) > patience)
+            self.leaderless.get(region).is_some_and(|since| now.since(*since) > patience)
         };
-        let running = self.parts.router.list().into_iter();
-        let running = running.filter(|(region, handle)| is_lost(region) || handle.is_halted());
-        let running = running.map(|(region, handle)| (region, handle.peer));
+        let awake = self.parts.router.awake().into_iter();
+        let awake = awake.filter(|handle| is_lost(&handle.region) || handle.is_halted());
+        let running = awake.chain(asleep).map(|handle| (handle.region, handle.peer));
         let starting = self.starting.iter();
         let starting = starting.filter(|(region, _)| self.parts.router.get(**region).is_none());
         let not_running = self.quarantined.iter().chain(starting);
         let not_running =
             not_running.map(|(region, (peer, _))| (*region, Peer::learner(*peer, store)));
-        let all = running.chain(not_running).filter_map(|(region, peer)| self.orphan(region, peer));
+        let all = not_running.chain(running).filter_map(|(region, peer)| self.orphan(region, peer));
         one_call(all)
     }
 
@@ -60,7 +66,8 @@ impl Store {
         let ranges = self.parts.ranges.lock();
         let Some(holder) = ranges.get(region) else { return self.empty.get(&region).cloned() };
         let (start, version) = (holder.keys.start.clone(), holder.region.epoch.version);
-        Some(Orphan { region, peer, start, version })
+        let has_data = holder.phase != Phase::Replacing;
+        Some(Orphan { region, peer, start, version, has_data })
     }
 
     pub(super) fn ask_pd(
@@ -75,6 +82,7 @@ impl Store {
 
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_, Self>) {
         self.relieve_disk();
+        self.announce_quarantines();
         let request = PdRequest::StoreHeartbeat {
             store: self.parts.ident.store,
             stats: self.stats(cx.now()),
@@ -112,8 +120,7 @@ impl Store {
     fn bootstrap(&mut self, regions: Vec<Region>, cx: &mut Cx<'_, Self>) {
         self.bootstrapping = true;
         let ident = StoreIdent { bootstrapped: true, ..self.parts.ident.clone() };
-        let rows =
-            vec![Modify::Put(Cf::Raft, STORE_IDENT_KEY.into(), codec::encode(&ident).into())];
+        let rows = vec![ident_row(&ident)];
         let (reply, created) = ReplyTo::channel();
         let task = Task::CreateReplicas { regions, rows, reply };
         let told = self.parts.apply.tell(ApplyMessage::Task(task));
@@ -162,7 +169,7 @@ impl Store {
         });
     }
 
-    /// Executes the `steps` that PD planned from `reports`.
+    /// Executes the `steps` that PD planned from `reports`, which are sorted by Region.
     fn take_steps(
         &mut self,
         steps: Vec<(RegionId, RegionInstruction)>,
@@ -171,8 +178,8 @@ impl Store {
     ) {
         for (region, RegionInstruction::Do(command)) in steps {
             let Some(handle) = self.parts.router.get(region) else { continue };
-            let Some(report) = reports.iter().find(|it| it.region.id == region) else { continue };
-            let planned_for = Some(report.region.epoch);
+            let Ok(at) = reports.binary_search_by_key(&region, |it| it.region.id) else { continue };
+            let planned_for = Some(reports[at].region.epoch);
             let (waiter, done) = ReplyTo::channel();
             tracing::info!(%region, ?command, "executing an operator step from PD");
             let tags = trace_of(&command, region).map_or(TraceTags::NONE, TraceTags::start);

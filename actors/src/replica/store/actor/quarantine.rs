@@ -15,7 +15,8 @@ use bytes::Bytes;
 use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionReply, RegionResult};
-use troupe_types::{PeerId, RegionEpoch, RegionError, RegionId};
+use troupe_types::support::PledgeNote;
+use troupe_types::{Peer, PeerId, RegionEpoch, RegionError, RegionId};
 
 /// An order to quarantine a replica that failed a consistency check.
 pub(super) struct Diverged {
@@ -109,19 +110,39 @@ impl Store {
         };
         // Never reply to such a reply, or two Stores would exchange them forever.
         if !envelope.is_tombstone && !envelope.message.is_empty() {
-            let answer = RaftEnvelope {
-                from: envelope.to,
-                to: envelope.from,
-                epoch: *epoch,
-                is_halted: true,
-                room: self.parts.space.disk_room(),
-                message: Bytes::new(),
-                ..envelope.clone()
-            };
-            let tags = trace::current().tags.next_hop();
-            self.parts.transport.send_raft(answer.to.store, vec![answer], tags);
+            self.say_quarantined((envelope.region, *epoch), envelope.to, envelope.from);
         }
         true
+    }
+
+    /// Tells the other members of each quarantined replica. They may be asleep, and would neither
+    /// replace it as their leader nor report it as down.
+    pub(super) fn announce_quarantines(&self) {
+        for (region, (peer, epoch)) in &self.quarantined {
+            let members = self.parts.ranges.lock().get(*region).map(|it| it.region.peers.clone());
+            let members = members.unwrap_or_default();
+            let Some(from) = members.iter().find(|it| it.id == *peer) else { continue };
+            for to in members.iter().filter(|it| it.id != *peer) {
+                self.say_quarantined((*region, *epoch), *from, *to);
+            }
+        }
+    }
+
+    fn say_quarantined(&self, (region, epoch): (RegionId, RegionEpoch), from: Peer, to: Peer) {
+        let envelope = RaftEnvelope {
+            cluster: self.parts.ident.cluster,
+            region,
+            from,
+            to,
+            epoch,
+            is_halted: true,
+            room: self.parts.space.disk_room(),
+            message: Bytes::new(),
+            is_tombstone: false,
+            start: None,
+            note: PledgeNote::None,
+        };
+        self.parts.transport.send_raft(to.store, vec![envelope], trace::current().tags.next_hop());
     }
 
     fn set_quarantine(
@@ -154,7 +175,7 @@ impl Store {
     /// Deletes a replica's log and actor registry entry once its data is durably gone.
     fn forget_replica(&mut self, region: RegionId) {
         self.empty.remove(&region);
-        self.led.remove(&region);
+        self.leaderless.remove(&region);
         let _ = self.parts.log_writer.tell(LogMessage::ForgetLog(region));
         self.forget_quarantined(region);
     }

@@ -4,17 +4,30 @@ use crate::replica::log_writer::LogMessage;
 use crate::replica::ranges::{MapChange, Neighbours};
 use crate::replica::region_peer::{Origin, PeerMessage};
 use crate::replica::store::core::{Addressee, Known, Unrouted, addressee, unrouted};
+use crate::replica::store::wake::MAX_WAKING;
 use crate::replica::store::{chores, inbox, recovery};
 use crate::runtime::cell::Cx;
 use troupe_types::pd::Orphan;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::{Key, RegionId};
+use troupe_types::support::PledgeNote;
+use troupe_types::{Key, RegionEpoch, RegionId, SYSTEM_REGION, TraceTags};
 
 impl Store {
     /// Handles a message for a Region whose replica was not running when it arrived.
     pub(super) fn on_unrouted(&mut self, envelope: RaftEnvelope, cx: &mut Cx<'_, Self>) {
         let region = envelope.region;
-        if let Some(handle) = self.parts.router.get(region) {
+        let handle = self.parts.router.get(region);
+        if let PledgeNote::Reminder(term) = envelope.note
+            && handle.as_ref().is_none_or(|handle| handle.peer.id != envelope.to.id)
+        {
+            // A replica that has stopped running never leads the same term again.
+            let (from, to, note) = (envelope.to, envelope.from, PledgeNote::Released(term));
+            let (is_halted, room) =
+                (self.quarantined.contains_key(&region), self.parts.space.disk_room());
+            let release = RaftEnvelope { from, to, note, is_halted, room, ..envelope };
+            return self.parts.transport.send_raft(to.store, vec![release], TraceTags::NONE);
+        }
+        if let Some(handle) = handle {
             inbox::deliver(&handle, envelope);
             return;
         }
@@ -42,17 +55,20 @@ impl Store {
 
     fn on_first_message(&mut self, envelope: RaftEnvelope, start: Key, cx: &mut Cx<'_, Self>) {
         let (region, peer) = (envelope.region, envelope.to);
-        let decision = match self.children.contains_key(&region) {
-            true => Unrouted::Wait,
-            false => unrouted(&self.known(region, &start), &envelope),
-        };
+        // PD is about to send the initial Regions. An empty replica of one would need a snapshot.
+        let is_initial = envelope.epoch == RegionEpoch::INITIAL && region != SYSTEM_REGION;
+        let decision =
+            match self.children.contains_key(&region) || (is_initial && !self.bootstrapped) {
+                true => Unrouted::Wait,
+                false => unrouted(&self.known(region, &start), &envelope),
+            };
         match decision {
             Unrouted::Drop => return,
             Unrouted::Remove => return self.remove_expelled(region, peer.id, cx),
             Unrouted::Wait => {}
             Unrouted::Create => {
                 let version = envelope.epoch.version;
-                self.empty.insert(region, Orphan { region, peer, start, version });
+                self.empty.insert(region, Orphan { region, peer, start, version, has_data: false });
                 self.start_peer(region, Origin::Empty(peer.id), cx);
             }
         }
@@ -73,6 +89,12 @@ impl Store {
 
     /// Delivers the message that arrived before the replica was running, if any.
     pub(super) fn on_peer_started(&mut self, region: RegionId) {
+        if let Some(handle) = self.parts.router.get(region)
+            && self.created_late.remove(&region)
+        {
+            let _ = handle.mailbox.tell(PeerMessage::StateCreated);
+            return;
+        }
         if let Some((envelope, handle)) = self.early.take(region).zip(self.parts.router.get(region))
         {
             inbox::deliver(&handle, envelope);
@@ -96,16 +118,29 @@ impl Store {
             let _ = handle.mailbox.tell(PeerMessage::StateCreated);
             return;
         }
-        let is_taken = self.children.contains_key(&region)
-            || self.changing.contains(&region)
-            || self.quarantined.contains_key(&region);
+        if self.children.contains_key(&region) {
+            // It is being built on another thread, and may have looked for its state just too early.
+            self.created_late.insert(region);
+            return;
+        }
+        let is_taken = self.changing.contains(&region) || self.quarantined.contains_key(&region);
         // A snapshot may have displaced the replica already.
         if is_taken || self.stopping.is_some() || self.parts.ranges.lock().get(region).is_none() {
             return;
         }
-        let parent = parent.and_then(|parent| self.parts.router.get(parent));
-        let leads = parent.is_some_and(|parent| parent.is_leader());
-        self.start_peer(region, if leads { Origin::ChildOfLeader } else { Origin::Stored }, cx);
+        let Some(parent) = parent else { return self.start_initial(region, cx) };
+        let leads = self.parts.router.get(parent).is_some_and(|parent| parent.is_leader());
+        self.start_peer(region, if leads { Origin::FirstLeader } else { Origin::Stored }, cx);
+    }
+
+    /// Thousands of elections at once would all time out, so most of them wait for their turn.
+    fn start_initial(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
+        if self.children.len() < MAX_WAKING {
+            return self.start_peer(region, Origin::Stored, cx);
+        }
+        let first = self.parts.ranges.lock().get(region).map(|it| it.region.peers[0].store);
+        let is_first = first == Some(self.parts.ident.store);
+        self.start_asleep(region, if is_first { Origin::FirstLeader } else { Origin::Stored }, cx);
     }
 
     fn on_absorbed(&mut self, region: RegionId) {

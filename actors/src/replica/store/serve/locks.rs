@@ -31,7 +31,7 @@ impl StoreHandle {
         // Request one extra to detect whether there are more.
         let wanted = (max_ts, most.saturating_add(1));
         let remembered =
-            self.remembered_locks(target.region, (range.clone(), wanted), deadline).await?;
+            self.remembered_locks(Some(target.region), (range.clone(), wanted), deadline).await?;
         let scan = ReadCommand::ScanLocks { range: range.clone(), max_ts, limit };
         let reply = self.read(target, scan, Consistency::Leader, deadline).await?;
         let RegionReply::Read(ReadReply::Locks { locks, rest }) = reply else { return Ok(reply) };
@@ -39,15 +39,17 @@ impl StoreHandle {
         Ok(RegionReply::Read(ReadReply::Locks { locks, rest }))
     }
 
-    async fn remembered_locks(
+    /// Returns the in-memory locks of `region`, or of all Regions.
+    pub(super) async fn remembered_locks(
         &self,
-        region: RegionId,
+        region: Option<RegionId>,
         (range, (max_ts, limit)): (KeyRange, (Timestamp, usize)),
         deadline: Moment,
     ) -> Result<Vec<LockInfo>, RegionError> {
         let (reply, answer) = ReplyTo::channel();
         let ask = SchedulerMessage::RememberedLocksQuery { region, range, max_ts, limit, reply };
         let told = self.scheduler.port.tell_by(ask, deadline);
+        let region = region.unwrap_or_default();
         told.map_err(|(refused, _)| refused_by(refused, region))?;
         match self.within(deadline, answer).await {
             Some(Ok(remembered)) => Ok(remembered),

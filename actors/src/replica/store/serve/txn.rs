@@ -179,30 +179,6 @@ impl StoreHandle {
         done()
     }
 
-    /// Returns the locks below `safe_point`, once no in-flight command can add another.
-    ///
-    /// A command that takes locks is already in flight when it reads the engine, and checks the
-    /// safe point afterwards. So once this Store knows the safe point, only commands already in
-    /// flight can leave a lock below it. By the time this replica serves, the commands of earlier
-    /// leaders, its parent and its sources have been applied here or never will be. Later leaders either
-    /// know the safe point or no longer trust an older one, because the caller has waited for that.
-    pub(super) async fn last_locks(
-        &self,
-        target: RegionTarget,
-        (range, safe_point, limit): (KeyRange, Timestamp, u32),
-        deadline: Moment,
-    ) -> RegionResult {
-        let region = target.region;
-        if self.safe_point.get() < safe_point {
-            let why = NotReadyReason::SafePointUnknown;
-            return Err(RegionError::NotReady { region, why });
-        }
-        let landed = self.scheduler.until_drained(&self.env);
-        self.within(deadline, landed).await.ok_or(RegionError::DeadlineExceeded)?;
-        let max_ts = Timestamp(safe_point.get().saturating_sub(1));
-        self.all_locks(target, (range, max_ts, limit), deadline).await
-    }
-
     /// Performs a ReadIndex on the leader for a snapshot read that another replica will serve.
     pub(super) async fn snapshot_read_index(
         &self,

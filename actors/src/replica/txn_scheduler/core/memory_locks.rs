@@ -98,17 +98,19 @@ impl MemoryLocks {
         (held.term, keys.into_iter().filter_map(of).collect())
     }
 
-    /// Returns up to `limit` locks in `range` with `start_ts <= max_ts`, in key order.
+    /// Returns up to `limit` locks in `range` with `start_ts <= max_ts`, by Region and then by key.
+    /// `None` selects all Regions.
     #[must_use]
     pub fn in_range(
         &self,
-        region: RegionId,
+        region: Option<RegionId>,
         range: &KeyRange,
         (max_ts, limit): (Timestamp, usize),
     ) -> Vec<LockInfo> {
-        let Some(held) = self.regions.get(&region) else { return Vec::new() };
-        let inside = held.locks.range(range.start.clone()..);
-        let inside = inside.take_while(|(key, _)| range.contains(key));
+        let regions = region.map_or(RegionId(0)..=RegionId(u64::MAX), |id| id..=id);
+        let inside = self.regions.range(regions).flat_map(|(_, held)| {
+            held.locks.range(range.start.clone()..).take_while(|(key, _)| range.contains(key))
+        });
         let wanted = inside.filter(|(_, lock)| lock.start_ts <= max_ts).take(limit);
         wanted.map(|(key, lock)| lock.info(key.clone())).collect()
     }

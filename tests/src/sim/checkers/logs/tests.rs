@@ -30,6 +30,7 @@ fn view(store: u64, terms: &[u64], committed: u64) -> LogView {
             hard_state: HardState { term, commit: committed, ..HardState::default() },
             truncated: (LogIndex(5), Term(5)),
             last_index: LogIndex(5 + terms.len() as u64),
+            pledge: None,
         },
         entries: terms.iter().map(entry).collect(),
     }

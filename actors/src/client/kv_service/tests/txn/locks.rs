@@ -3,7 +3,7 @@ use super::session_client::{SessionClient, meanwhile, text};
 use super::world::{Engine, begin, get, run_until_idle, values};
 use super::*;
 use crate::client::kv_service::coordinator::session_key;
-use crate::runtime::env::{Clock, Env};
+use crate::runtime::env::Clock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::UnixMillis;
 use troupe_types::txn::session::{TxnId, TxnMode, TxnSettings};
@@ -198,7 +198,7 @@ async fn a_one_shot_transaction_that_loses_its_locks_is_retried() {
     holder.ops(vec![lock(&["z"])]).await.unwrap();
     let env = real_env(CellOptions::default(), 100);
     let clock = Arc::new(Ahead { real: env.clock.clone(), by_ms: AtomicU64::new(0) });
-    let service = world.of_node(1).service_in(Env { clock: clock.clone(), ..env });
+    let service = world.of_node(1).service_in(env.with(|it| it.clock = clock.clone()));
     world.engine.lock().unwrap().instead = Some(Box::new(|engine: &mut Engine, command| {
         if let TxnCommand::HeartBeat(beat) = command {
             let (keys, start_ts) = (vec![beat.primary.clone()], beat.start_ts);

@@ -4,7 +4,7 @@ use super::world::{all_settings, run_until_idle, values};
 use super::*;
 use crate::client::txn_session::{self, SessionOptions, SessionsParts};
 use crate::node::SessionService;
-use crate::runtime::env::{Env, Rng, Rngs};
+use crate::runtime::env::{Rng, Rngs};
 use crate::runtime::registry::ActorId;
 use troupe_types::UnixMillis;
 use troupe_types::txn::session::{
@@ -171,7 +171,7 @@ impl Rng for Draws {
 #[actix::test]
 async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let world = World::new();
-    let env = Env { rngs: Arc::new(BreaksAtSecond), ..real_env(CellOptions::default(), 100) };
+    let env = real_env(CellOptions::default(), 100).with(|it| it.rngs = Arc::new(BreaksAtSecond));
     let service = world.service_in(env.clone());
     let limits =
         SessionOptions { open: 9, idle: Duration::MAX, bytes: 1 << 20, open_bytes: 1 << 20 };
@@ -184,7 +184,7 @@ async fn open_transactions_stop_when_the_sessions_actor_crashes() {
     let SessionReply::State(state) = begun else { panic!("{begun:?}") };
     let ops = SessionRequest::Ops { id: state.id, ops: vec![store("a", "1")] };
     sessions.serve(ops, deadline).await.unwrap().unwrap();
-    let open = || env.registry.list().iter().filter(|entry| entry.kind == "txn").count();
+    let open = || env.registry.list(usize::MAX).iter().filter(|entry| entry.kind == "txn").count();
     assert_eq!(open(), 1);
 
     let crashed = sessions.serve(begin, deadline).await;

@@ -12,6 +12,7 @@ use troupe_storage::engine::KvEngine;
 use troupe_storage::region_state::{ReplicaState, read_replica_state};
 use troupe_types::pd::Expulsion;
 use troupe_types::raft_message::{DiskRoom, SnapshotManifest};
+use troupe_types::support::PledgeNote;
 use troupe_types::{LogIndex, PeerRole, RAFT_INIT_TERM, Term};
 
 /// The leader of `REGION`, on another Store.
@@ -37,6 +38,7 @@ fn envelope(to: PeerId, message: &Message) -> RaftEnvelope {
         room: DiskRoom::PLENTY,
         is_tombstone: false,
         start: None,
+        note: PledgeNote::None,
     }
 }
 
@@ -121,7 +123,7 @@ fn a_replica_that_crashes_while_waiting_for_disk_space_can_be_removed() {
             until("the replica waits for disk space", || engine.refusals() > 1).await;
             world.crash_at_next_tick();
             let starts_again = || {
-                let actors = world.env.registry.list();
+                let actors = world.env.registry.list(usize::MAX);
                 let it = actors.iter().find(|actor| actor.name == "store-1/region-7");
                 it.is_some_and(|actor| actor.state() == ActorState::Starting)
             };

@@ -7,6 +7,7 @@ use troupe_storage::region_state::{ReplicaState, read_replica_state, replica_key
 use troupe_types::codec;
 use troupe_types::pd::Expulsion;
 use troupe_types::raft_message::{DiskRoom, Room};
+use troupe_types::support::PledgeNote;
 
 /// Starts a Store with a quarantined replica.
 fn with_quarantined(env: Env) -> (World, Arc<MemoryEngine>, Peer, RegionEpoch) {
@@ -40,6 +41,7 @@ fn the_store_replies_on_behalf_of_a_quarantined_replica() {
             message: Bytes::from_static(b"any"),
             is_tombstone: false,
             start: None,
+            note: PledgeNote::None,
         };
         let deliver = |envelope: &RaftEnvelope| {
             world.stores.deliver(STORE, vec![envelope.clone()], TraceTags::NONE);

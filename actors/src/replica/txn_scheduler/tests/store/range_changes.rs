@@ -7,7 +7,7 @@ const CHILD: RegionId = RegionId(8);
 impl World {
     fn descriptor(&self, region: RegionId) -> Option<Region> {
         let delegate = self.store.router.get(region)?.view.delegate()?;
-        delegate.may_serve.then(|| delegate.region.clone())
+        delegate.may_serve.then(|| Region::clone(&delegate.region))
     }
 
     /// Sends `body` to `region`, routed by its current version.

@@ -46,7 +46,7 @@ fn a_snapshot_that_lost_its_files_puts_one_replica_out_of_service() {
         let lost = SnapshotFile { cf: "default".to_owned(), bytes: 9, crc32c: 0, keys: 1 };
         let world = interrupted(env, vec![lost]);
         let is_out = || {
-            let actors = world.env.registry.list();
+            let actors = world.env.registry.list(usize::MAX);
             let it = actors.iter().find(|actor| actor.name == "store-1/region-7");
             it.is_some_and(|actor| actor.state() == ActorState::Quarantined)
         };

@@ -104,6 +104,7 @@ pub(super) fn core_options() -> CoreOptions {
         log_memory: 1 << 20,
         down_after: Duration::from_secs(60),
         report_interval: Duration::from_secs(60),
+        sleep_after: Duration::MAX,
     }
 }
 
@@ -126,6 +127,7 @@ pub(super) fn store_options() -> StoreOptions {
         orphan_after: long,
         space_of: |_| Some((DISK, FREE.get())),
         reserve_bytes: 8192,
+        apply_threads: 1,
         read_threads: 1,
         txn_threads: 1,
         trust: Duration::from_secs(60),
@@ -135,6 +137,7 @@ pub(super) fn store_options() -> StoreOptions {
             again_after: long,
         },
         split: SplitOptions { keys: SPLIT_KEYS, ..SplitOptions::NEVER },
+        support: Duration::from_secs(1),
     }
 }
 
@@ -167,7 +170,7 @@ impl World {
 
     /// Starts a Store from the contents of these disks.
     pub(super) fn on_disks(
-        mut env: Env,
+        env: Env,
         folder: tempfile::TempDir,
         engine: Arc<dyn KvEngine>,
         log: Arc<MemoryRaftLog>,
@@ -175,8 +178,7 @@ impl World {
         let (pd, transport) = (Arc::new(FakePd::default()), Arc::new(FakeTransport::default()));
         let (spawner, panics) = (InlineSpawner::default(), Arc::new(PlantedPanics::default()));
         let log_worker = spawner.log.clone();
-        env.spawner = Arc::new(spawner);
-        env.faults = panics.clone();
+        let env = env.with(|it| (it.spawner, it.faults) = (Arc::new(spawner), panics.clone()));
         let found = find_replicas(&*engine).unwrap();
         let setup = StoreSetup {
             env: env.clone(),
@@ -319,7 +321,7 @@ impl World {
         let (reply, answer) = ReplyTo::channel();
         let (range, max_ts) = (KeyRange::txn_space(), Timestamp::MAX);
         let ask = SchedulerMessage::RememberedLocksQuery {
-            region: REGION,
+            region: Some(REGION),
             range,
             max_ts,
             limit: 100,

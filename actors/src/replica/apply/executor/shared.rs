@@ -1,0 +1,72 @@
+//! Lets several threads apply entries at once.
+//!
+//! Ordinary entries touch only their own Region's keys and state, so a round of them borrows that
+//! state and runs beside other such rounds. Everything else may involve other Regions, and runs alone.
+use super::{Done, Executor, Task, is_special};
+use parking_lot::{MappedRwLockWriteGuard, Mutex, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_storage::StorageError;
+use troupe_storage::engine::KvEngine;
+
+/// The executor, as shared by the apply threads and the installer thread.
+#[derive(Clone)]
+pub struct SharedExecutor(Arc<RwLock<Mutex<Executor>>>);
+
+/// Exclusive access to the executor.
+pub type Exclusive<'a> = MappedRwLockWriteGuard<'a, Executor>;
+
+fn is_ordinary(task: &Task) -> bool {
+    let Task::ApplyCommitted { entries, .. } = task else { return false };
+    !entries.iter().any(|committed| is_special(&committed.entry))
+}
+
+impl SharedExecutor {
+    /// Shares `executor` between threads.
+    #[must_use]
+    pub fn new(executor: Executor) -> Self {
+        Self(Arc::new(RwLock::new(Mutex::new(executor))))
+    }
+
+    /// Runs one round. Rounds that run at the same time must have no Region in common. A merge applies
+    /// entries of its source too, so `report` is called before such a round can begin.
+    pub fn run(&self, tasks: Vec<Task>, report: impl FnOnce(Vec<Done>)) {
+        if !tasks.iter().all(is_ordinary) {
+            let mut all = self.lock();
+            return report(all.run(tasks));
+        }
+        let shared = self.0.read();
+        let mut part = shared.lock().lend(&tasks);
+        let done = part.run(tasks);
+        shared.lock().regions.extend(part.regions);
+        report(done);
+    }
+
+    /// Waits until no other thread uses the executor. Only for the apply threads.
+    pub fn lock(&self) -> Exclusive<'_> {
+        RwLockWriteGuard::map(self.0.write(), Mutex::get_mut)
+    }
+
+    /// Flushes `engine`, then waits until the executor is free. On a full disk a write blocks, and
+    /// an apply thread with it, whereas a flush fails. The installer thread must not block, because
+    /// its next job may free the space.
+    pub fn lock_unless_full(&self, engine: &dyn KvEngine) -> Result<Exclusive<'_>, StorageError> {
+        loop {
+            engine.make_durable()?;
+            if let Some(executor) = self.0.try_write_for(Duration::from_secs(1)) {
+                return Ok(RwLockWriteGuard::map(executor, Mutex::get_mut));
+            }
+        }
+    }
+}
+
+impl Executor {
+    /// Moves the Regions of `tasks` to an executor of their own.
+    fn lend(&mut self, tasks: &[Task]) -> Self {
+        let disks = (self.engine.clone(), self.log.clone());
+        let (ranges, faults) = (self.ranges.clone(), self.faults.clone());
+        let mut part = Self::new(disks, ranges, faults, self.store, self.figures.clone());
+        part.regions.extend(tasks.iter().filter_map(|it| self.regions.remove_entry(&it.region())));
+        part
+    }
+}

@@ -1,0 +1,371 @@
+//! Decides when an idle replica stops sending heartbeats, and when it goes to sleep.
+//!
+//! A leader with nothing to replicate sends a last heartbeat, and *rests* once its followers have
+//! answered. A replica that has rested for a while *sleeps*: its core is dropped, and everything
+//! about it that is not on disk fits in a [`Slot`]. Neither affects safety, because a pledged
+//! follower does not expect heartbeats.
+use super::heard::LastContact;
+use super::lease::Lease;
+use super::{Delegate, RegionCore};
+use crate::replica::support::core::{Backing, SupportView, is_quorum};
+use raft::StateRole;
+use std::sync::Arc;
+use troupe_types::pd::RegionReport;
+use troupe_types::raft_message::DiskRoom;
+use troupe_types::support::{PledgeNote, SupportEpoch};
+use troupe_types::{LogIndex, Merge, Moment, Peer, PeerId, Region, SYSTEM_REGION, StoreId, Term};
+
+/// What remains in memory of a sleeping replica, besides its [`Delegate`] and its lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Slot {
+    pub role: Sleeper,
+    /// When it last served or stored a request; 0 if it has not since the Store started.
+    pub last_used: Moment,
+    /// The entry up to which its log may be truncated once the engine has been flushed.
+    pub cut: Option<(LogIndex, Term)>,
+}
+
+/// The role of a sleeping replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sleeper {
+    /// It has pledged to the leader on this Store, and has applied its whole log.
+    Follower(StoreId),
+    Leader {
+        since: Moment,
+        followers: Box<[Follower]>,
+    },
+    /// It has not run since the Store started at `since`, and has work to do.
+    Stored {
+        since: Moment,
+        /// It led until then.
+        has_led: bool,
+        /// Its log holds committed entries that a crash has undone in the engine.
+        must_replay: bool,
+    },
+}
+
+/// What a sleeping leader knows about another replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Follower {
+    id: PeerId,
+    store: StoreId,
+    matched: u64,
+    heard_at: Moment,
+    pledged: Option<SupportEpoch>,
+    /// It has every entry and knows that they are committed.
+    is_current: bool,
+    /// As last reported to PD.
+    is_down: bool,
+    is_pending: bool,
+}
+
+/// Why a sleeping replica must wake, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WakeReason {
+    Replay,
+    /// Its Region has no leader, and this replica is the first to campaign.
+    Campaign,
+    /// One of its followers lacks entries or must pledge again.
+    Follower,
+    /// Its Region has no leader, and another replica campaigns first.
+    StandBy,
+}
+
+impl Slot {
+    /// Returns why the replica on Store `me` must wake, if it must.
+    #[must_use]
+    pub fn alarm(
+        &self,
+        delegate: &Delegate,
+        me: StoreId,
+        view: &SupportView,
+    ) -> Option<WakeReason> {
+        let region = &delegate.region;
+        match &self.role {
+            Sleeper::Stored { must_replay: true, .. } => Some(WakeReason::Replay),
+            Sleeper::Stored { has_led, .. } => {
+                // Without a majority, it would stay awake and not count towards any limit.
+                let members = region.peers.iter().map(|it| (it.role, view.is_usable(it.store)));
+                is_quorum(members).then_some(if *has_led {
+                    WakeReason::Campaign
+                } else {
+                    WakeReason::StandBy
+                })
+            }
+            Sleeper::Follower(leader) => view.is_deserted(*leader, &region.peers, me).then(|| {
+                let is_first = view.rank(&region.peers, me, region.id.get()) == 0;
+                if is_first { WakeReason::Campaign } else { WakeReason::StandBy }
+            }),
+            Sleeper::Leader { followers, .. } => {
+                let is_current = |it: &Follower| it.is_current || planted!(LaggardForgotten);
+                let needs = |it: &Follower| view.needs_leader(it.store, is_current(it), it.pledged);
+                followers.iter().any(needs).then_some(WakeReason::Follower)
+            }
+        }
+    }
+
+    /// Returns the report that the replica on Store `me` would send to PD, if it leads or is about
+    /// to resume leading.
+    #[must_use]
+    pub fn report(&self, delegate: &Delegate, me: StoreId) -> Option<RegionReport> {
+        let followers = match &self.role {
+            Sleeper::Leader { followers, .. } => &followers[..],
+            Sleeper::Stored { has_led: true, .. } => &[],
+            Sleeper::Stored { .. } | Sleeper::Follower(_) => return None,
+        };
+        let (down, pending) = trouble(followers);
+        let (region, term) = (Region::clone(&delegate.region), delegate.term);
+        let leader = region.peer_on(me)?;
+        Some(RegionReport { down, pending, ..super::report::plain(region, leader, term) })
+    }
+}
+
+fn trouble(followers: &[Follower]) -> (Vec<PeerId>, Vec<PeerId>) {
+    let ids = |is: fn(&&Follower) -> bool| followers.iter().filter(is).map(|it| it.id).collect();
+    (ids(|it| it.is_down), ids(|it| it.is_pending))
+}
+
+/// How far a replica is on its way to sleep.
+#[derive(Debug, Default)]
+pub(super) struct Rest {
+    pub(super) last_used: Moment,
+    /// On a leader: when it announced that it will rest, and its last index at the time.
+    announced: Option<(Moment, u64)>,
+    /// On a follower: the leader's latest message said that it rests, and whether every replica
+    /// has every entry.
+    leader_rests: Option<bool>,
+    /// The last tick found nothing to do.
+    is_resting: bool,
+    /// That tick was also the last input.
+    pub(super) is_undisturbed: bool,
+}
+
+impl Rest {
+    /// Records what a message from the leader says.
+    pub(super) fn hear(&mut self, note: PledgeNote) {
+        self.leader_rests = match note {
+            PledgeNote::Resting { is_complete } => Some(is_complete),
+            _ => None,
+        };
+    }
+}
+
+impl<W> RegionCore<W> {
+    /// Returns whether nothing is in flight, and everything in the log has been applied.
+    fn is_quiet(&self) -> bool {
+        let (log, region) = (&self.node.raft.raft_log, self.region());
+        let last = log.last_index();
+        [log.committed, log.persisted, self.applied.get()] == [last; 3]
+            && region.id != SYSTEM_REGION
+            && region.merge == Merge::None
+            && !region.is_joint()
+            && !self.halted
+            && self.unpersisted.is_empty()
+            && self.pledged.current.is_some()
+            && self.pledged.current == self.pledged.durable
+            && self.proposals.is_empty()
+            && self.reads.is_empty()
+            && self.snapshots.is_idle()
+            && self.conf_waiters.is_empty()
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = &Peer> {
+        self.region().peers.iter().filter(|peer| peer.id != self.me.id)
+    }
+
+    fn pledge_of(&self, peer: PeerId) -> Option<SupportEpoch> {
+        self.lease.collected.as_ref()?.get(&peer).copied()
+    }
+
+    fn has_all_entries(&self, peer: PeerId) -> bool {
+        self.matched_by(peer) == self.node.raft.raft_log.last_index() && !self.is_peer_halted(peer)
+    }
+
+    /// Returns whether `peer` has every entry and has answered the last heartbeat.
+    fn is_current(&self, peer: PeerId) -> bool {
+        let Some((at, last)) = self.announcement() else { return false };
+        let committed = self.node.raft.prs().get(peer.get()).map(|it| it.committed_index);
+        self.has_all_entries(peer)
+            && committed == Some(last)
+            && self.heard.get(&peer).is_some_and(|heard| heard.at >= at)
+    }
+
+    fn announcement(&self) -> Option<(Moment, u64)> {
+        self.rest.announced.filter(|(_, last)| *last == self.node.raft.raft_log.last_index())
+    }
+
+    fn no_follower_needs_leader(&self, is_current: impl Fn(PeerId) -> bool) -> bool {
+        let needs = |it: &Peer| {
+            self.support.needs_leader(it.store, is_current(it.id), self.pledge_of(it.id))
+        };
+        !self.others().any(needs)
+    }
+
+    pub(super) fn request_for_pledges(&self) -> PledgeNote {
+        if self.announcement().is_none() {
+            return PledgeNote::Asked;
+        }
+        PledgeNote::Resting { is_complete: self.others().all(|it| self.has_all_entries(it.id)) }
+    }
+
+    /// Sends heartbeats now. The leader rests again once they are answered.
+    pub(super) fn ping(&mut self) {
+        self.rest.announced = self.announcement().map(|(_, last)| (self.now, last));
+        self.node.ping();
+    }
+
+    /// Moves a leader towards rest. Returns whether it rests, and so needs no tick.
+    pub(super) fn rest_as_leader(&mut self) -> bool {
+        let is_settled = self.now.since(self.rest.last_used) >= self.options.heartbeat_interval()
+            && self.is_quiet()
+            && self.lease.backing.is_some()
+            && !self.must_step_down()
+            && self.no_follower_needs_leader(|peer| self.has_all_entries(peer));
+        if !is_settled {
+            self.rest.announced = None;
+        } else if self.announcement().is_none() {
+            self.rest.announced = Some((self.now, self.node.raft.raft_log.last_index()));
+            self.node.ping();
+        }
+        self.rest.is_resting =
+            is_settled && self.no_follower_needs_leader(|it| self.is_current(it));
+        if self.rest.is_resting {
+            self.count_support_as_contact();
+        }
+        self.rest.is_resting
+    }
+
+    /// A resting leader hears nothing from its followers, and relies on their Stores instead.
+    fn count_support_as_contact(&mut self) {
+        self.node.raft.election_elapsed = 0;
+        for peer in self.others().copied().collect::<Vec<_>>() {
+            let Some(store) = self.support.supporters.get(&peer.store) else { continue };
+            let is_there = store.is_heard && self.is_current(peer.id);
+            if let Some(heard) = self.heard.get_mut(&peer.id).filter(|_| is_there) {
+                (heard.at, heard.room) = (self.now, store.room);
+                self.note_progress(peer.id);
+            }
+            if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.get()) {
+                progress.recent_active = is_there;
+            }
+        }
+    }
+
+    /// Moves a follower towards rest. One that cannot rest begins to doubt a silent leader.
+    pub(super) fn rest_as_follower(&mut self) {
+        self.rest.is_resting = false;
+        let Some(pledge) = self.binding_pledge() else { return };
+        let silence = self.time_since_contact(pledge.leader.id);
+        let follows = (pledge.leader.id.get(), pledge.term)
+            == (self.node.raft.leader_id, self.term())
+            && self.region().peer(pledge.leader.id).is_some();
+        let is_silent = silence >= self.options.heartbeat_interval() * 2;
+        if follows && self.is_quiet() {
+            self.rest.is_resting = (is_silent || self.rest.leader_rests.is_some())
+                && !self.pledged.has_doubts
+                && !self.support.is_deserted(
+                    pledge.leader.store,
+                    &self.region().peers,
+                    self.me.store,
+                );
+        } else if is_silent {
+            self.pledged.has_doubts = true;
+        }
+    }
+
+    /// Returns the replica's slot if it may sleep now. Call after a flush.
+    pub fn slot(&mut self) -> Option<Slot> {
+        let is_idle = self.rest.is_resting
+            && self.rest.is_undisturbed
+            && self.now.since(self.rest.last_used) >= self.options.sleep_after
+            && !self.destroyed;
+        if !is_idle || !self.is_quiet() {
+            return None;
+        }
+        let role = match self.binding_pledge() {
+            Some(pledge) => Sleeper::Follower(pledge.leader.store),
+            None if self.is_leader() && !self.report_due => {
+                let followers = self.others().map(|peer| self.follower(*peer)).collect();
+                Sleeper::Leader { since: self.led_since, followers }
+            }
+            None => return None,
+        };
+        let is_complete = !self.is_leader() && self.rest.leader_rests == Some(true);
+        let through = if is_complete {
+            self.applied
+        } else {
+            self.kept_after(self.applied).max(self.held_by_all())
+        };
+        let through = through.max(self.node.store().truncated().0);
+        let term = if through == self.applied {
+            Some(self.applied_term)
+        } else {
+            self.node.store().term_at(through).ok()
+        };
+        let slot = Slot { role, last_used: self.rest.last_used, cut: term.map(|it| (through, it)) };
+        // The view may have changed since the tick.
+        slot.alarm(self.published.as_ref()?, self.me.store, &self.support).is_none().then_some(slot)
+    }
+
+    fn follower(&self, Peer { id, store, .. }: Peer) -> Follower {
+        let (down, pending, _) = &self.reported_trouble;
+        Follower {
+            id,
+            store,
+            matched: self.matched_by(id),
+            heard_at: self.heard.get(&id).map_or(self.started, |heard| heard.at),
+            pledged: self.pledge_of(id),
+            is_current: self.is_current(id),
+            is_down: down.contains(&id),
+            is_pending: pending.contains(&id),
+        }
+    }
+
+    /// Continues where the replica fell asleep, with what it had published then. Call before the
+    /// first step, and after [`RegionCore::set_support_view`].
+    pub fn wake(&mut self, slot: Slot, delegate: Delegate, backing: Option<Arc<Backing>>) {
+        (self.rest.last_used, self.published) = (slot.last_used, Some(delegate));
+        match slot.role {
+            Sleeper::Stored { since, .. } => {
+                self.votes_from = self.votes_from.min(since.after(self.options.election_timeout()))
+            }
+            Sleeper::Follower(_) => {
+                let is_cut = self.node.store().truncated().0 == self.applied;
+                self.rest.leader_rests = Some(is_cut);
+            }
+            Sleeper::Leader { since, followers } => {
+                self.lead_again(&followers);
+                self.lease = Lease::of_term(self.term());
+                let pledges = followers.iter().filter_map(|it| Some((it.id, it.pledged?)));
+                (self.lease.collected, self.lease.backing) = (Some(pledges.collect()), backing);
+                let (down, pending) = trouble(&followers);
+                self.reported_trouble = (down, pending, false);
+                (self.led_since, self.last_report) = (since, self.now);
+                self.count_support_as_contact();
+            }
+        }
+    }
+
+    /// Makes raft-rs the leader of its current term again. That is safe only in the process that
+    /// slept, where every entry of the term is known to be in the log. `become_leader` is not used,
+    /// because it appends an entry.
+    fn lead_again(&mut self, followers: &[Follower]) {
+        let raft = &mut self.node.raft;
+        (raft.state, raft.leader_id, self.role) = (StateRole::Leader, raft.id, StateRole::Leader);
+        let last = raft.raft_log.last_index();
+        for (id, progress) in raft.mut_prs().iter_mut() {
+            let follower = followers.iter().find(|it| it.id.get() == *id);
+            progress.matched = follower.map_or(last, |it| it.matched);
+            if follower.is_none_or(|it| it.is_current) {
+                progress.committed_index = last;
+                progress.become_replicate();
+            }
+        }
+        for follower in followers {
+            let heard = LastContact::new(follower.heard_at, false, DiskRoom::PLENTY);
+            self.heard.insert(follower.id, heard);
+        }
+        let heard = followers.iter().filter(|it| it.is_current).map(|it| it.heard_at);
+        self.rest.announced = Some((heard.min().unwrap_or(self.now), last));
+    }
+}

@@ -1,0 +1,118 @@
+//! Looks after sleeping replicas: wakes those that are needed, and acts for the others.
+use super::{REPORTS_PER_CALL, Store, WAKE};
+use crate::replica::log_writer::LogMessage;
+use crate::replica::ranges::Phase;
+use crate::replica::region_peer::core::Delegate;
+use crate::replica::region_peer::core::sleep::{Sleeper, Slot, WakeReason};
+use crate::replica::region_peer::{Origin, PeerMessage, PeerSpec};
+use crate::replica::router::PeerHandle;
+use crate::replica::store::recovery;
+use crate::runtime::cell::Cx;
+use std::time::Duration;
+use troupe_types::{LogIndex, Moment, Peer, RegionId, SYSTEM_REGION};
+
+/// The time between two turns of waking, and the number of replicas that a turn looks at.
+const TURN: Duration = Duration::from_millis(5);
+const PER_TURN: usize = 4096;
+
+impl Store {
+    /// Starts a stored replica, which is not recovered until it is needed or its turn comes.
+    pub(super) fn start_asleep(&mut self, region: RegionId, origin: Origin, cx: &mut Cx<'_, Self>) {
+        let Some((peer, delegate, mut slot)) = self.unrecovered(region, cx.now()) else {
+            return self.start_peer(region, origin, cx);
+        };
+        if let Sleeper::Stored { has_led, .. } = &mut slot.role {
+            *has_led |= origin == Origin::FirstLeader;
+        }
+        if !matches!(slot.role, Sleeper::Stored { must_replay: true, .. }) {
+            self.parts.ranges.lock().set_phase(region, Phase::Settled);
+        }
+        let spec = PeerSpec::asleep((peer, origin), (delegate, slot), self.peer_parts.clone());
+        self.supervise(region, spec, cx.id());
+        self.search_sleepers(cx);
+    }
+
+    /// Returns `None` for a replica that must start at once.
+    fn unrecovered(&self, region: RegionId, now: Moment) -> Option<(Peer, Delegate, Slot)> {
+        let holder = self.parts.ranges.lock().get(region).cloned();
+        let holder = holder.filter(|it| it.phase != Phase::Replacing && region != SYSTEM_REGION)?;
+        let peer = holder.region.peer_on(self.parts.ident.store)?;
+        let (engine, log) = (&*self.parts.engine, &*self.parts.log);
+        let (delegate, slot) =
+            recovery::unrecovered((peer.id, holder.region), now, engine, log).ok()?;
+        Some((peer, delegate, slot))
+    }
+
+    /// Shows the change to the replicas that are awake, and searches the others for any it concerns.
+    pub(super) fn on_support_changed(&mut self, cx: &mut Cx<'_, Self>) {
+        // This message wakes a replica that falls asleep just now, which the search could miss.
+        for handle in self.parts.router.awake() {
+            let _ = handle.mailbox.tell(PeerMessage::SupportChanged);
+        }
+        self.search_sleepers(cx);
+    }
+
+    fn search_sleepers(&mut self, cx: &mut Cx<'_, Self>) {
+        if !self.wakes.is_busy() {
+            self.parts.router.set_waking(true);
+            cx.wake_after(Duration::from_millis(1), WAKE);
+        }
+        self.wakes.search_again();
+    }
+
+    pub(super) fn wake_sleepers(&mut self, cx: &mut Cx<'_, Self>) {
+        let (router, view) = (&self.parts.router, self.parts.support_view.load());
+        let alarm = |handle: &PeerHandle| -> Option<(WakeReason, Moment)> {
+            let delegate = handle.view.delegate()?;
+            handle.view.with_slot(|slot| {
+                Some((slot.alarm(&delegate, handle.peer.store, &view)?, slot.last_used))
+            })?
+        };
+        if let Some(cursor) = self.wakes.cursor() {
+            let page = router.page_after(cursor, PER_TURN);
+            for (handle, (alarm, last_used)) in page.iter().filter_map(|it| Some((it, alarm(it)?)))
+            {
+                self.wakes.add(handle.region, alarm, last_used);
+            }
+            self.wakes.searched(page.get(PER_TURN - 1).map(|last| last.region));
+        }
+        // A new leader has used the log and the engine once it may serve, so they set the pace.
+        let has_leader = |it: &PeerHandle| match it.is_leader() {
+            true => it.view.delegate().is_some_and(|delegate| delegate.may_serve),
+            false => it.knows_leader(),
+        };
+        let is_done =
+            |region| router.get(region).is_none_or(|it| has_leader(&it) && alarm(&it).is_none());
+        self.wakes.settle(cx.now(), (view.length / 3, view.supporters.len()), is_done);
+        self.wakes.admit(cx.now(), PER_TURN, |region| {
+            let needed = router.get(region).filter(|handle| alarm(handle).is_some());
+            needed.is_some_and(|handle| handle.mailbox.tell(PeerMessage::SupportChanged).is_ok())
+        });
+        router.set_waking(self.wakes.is_busy());
+        if self.wakes.is_busy() {
+            cx.wake_after(TURN, WAKE);
+        }
+    }
+
+    /// Queues the reports of the next leaders, if PD has asked for all. Sleeping ones are not woken.
+    pub(super) fn queue_more_reports(&mut self) {
+        while self.reports.len() < REPORTS_PER_CALL
+            && let Some(cursor) = self.reported_through
+        {
+            let page = self.parts.router.page_after(cursor, REPORTS_PER_CALL);
+            self.reported_through = page.get(REPORTS_PER_CALL - 1).map(|last| last.region);
+            self.reports.extend(page.iter().filter_map(|it| Some((it.region, it.report()?))));
+        }
+    }
+
+    /// Lets the replica truncate its log up to `durable`, or does that for it if it sleeps.
+    pub(super) fn cut_log(&self, region: RegionId, durable: LogIndex, is_nearly_full: bool) {
+        let Some(handle) = self.parts.router.get(region) else { return };
+        let _ = handle.mailbox.tell(PeerMessage::LogMayBeCut { durable, is_nearly_full });
+        // With a later cut, it fell asleep after the flush began, and is in the next one.
+        if let Some(cut) = handle.view.with_slot(|it| it.cut).flatten().filter(|it| it.0 <= durable)
+        {
+            let _ = self.parts.log_writer.tell(LogMessage::CompactLog(region, cut));
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Tests of what a sender from outside the cluster can do.
+use super::*;
+
+#[actix::test]
+async fn traffic_from_another_cluster_is_rejected() {
+    let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
+    assert_eq!(net.call(2, 5000).await, Ok(Err(RegionError::WrongRecipient)));
+    net.transport.send_raft(REMOTE, vec![envelope(CLUSTER, REMOTE, 1)], TraceTags::NONE);
+    until("call and frame counted", || net.counter("wrong_cluster") == 2).await;
+    assert!(net.there.raft.lock().unwrap().is_empty());
+    let asked = net.transport.call_pd(&net.address, PdRequest::Cluster, net.deadline(5000)).await;
+    assert!(matches!(asked, Err(TransportError::Refused { .. })), "{asked:?}");
+    let span = net.transport.fetch_trace(NodeId(2), 1, net.deadline(5000)).await;
+    assert!(matches!(span, Err(TransportError::Refused { .. })), "{span:?}");
+    assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
+}
+
+/// Regression test: memory was allocated for a message before its sender was checked.
+#[actix::test]
+async fn a_non_member_may_send_only_small_messages() {
+    let net = Net::with(ClusterId(78), CLUSTER, |_, _| {});
+    let write = |bytes: usize| {
+        let change = RawChange::Put { value: vec![b'x'; bytes].into(), expires_at: None };
+        let command = WriteCommand::RawWrite { changes: vec![(Bytes::new(), change)] };
+        net.ask(REMOTE, 2, RegionBody::Write(command), 20_000)
+    };
+    assert_eq!(write(1000).await, Ok(Err(RegionError::WrongRecipient)));
+    let refused = write(1 << 20).await;
+    assert!(matches!(refused, Err(TransportError::Broken { .. })), "{refused:?}");
+}
+
+#[actix::test]
+async fn non_members_cannot_crowd_out_members() {
+    let net = Net::start();
+    let non_members: Vec<_> = (0..100).map(|_| TcpStream::connect(&net.address).unwrap()).collect();
+    net.connect().await;
+    let mut first = &non_members[0];
+    first.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    first.read_to_end(&mut Vec::new()).expect("the oldest connection is closed");
+}

@@ -1,0 +1,55 @@
+//! Tests which sleeping leaders PD wakes by asking them for a report.
+use super::world::{STORES, World};
+use super::*;
+use troupe_types::pd::OperatorRequest;
+
+/// Creates a cluster whose Regions have all reported long ago.
+fn asleep(regions: u32) -> World {
+    let options = PdOptions::for_tick(TICK);
+    let mut world = World::with(options, regions);
+    wait(&mut world, 10, &[]);
+    world
+}
+
+/// Passes `ticks` without a report, and returns the raw Regions that PD has asked for one.
+fn wait(world: &mut World, ticks: u32, dead: &[u64]) -> Vec<RegionId> {
+    world.pd.woken.clear();
+    for _ in 0..ticks {
+        for store in (1..=STORES).filter(|store| !dead.contains(store)) {
+            world.pd.heartbeat(store, false);
+        }
+        world.pd.tick(true);
+    }
+    world.pd.woken.iter().copied().filter(|id| world.groups.contains_key(id)).collect()
+}
+
+fn ticks_in(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / TICK.as_millis()).unwrap()
+}
+
+#[test]
+fn healthy_regions_are_left_alone() {
+    assert_eq!(wait(&mut asleep(8), 100, &[]), []);
+}
+
+#[test]
+fn an_operator_wakes_its_region_at_once_and_until_it_ends() {
+    let mut world = asleep(2000);
+    let region = *world.groups.keys().next_back().unwrap();
+    let request = OperatorRequest::TransferLeader { store: StoreId(2) };
+    world.pd.woken.clear();
+    world.pd.ask(PdRequest::AddOperator { region, request }).unwrap();
+    assert!(world.pd.woken.contains(&region));
+    assert_eq!(wait(&mut world, 1, &[]), [region]);
+}
+
+#[test]
+fn a_replica_counts_as_down_from_the_time_its_store_fell_silent() {
+    let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
+    let region = world.at("a");
+    let ticks = ticks_in(options.silent_after + options.replace_down_after) + 2;
+    assert_eq!(wait(&mut world, ticks, &[3]), [region]);
+    let mut late = world.group(region).to_report();
+    late.down = vec![late.region.peer_on(StoreId(3)).unwrap().id];
+    assert!(super::operators::send(late, &mut world.pd).is_some(), "the repair starts");
+}

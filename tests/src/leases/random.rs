@@ -1,0 +1,148 @@
+//! Attacks a group with random faults, then heals it and expects it to fall asleep with a lease.
+use super::group::{Group, Network, SUPPORT};
+use super::store::{Job, Load};
+use crate::sim::plan::one_of;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use troupe_actors::runtime::env::{Rng, Rngs};
+use troupe_actors::runtime::real_env::SeededRngs;
+use troupe_types::request::{AdminCommand, PeerChange};
+use troupe_types::{Peer, PeerRole};
+
+/// The number of faults in a run.
+const FAULTS: u32 = 40;
+
+/// Runs one seed. Panics on a stale read, or if the group does not recover.
+pub fn run(seed: u64) {
+    let rngs = SeededRngs::new(seed);
+    let rng = &mut *rngs.rng("faults");
+    let members = one_of(rng, &[(3, 0), (3, 0), (3, 0), (3, 2), (5, 0)]);
+    let mut group = Group::new(members, one_of(rng, &[20, 20, 100, 300]));
+    let is_upgrading = rng.between(0, 4) == 0;
+    for id in group.ids() {
+        let (rate, is_old) =
+            (one_of(rng, &[953_000, 1_000_000, 1_047_000]), rng.between(0, 2) == 0);
+        group.on(id, |store| {
+            store.rate = rate;
+            store.support_length *= u32::from(!(is_upgrading && is_old));
+        });
+        group.start(id);
+    }
+    for _ in 0..FAULTS {
+        let pause = one_of(rng, &[0, 3, 30, 300, 1200, 2500]);
+        group.run(pause + rng.between(0, pause + 1));
+        strike(&mut group, rng);
+    }
+    heal(&mut group);
+    group.until("the group to sleep with a lease", 60 * SUPPORT, Group::is_asleep);
+}
+
+fn heal(group: &mut Group) {
+    group.lose(|_| false);
+    group.disks = Box::new(|_, _| 1);
+    for id in group.ids() {
+        if group.store(id).support_length.is_zero() || group.store(id).delegate().is_none() {
+            restart(group, id, SUPPORT);
+        }
+    }
+}
+
+fn restart(group: &mut Group, id: u64, support: u64) {
+    group.on(id, |store| store.support_length = Duration::from_millis(support));
+    group.start(id);
+}
+
+fn strike(group: &mut Group, rng: &mut dyn Rng) {
+    let ids = group.ids();
+    let any = one_of(rng, &ids);
+    let leader = group.leaseholder().unwrap_or(any);
+    match rng.between(0, 16) {
+        0..=3 => group.network = network(&ids, leader, rng),
+        4 | 5 => group.lose(|_| false),
+        6 => group.disks = disks(any, rng),
+        7 => group.on(any, |store| store.crash(rng.between(0, 2) == 0)),
+        8 | 9 => {
+            let is_old = group.store(any).support_length.is_zero() && rng.between(0, 2) == 0;
+            restart(
+                group,
+                any,
+                if is_old { 0 } else { one_of(rng, &[SUPPORT, SUPPORT, SUPPORT / 5]) },
+            );
+            for id in ids {
+                if group.store(id).delegate().is_none() {
+                    group.start(id);
+                }
+            }
+        }
+        10 => drop(
+            group
+                .paused
+                .insert(one_of(rng, &[any, leader]), group.now + rng.between(0, 3 * SUPPORT)),
+        ),
+        11 => group.write(one_of(rng, &[any, leader])),
+        12 => group.admin(leader, AdminCommand::TransferLeader { to: group.store(any).me }),
+        13 => swap_members(group, leader, rng),
+        _ => repeat_old_messages(group, rng),
+    }
+}
+
+/// Draws a delay or loss for Raft messages, requests and answers on each link. Half of the time,
+/// only the links of the leader are affected.
+fn network(ids: &[u64], leader: u64, rng: &mut dyn Rng) -> Network {
+    const FATES: [Option<u64>; 7] = [None, None, None, Some(1), Some(1), Some(80), Some(800)];
+    let (spares_others, is_uniform) = (rng.between(0, 2) == 0, rng.between(0, 2) == 0);
+    let mut fates = BTreeMap::new();
+    for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
+        let fate = match spares_others && from != leader && to != leader {
+            true => [Some(1); 3],
+            false if is_uniform => *fates.get(&(to, from)).unwrap_or(&[one_of(rng, &FATES); 3]),
+            false => [(); 3].map(|()| one_of(rng, &FATES)),
+        };
+        fates.insert((from, to), fate);
+    }
+    Box::new(move |packet| {
+        let [raft, request, answer] = fates[&(packet.from, packet.to)];
+        match packet.load {
+            Load::Raft { .. } => raft,
+            Load::Request(..) => request,
+            Load::Answer(..) => answer,
+        }
+    })
+}
+
+fn disks(slow: u64, rng: &mut dyn Rng) -> Box<dyn FnMut(u64, Job) -> u64> {
+    let (job, time) = (
+        one_of(rng, &[Job::Persist, Job::SavePromises, Job::Apply]),
+        one_of(rng, &[1, 50, 900, 3000]),
+    );
+    Box::new(move |store, it| if (store, it) == (slow, job) { time } else { 1 })
+}
+
+/// Lets learners take the places of voters.
+fn swap_members(group: &mut Group, leader: u64, rng: &mut dyn Rng) {
+    let Some(delegate) = group.store(leader).delegate() else { return };
+    let with = |role| {
+        let others = delegate.region.peers.iter().filter(|peer| peer.store.get() != leader);
+        others.filter(move |peer| peer.role == role)
+    };
+    let pairs = with(PeerRole::Learner).zip(with(PeerRole::Voter)).take(one_of(rng, &[1, 2, 2]));
+    let swap = |(new, old): (&Peer, &Peer)| {
+        [
+            PeerChange::AddVoter(Peer::voter(new.id, new.store)),
+            PeerChange::AddLearner(Peer::learner(old.id, old.store)),
+        ]
+    };
+    let changes: Vec<_> = pairs.flat_map(swap).collect();
+    if !changes.is_empty() {
+        group.admin(leader, AdminCommand::ChangePeers { changes });
+    }
+}
+
+fn repeat_old_messages(group: &mut Group, rng: &mut dyn Rng) {
+    let count = group.sent.len() as u64;
+    for _ in 0..rng.between(1, 20).min(count) {
+        let oldest = count.min(one_of(rng, &[30, 300, u64::MAX]));
+        let age = rng.between(0, oldest);
+        group.deliver(group.sent[usize::try_from(count - 1 - age).unwrap()].clone());
+    }
+}

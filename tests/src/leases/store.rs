@@ -1,0 +1,368 @@
+//! One Store with one replica. It turns the outputs of its cores into events for the group.
+use protobuf::Message as _;
+use raft::eraftpb::{ConfChangeV2, Entry, EntryType, HardState, Message};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::replica::region_peer::core::members::after_entry;
+use troupe_actors::replica::region_peer::core::sleep::Slot;
+use troupe_actors::replica::region_peer::core::storage::DurableState;
+use troupe_actors::replica::region_peer::core::{
+    AppliedConfChange, ApplyOutcome, CoreOptions, Delegate, Input, Output, RegionCore,
+};
+use troupe_actors::replica::router::RegionView;
+use troupe_actors::replica::support::SharedSupport;
+use troupe_actors::replica::support::core::{self as support, Promises, SupportCore};
+use troupe_storage::raft_log::memory::MemoryRaftLog;
+use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
+use troupe_types::raft_message::DiskRoom;
+use troupe_types::support::{PledgeNote, SupportAnswer, SupportRequest};
+use troupe_types::{
+    LogIndex, Moment, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, StoreId, Term, codec,
+};
+
+/// Identifies a request for support: the requester's start, and the time of sending.
+pub type Call = (u64, Moment);
+
+/// What travels between Stores.
+#[derive(Clone, Debug)]
+pub enum Load {
+    /// A Raft message, or an empty one that only carries the note.
+    Raft {
+        from: Peer,
+        note: PledgeNote,
+        message: Box<Message>,
+    },
+    Request(Call, SupportRequest),
+    Answer(Call, Option<SupportAnswer>),
+}
+
+/// Work that takes a Store some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Job {
+    Persist,
+    SavePromises,
+    Apply,
+}
+
+/// What a Store has done that the group must carry on.
+#[derive(Debug)]
+pub enum Effect {
+    Send(StoreId, Load),
+    /// Call [`Store::finish`] later.
+    Begin(Job),
+}
+
+/// The applied state.
+#[derive(Clone)]
+struct Engine {
+    region: Region,
+    applied: (LogIndex, Term),
+}
+
+/// Everything that a crash destroys.
+struct Process {
+    support: SupportCore,
+    shared: SharedSupport,
+    view: RegionView,
+    /// The core, or the slot while it sleeps.
+    replica: Result<Box<RegionCore<()>>, Slot>,
+    writes: VecDeque<(u64, RegionLogWrite)>,
+    committed: VecDeque<Vec<Entry>>,
+    saving: Option<Promises>,
+}
+
+/// A Store and its replica of the Region.
+pub struct Store {
+    pub me: Peer,
+    options: CoreOptions,
+    /// The length of support from the next start on; zero for an older build.
+    pub support_length: Duration,
+    /// How fast the clock runs, in parts per million.
+    pub rate: u64,
+    pub now: Moment,
+    pub starts: u64,
+    /// How often the replica has woken.
+    pub wakes: u64,
+    log: Arc<MemoryRaftLog>,
+    promises: Promises,
+    engine: Engine,
+    flushed: Engine,
+    process: Option<Process>,
+    pub effects: Vec<Effect>,
+}
+
+impl Store {
+    /// Creates a stopped Store whose replica `me` of `region` has never run.
+    #[must_use]
+    pub fn new(me: Peer, region: &Region, options: CoreOptions, support_length: Duration) -> Self {
+        let (log, start) = (Arc::new(MemoryRaftLog::new()), (RAFT_INIT_INDEX, RAFT_INIT_TERM));
+        let hard_state =
+            HardState { term: start.1.get(), commit: start.0.get(), ..HardState::default() };
+        let (hard_state, reset_to) = (Some(hard_state), Some(start));
+        let write = RegionLogWrite { hard_state, reset_to, ..RegionLogWrite::default() };
+        log.append(LogBatch { regions: vec![(region.id, write)] }).unwrap();
+        let engine = Engine { region: region.clone(), applied: start };
+        Self {
+            me,
+            options,
+            support_length,
+            rate: 1_000_000,
+            now: Moment(0).after(Duration::from_secs(3600 * me.store.get())),
+            starts: 0,
+            wakes: 0,
+            log,
+            promises: Promises::new(),
+            flushed: engine.clone(),
+            engine,
+            process: None,
+            effects: Vec::new(),
+        }
+    }
+
+    /// Starts the Store from its disk, ending any process that it runs.
+    pub fn start(&mut self) {
+        self.starts += 1;
+        let promises = self.promises.clone();
+        let support = SupportCore::new(self.me.store, self.support_length, promises, self.now);
+        let shared = SharedSupport::default();
+        shared.store(support.view());
+        let mut core = self.recover(&shared);
+        if let Some(term) = core.term_led_before_restart() {
+            core.resume_lead(term);
+        }
+        self.process = Some(Process {
+            support,
+            view: RegionView::new(shared.clone()),
+            shared,
+            replica: Ok(core),
+            writes: VecDeque::new(),
+            committed: VecDeque::new(),
+            saving: None,
+        });
+        self.step(Input::SupportChanged);
+    }
+
+    /// Ends the process. Unless `is_flushed`, the engine loses what it has applied since it last was.
+    pub fn crash(&mut self, is_flushed: bool) {
+        self.process = None;
+        match is_flushed {
+            true => self.flushed = self.engine.clone(),
+            false => self.engine = self.flushed.clone(),
+        }
+    }
+
+    fn recover(&self, shared: &SharedSupport) -> Box<RegionCore<()>> {
+        let Engine { region, applied: (applied, applied_term) } = self.engine.clone();
+        let found = self.log.state(region.id).unwrap().unwrap();
+        let commit = found.hard_state.commit.max(applied.get());
+        let state = DurableState {
+            region,
+            hard_state: HardState { commit, ..found.hard_state },
+            pledge: found.pledge,
+            truncated: found.truncated,
+            last_index: found.last_index,
+            applied,
+            applied_term,
+        };
+        let start = (self.now, self.now.0 ^ self.me.id.get());
+        let mut core =
+            RegionCore::new(self.options, self.me, &state, self.log.clone(), start).unwrap();
+        core.set_support_view(&shared.load());
+        Box::new(core)
+    }
+
+    /// Returns the index that the replica has applied.
+    #[must_use]
+    pub fn applied(&self) -> LogIndex {
+        self.engine.applied.0
+    }
+
+    /// Returns what readers see, unless the Store is down.
+    #[must_use]
+    pub fn view(&self) -> Option<&RegionView> {
+        self.process.as_ref().map(|process| &process.view)
+    }
+
+    /// Returns what the replica has published, unless the Store is down.
+    #[must_use]
+    pub fn delegate(&self) -> Option<Arc<Delegate>> {
+        self.process.as_ref()?.view.delegate()
+    }
+
+    /// Returns whether the replica would serve a read without asking anyone.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.view.leads(self.now))
+    }
+
+    /// Returns whether the Store is up and its replica sleeps.
+    #[must_use]
+    pub fn is_asleep(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.replica.is_err())
+    }
+
+    /// Ticks the replica, unless it sleeps.
+    pub fn tick(&mut self) {
+        if !self.is_asleep() {
+            self.step(Input::PeerTick);
+        }
+    }
+
+    /// Ticks the Store's support.
+    pub fn tick_support(&mut self) {
+        if !self.support_length.is_zero() {
+            let stores = self.engine.region.peers.iter().map(|peer| peer.store);
+            let mut others: Vec<_> = stores.filter(|store| *store != self.me.store).collect();
+            others.sort_unstable();
+            self.step_support(support::Input::Tick(others));
+        }
+    }
+
+    /// Handles what has arrived from Store `sender`.
+    pub fn receive(&mut self, sender: StoreId, load: Load) {
+        let room = DiskRoom::PLENTY;
+        match load {
+            Load::Raft { from, note, message } => {
+                let epoch = self.engine.region.epoch;
+                self.step(Input::RaftReceived {
+                    from,
+                    epoch,
+                    is_halted: false,
+                    room,
+                    note,
+                    message,
+                });
+            }
+            Load::Request(call, request) => {
+                self.step_support(support::Input::Asked { request, room, waiter: (sender, call) });
+            }
+            Load::Answer((start, sent), answer) if start == self.starts => {
+                self.step_support(support::Input::Answered { store: sender, sent, answer });
+            }
+            Load::Answer(..) => {}
+        }
+    }
+
+    /// Completes the oldest `job`.
+    pub fn finish(&mut self, job: Job) {
+        let Some(process) = &mut self.process else { return };
+        match job {
+            Job::Persist => {
+                let (number, write) = process.writes.pop_front().unwrap();
+                self.log
+                    .append(LogBatch { regions: vec![(self.engine.region.id, write)] })
+                    .unwrap();
+                self.step(Input::EntriesPersisted { number });
+            }
+            Job::SavePromises => {
+                self.promises = process.saving.take().unwrap();
+                self.step_support(support::Input::Saved(true));
+            }
+            Job::Apply => {
+                let entries = process.committed.pop_front().unwrap();
+                let outcome = self.apply(entries);
+                self.step(Input::EntriesApplied(outcome));
+            }
+        }
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>) -> ApplyOutcome {
+        let mut conf_changes = Vec::new();
+        for entry in entries {
+            self.engine.applied = (LogIndex(entry.index), Term(entry.term));
+            if entry.get_entry_type() == EntryType::EntryConfChangeV2 {
+                let change = ConfChangeV2::parse_from_bytes(&entry.data).unwrap();
+                let changes: Vec<_> = codec::decode(&change.context).unwrap_or_default();
+                self.engine.region = after_entry(&self.engine.region, &changes);
+                conf_changes.push(AppliedConfChange { change, region: self.engine.region.clone() });
+            }
+        }
+        let (applied, applied_term) = self.engine.applied;
+        ApplyOutcome { applied, applied_term, conf_changes, range_change: None, halted: false }
+    }
+
+    fn step_support(&mut self, input: support::Input<(StoreId, Call)>) {
+        let Some(process) = &mut self.process else { return };
+        let (mut out, mut has_news) = (Vec::new(), false);
+        process.support.step(self.now, input, &mut out);
+        process.support.step(self.now, support::Input::Flush, &mut out);
+        for output in out {
+            self.effects.push(match output {
+                support::Output::Ask(to, request) => {
+                    Effect::Send(to, Load::Request((self.starts, self.now), request))
+                }
+                support::Output::Answer((to, call), answer) => {
+                    Effect::Send(to, Load::Answer(call, answer))
+                }
+                support::Output::Save(promises) => {
+                    process.saving = Some(promises);
+                    Effect::Begin(Job::SavePromises)
+                }
+                support::Output::Publish { view, affects_replicas } => {
+                    process.shared.store(view);
+                    has_news |= affects_replicas;
+                    continue;
+                }
+            });
+        }
+        let is_alarmed = |slot: &Slot| {
+            slot.alarm(&process.view.delegate().unwrap(), self.me.store, &process.shared.load())
+                .is_some()
+        };
+        if has_news && process.replica.as_ref().err().is_none_or(is_alarmed) {
+            self.step(Input::SupportChanged);
+        }
+    }
+
+    fn wake(&mut self) {
+        let Some(Process { replica: Err(slot), shared, view, .. }) = &self.process else { return };
+        let mut core = self.recover(shared);
+        core.wake(slot.clone(), Delegate::clone(&view.delegate().unwrap()), view.backing());
+        self.process.as_mut().unwrap().replica = Ok(core);
+        self.wakes += 1;
+        self.step(Input::SupportChanged);
+    }
+
+    /// Wakes the replica if it sleeps, and hands it `input` as a batch of its own.
+    pub fn step(&mut self, input: Input<()>) {
+        self.wake();
+        let Some(process) = &mut self.process else { return };
+        let Ok(core) = &mut process.replica else { unreachable!("it has just woken") };
+        let (mut out, mut withdrawn) = (Vec::new(), None);
+        core.set_support_view(&process.shared.load());
+        core.step(self.now, input, &mut out);
+        core.step(self.now, Input::Flush, &mut out);
+        let raft = |to: Peer, note, message| {
+            Effect::Send(to.store, Load::Raft { from: self.me, note, message: Box::new(message) })
+        };
+        for output in out {
+            match output {
+                Output::Send(all) => {
+                    self.effects
+                        .extend(all.into_iter().map(|(to, it)| raft(to, core.note_for(&it), it)));
+                }
+                Output::Note(to, note) => self.effects.push(raft(to, note, Message::default())),
+                Output::Persist { number, write } => {
+                    process.writes.push_back((number, write));
+                    self.effects.push(Effect::Begin(Job::Persist));
+                }
+                Output::Apply(entries) => {
+                    process.committed.push_back(entries.into_iter().map(|it| it.entry).collect());
+                    self.effects.push(Effect::Begin(Job::Apply));
+                }
+                Output::Publish(delegate) => process.view.publish(delegate),
+                Output::Lease(until) => process.view.set_lease(until),
+                Output::Backed(backing) => process.view.set_backing(backing),
+                Output::Withdraw(store) => withdrawn = Some(store),
+                _ => {}
+            }
+        }
+        if let Some(slot) = core.slot() {
+            process.replica = Err(slot);
+        }
+        if let Some(store) = withdrawn {
+            self.step_support(support::Input::Withdraw(store));
+        }
+    }
+}

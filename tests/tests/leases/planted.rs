@@ -1,0 +1,81 @@
+//! Removes one rule of the protocol at a time, and expects the adversary or a script to notice.
+use super::scripts::*;
+use troupe_actors::runtime::supervision::life::panic_message;
+use troupe_storage::mutants::{Mutant, plant};
+use troupe_tests::leases::random;
+use troupe_tests::sim::run::quiet_panics;
+
+/// Returns the message that `test` fails with while `mutant` is planted.
+fn failure(mutant: Mutant, test: impl FnOnce() + std::panic::UnwindSafe) -> Option<String> {
+    plant(Some(mutant));
+    let result = std::panic::catch_unwind(test);
+    plant(None);
+    result.err().map(|panic| panic_message(panic.as_ref()))
+}
+
+#[test]
+fn random_faults_find_stale_reads() {
+    use Mutant::*;
+    quiet_panics();
+    let mutants = [
+        CountedFromReceipt,
+        NoClockMargin,
+        EpochNotRaised,
+        OldEpochGranted,
+        PromiseForgotten,
+        LengthNotStored,
+        SupportIsEnough,
+        PledgeNotSynced,
+        PledgedVotes,
+        PledgedCampaigns,
+        NoopSkipped,
+        TransferKeepsLease,
+        LeaseReturns,
+        VotedMeansLed,
+        BothLeases,
+        PledgeUnasked,
+    ];
+    let survives = |mutant: &Mutant| {
+        let is_caught = |seed: &u64| {
+            failure(*mutant, || random::run(*seed)).is_some_and(|it| it.starts_with("stale read"))
+        };
+        let seed = (1..=3000).find(is_caught);
+        println!("{mutant:?} is caught at seed {seed:?}");
+        seed.is_none()
+    };
+    assert_eq!(mutants.into_iter().filter(survives).collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn scripts_find_the_others() {
+    use Mutant::*;
+    quiet_panics();
+    let (stale, stuck, costly) = ("stale read", "no progress", "assertion");
+    let scripts: [(Mutant, fn(), &str); 19] = [
+        (WithdrawalNotSynced, a_withdrawal_that_a_crash_may_undo_frees_no_vote, stale),
+        (PledgeOfOldTerm, a_late_pledge_of_an_earlier_term_does_not_count, stale),
+        (NoSilence, a_restart_does_not_cut_a_timed_lease_short, stale),
+        (ClockReadBefore, a_pause_during_a_read_ends_the_lease, stale),
+        (PledgeEndsWithTerm, a_pledge_outlives_a_rise_of_the_term, stale),
+        (LateVoteRequestFrees, a_late_vote_request_of_the_leader_frees_nobody, stale),
+        (ReleaseWithoutTerm, a_late_release_of_an_earlier_term_frees_nobody, stale),
+        (HalfOfJoint, a_joint_configuration_needs_both_halves_for_a_lease, stale),
+        (LeaseOutlivesMembers, former_voters_do_not_count_towards_a_lease, stale),
+        (PledgeWithoutSupport, nobody_pledges_to_a_store_without_support, stuck),
+        (CampaignDoesNotFree, the_campaign_of_a_former_leader_frees_its_voters, stuck),
+        (NoRelease, a_leader_that_steps_down_releases_its_voters, stuck),
+        (NoReminder, a_follower_that_forgot_the_commit_index_asks_for_it, stuck),
+        (HungDiskLeads, a_leader_with_a_stuck_disk_is_replaced, stuck),
+        (DeafLeaderSupported, a_leader_that_hears_nothing_is_replaced, stuck),
+        (LaggardForgotten, a_follower_that_was_cut_off_catches_up, stuck),
+        (WithdrawnEarly, one_cut_link_wakes_nobody, costly),
+        (MissedAlone, one_cut_link_wakes_nobody, costly),
+        (NoOrder, a_dead_leader_is_replaced_in_one_election, ""),
+    ];
+    let survives = |(mutant, script, expected): &(Mutant, fn(), &str)| {
+        let failure = failure(*mutant, script);
+        println!("{mutant:?}: {failure:?}");
+        !failure.is_some_and(|it| it.starts_with(expected))
+    };
+    assert_eq!(scripts.into_iter().filter(survives).map(|it| it.0).collect::<Vec<_>>(), []);
+}

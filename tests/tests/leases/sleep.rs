@@ -1,0 +1,211 @@
+//! Sleeping Regions in a whole simulated cluster: what they cost, and what wakes them.
+use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
+use super::transactions::{key, prewrite};
+use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use troupe_actors::replica::region_peer::core::sleep::{Sleeper, Slot};
+use troupe_actors::runtime::env::FaultPoint;
+use troupe_tests::sim::filters::Verdict;
+use troupe_tests::sim::net::CallVerdict;
+use troupe_tests::sim::node::Plan;
+use troupe_types::key::txn_key;
+use troupe_types::pd::{OperatorRequest, PdRequest};
+use troupe_types::request::{Consistency, RegionBody, RegionReply};
+use troupe_types::txn::TxnCommand;
+use troupe_types::txn::gc::Coverage;
+use troupe_types::{Moment, NodeId, RegionError, RegionId, SYSTEM_REGION, StoreId, Timestamp};
+
+impl Cluster {
+    /// Returns the data Regions whose replica on `node` is awake.
+    fn awake_on(&self, node: NodeId) -> Vec<RegionId> {
+        let awake = self.world.with_life(node, |life| life.store.router.awake());
+        let regions = awake.into_iter().flatten().map(|handle| handle.region);
+        regions.filter(|region| *region != SYSTEM_REGION).collect()
+    }
+
+    fn is_asleep(&self) -> bool {
+        self.world.up().into_iter().all(|node| self.awake_on(node).is_empty())
+    }
+
+    /// Counts the Raft messages of data Regions from now on.
+    fn count_messages(&self) -> Arc<AtomicU64> {
+        let count = Arc::new(AtomicU64::new(0));
+        let counter = count.clone();
+        self.world.net.add_filter(move |seen| {
+            counter.fetch_add(u64::from(seen.region != SYSTEM_REGION), Ordering::Relaxed);
+            Verdict::Deliver
+        });
+        count
+    }
+
+    async fn read(&self, node: NodeId) -> u64 {
+        self.get(node, KEY, (Consistency::Leader, 10 * SECOND)).await.unwrap()
+    }
+}
+
+/// Runs `test` once every Region sleeps, with the Region of [`KEY`] and its leader. The key holds 1.
+fn asleep<F: Future<Output = ()>>(
+    seed: u64,
+    test: impl FnOnce(Rc<Cluster>, RegionId, NodeId) -> F,
+) {
+    let plan = Plan { check_interval: 3600 * SECOND, ..plan(seed) };
+    in_cluster(plan, |cluster| async move {
+        cluster.put(NodeId(1), KEY, 1).await;
+        // Lets the first surveys and the first flush pass.
+        sleep(10 * SECOND).await;
+        cluster.until("sleep", 10 * SECOND, || cluster.is_asleep()).await;
+        let region = cluster.region_of(KEY).await;
+        let leader = cluster.wait_for_leader(region).await;
+        test(cluster, region, leader).await;
+    });
+}
+
+#[test]
+fn idle_regions_send_nothing_and_a_read_wakes_nobody() {
+    asleep(1, |cluster, _, leader| async move {
+        let messages = cluster.count_messages();
+        sleep(60 * SECOND).await;
+        assert_eq!(cluster.read(leader).await, 1);
+        assert!(cluster.is_asleep());
+        assert_eq!(messages.load(Ordering::Relaxed), 0);
+    });
+}
+
+#[test]
+fn a_write_wakes_only_its_region_and_needs_no_election() {
+    asleep(2, |cluster, region, leader| async move {
+        let term = || cluster.probe(leader, region).view.delegate().unwrap().term;
+        let before = term();
+        cluster.write_at(leader, region, (KEY, 2)).await.unwrap();
+        assert_eq!((cluster.awake_on(leader), term()), (vec![region], before));
+        cluster.until("sleep", 5 * SECOND, || cluster.is_asleep()).await;
+        assert!(cluster.probes(region).iter().all(|probe| probe.applied(KEY) == 2));
+    });
+}
+
+#[test]
+fn a_dead_leader_is_replaced_without_a_client_and_catches_up_when_it_returns() {
+    asleep(3, |cluster, region, leader| async move {
+        cluster.world.crash(leader, 0);
+        let next = cluster.wait_for_other_leader(region, leader).await;
+        cluster.put(next, KEY, 2).await;
+        cluster.until("sleep without it", 20 * SECOND, || cluster.is_asleep()).await;
+        cluster.world.start(leader);
+        let replicas = || cluster.world.claims().iter().filter(|it| it.region == region).count();
+        cluster.until("its start", 10 * SECOND, || replicas() == 3).await;
+        let is_current = || cluster.probe(leader, region).applied(KEY) == 2;
+        cluster.until("it to catch up", 10 * SECOND, is_current).await;
+    });
+}
+
+#[test]
+fn a_restart_of_everything_brings_every_leader_back() {
+    asleep(4, |cluster, region, _| async move {
+        let leaders = || cluster.world.claims().iter().filter(|claim| claim.has_lease).count();
+        let before = leaders();
+        cluster.world.ids().into_iter().for_each(|node| cluster.world.crash(node, 0));
+        cluster.world.ids().into_iter().for_each(|node| cluster.world.start(node));
+        cluster.until("every leader", 20 * SECOND, || leaders() == before).await;
+        assert_eq!(cluster.read(cluster.wait_for_leader(region).await).await, 1);
+    });
+}
+
+#[test]
+fn a_transactional_command_wakes_a_follower() {
+    asleep(5, |cluster, _, _| async move {
+        let key = txn_key(0, b"a");
+        let region = cluster.world.shape_of(&key).unwrap().id;
+        let follower = cluster.others(cluster.wait_for_leader(region).await)[0];
+        let command = TxnCommand::Rollback { keys: vec![key], start_ts: Timestamp::compose(1, 0) };
+        let reply = cluster.serve(follower, (region, RegionBody::Txn(Box::new(command))), SECOND);
+        assert!(matches!(reply.await, Err(RegionError::NotLeader { .. })));
+        let is_awake = || cluster.awake_on(follower).contains(&region);
+        cluster.until("it to wake", millis(100), is_awake).await;
+    });
+}
+
+#[test]
+fn an_operator_wakes_its_region() {
+    asleep(6, |cluster, region, leader| async move {
+        let (next, service) = (cluster.others(leader)[0], cluster.service(leader));
+        let request = OperatorRequest::TransferLeader { store: StoreId(next.get()) };
+        let deadline = service.env().now().after(SECOND);
+        service.pd(PdRequest::AddOperator { region, request }, deadline).await.unwrap();
+        cluster.until("the transfer", SECOND, || cluster.holder(region) == Some(next)).await;
+    });
+}
+
+#[test]
+fn garbage_collection_resolves_old_locks_without_asking_each_region() {
+    asleep(7, |cluster, _, _| async move {
+        let asked = Arc::new(AtomicU64::new(0));
+        let counter = asked.clone();
+        cluster.world.net.judge_calls(move |request| {
+            let is_per_region = matches!(request.body, RegionBody::LastLocks { .. });
+            counter.fetch_add(u64::from(is_per_region), Ordering::Relaxed);
+            CallVerdict::Deliver
+        });
+        let (keys, start_ts) = ([key(0), key(1), key(2), key(3)], cluster.timestamp().await);
+        for (place, key) in keys.iter().enumerate() {
+            cluster.prewritten(key, prewrite(&keys, place, start_ts)).await;
+        }
+        assert_eq!(cluster.locks().await, 4);
+        sleep(20 * SECOND).await;
+        assert_eq!((cluster.locks().await, asked.load(Ordering::Relaxed)), (0, 0));
+    });
+}
+
+#[test]
+fn a_store_without_support_tells_garbage_collection_nothing() {
+    asleep(8, |cluster, _, _| async move {
+        let (region, leader) = cluster.locate(&key(0)).await;
+        let clear = async || {
+            let safe_point = cluster.world.with_life(leader, |life| life.store.safe_point.get());
+            let body = RegionBody::StoreLocks { safe_point: safe_point.unwrap() };
+            match cluster.serve(leader, (region, body), SECOND).await {
+                Ok(RegionReply::StoreLocks { clear, .. }) => clear,
+                other => panic!("unexpected reply: {other:?}"),
+            }
+        };
+        assert_ne!(clear().await, Coverage::default());
+        cluster.cut_off(leader);
+        cluster.wait_for_other_leader(region, leader).await;
+        assert!(!cluster.awake_on(leader).contains(&region));
+        assert_eq!(clear().await, Coverage::default());
+    });
+}
+
+#[test]
+fn a_former_leader_does_not_wake_without_a_majority() {
+    asleep(9, |cluster, region, leader| async move {
+        let delegate = cluster.probe(leader, region).view.delegate().unwrap();
+        let role = Sleeper::Stored { since: Moment(0), has_led: true, must_replay: false };
+        let slot = Slot { role, last_used: Moment(0), cut: None };
+        let must_wake = || {
+            let view = cluster.world.with_life(leader, |life| life.store.support_view.load_full());
+            slot.alarm(&delegate, StoreId(leader.get()), &view.unwrap()).is_some()
+        };
+        assert!(must_wake());
+        cluster.others(leader).into_iter().for_each(|node| cluster.world.crash(node, 0));
+        cluster.until("it to miss the others", 10 * SECOND, || !must_wake()).await;
+    });
+}
+
+#[test]
+fn a_replica_that_crashes_as_it_wakes_restarts_alone() {
+    asleep(10, |cluster, region, leader| async move {
+        let generation = || {
+            let handle = cluster.world.with_life(leader, |life| life.store.router.get(region));
+            handle.flatten().map(|handle| handle.generation)
+        };
+        let before = generation();
+        cluster.world.with_node(leader, |node| node.planted.plan(FaultPoint::PeerStep, region, 1));
+        assert!(cluster.write_at(leader, region, (KEY, 2)).await.is_err());
+        cluster.until("the restart", SECOND, || generation() > before).await;
+        cluster.put(leader, KEY, 3).await;
+        assert_eq!(cluster.awake_on(leader), [region]);
+        cluster.until("sleep", 10 * SECOND, || cluster.is_asleep()).await;
+    });
+}
