@@ -32,7 +32,7 @@ pub struct SupportAnswer {
     pub is_granted: bool,
     /// The durable epoch; 0 if the answering Store has never supported the requester.
     pub epoch: SupportEpoch,
-    /// Those of the requester's `misses` that the answering Store does not support either.
+    /// The Stores in the request's `misses` that the answering Store has also stopped supporting.
     pub misses: Vec<StoreId>,
     pub room: DiskRoom,
     /// The answering Store cannot write to its Raft log.

@@ -304,7 +304,7 @@ impl Router {
         self.is_waking.store(is_waking, Ordering::Relaxed);
     }
 
-    /// See [`Router::set_waking`].
+    /// Returns whether replicas are still waiting for their turn to wake.
     #[must_use]
     pub fn is_waking(&self) -> bool {
         self.is_waking.load(Ordering::Relaxed)

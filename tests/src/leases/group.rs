@@ -122,7 +122,7 @@ impl Group {
         self.stores.keys().copied().collect()
     }
 
-    /// Returns a Store.
+    /// Returns the Store numbered `id`.
     #[must_use]
     pub fn store(&self, id: u64) -> &Store {
         &self.stores[&id]
