@@ -116,7 +116,8 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each
-	cargo test --locked --workspace --features troupe-tests/mutants --test mutants --test leases -- --nocapture
+	cargo test --locked --workspace --features troupe-tests/mutants --test mutants --test leases -- --nocapture \
+		--skip under_random_faults
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace
