@@ -104,13 +104,21 @@ fn method(verb: Verb) -> HttpMethod {
 
 type Schemas = Vec<(String, RefOr<Schema>)>;
 
+/// Returns the operation's example. Region ids differ between clusters, so it looks one up first.
+fn example(operation: &Operation) -> String {
+    const LOOKUP: &str =
+        "REGION=$(curl -s 'localhost:20180/v1/regions?key=user/1' | jq '.items[0].id')\n";
+    [if operation.curl.contains("$REGION") { LOOKUP } else { "" }, operation.curl].concat()
+}
+
 fn described(operation: &Operation, schemas: &mut Schemas) -> OperationBuilder {
-    let curl = ExtensionsBuilder::new().add("x-curl", operation.curl).build();
+    let example = example(operation);
+    let curl = ExtensionsBuilder::new().add("x-curl", example.as_str()).build();
     let mut builder = OperationBuilder::new()
         .operation_id(Some(operation.name))
         .tag(operation.tag)
         .summary(Some(operation.summary))
-        .description(Some(format!("{}\n\n```sh\n{}\n```", operation.about, operation.curl)))
+        .description(Some(format!("{}\n\n```sh\n{example}\n```", operation.about)))
         .request_body(request_body(operation, schemas))
         .extensions(Some(curl));
     for param in operation.params.iter().chain(&common_params(operation.data)) {

@@ -12,12 +12,28 @@ use troupe_types::{Code, KeyRange, Moment, RegionId, Timestamp};
 /// Number of Regions requested at a time.
 pub const PAGE: u32 = 1000;
 
+/// Number of lists that a node requests at a time. One can take megabytes, and shares its connection
+/// with the timestamps that every transaction needs.
+pub const MAX_LISTS: usize = 2;
+
 async fn ask(call: &Call, request: PdRequest) -> Result<PdReply, Problem> {
-    ask_by(call, request, call.deadline()).await
+    Ok(call.service().pd(request, call.deadline()).await?)
 }
 
-async fn ask_by(call: &Call, request: PdRequest, deadline: Moment) -> Result<PdReply, Problem> {
-    Ok(call.service().pd(request, deadline).await?)
+/// Like [`ask`], for a request whose reply may be large.
+async fn list(call: &Call, request: PdRequest, deadline: Moment) -> Result<PdReply, Problem> {
+    let (service, env) = (call.service().clone(), &call.state.parts.env);
+    let turn = tokio::select! {
+        biased;
+        turn = call.state.pd_lists.clone().acquire_owned() => turn,
+        () = env.spawner.sleep(deadline.since(env.now())) => {
+            let what = "requests for lists from the Placement Driver";
+            return Err(call.state.admission.refuse(what, MAX_LISTS as u64));
+        }
+    };
+    // PD goes on working if the client disconnects, so the turn lasts until PD has replied.
+    let asked = actix_web::rt::spawn(async move { (service.pd(request, deadline).await, turn).0 });
+    Ok(asked.await.map_err(|_| other())??)
 }
 
 fn other() -> Problem {
@@ -37,7 +53,7 @@ pub async fn regions(
     limit: u32,
     deadline: Moment,
 ) -> Result<Vec<RegionRoute>, Problem> {
-    routes(ask_by(call, PdRequest::Regions { range, limit }, deadline).await?)
+    routes(list(call, PdRequest::Regions { range, limit }, deadline).await?)
 }
 
 fn routes(reply: PdReply) -> Result<Vec<RegionRoute>, Problem> {
@@ -102,7 +118,7 @@ pub async fn add_operator(
 
 /// Returns running and recent operators, newest first.
 pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
-    let PdReply::Operators(views) = ask(call, PdRequest::Operators).await? else {
+    let PdReply::Operators(views) = list(call, PdRequest::Operators, call.deadline()).await? else {
         return Err(other());
     };
     Ok(views)
@@ -122,21 +138,23 @@ pub async fn range_history(
     region: Option<RegionId>,
     limit: u32,
 ) -> Result<Vec<RangeEvent>, Problem> {
-    let reply = ask(call, PdRequest::RangeHistory { region, limit }).await?;
+    let reply = list(call, PdRequest::RangeHistory { region, limit }, call.deadline()).await?;
     let PdReply::RangeHistory(events) = reply else { return Err(other()) };
     Ok(events)
 }
 
 /// Returns up to `limit` pinned boundaries in `range`, as stored keys.
 pub async fn pins(call: &Call, range: KeyRange, limit: u32) -> Result<Vec<Bytes>, Problem> {
-    let reply = ask(call, PdRequest::Pins { range, limit }).await?;
+    let reply = list(call, PdRequest::Pins { range, limit }, call.deadline()).await?;
     let PdReply::Pins(keys) = reply else { return Err(other()) };
     Ok(keys)
 }
 
 /// Sends a request about keep-together rules, and returns the resulting rules.
 pub async fn keep_together(call: &Call, request: PdRequest) -> Result<Vec<KeepTogether>, Problem> {
-    let PdReply::KeepTogether(rules) = ask(call, request).await? else { return Err(other()) };
+    let PdReply::KeepTogether(rules) = list(call, request, call.deadline()).await? else {
+        return Err(other());
+    };
     Ok(rules)
 }
 

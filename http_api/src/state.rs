@@ -6,6 +6,7 @@ use crate::metrics::{Metrics, Sample};
 use crate::scrapes::Scrapes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Semaphore;
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
 use troupe_config::Config;
@@ -37,6 +38,8 @@ pub struct HttpState {
     pub parts: HttpParts,
     pub metrics: Metrics,
     pub(crate) scrapes: Scrapes,
+    /// Limits the requests for lists that PD is working on.
+    pub(crate) pd_lists: Arc<Semaphore>,
     pub admission: Arc<Admission>,
     pub connections: Arc<Connections>,
     pub hosts: HostRule,
@@ -59,6 +62,7 @@ impl HttpState {
         let openapi = document.to_json().expect("invariant: the document is plain data") + "\n";
         Ok(Arc::new(Self {
             scrapes: Scrapes::default(),
+            pd_lists: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
             metrics: Metrics::new()?,
             admission,
             connections: Connections::new(&parts.config.http, parts.env.clone()).into(),

@@ -22,7 +22,10 @@ fn every_operation_is_described() {
         for field in ["summary", "description", "x-curl"] {
             assert!(shown[field].as_str().is_some_and(|text| text.len() > 5), "{path}: {field}");
         }
-        assert!(shown["x-curl"].as_str().unwrap().starts_with("curl "));
+        let example = shown["x-curl"].as_str().unwrap();
+        assert_eq!(example.contains("$REGION"), example.starts_with("REGION="), "{path}");
+        assert_eq!(example.contains("$REGION"), path.starts_with("/v1/regions/{id}"), "{path}");
+        assert!(operation.curl.starts_with("curl "));
         let replies = shown["responses"].as_object().unwrap();
         assert!(replies.keys().any(|status| status.starts_with('2') || status.starts_with('3')));
         let problem = "#/components/schemas/Problem";

@@ -2,7 +2,7 @@
 use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
 use super::pages::{CURSOR, LIMIT, Page};
 use super::params::{ENC, QUERY_KENC};
-use super::{HandlerResult, json_rows, ok};
+use super::{HandlerResult, json_offloaded, json_rows, ok};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -82,7 +82,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Keep related keys in one Region",
         about: "With the prefix `user/` and the delimiter `/`, automatic splits never separate the keys that \
                 start with `user/42/`. Replaces any rule with the same prefix. Existing boundaries stay, and \
-                splits by hand ignore the rules.",
+                splits at named keys ignore the rules.",
         params: &[ENC],
         body: BodyKind::Json,
         takes: Content::Json(schema::<KeepTogetherBody>),
@@ -173,5 +173,6 @@ async fn remove_rule(call: Call) -> HandlerResult {
 
 async fn rules_after(call: &Call, request: PdRequest) -> HandlerResult {
     let enc = call.enc()?.or_auto();
-    ok(&RulesOut::new(pd::keep_together(call, request).await?, enc))
+    let rules = pd::keep_together(call, request).await?;
+    json_offloaded(call, move || RulesOut::new(rules, enc)).await
 }

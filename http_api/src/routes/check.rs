@@ -27,7 +27,7 @@ pub const OPERATIONS: &[Operation] = &[Operation {
         Code::DeadlineExceeded,
         Code::OutcomeUnknown,
     ],
-    curl: "curl -X POST localhost:20180/v1/regions/2/consistency-check",
+    curl: "curl -X POST \"localhost:20180/v1/regions/$REGION/consistency-check\"",
     writes: true,
     route: || web::to(check),
     ..READ

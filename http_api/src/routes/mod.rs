@@ -190,7 +190,7 @@ async fn json_rows<R: Footprint + Send + 'static, T: Serialize>(
     Ok(json_body(builder, body))
 }
 
-/// Builds a JSON response from `look`, which scans node-wide state and so runs on another thread.
+/// Builds a JSON response from `look`, which may take long and so runs on another thread.
 async fn json_offloaded<T: Serialize>(
     call: &Call,
     look: impl FnOnce() -> T + Send + 'static,

@@ -3,7 +3,7 @@ use super::operation::{Content, Operation, ParamType, READ, Reply, query, schema
 use super::operators::{added, wait_of};
 use super::params::ENC;
 use super::regions::{CHANGE, region_id};
-use super::{HandlerResult, ok};
+use super::{HandlerResult, json_offloaded};
 use crate::error::Problem;
 use crate::gate::body::Body;
 use crate::gate::call::Call;
@@ -62,7 +62,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::RegionUnavailable,
             Code::DeadlineExceeded,
         ],
-        curl: "curl 'localhost:20180/v1/regions/3/split?wait=10s' -d '{\"keys\":[\"user/5\"]}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/split?wait=10s\" -d '{\"keys\":[\"user/5\"]}'",
         route: || web::to(split),
         ..CHANGE
     },
@@ -73,7 +73,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "The left Region of the two absorbs the right one and keeps its id, so the operator belongs to \
                 the left one. The body `{}` selects the right neighbour.",
         takes: Content::Json(schema::<MergeBody>),
-        curl: "curl 'localhost:20180/v1/regions/3/merge?wait=10s' -d '{}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/merge?wait=10s\" -d '{}'",
         route: || web::to(merge),
         ..CHANGE
     },
@@ -84,8 +84,10 @@ async fn history(call: Call) -> HandlerResult {
     let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
     let limit = call.query.number("limit", 1, MAX_EVENTS)?.unwrap_or(DEFAULT_EVENTS);
     let events = pd::range_history(&call, region, u32::try_from(limit).unwrap_or(1)).await?;
-    let items = events.iter().map(|event| RangeEventOut::new(event, enc)).collect();
-    ok(&RangeHistoryOut { items })
+    let show = move || RangeHistoryOut {
+        items: events.iter().map(|event| RangeEventOut::new(event, enc)).collect(),
+    };
+    json_offloaded(&call, show).await
 }
 
 async fn split(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -182,7 +184,7 @@ async fn right_neighbour(call: &Call, region: &Region) -> Result<Region, Problem
     let id = region.id;
     if region.range.start.first() != region.range.end.first() {
         return Err(conflict(format!(
-            "Region {id} has no right neighbour; use `with` to name its left one"
+            "Region {id} has no right neighbour; to merge with a left one, pass its id as `with`"
         )));
     }
     let found = pd::region_by_key(call, region.range.end.clone()).await?.into_iter().next();

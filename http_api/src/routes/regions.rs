@@ -102,7 +102,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[REGION, ENC],
         replies: &[Reply::json::<RegionDetail>(200, "The Region.")],
         errors: &[Code::PdUnavailable, Code::RegionNotFound],
-        curl: "curl localhost:20180/v1/regions/2",
+        curl: "curl \"localhost:20180/v1/regions/$REGION\"",
         route: || web::to(one),
         ..READ
     },
@@ -110,7 +110,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/regions/{id}/add-peer",
         name: "region_add_peer",
         summary: "Add a replica",
-        curl: "curl localhost:20180/v1/regions/2/add-peer -d '{\"store\":4}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/add-peer\" -d '{\"store\":4}'",
         route: || web::to(add_peer),
         ..CHANGE
     },
@@ -118,7 +118,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/regions/{id}/remove-peer",
         name: "region_remove_peer",
         summary: "Remove a replica",
-        curl: "curl localhost:20180/v1/regions/2/remove-peer -d '{\"store\":1}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/remove-peer\" -d '{\"store\":1}'",
         route: || web::to(remove_peer),
         ..CHANGE
     },
@@ -127,7 +127,7 @@ pub const OPERATIONS: &[Operation] = &[
         name: "region_move_peer",
         summary: "Move a replica",
         takes: Content::Json(schema::<MoveBody>),
-        curl: "curl 'localhost:20180/v1/regions/2/move-peer?wait=30s' -d '{\"from\":1,\"to\":4}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/move-peer?wait=30s\" -d '{\"from\":1,\"to\":4}'",
         route: || web::to(move_peer),
         ..CHANGE
     },
@@ -135,7 +135,7 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/regions/{id}/transfer-leader",
         name: "region_transfer_leader",
         summary: "Transfer leadership",
-        curl: "curl localhost:20180/v1/regions/2/transfer-leader -d '{\"store\":2}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/transfer-leader\" -d '{\"store\":2}'",
         route: || web::to(transfer_leader),
         ..CHANGE
     },
@@ -156,7 +156,7 @@ pub const OPERATIONS: &[Operation] = &[
             Code::RegionUnavailable,
             Code::DeadlineExceeded,
         ],
-        curl: "curl localhost:20180/v1/regions/2/quarantine/release -d '{\"store\":2}'",
+        curl: "curl \"localhost:20180/v1/regions/$REGION/quarantine/release\" -d '{\"store\":2}'",
         route: || web::to(release),
         ..CHANGE
     },

@@ -121,7 +121,7 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let all = call.query.switch("all")?;
     let trace = call.service().trace(id, call.deadline()).await?;
     if trace.spans.is_empty() {
-        let detail = "no reachable node has spans for this trace";
+        let detail = "no reachable node has spans for this trace; nodes keep only recent traces";
         return Err(Problem::new(Code::NotFound, detail));
     }
     if !["text", "mermaid"].contains(&format) {

@@ -216,3 +216,19 @@ async fn only_a_few_requests_wait_for_metrics() {
     assert_eq!(served.len(), 92);
     assert!(served.iter().all(|text| *text == latest));
 }
+
+/// Regression: a flood of requests for Regions held up the timestamps of every node.
+#[actix_web::test]
+async fn only_a_few_lists_are_requested_from_pd_at_a_time() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let status = async |path| send!(app, request("GET", path)).status;
+    let others = state.pd_lists.acquire_many(crate::pd::MAX_LISTS.try_into().unwrap()).await;
+    for list in ["regions", "regions/history", "boundaries", "keep-together", "operators"] {
+        let path = format!("/v1/{list}?timeout=50ms");
+        assert_eq!(send!(app, request("GET", &path)).code(), "SERVER_BUSY", "{path}");
+    }
+    assert_eq!(status("/v1/cluster").await, 200);
+    drop(others);
+    assert_eq!(status("/v1/regions").await, 200);
+}

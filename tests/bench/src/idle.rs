@@ -24,8 +24,13 @@ const POLL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The size of the cluster whose memory is subtracted.
 const FEW_REGIONS: u32 = 8;
+/// Number of Regions that get the load; all that the small cluster has for raw keys.
+const USED_REGIONS: usize = 3;
 /// Number of sleeping Regions that get a first read and write.
 const SAMPLES: usize = 200;
+/// Number of clients that measure the cost of a request, and of requests that each sends.
+const CLIENTS: usize = 64;
+const REQUESTS: u32 = 1000;
 
 const COLUMNS: &[Column] = &[
     column("FIGURE", "/figure", Cell::Plain),
@@ -50,12 +55,14 @@ pub async fn run(args: &IdleArgs, format: OutputFormat) -> Result<(), CliError> 
     steps.say("a small cluster");
     let servers = run.start_asleep(FEW_REGIONS, small.path()).await?;
     let base = usage(&servers)?;
+    run.costs(&servers, FEW_REGIONS).await?;
     kill(servers).await;
     steps.done("a small cluster");
 
     steps.say("idle");
     let servers = run.start_asleep(args.regions, large.path()).await?;
     run.idle(&servers, base).await?;
+    run.costs(&servers, args.regions).await?;
     run.first_requests(&servers).await?;
     steps.done("idle");
 
@@ -116,6 +123,32 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Measures the CPU time of requests to a few Regions, while any others sleep.
+    #[expect(clippy::cast_precision_loss, reason = "far below 2^53")]
+    async fn costs(&mut self, servers: &Servers, regions: u32) -> Result<(), CliError> {
+        let routes = routes::of_troupe(servers).await?;
+        let used: Vec<_> = routes.raw_starts().take(USED_REGIONS).collect();
+        for (name, is_write) in [("put", true), ("get", false)] {
+            let client = async |number: usize| {
+                let (start, leader) = used[number % used.len()];
+                let connection = HttpConnection::open(&servers.addresses[leader]).await;
+                let mut connection = connection.map_err(failed)?;
+                for request in 0..REQUESTS {
+                    let key = [start, &number.to_be_bytes(), &request.to_be_bytes()].concat();
+                    time_request(&mut connection, &key, is_write).await?;
+                }
+                Ok::<_, CliError>(())
+            };
+            let before = usage(servers)?;
+            futures::future::try_join_all((0..CLIENTS).map(client)).await?;
+            let used = usage(servers)?.since(before);
+            let each =
+                (used.user_us + used.system_us) as f64 / CLIENTS as f64 / f64::from(REQUESTS);
+            self.record(&format!("CPU per {name}, {regions} Regions"), each, "µs");
+        }
+        Ok(())
+    }
+
     async fn first_requests(&mut self, servers: &Servers) -> Result<(), CliError> {
         const NAMES: [&str; 4] = ["first read", "second read", "first write", "second write"];
         let regions = routes::of_troupe(servers).await?;
@@ -124,7 +157,7 @@ impl Run<'_> {
             connections.push(HttpConnection::open(address).await.map_err(failed)?);
         }
         let mut times = NAMES.map(|_| Vec::new());
-        for (key, leader) in regions.raw_starts().take(SAMPLES) {
+        for (key, leader) in regions.raw_starts().skip(USED_REGIONS).take(SAMPLES) {
             for (times, is_write) in times.iter_mut().zip([false, false, true, true]) {
                 times.push(time_request(&mut connections[leader], key, is_write).await?);
             }

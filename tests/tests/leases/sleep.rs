@@ -209,3 +209,46 @@ fn a_replica_that_crashes_as_it_wakes_restarts_alone() {
         cluster.until("sleep", 10 * SECOND, || cluster.is_asleep()).await;
     });
 }
+
+/// Regression: gateways asked only the stopped leader, so its followers never had doubts.
+#[test]
+fn a_leader_that_cannot_restart_is_replaced_when_a_client_needs_it() {
+    asleep(11, |cluster, region, leader| async move {
+        // The restart waits for the write to be applied.
+        cluster.world.with_node(leader, |node| node.holds.hold("apply"));
+        assert!(cluster.try_put(leader, (KEY, 2), SECOND).await.is_err());
+        cluster.world.with_node(leader, |node| node.planted.plan(FaultPoint::PeerTick, region, 1));
+        let others = cluster.others(leader);
+        let are_asleep = || others.iter().all(|node| cluster.awake_on(*node).is_empty());
+        cluster.until("the followers to sleep", 10 * SECOND, are_asleep).await;
+        assert_eq!(cluster.read(others[0]).await, 2);
+    });
+}
+
+/// Regression: such leaders kept their places in the wake queue for ten minutes.
+#[test]
+fn a_new_leader_owes_no_snapshot_once_the_old_one_has_caught_up() {
+    asleep(12, |cluster, region, leader| async move {
+        cluster.world.crash(leader, 0);
+        let next = cluster.wait_for_other_leader(region, leader).await;
+        cluster.until("sleep without it", 20 * SECOND, || cluster.is_asleep()).await;
+        let view = cluster.probe(next, region).view;
+        cluster.world.start(leader);
+        let follows = || {
+            let handle = cluster.world.with_life(leader, |life| life.store.router.get(region));
+            handle.flatten().is_some_and(|it| it.knows_leader() && !it.is_leader())
+        };
+        cluster.until("it to follow", 10 * SECOND, || follows() && cluster.is_asleep()).await;
+        assert!(!view.owes_snapshot.load(Ordering::Relaxed));
+    });
+}
+
+/// Regression: a replica stayed in memory for several ticks after each election.
+#[test]
+fn an_unused_replica_goes_back_to_sleep_without_a_tick() {
+    asleep(13, |cluster, region, leader| async move {
+        cluster.status(leader, region).await;
+        sleep(millis(1)).await;
+        assert!(cluster.is_asleep());
+    });
+}

@@ -55,7 +55,7 @@ pub enum Output<W> {
     Save(Promises),
     Publish {
         view: Arc<SupportView>,
-        /// More has changed than the times, so replicas must look at it.
+        /// An epoch or a status has changed, not only an expiry time.
         affects_replicas: bool,
     },
 }
