@@ -95,9 +95,7 @@ impl Check {
         index: LogIndex,
         safe_point: Timestamp,
     ) -> Result<Checksum, String> {
-        // A follower may not learn of the commit until the next heartbeat.
-        let timeout = self.parts.heartbeat_interval + STEP_TIMEOUT;
-        self.ask(peer, CheckRequest::Await { index }, timeout).await?;
+        self.ask(peer, CheckRequest::Await { index }, STEP_TIMEOUT).await?;
         let request = CheckRequest::Checksum { index, safe_point };
         match self.ask(peer, request, CHECKSUM_TIMEOUT).await? {
             CheckReply::Checksum(checksum) => Ok(checksum),

@@ -25,7 +25,6 @@ use raft::eraftpb;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use traces::EntryTraces;
 use troupe_storage::failure::RegionScope;
 use troupe_types::key::TXN_PREFIX;
@@ -347,7 +346,6 @@ impl ActorBehavior for RegionPeer {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
-        self.view.owes_snapshot.store(self.core.owes_snapshot(), Ordering::Relaxed);
         self.reopen_lock_table();
         self.traces.end_flush();
         if self.hand_overs.is_idle()

@@ -66,7 +66,6 @@ impl Fake {
             | PdRequest::Register { .. }
             | PdRequest::AllocateIds { .. }
             | PdRequest::StoreHeartbeat { .. }
-            | PdRequest::AuditReplicas { .. }
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),

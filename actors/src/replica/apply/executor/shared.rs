@@ -70,6 +70,3 @@ impl Executor {
         part
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,8 +1,7 @@
 //! Decides what checksums prove. A replica is blamed only if a majority of the voters contradicts it
 //! in two comparisons, neither of which garbage collection can have disturbed.
-use crate::replica::support::core::is_quorum;
 use troupe_types::check::{CheckOutcome, CheckReport, Checksum, Finding};
-use troupe_types::{LogIndex, Peer, PeerId, RegionId};
+use troupe_types::{LogIndex, Peer, PeerId, PeerRole, RegionId};
 
 /// Maximum number of comparisons in one check.
 pub const MAX_COMPARISONS: u32 = 4;
@@ -28,9 +27,14 @@ impl Comparison {
         self.sums.iter().filter_map(|(_, sum)| sum.as_ref().ok().copied())
     }
 
-    /// Returns whether the replicas with `checksum` are a quorum.
+    /// Returns whether the replicas with `checksum` are a quorum. During a membership change, that
+    /// takes a majority of both the old and the new voters.
     fn is_majority(&self, checksum: Checksum) -> bool {
-        is_quorum(self.sums.iter().map(|(peer, sum)| (peer.role, *sum == Ok(checksum))))
+        [PeerRole::DemotingVoter, PeerRole::IncomingVoter].into_iter().all(|half| {
+            let voters = self.sums.iter();
+            let voters = voters.filter(|(peer, _)| [PeerRole::Voter, half].contains(&peer.role));
+            voters.clone().filter(|(_, sum)| *sum == Ok(checksum)).count() * 2 > voters.count()
+        })
     }
 
     fn judge(self) -> CheckReport {

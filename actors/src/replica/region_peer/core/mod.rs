@@ -359,6 +359,9 @@ impl<W> RegionCore<W> {
 
     /// Records that the replica is in use. A client that turns to a follower may have found no leader.
     fn note_use(&mut self, input: &Input<W>) {
+        if !matches!(input, Input::Flush) {
+            self.rest.is_undisturbed = matches!(input, Input::PeerTick);
+        }
         match input {
             Input::ProposeWrite { .. } | Input::ReadIndexQuery { .. } | Input::LeaderSought => {
                 self.rest.last_used = self.now;

@@ -66,14 +66,6 @@ impl<W> RegionCore<W> {
         self.pledged.current.filter(|it| it.leader.id != self.me.id && !is_outdated(it))
     }
 
-    /// Returns the epoch of the pledge that this leader has collected from `peer`.
-    pub(super) fn pledge_of(&self, peer: Peer) -> Option<SupportEpoch> {
-        let collected = self.lease.collected.as_ref()?;
-        let by_store =
-            || collected.get(&PeerId(peer.store.get())).filter(|_| planted!(PledgeByStore));
-        collected.get(&peer.id).or_else(by_store).copied()
-    }
-
     /// Returns what `message`, which is about to be sent, says about pledges.
     pub fn note_for(&self, message: &Message) -> PledgeNote {
         let given = self.binding_pledge().filter(|pledge| {
@@ -126,9 +118,6 @@ impl<W> RegionCore<W> {
                 if let Some(collected) = &mut self.lease.collected {
                     let known = collected.entry(from.id).or_default();
                     *known = epoch.max(*known);
-                    if planted!(PledgeByStore) {
-                        collected.insert(PeerId(from.store.get()), epoch);
-                    }
                 }
             }
             PledgeNote::Released(term) => {
@@ -297,10 +286,11 @@ impl<W> RegionCore<W> {
         let is_changing = self.steps.pending.is_some() && !planted!(LeaseKeptInSplit)
             || planted!(LeaseReturns) && self.node.raft.lead_transferee.is_some();
         let has_lease = may_serve && self.is_leader() && !self.lease.is_forfeited() && !is_changing;
-        if !has_lease || self.lease.collected.is_none() {
+        let Some(collected) = self.lease.collected.as_ref().filter(|_| has_lease) else {
             return out.extend(self.lease.backing.take().map(|_| Output::Lease(Moment(0))));
-        }
-        let members = self.region().peers.iter().map(|peer| (*peer, self.pledge_of(*peer)));
+        };
+        let peers = self.node.store().region().peers.iter();
+        let members = peers.map(|peer| (*peer, collected.get(&peer.id).copied()));
         let is_same = |it: &Arc<Backing>| {
             members.clone().eq(it.members.iter().copied())
                 || planted!(LeaseOutlivesMembers) && self.support.upholds(it, self.now)

@@ -58,11 +58,10 @@ impl<W> RegionCore<W> {
         self.publish(out);
         self.publish_backing(out);
         self.report(out);
-        self.rest_if_unused(out);
         self.evict_entries();
     }
 
-    pub(super) fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {
+    fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {
         self.on_role(out);
         while self.node.has_ready() {
             self.on_ready(out);

@@ -55,7 +55,7 @@ pub enum Output<W> {
     Save(Promises),
     Publish {
         view: Arc<SupportView>,
-        /// An epoch or a status has changed, not only an expiry time.
+        /// More has changed than the times, so replicas must look at it.
         affects_replicas: bool,
     },
 }
