@@ -1,14 +1,10 @@
 //! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
 //! of one seed, run `make sim-one SEED=42`.
-use std::time::Duration;
 use troupe_tests::sim::campaign::{Campaign, serve};
 use troupe_tests::sim::run::{RunOptions, quiet_panics, run, try_run};
 
 /// Default number of seeds.
 const SEEDS: u64 = 200;
-/// The default seeds take about six minutes on two fast cores. A slow machine gets through fewer,
-/// so that `make test` still ends in time.
-const TIME_LIMIT: Duration = Duration::from_secs(7 * 60);
 
 fn number_of(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
@@ -45,7 +41,6 @@ fn a_cluster_keeps_its_promises_under_random_faults() {
         runs,
         jobs: number_of("SIM_JOBS").unwrap_or_else(cores).max(runs),
         stops_early: number_of("SIM_STOP") == Some(1),
-        time_limit: number_of("SIM_SEEDS").map_or(TIME_LIMIT, |_| Duration::MAX),
         test: "a_cluster_keeps_its_promises_under_random_faults",
     };
     let summary = campaign.run();
@@ -55,12 +50,7 @@ fn a_cluster_keeps_its_promises_under_random_faults() {
         std::fs::write(path, text).expect("the summary can be written");
     }
     assert!(summary.violations.is_empty(), "see above");
-    let planned = campaign.seeds * campaign.runs;
-    if summary.wall >= campaign.time_limit {
-        eprintln!("the time limit was reached after {} of {planned} runs", summary.runs);
-    } else {
-        assert_eq!(summary.runs, planned, "every seed ran to completion");
-    }
+    assert_eq!(summary.runs, campaign.seeds * campaign.runs, "every seed ran to completion");
 }
 
 #[test]

@@ -30,8 +30,6 @@ pub struct Campaign {
     pub jobs: u64,
     /// Whether to stop at the first violation.
     pub stops_early: bool,
-    /// After this long, the remaining seeds are skipped.
-    pub time_limit: Duration,
     /// Name of the test that calls [`serve`] when it is a child.
     pub test: &'static str,
 }
@@ -185,8 +183,7 @@ impl Campaign {
                     summary.violations.push((seed, violation));
                 }
                 progress.step(summary.violations.len());
-                let has_failed = self.stops_early && !summary.violations.is_empty();
-                if has_failed || now() - began >= self.time_limit {
+                if self.stops_early && !summary.violations.is_empty() {
                     break;
                 }
             }
