@@ -18,13 +18,15 @@ struct Node {
     log: PathBuf,
 }
 
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+/// Returns two addresses. Both are bound at once, or the second could get the first one's port.
+fn free_addresses() -> [SocketAddr; 2] {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    listeners.each_ref().map(|listener| listener.local_addr().unwrap())
 }
 
 impl Node {
     fn start(data: &Path, more: &[&str]) -> Self {
-        let (http, grpc) = (free_address(), free_address());
+        let [http, grpc] = free_addresses();
         let log = data.with_extension("log");
         let child = Command::new(env!("CARGO_BIN_EXE_troupe"))
             .env_remove("TROUPE_CONFIG")

@@ -142,11 +142,15 @@ pub enum Mutant {
     TransferKeepsLease,
     /// The lease returns when a transfer is abandoned.
     LeaseReturns,
+    /// A leader credits a removed replica's pledge to its replacement on the same Store.
+    PledgeByStore,
+    /// A leader without a lease rests.
+    LapsedLeaderSleeps,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 67] = [
         Self::LeaseUnchecked,
         Self::AckBeforeSync,
         Self::SendBeforePersist,
@@ -212,6 +216,8 @@ impl Mutant {
         Self::PledgeOfOldTerm,
         Self::TransferKeepsLease,
         Self::LeaseReturns,
+        Self::PledgeByStore,
+        Self::LapsedLeaderSleeps,
     ];
 }
 

@@ -28,10 +28,10 @@ struct Node {
 
 impl Node {
     fn start(folder: &Path, disk: Option<&FaultyDisk>) -> Self {
-        let ports: Vec<u16> = (0..2)
-            .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
-            .map(|listener| listener.local_addr().expect("its address").port())
-            .collect();
+        // Both are bound at once, or the second could get the first one's port.
+        let ports = [(); 2]
+            .map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
+            .map(|listener| listener.local_addr().expect("its address").port());
         let log = std::fs::File::options().create(true).append(true).open(folder.join("log.txt"));
         let mut command = Command::new(built_troupe());
         command

@@ -257,13 +257,14 @@ fn lease_kept_in_split_is_caught() {
     is_caught(Mutant::LeaseKeptInSplit, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
 }
 
-/// Needs a client with the parent's route to read a key that the child has changed elsewhere.
+/// Needs a client with the parent's route to read a key that the child has changed elsewhere, which
+/// few seeds bring about.
 #[test]
 fn version_unchecked_is_caught() {
     is_caught(
         Mutant::VersionUnchecked,
         raw(&[Move::SplitThenMerge], &[Blow::Transfer, Blow::SlowApply]),
-        10,
+        50,
     );
 }
 

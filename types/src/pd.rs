@@ -341,6 +341,10 @@ pub enum PdRequest {
     RemoveKeepTogether { prefix: Key },
     /// Returns [`PdReply::Operators`] with at most one operator.
     Operator { id: u64 },
+    /// Asks which of a Store's replicas have been removed or merged. Unlike a heartbeat's orphans,
+    /// all have data, so they can check an [`Expulsion`] and their leaders need not report first.
+    /// Returns [`PdReply::StoreHeartbeat`].
+    AuditReplicas { replicas: Vec<Orphan> },
 }
 
 impl PdRequest {
@@ -362,6 +366,7 @@ impl PdRequest {
             | Self::Register { .. }
             | Self::AllocateIds { .. }
             | Self::StoreHeartbeat { .. }
+            | Self::AuditReplicas { .. }
             | Self::RegionHeartbeat { .. }
             | Self::RegionByKey { .. }
             | Self::RegionById { .. }
@@ -390,8 +395,6 @@ pub struct Orphan {
     pub start: Key,
     /// The Region's version, as far as the replica knows; 0 if it has no range yet.
     pub version: u64,
-    /// Without data, the replica knows no epoch with which to check an [`Expulsion`].
-    pub has_data: bool,
 }
 
 /// A replica that is missing from its Region's descriptor. PD's copy may be stale: a replica whose

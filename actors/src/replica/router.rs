@@ -36,6 +36,8 @@ pub struct RegionView {
     backing: ArcSwapOption<Backing>,
     support: Option<SharedSupport>,
     slot: Mutex<Option<Slot>>,
+    /// The replica leads, and cannot rest until a follower has received a snapshot.
+    pub owes_snapshot: AtomicBool,
     pub meter: Meter,
 }
 
@@ -329,7 +331,14 @@ impl Router {
     /// Returns the replicas that are awake, ordered by Region id.
     #[must_use]
     pub fn awake(&self) -> Vec<PeerHandle> {
-        self.index.lock().awake.iter().filter_map(|id| self.get(*id)).collect()
+        self.awake_after(RegionId(0), usize::MAX)
+    }
+
+    /// Returns the first `limit` replicas after `cursor` that are awake.
+    #[must_use]
+    pub fn awake_after(&self, cursor: RegionId, limit: usize) -> Vec<PeerHandle> {
+        let index = self.index.lock();
+        index.awake.range(cursor.next()..).filter_map(|id| self.get(*id)).take(limit).collect()
     }
 
     /// Returns all replicas, ordered by Region id. Not for anything periodic.

@@ -88,18 +88,39 @@ impl Serving {
             self.heard.told.insert(store);
         }
         let own = orphans.iter().filter(|orphan| orphan.peer.store == store);
-        let (merged, others): (Vec<_>, Vec<_>) = own.partition(|orphan| self.was_merged(orphan));
-        let merged = merged.into_iter().map(|orphan| orphan.region).collect();
-        let destroy = others.into_iter().filter_map(|it| self.expulsion(it, turn.now)).collect();
-        for orphan in orphans.iter().filter(|orphan| !orphan.has_data) {
-            self.request_report(orphan.region, turn);
+        // An orphan without data knows no epoch, so its route must be newer than its first mention.
+        let named = self.heard.orphans.get(&store);
+        let removed = self.find_removed(own, |orphan, reported| {
+            let named = named.and_then(|named| named.get(&(orphan.region, orphan.peer.id)));
+            named.is_some_and(|named| reported > *named)
+        });
+        for orphan in orphans {
+            if self.expulsion(orphan).is_some() {
+                self.request_report(orphan.region, turn);
+            }
         }
         self.note_orphans(store, orphans, turn.now);
         // A new PD leader cannot order the directory until the system Region has reported.
         let affects_replicas = known_directory != self.directory_version
             && self.routes.reported(SYSTEM_REGION).is_some();
         let directory = if affects_replicas { self.directory() } else { Vec::new() };
-        Ok(PdReply::StoreHeartbeat(StoreInstructions { create, destroy, directory, merged }))
+        Ok(PdReply::StoreHeartbeat(StoreInstructions { create, directory, ..removed }))
+    }
+
+    /// Returns those of `orphans` that were merged or are no longer members. `is_recent` says whether
+    /// a route that was reported at some time may be used against an orphan.
+    pub(super) fn find_removed<'a>(
+        &self,
+        orphans: impl Iterator<Item = &'a Orphan>,
+        is_recent: impl Fn(&Orphan, Moment) -> bool,
+    ) -> StoreInstructions {
+        let (merged, mut others): (Vec<_>, Vec<_>) = orphans.partition(|it| self.was_merged(it));
+        others.retain(|it| self.routes.reported(it.region).is_some_and(|at| is_recent(it, at)));
+        StoreInstructions {
+            merged: merged.into_iter().map(|orphan| orphan.region).collect(),
+            destroy: others.into_iter().filter_map(|orphan| self.expulsion(orphan)).collect(),
+            ..StoreInstructions::default()
+        }
     }
 
     /// Returns whether the orphan's Region has been absorbed. Only the history can tell for a
@@ -114,15 +135,10 @@ impl Serving {
 
     /// Returns an expulsion if the orphan is no longer a member: the Region's route omits it, and no
     /// operator could be adding it. The route may be stale, so the expulsion carries its epoch for
-    /// the orphan to check. A replica without data knows no epoch, so the route must then come from
-    /// a report received after the orphan was first reported.
-    fn expulsion(&self, orphan: &Orphan, now: Moment) -> Option<Expulsion> {
-        let Orphan { region, peer, has_data, .. } = *orphan;
-        let named = self.heard.orphans.get(&peer.store).and_then(|o| o.get(&(region, peer.id)));
-        let named = named.copied().unwrap_or(now);
-        let is_newer = self.routes.reported(region).is_some_and(|at| at > named || has_data);
+    /// the orphan to check.
+    fn expulsion(&self, &Orphan { region, peer, .. }: &Orphan) -> Option<Expulsion> {
         let shape = &self.routes.get(region)?.region;
-        let is_out = is_newer && shape.peer(peer.id).is_none() && !self.operators.is_busy(region);
+        let is_out = shape.peer(peer.id).is_none() && !self.operators.is_busy(region);
         is_out.then_some(Expulsion { region, peer, epoch: shape.epoch })
     }
 

@@ -171,6 +171,9 @@ impl Serving {
             PdRequest::StoreHeartbeat { store, stats, bootstrapped, orphans, directory } => {
                 self.on_store_heartbeat((store, stats, bootstrapped), &orphans, directory, turn)
             }
+            PdRequest::AuditReplicas { replicas } => {
+                Ok(PdReply::StoreHeartbeat(self.find_removed(replicas.iter(), |_, _| true)))
+            }
             PdRequest::RegionHeartbeat { reports } => self.on_region_heartbeat(reports, turn),
             PdRequest::RegionByKey { key } => {
                 Ok(PdReply::Routes(self.routes.by_key(&key).cloned().into_iter().collect()))

@@ -147,7 +147,7 @@ impl Serving {
                 return SplitOrder { cause, ..order.clone() };
             }
             Some(order)
-                if cause != SplitCause::Requested
+                if ![cause, order.cause].contains(&SplitCause::Requested)
                     && self.keep_together(&order.keys(), &parent.range.start) == order.keys() =>
             {
                 return order.clone();

@@ -8,7 +8,7 @@ use troupe_actors::replica::region_peer::core::{CoreOptions, Input};
 use troupe_actors::replica::support::core::TICKS;
 use troupe_types::command::RawChange;
 use troupe_types::key::raw_key;
-use troupe_types::request::AdminCommand;
+use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::support::PledgeNote;
 use troupe_types::{
     KeyRange, LogIndex, Merge, Peer, PeerId, Region, RegionEpoch, RegionId, StoreId, WriteCommand,
@@ -199,9 +199,23 @@ impl Group {
     pub fn until(&mut self, what: &str, limit: u64, is_so: impl Fn(&Self) -> bool) {
         let end = self.now + limit;
         while !is_so(self) {
-            assert!(self.now < end, "no progress: waited {limit} ms for {what}");
+            assert!(
+                self.now < end,
+                "no progress: waited {limit} ms for {what}\n{}",
+                self.describe()
+            );
             self.run(1);
         }
+    }
+
+    fn describe(&self) -> String {
+        let line = |store: &Store| {
+            let (me, applied, is_asleep) = (store.me.id, store.applied(), store.is_asleep());
+            let state = store.delegate().map(|it| (it.term, it.leader, it.region.peers.clone()));
+            format!("replica {me}, applied {applied}, asleep {is_asleep}: {state:?}\n")
+        };
+        let latest = self.sent.iter().rev().take(12).rev().map(|packet| format!("{packet:?}\n"));
+        self.stores.values().map(line).chain(latest).collect()
     }
 
     fn advance_to(&mut self, time: u64) {
@@ -260,6 +274,40 @@ impl Group {
         self.on(id, |store| {
             store.step(Input::AdminRequest { command, planned_for: None, waiter: () })
         });
+    }
+
+    /// Lets `leader` replace the replica on Store `id` by a new voter, with `pause` for each step.
+    /// Steps fail if the one before has not been applied by then.
+    pub fn replace_replica(&mut self, leader: u64, id: u64, pause: u64) {
+        let old = Peer::learner(self.store(id).me.id, StoreId(id));
+        // The id of a removed replica never returns.
+        if self.store(leader).engine.region.peer(old.id).is_some() {
+            self.change_member(leader, PeerChange::AddLearner(old), pause);
+            self.change_member(leader, PeerChange::Remove(old), pause);
+        }
+        self.restore_replica(leader, id, pause);
+    }
+
+    /// Gives Store `id` a new voter if `leader` has applied the removal of its replica.
+    pub fn restore_replica(&mut self, leader: u64, id: u64, pause: u64) {
+        let member = |group: &Self| group.store(leader).engine.region.peer_on(StoreId(id));
+        if member(self).is_none() {
+            let new = Peer::learner(PeerId(1000 + self.scheduled), StoreId(id));
+            self.change_member(leader, PeerChange::AddLearner(new), pause);
+        }
+        let Some(new) = member(self).filter(|it| it.id > self.store(id).me.id) else { return };
+        let snapshot = self.store(leader).engine.clone();
+        self.on(id, |store| store.replace(new, snapshot));
+        self.write(leader);
+        self.run(pause);
+        self.change_member(leader, PeerChange::AddVoter(Peer::voter(new.id, new.store)), pause);
+    }
+
+    fn change_member(&mut self, leader: u64, change: PeerChange, pause: u64) {
+        // The write keeps the leader awake. A slot forgets the pledges of former members.
+        self.write(leader);
+        self.admin(leader, AdminCommand::ChangePeers { changes: vec![change] });
+        self.run(pause);
     }
 
     /// From now on, loses the packets that `is_lost` selects and delivers the others promptly.

@@ -1,5 +1,5 @@
 //! Attacks a group with random faults, then heals it and expects it to fall asleep with a lease.
-use super::group::{Group, Network, SUPPORT};
+use super::group::{Group, Network, Packet, SUPPORT};
 use super::store::{Job, Load};
 use crate::sim::plan::one_of;
 use std::collections::BTreeMap;
@@ -11,6 +11,8 @@ use troupe_types::{Peer, PeerRole};
 
 /// The number of faults in a run.
 const FAULTS: u32 = 40;
+/// The number of cases in [`strike`].
+const KINDS: u64 = 24;
 
 /// Runs one seed. Panics on a stale read, or if the group does not recover.
 pub fn run(seed: u64) {
@@ -28,10 +30,15 @@ pub fn run(seed: u64) {
         });
         group.start(id);
     }
+    // Rare sequences are far more likely if each run has only some kinds of faults, and a favourite
+    // victim.
+    let kinds: Vec<_> = (0..one_of(rng, &[3, 5, 8, 40])).map(|_| rng.between(0, KINDS)).collect();
+    let (ids, victim) = (group.ids(), one_of(rng, &group.ids()));
     for _ in 0..FAULTS {
         let pause = one_of(rng, &[0, 3, 30, 300, 1200, 2500]);
         group.run(pause + rng.between(0, pause + 1));
-        strike(&mut group, rng);
+        let other = one_of(rng, &ids);
+        strike(&mut group, (one_of(rng, &kinds), one_of(rng, &[victim, victim, other])), rng);
     }
     heal(&mut group);
     group.until("the group to sleep with a lease", 60 * SUPPORT, Group::is_asleep);
@@ -39,11 +46,16 @@ pub fn run(seed: u64) {
 
 fn heal(group: &mut Group) {
     group.lose(|_| false);
-    group.disks = Box::new(|_, _| 1);
+    (group.disks, group.busy) = (Box::new(|_, _| 1), None);
     for id in group.ids() {
         if group.store(id).support_length.is_zero() || group.store(id).delegate().is_none() {
             restart(group, id, SUPPORT);
         }
+    }
+    group.run(10 * SUPPORT);
+    for id in group.ids() {
+        group.until("a leader", 60 * SUPPORT, |group| group.leaseholder().is_some());
+        group.restore_replica(group.leaseholder().unwrap(), id, 20);
     }
 }
 
@@ -52,14 +64,13 @@ fn restart(group: &mut Group, id: u64, support: u64) {
     group.start(id);
 }
 
-fn strike(group: &mut Group, rng: &mut dyn Rng) {
+fn strike(group: &mut Group, (kind, any): (u64, u64), rng: &mut dyn Rng) {
     let ids = group.ids();
-    let any = one_of(rng, &ids);
     let leader = group.leaseholder().unwrap_or(any);
-    match rng.between(0, 16) {
+    match kind {
         0..=3 => group.network = network(&ids, leader, rng),
         4 | 5 => group.lose(|_| false),
-        6 => group.disks = disks(any, rng),
+        6 | 21 => group.disks = disks(any, rng),
         7 => group.on(any, |store| store.crash(rng.between(0, 2) == 0)),
         8 | 9 => {
             let is_old = group.store(any).support_length.is_zero() && rng.between(0, 2) == 0;
@@ -82,6 +93,16 @@ fn strike(group: &mut Group, rng: &mut dyn Rng) {
         11 => group.write(one_of(rng, &[any, leader])),
         12 => group.admin(leader, AdminCommand::TransferLeader { to: group.store(any).me }),
         13 => swap_members(group, leader, rng),
+        14..=16 => {
+            // The leader keeps the support of one Store, and with it any lease that it wrongly has.
+            let supporter = one_of(rng, &[any, any, any, leader]);
+            let is_kept = move |it: &Packet| it.touches(supporter) && it.kind().is_none();
+            group.lose(move |it| it.touches(leader) && (supporter == leader || !is_kept(it)));
+        }
+        17 => group.lose(move |it| (it.from, it.to) == (leader, any) && it.kind().is_none()),
+        18 => group.lose(move |it| it.touches(leader) && it.touches(any) && it.kind().is_some()),
+        19 => group.busy = one_of(rng, &[Some(leader), Some(leader), None]),
+        20 if any != leader => group.replace_replica(leader, any, 10),
         _ => repeat_old_messages(group, rng),
     }
 }
@@ -113,7 +134,7 @@ fn network(ids: &[u64], leader: u64, rng: &mut dyn Rng) -> Network {
 fn disks(slow: u64, rng: &mut dyn Rng) -> Box<dyn FnMut(u64, Job) -> u64> {
     let (job, time) = (
         one_of(rng, &[Job::Persist, Job::SavePromises, Job::Apply]),
-        one_of(rng, &[1, 50, 900, 3000]),
+        one_of(rng, &[1, 50, 900, 3000, 9000]),
     );
     Box::new(move |store, it| if (store, it) == (slow, job) { time } else { 1 })
 }

@@ -18,7 +18,7 @@ use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::support::{PledgeNote, SupportAnswer, SupportRequest};
 use troupe_types::{
-    LogIndex, Moment, Peer, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, StoreId, Term, codec,
+    LogIndex, Moment, Peer, PeerId, RAFT_INIT_INDEX, RAFT_INIT_TERM, Region, StoreId, Term, codec,
 };
 
 /// Identifies a request for support: the requester's start, and the time of sending.
@@ -30,6 +30,7 @@ pub enum Load {
     /// A Raft message, or an empty one that only carries the note.
     Raft {
         from: Peer,
+        to: PeerId,
         note: PledgeNote,
         message: Box<Message>,
     },
@@ -55,9 +56,25 @@ pub enum Effect {
 
 /// The applied state.
 #[derive(Clone)]
-struct Engine {
-    region: Region,
+pub struct Engine {
+    pub region: Region,
     applied: (LogIndex, Term),
+    /// All applied entries. A new replica gets them too, so that it never has to send a snapshot.
+    entries: Vec<Entry>,
+}
+
+impl Engine {
+    /// Returns a log with the entries that have led to this state.
+    fn log(&self) -> Arc<MemoryRaftLog> {
+        let (log, (index, term)) = (MemoryRaftLog::new(), self.applied);
+        let hard_state =
+            HardState { term: term.get(), commit: index.get(), ..HardState::default() };
+        let (hard_state, reset_to) = (Some(hard_state), Some((RAFT_INIT_INDEX, RAFT_INIT_TERM)));
+        let write =
+            RegionLogWrite { entries: self.entries.clone(), hard_state, reset_to, pledge: None };
+        log.append(LogBatch { regions: vec![(self.region.id, write)] }).unwrap();
+        Arc::new(log)
+    }
 }
 
 /// Everything that a crash destroys.
@@ -70,6 +87,14 @@ struct Process {
     writes: VecDeque<(u64, RegionLogWrite)>,
     committed: VecDeque<Vec<Entry>>,
     saving: Option<Promises>,
+}
+
+impl Process {
+    fn new(support: SupportCore, shared: SharedSupport, core: Box<RegionCore<()>>) -> Self {
+        let (view, replica) = (RegionView::new(shared.clone()), Ok(core));
+        let (writes, committed) = Default::default();
+        Self { support, shared, view, replica, writes, committed, saving: None }
+    }
 }
 
 /// A Store and its replica of the Region.
@@ -86,7 +111,7 @@ pub struct Store {
     pub wakes: u64,
     log: Arc<MemoryRaftLog>,
     promises: Promises,
-    engine: Engine,
+    pub engine: Engine,
     flushed: Engine,
     process: Option<Process>,
     pub effects: Vec<Effect>,
@@ -96,13 +121,11 @@ impl Store {
     /// Creates a stopped Store whose replica `me` of `region` has never run.
     #[must_use]
     pub fn new(me: Peer, region: &Region, options: CoreOptions, support_length: Duration) -> Self {
-        let (log, start) = (Arc::new(MemoryRaftLog::new()), (RAFT_INIT_INDEX, RAFT_INIT_TERM));
-        let hard_state =
-            HardState { term: start.1.get(), commit: start.0.get(), ..HardState::default() };
-        let (hard_state, reset_to) = (Some(hard_state), Some(start));
-        let write = RegionLogWrite { hard_state, reset_to, ..RegionLogWrite::default() };
-        log.append(LogBatch { regions: vec![(region.id, write)] }).unwrap();
-        let engine = Engine { region: region.clone(), applied: start };
+        let engine = Engine {
+            region: region.clone(),
+            applied: (RAFT_INIT_INDEX, RAFT_INIT_TERM),
+            entries: Vec::new(),
+        };
         Self {
             me,
             options,
@@ -111,7 +134,7 @@ impl Store {
             now: Moment(0).after(Duration::from_secs(3600 * me.store.get())),
             starts: 0,
             wakes: 0,
-            log,
+            log: engine.log(),
             promises: Promises::new(),
             flushed: engine.clone(),
             engine,
@@ -131,15 +154,7 @@ impl Store {
         if let Some(term) = core.term_led_before_restart() {
             core.resume_lead(term);
         }
-        self.process = Some(Process {
-            support,
-            view: RegionView::new(shared.clone()),
-            shared,
-            replica: Ok(core),
-            writes: VecDeque::new(),
-            committed: VecDeque::new(),
-            saving: None,
-        });
+        self.process = Some(Process::new(support, shared, core));
         self.step(Input::SupportChanged);
     }
 
@@ -152,8 +167,19 @@ impl Store {
         }
     }
 
+    /// Replaces the replica by `me`, which begins with a snapshot. The Store's support goes on.
+    pub fn replace(&mut self, me: Peer, snapshot: Engine) {
+        (self.me, self.log) = (me, snapshot.log());
+        (self.flushed, self.engine) = (snapshot.clone(), snapshot);
+        if let Some(Process { support, shared, saving, .. }) = self.process.take() {
+            let core = self.recover(&shared);
+            self.process = Some(Process { saving, ..Process::new(support, shared, core) });
+            self.step(Input::SupportChanged);
+        }
+    }
+
     fn recover(&self, shared: &SharedSupport) -> Box<RegionCore<()>> {
-        let Engine { region, applied: (applied, applied_term) } = self.engine.clone();
+        let (region, (applied, applied_term)) = (self.engine.region.clone(), self.engine.applied);
         let found = self.log.state(region.id).unwrap().unwrap();
         let commit = found.hard_state.commit.max(applied.get());
         let state = DurableState {
@@ -202,6 +228,13 @@ impl Store {
         self.process.as_ref().is_some_and(|process| process.replica.is_err())
     }
 
+    /// Treats the replica as a child whose parent leads on this Store.
+    pub fn campaign_at_once(&mut self) {
+        if let Some(Process { replica: Ok(core), .. }) = &mut self.process {
+            core.campaign_at_once();
+        }
+    }
+
     /// Ticks the replica, unless it sleeps.
     pub fn tick(&mut self) {
         if !self.is_asleep() {
@@ -223,7 +256,8 @@ impl Store {
     pub fn receive(&mut self, sender: StoreId, load: Load) {
         let room = DiskRoom::PLENTY;
         match load {
-            Load::Raft { from, note, message } => {
+            Load::Raft { to, .. } if to != self.me.id => {}
+            Load::Raft { from, note, message, .. } => {
                 let epoch = self.engine.region.epoch;
                 self.step(Input::RaftReceived {
                     from,
@@ -244,12 +278,12 @@ impl Store {
         }
     }
 
-    /// Completes the oldest `job`.
+    /// Completes the oldest `job`, unless its replica has been replaced.
     pub fn finish(&mut self, job: Job) {
         let Some(process) = &mut self.process else { return };
         match job {
             Job::Persist => {
-                let (number, write) = process.writes.pop_front().unwrap();
+                let Some((number, write)) = process.writes.pop_front() else { return };
                 self.log
                     .append(LogBatch { regions: vec![(self.engine.region.id, write)] })
                     .unwrap();
@@ -260,7 +294,7 @@ impl Store {
                 self.step_support(support::Input::Saved(true));
             }
             Job::Apply => {
-                let entries = process.committed.pop_front().unwrap();
+                let Some(entries) = process.committed.pop_front() else { return };
                 let outcome = self.apply(entries);
                 self.step(Input::EntriesApplied(outcome));
             }
@@ -271,6 +305,7 @@ impl Store {
         let mut conf_changes = Vec::new();
         for entry in entries {
             self.engine.applied = (LogIndex(entry.index), Term(entry.term));
+            self.engine.entries.push(entry.clone());
             if entry.get_entry_type() == EntryType::EntryConfChangeV2 {
                 let change = ConfChangeV2::parse_from_bytes(&entry.data).unwrap();
                 let changes: Vec<_> = codec::decode(&change.context).unwrap_or_default();
@@ -321,20 +356,24 @@ impl Store {
         core.wake(slot.clone(), Delegate::clone(&view.delegate().unwrap()), view.backing());
         self.process.as_mut().unwrap().replica = Ok(core);
         self.wakes += 1;
-        self.step(Input::SupportChanged);
     }
 
     /// Wakes the replica if it sleeps, and hands it `input` as a batch of its own.
     pub fn step(&mut self, input: Input<()>) {
+        let has_slept = self.is_asleep();
         self.wake();
         let Some(process) = &mut self.process else { return };
         let Ok(core) = &mut process.replica else { unreachable!("it has just woken") };
         let (mut out, mut withdrawn) = (Vec::new(), None);
         core.set_support_view(&process.shared.load());
+        if has_slept {
+            core.step(self.now, Input::SupportChanged, &mut out);
+        }
         core.step(self.now, input, &mut out);
         core.step(self.now, Input::Flush, &mut out);
         let raft = |to: Peer, note, message| {
-            Effect::Send(to.store, Load::Raft { from: self.me, note, message: Box::new(message) })
+            let (from, message) = (self.me, Box::new(message));
+            Effect::Send(to.store, Load::Raft { from, to: to.id, note, message })
         };
         for output in out {
             match output {

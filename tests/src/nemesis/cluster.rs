@@ -4,11 +4,12 @@ use super::links::{Links, source_address};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpSocket;
 use tokio::time::Instant;
 use troupe_actors::replica::snapshot::core::RECEIVED;
 use troupe_actors::replica::snapshot::folders;
@@ -66,6 +67,7 @@ struct Node {
     log: PathBuf,
     data: PathBuf,
     http: SocketAddr,
+    _ports: [TcpSocket; 2],
     disk: FaultyDisk,
     life: Option<Child>,
 }
@@ -78,9 +80,13 @@ pub struct Cluster {
     pub links: Arc<Links>,
 }
 
-fn free_address() -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("listener has an address")
+/// Binds a free port without listening on it. The node can still listen there, but the kernel gives
+/// the port to no other socket, even while the node is down.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().expect("create a socket");
+    socket.set_reuseaddr(true).expect("share the port");
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+    socket
 }
 
 impl Cluster {
@@ -110,7 +116,8 @@ impl Cluster {
         let folder = self.plan.folder.join(format!("node-{}", number + 1));
         std::fs::create_dir_all(&folder).expect("create node directory");
         let folder = std::fs::canonicalize(folder).expect("resolve node directory");
-        let (http, grpc) = (free_address(), free_address());
+        let ports = [reserve_port(), reserve_port()];
+        let [http, grpc] = ports.each_ref().map(|port| port.local_addr().expect("its address"));
         let mut config = self.plan.config.clone();
         config.node.http_address = http.to_string();
         config.node.grpc_address = grpc.to_string();
@@ -133,6 +140,7 @@ impl Cluster {
             log: folder.join("log.txt"),
             data: folder.join("data"),
             http,
+            _ports: ports,
             disk: FaultyDisk::new(folder.join("disk")),
             life: None,
         }

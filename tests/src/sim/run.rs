@@ -1,7 +1,7 @@
 //! Runs one seed: creates a cluster, injects faults under load, heals them and checks the results.
 use super::checkers::linear;
 use super::checkers::logs::LogWatch;
-use super::checkers::order::{LeaderWatch, timestamps};
+use super::checkers::order::{Claim, LeaderWatch, timestamps};
 use super::checkers::ranges::Changes;
 use super::checkers::state::{differences, have_converged};
 use super::checkers::txn::book::{Counts, Verdict};
@@ -17,7 +17,7 @@ use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
 use futures::FutureExt;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
@@ -316,8 +316,7 @@ async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
 /// Checks that every key can be written and read through every node soon after the last fault.
 /// Waits for stale leaders to step down first, because writes that they accept may be lost.
 async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Clients>) {
-    let is_led = || std::future::ready(is_led(world));
-    world.until("one leader with a lease for each Region", LIVENESS, is_led).await;
+    check_leaders(world).await;
     check_catching_up(world, rage).await;
     let mut value = 900_000_000;
     for node in world.ids() {
@@ -353,14 +352,35 @@ async fn check_catching_up(world: &World, rage: &FaultInjector) {
     }
 }
 
+/// Checks that there is a moment at which each Region has one leader, and that leader has a lease.
+async fn check_leaders(world: &World) {
+    let start = Instant::now();
+    loop {
+        let unled = unled(world);
+        if unled.is_empty() {
+            return;
+        }
+        assert!(
+            start.elapsed() < LIVENESS,
+            "each Region has one leader with a lease: after {LIVENESS:?}, these do not: {unled:?}"
+        );
+        tokio::time::sleep(millis(20)).await;
+    }
+}
+
 /// Ignores merged Regions. A Store that missed the merge keeps its replica, without a leader, until
 /// the target's snapshot arrives. `check_replicas` checks that it is gone in the end.
-fn is_led(world: &World) -> bool {
-    let mut claims = world.claims();
-    claims.retain(|claim| !world.rows.watch().is_sealed(claim.region));
-    let led = claims.iter().filter(|claim| claim.leads);
-    let regions: BTreeSet<RegionId> = claims.iter().map(|claim| claim.region).collect();
-    led.clone().count() == regions.len() && led.clone().all(|claim| claim.has_lease)
+fn unled(world: &World) -> BTreeMap<RegionId, Vec<Claim>> {
+    let mut regions: BTreeMap<RegionId, Vec<Claim>> = BTreeMap::new();
+    for claim in world.claims() {
+        regions.entry(claim.region).or_default().push(claim);
+    }
+    regions.retain(|region, claims| {
+        let mut leaders = claims.iter().filter(|claim| claim.leads);
+        let is_led = leaders.next().is_some_and(|only| only.has_lease) && leaders.next().is_none();
+        !is_led && !world.rows.watch().is_sealed(*region)
+    });
+    regions
 }
 
 async fn until_answered(world: &World, clients: &Clients, (node, key): (NodeId, u32), op: Op) {

@@ -1,4 +1,5 @@
-//! Attacks the lease protocol (`docs/LEASES.md`). `LEASE_SEEDS=100000` runs a longer campaign.
+//! Attacks the lease protocol (`docs/LEASES.md`). `LEASE_SEEDS=100000` runs a longer campaign, and
+//! `LEASE_FIRST` chooses its first seed.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
 #[expect(dead_code, reason = "the tests of known bugs use the rest")]
 #[path = "../known_bugs/cluster.rs"]
@@ -16,7 +17,11 @@ use troupe_tests::leases::random;
 #[test]
 fn no_read_is_stale_and_the_group_recovers_under_random_faults() {
     let seeds = std::env::var("LEASE_SEEDS").map_or(2000, |seeds| seeds.parse().unwrap());
-    for seed in 1..=seeds {
-        assert!(std::panic::catch_unwind(|| random::run(seed)).is_ok(), "seed {seed} fails");
-    }
+    let first = std::env::var("LEASE_FIRST").map_or(1, |first| first.parse().unwrap());
+    let fails = |seed: &u64| std::panic::catch_unwind(|| random::run(*seed)).is_err();
+    assert_eq!(
+        (first..first + seeds).filter(fails).take(5).collect::<Vec<_>>(),
+        [0; 0],
+        "these seeds fail"
+    );
 }

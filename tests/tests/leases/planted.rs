@@ -33,7 +33,7 @@ fn random_faults_find_stale_reads() {
         LeaseReturns,
         VotedMeansLed,
         BothLeases,
-        PledgeUnasked,
+        WithdrawalNotSynced,
     ];
     let survives = |mutant: &Mutant| {
         let is_caught = |seed: &u64| {
@@ -51,9 +51,11 @@ fn scripts_find_the_others() {
     use Mutant::*;
     quiet_panics();
     let (stale, stuck, costly) = ("stale read", "no progress", "assertion");
-    let scripts: [(Mutant, fn(), &str); 19] = [
+    let scripts: [(Mutant, fn(), &str); 22] = [
         (WithdrawalNotSynced, a_withdrawal_that_a_crash_may_undo_frees_no_vote, stale),
         (PledgeOfOldTerm, a_late_pledge_of_an_earlier_term_does_not_count, stale),
+        (PledgeByStore, a_new_replica_does_not_inherit_the_pledge_of_its_predecessor, stale),
+        (PledgeUnasked, nobody_pledges_to_a_leader_with_a_timed_lease, stale),
         (NoSilence, a_restart_does_not_cut_a_timed_lease_short, stale),
         (ClockReadBefore, a_pause_during_a_read_ends_the_lease, stale),
         (PledgeEndsWithTerm, a_pledge_outlives_a_rise_of_the_term, stale),
@@ -67,6 +69,11 @@ fn scripts_find_the_others() {
         (NoReminder, a_follower_that_forgot_the_commit_index_asks_for_it, stuck),
         (HungDiskLeads, a_leader_with_a_stuck_disk_is_replaced, stuck),
         (DeafLeaderSupported, a_leader_that_hears_nothing_is_replaced, stuck),
+        (
+            LapsedLeaderSleeps,
+            a_leader_without_a_majority_frees_the_voter_that_it_still_reaches,
+            stuck,
+        ),
         (LaggardForgotten, a_follower_that_was_cut_off_catches_up, stuck),
         (WithdrawnEarly, one_cut_link_wakes_nobody, costly),
         (MissedAlone, one_cut_link_wakes_nobody, costly),

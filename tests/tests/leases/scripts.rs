@@ -1,12 +1,14 @@
 //! Fixed schedules: the interleavings that random faults rarely reach, and what each event may cost.
 //! A stale read fails any of them. Store 1 leads at first.
-use raft::eraftpb::MessageType::{self, MsgHup, MsgRequestPreVote, MsgRequestVote};
+use raft::eraftpb::MessageType::{
+    self, MsgAppendResponse, MsgHeartbeatResponse, MsgHup, MsgRequestPreVote, MsgRequestVote,
+};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use troupe_actors::runtime::env::Clock;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_tests::leases::group::{Group, Packet, SUPPORT};
-use troupe_tests::leases::store::{Job, Load};
+use troupe_tests::leases::store::{Job, Load, Store};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::support::PledgeNote;
 use troupe_types::{Moment, Peer, Term, UnixMillis};
@@ -80,6 +82,20 @@ pub fn a_late_release_of_an_earlier_term_frees_nobody() {
     assert_eq!(group.leaseholder(), Some(1));
 }
 
+/// Regression: a crash made the Store repeat a split whose child had already pledged.
+#[test]
+pub fn a_pledged_child_does_not_campaign_at_once() {
+    let mut group = Group::new((3, 0), TICK);
+    group.lose(|it| is_election(it.kind()) && (it.from != 1 || it.to == 2));
+    group.ids().into_iter().for_each(|id| group.start(id));
+    group.until("sleep", 5 * SUPPORT, Group::is_asleep);
+    cut_off_but_supported_by_two(&mut group);
+    group.start(2);
+    group.on(2, Store::campaign_at_once);
+    group.run(3 * SUPPORT);
+    assert_eq!(group.leaseholder(), Some(1));
+}
+
 #[test]
 pub fn a_pledge_outlives_a_rise_of_the_term() {
     let mut group = asleep((3, 0));
@@ -126,6 +142,34 @@ pub fn a_late_pledge_of_an_earlier_term_does_not_count() {
 }
 
 #[test]
+pub fn a_new_replica_does_not_inherit_the_pledge_of_its_predecessor() {
+    let mut group = asleep((3, 0));
+    let before = group.store(2).me.id;
+    // The new replica cannot pledge while its Store's support has expired.
+    group.lose(|it| (it.from, it.to) == (1, 2) && it.kind().is_none());
+    group.run(2 * SUPPORT);
+    group.replace_replica(1, 2, TICK);
+    assert!(group.store(2).me.id > before);
+    group.busy = Some(1);
+    group.lose(|it| it.touches(1) && (it.touches(3) || it.kind().is_some()));
+    until_replaced(&mut group, 3 * SUPPORT);
+}
+
+/// Regression: it rested without a lease, and so never released the voter that the others needed.
+#[test]
+pub fn a_leader_without_a_majority_frees_the_voter_that_it_still_reaches() {
+    let mut group = asleep((5, 0));
+    group.on(5, |store| store.crash(true));
+    group.lose(|it| it.touches(1) && !it.touches(2));
+    group.run(3 * SUPPORT);
+    for _ in 0..5 * SUPPORT / TICK {
+        group.write(3);
+        group.run(TICK);
+    }
+    until_replaced(&mut group, SUPPORT);
+}
+
+#[test]
 pub fn a_restart_does_not_cut_a_timed_lease_short() {
     let mut group = Group::new((3, 0), 100);
     group.lose(|it| it.from != 1 && is_election(it.kind()));
@@ -141,6 +185,56 @@ pub fn a_restart_does_not_cut_a_timed_lease_short() {
     group.start(2);
     repeat(&mut group, |it| (it.from, it.to) == (3, 2) && is_election(it.kind()));
     until_replaced(&mut group, 3 * SUPPORT);
+}
+
+#[test]
+pub fn nobody_pledges_to_a_leader_with_a_timed_lease() {
+    let mut group = Group::new((3, 0), 100);
+    // Store 1 gets support for a while, but never learns of it.
+    group.on(1, |store| store.support_length *= 3);
+    let is_answer = |it: &Packet| it.to == 1 && matches!(it.load, Load::Answer(..));
+    group.lose(move |it| is_answer(it) || it.from != 1 && is_election(it.kind()));
+    group.ids().into_iter().for_each(|id| group.start(id));
+    group.until("a timed lease", 3 * SUPPORT, |it| it.leaseholder() == Some(1));
+    group.lose(|it| {
+        it.to == 1 && !matches!(it.kind(), Some(MsgAppendResponse | MsgHeartbeatResponse))
+    });
+    group.run(8 * SUPPORT);
+    assert_eq!(group.leaseholder(), Some(1));
+}
+
+/// Returns a group that only Store 1 can lead, with an older build on Store 3.
+fn partly_upgraded() -> Group {
+    let mut group = Group::new((3, 0), TICK);
+    group.on(3, |store| store.support_length *= 0);
+    group.lose(|it| it.from != 1 && is_election(it.kind()));
+    group
+}
+
+/// Regression: the leader had switched to pledges, which the older build never gives.
+#[test]
+fn a_replica_on_an_older_build_counts_towards_a_lease() {
+    let mut group = partly_upgraded();
+    group.ids().into_iter().for_each(|id| group.start(id));
+    group.run(3 * SUPPORT);
+    group.on(2, |store| store.crash(false));
+    group.run(3 * SUPPORT);
+    assert_eq!(group.leaseholder(), Some(1));
+}
+
+/// Regression: such a leader had no lease for the rest of its term.
+#[test]
+fn a_leader_returns_to_a_timed_lease_when_it_learns_of_an_older_build() {
+    let mut group = partly_upgraded();
+    [1, 2].into_iter().for_each(|id| group.start(id));
+    group.until("a lease", 5 * SUPPORT, |it| it.leaseholder() == Some(1));
+    group.run(2 * SUPPORT);
+    let before = term(&group, 1);
+    group.start(3);
+    group.run(2 * SUPPORT);
+    group.on(2, |store| store.crash(false));
+    group.run(3 * SUPPORT);
+    assert_eq!((group.leaseholder(), term(&group, 1)), (Some(1), before.next()));
 }
 
 /// A clock that jumps by an hour each time it is read.

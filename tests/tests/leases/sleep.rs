@@ -1,11 +1,13 @@
 //! Sleeping Regions in a whole simulated cluster: what they cost, and what wakes them.
-use super::cluster::{Cluster, KEY, SECOND, in_cluster, millis, plan, sleep};
+use super::cluster::{Cluster, KEY, SECOND, change, in_cluster, millis, plan, sleep};
 use super::transactions::{key, prewrite};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use troupe_actors::replica::region_peer::core::sleep::{Sleeper, Slot};
+use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::FaultPoint;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::net::CallVerdict;
@@ -15,7 +17,9 @@ use troupe_types::pd::{OperatorRequest, PdRequest};
 use troupe_types::request::{Consistency, RegionBody, RegionReply};
 use troupe_types::txn::TxnCommand;
 use troupe_types::txn::gc::Coverage;
-use troupe_types::{Moment, NodeId, RegionError, RegionId, SYSTEM_REGION, StoreId, Timestamp};
+use troupe_types::{
+    KeyRange, Moment, NodeId, Region, RegionError, RegionId, SYSTEM_REGION, StoreId, Timestamp,
+};
 
 impl Cluster {
     /// Returns the data Regions whose replica on `node` is awake.
@@ -38,6 +42,19 @@ impl Cluster {
             Verdict::Deliver
         });
         count
+    }
+
+    fn awake_leaders(&self) -> usize {
+        let awake = |node| self.world.with_life(node, |life| life.store.router.awake());
+        let awake = self.world.up().into_iter().filter_map(awake).flatten();
+        awake.filter(|handle| handle.is_leader()).count()
+    }
+
+    async fn write_to(&self, node: NodeId, regions: impl Iterator<Item = Region>) {
+        let key = |region: Region| [&region.range.start[..], b"\0\0\0\0"].concat().into();
+        let changes: Vec<_> = regions.map(|region| (key(region), change(1))).collect();
+        let options = self.options(node, 60 * SECOND);
+        assert!(self.service(node).raw_write(changes, &options).await.failed.is_empty());
     }
 
     async fn read(&self, node: NodeId) -> u64 {
@@ -207,5 +224,79 @@ fn a_replica_that_crashes_as_it_wakes_restarts_alone() {
         cluster.put(leader, KEY, 3).await;
         assert_eq!(cluster.awake_on(leader), [region]);
         cluster.until("sleep", 10 * SECOND, || cluster.is_asleep()).await;
+    });
+}
+
+/// Regression: gateways asked only the stopped leader, so its followers never had doubts.
+#[test]
+fn a_leader_that_cannot_restart_is_replaced_when_a_client_needs_it() {
+    asleep(11, |cluster, region, leader| async move {
+        // The restart waits for the write to be applied.
+        cluster.world.with_node(leader, |node| node.holds.hold("apply"));
+        assert!(cluster.try_put(leader, (KEY, 2), SECOND).await.is_err());
+        cluster.world.with_node(leader, |node| node.planted.plan(FaultPoint::PeerTick, region, 1));
+        let others = cluster.others(leader);
+        let are_asleep = || others.iter().all(|node| cluster.awake_on(*node).is_empty());
+        cluster.until("the followers to sleep", 10 * SECOND, are_asleep).await;
+        assert_eq!(cluster.read(others[0]).await, 2);
+    });
+}
+
+/// Regression: such leaders kept their places in the wake queue for ten minutes.
+#[test]
+fn a_new_leader_owes_no_snapshot_once_the_old_one_has_caught_up() {
+    asleep(12, |cluster, region, leader| async move {
+        cluster.world.crash(leader, 0);
+        let next = cluster.wait_for_other_leader(region, leader).await;
+        cluster.until("sleep without it", 20 * SECOND, || cluster.is_asleep()).await;
+        let view = cluster.probe(next, region).view;
+        cluster.world.start(leader);
+        let follows = || {
+            let handle = cluster.world.with_life(leader, |life| life.store.router.get(region));
+            handle.flatten().is_some_and(|it| it.knows_leader() && !it.is_leader())
+        };
+        cluster.until("it to follow", 10 * SECOND, || follows() && cluster.is_asleep()).await;
+        assert!(!view.owes_snapshot.load(Ordering::Relaxed));
+    });
+}
+
+/// Regression: PD's requests for reports woke them all, and each stayed awake until its snapshot was
+/// sent.
+#[test]
+fn leaders_that_owe_a_snapshot_sleep_until_their_turn() {
+    let plan = Plan { regions: 900, log_keep_entries: 0, snapshot_transfer: SECOND, ..plan(14) };
+    in_cluster(plan, |cluster| async move {
+        let (world, returning) = (&cluster.world, NodeId(3));
+        let is_raw = |region: &Region| KeyRange::raw_space().contains(&region.range.start);
+        let raw = world.shapes().into_values().filter(is_raw);
+        world.crash(returning, 0);
+        cluster.write_to(NodeId(1), raw).await;
+        let is_behind = || world.left_behind().is_some_and(|behind| behind.len() >= 900);
+        world.until("the logs to be cut", 60 * SECOND, || after(SECOND, is_behind)).await;
+        world.start(returning);
+        sleep(10 * SECOND).await;
+        let (awake, behind) = (cluster.awake_leaders(), world.left_behind().unwrap().len());
+        eprintln!("{awake} {behind}");
+        let are_few = || cluster.awake_leaders() <= 2 * MAX_WAKING + 20;
+        world.until("most leaders to sleep", 10 * SECOND, || after(millis(200), are_few)).await;
+        assert!(world.left_behind().unwrap().len() > 2 * MAX_WAKING + 100);
+        let has_caught_up = || world.left_behind().is_some_and(|behind| behind.is_empty());
+        world.until("it to catch up", 900 * SECOND, || after(5 * SECOND, has_caught_up)).await;
+    });
+}
+
+/// Evaluates a costly condition after a pause.
+async fn after(pause: Duration, is_so: impl Fn() -> bool) -> bool {
+    sleep(pause).await;
+    is_so()
+}
+
+/// Regression: a replica stayed in memory for several ticks after each election.
+#[test]
+fn an_unused_replica_goes_back_to_sleep_without_a_tick() {
+    asleep(13, |cluster, region, leader| async move {
+        cluster.status(leader, region).await;
+        sleep(millis(1)).await;
+        assert!(cluster.is_asleep());
     });
 }

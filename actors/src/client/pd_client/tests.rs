@@ -80,6 +80,9 @@ impl Fake {
         if is_down {
             return Err(TransportError::Unreachable { why: "down".to_owned() });
         }
+        if matches!(request, PdRequest::AuditReplicas { .. }) {
+            return Err(TransportError::Refused { why: "an older build".to_owned() });
+        }
         let answer = self.answer(&address, &request);
         if breaks {
             return Err(TransportError::Broken { why: "scripted".to_owned() });
@@ -126,6 +129,17 @@ async fn follows_the_hint_and_remembers_the_leader() {
     let client = world.client();
     assert_eq!(ask(&client, PdRequest::Operators, 2000).await, Ok(PdReply::Done));
     assert_eq!(ask(&client, PdRequest::Operators, 2000).await, Ok(PdReply::Done));
+    assert_eq!(world.0.lock().unwrap().log, [HERE, FAR, FAR]);
+}
+
+#[actix::test]
+async fn an_audit_that_an_older_build_rejects_starts_no_search() {
+    let world = Fake::led_by(FAR);
+    let client = world.client();
+    let audit = PdRequest::AuditReplicas { replicas: Vec::new() };
+    assert!(ask(&client, PdRequest::Operators, 2000).await.is_ok());
+    assert!(ask(&client, audit, 200).await.is_err());
+    assert!(ask(&client, PdRequest::Operators, 2000).await.is_ok());
     assert_eq!(world.0.lock().unwrap().log, [HERE, FAR, FAR]);
 }
 

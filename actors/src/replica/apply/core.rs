@@ -1,6 +1,6 @@
 //! The pure core of Apply: batches tasks into rounds, schedules jobs and tracks fences.
 //!
-//! Tasks from all Regions share a round, and one round runs at a time. A job runs concurrently with
+//! Tasks from all Regions of a lane share a round, and one round runs at a time. A job runs beside
 //! the rounds and may take minutes. Work within a Region stays in order: a job starts only after
 //! the Region's earlier tasks have finished, and later tasks wait for the job.
 use std::collections::BTreeSet;

@@ -91,6 +91,8 @@ pub struct CheckerParts {
     pub apply: Arc<ApplyStats>,
     /// How often each Region is checked in the background; zero means never.
     pub interval: Duration,
+    /// The time between a leader's heartbeats.
+    pub heartbeat_interval: Duration,
 }
 
 /// What a Store needs to serve the requests of a check. Cheap to clone.

@@ -95,7 +95,9 @@ impl Check {
         index: LogIndex,
         safe_point: Timestamp,
     ) -> Result<Checksum, String> {
-        self.ask(peer, CheckRequest::Await { index }, STEP_TIMEOUT).await?;
+        // A follower may not learn of the commit until the next heartbeat.
+        let timeout = self.parts.heartbeat_interval + STEP_TIMEOUT;
+        self.ask(peer, CheckRequest::Await { index }, timeout).await?;
         let request = CheckRequest::Checksum { index, safe_point };
         match self.ask(peer, request, CHECKSUM_TIMEOUT).await? {
             CheckReply::Checksum(checksum) => Ok(checksum),

@@ -34,6 +34,10 @@ fn split_refusal(parent: &Region, children: &[Child]) -> Option<&'static str> {
         return Some("no split keys were given");
     };
     let ids: BTreeSet<_> = children.iter().map(|child| child.id).chain([parent.id]).collect();
+    let has_ids = |child: &Child| {
+        let valid: BTreeSet<_> = child.peers.iter().filter(|id| id.get() != 0).collect();
+        [valid.len(), child.peers.len()] == [parent.peers.len(); 2]
+    };
     if children.len() > MAX_SPLIT_KEYS {
         Some("too many split keys were given")
     } else if first.start <= parent.range.start || !parent.range.contains(&last.start) {
@@ -42,7 +46,7 @@ fn split_refusal(parent: &Region, children: &[Child]) -> Option<&'static str> {
         Some("the split keys are not in ascending order")
     } else if ids.len() <= children.len() {
         Some("every Region needs an id of its own")
-    } else if children.iter().any(|child| child.peers.len() != parent.peers.len()) {
+    } else if !children.iter().all(has_ids) {
         Some("a new Region needs one replica id for each of its parent's replicas")
     } else {
         None

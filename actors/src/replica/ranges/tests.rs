@@ -43,6 +43,10 @@ fn invalid_splits_are_refused() {
     }
     assert!(refusal(&region(1, ("b", "y"), 3), &split(&["g"])).is_some(), "the system Region");
     assert!(refusal(&region(20, ("b", "y"), 3), &split(&["g"])).is_some(), "the parent's id");
+    for peers in [[0, 1, 2], [1, 1, 2]] {
+        let child = Child { id: RegionId(20), start: "g".into(), peers: peers.map(PeerId).into() };
+        assert!(refusal(&parent, &RangeChange::Split { children: vec![child] }).is_some());
+    }
     parent.peers.pop();
     assert!(refusal(&parent, &split(&["g"])).is_some(), "too many replica ids");
 }

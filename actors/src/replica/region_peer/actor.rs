@@ -25,6 +25,7 @@ use raft::eraftpb;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use traces::EntryTraces;
 use troupe_storage::failure::RegionScope;
 use troupe_types::key::TXN_PREFIX;
@@ -346,6 +347,8 @@ impl ActorBehavior for RegionPeer {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
+        let owes_snapshot = self.core.owes_snapshot();
+        self.view.owes_snapshot.store(owes_snapshot, Ordering::Relaxed);
         self.reopen_lock_table();
         self.traces.end_flush();
         if self.hand_overs.is_idle()
@@ -353,6 +356,10 @@ impl ActorBehavior for RegionPeer {
             && cx.try_sleep()
         {
             self.parts.router.put_to_sleep(self.region, &self.view, slot);
+            if owes_snapshot {
+                self.view.owes_snapshot.store(false, Ordering::Relaxed);
+                let _ = self.parts.store.tell(StoreMessage::SnapshotPostponed(self.region));
+            }
         }
     }
 }

@@ -201,9 +201,10 @@ impl ActorBehavior for SnapshotActor {
     fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
         let (engine, folder) = (self.parts.engine.clone(), self.parts.folder.clone());
         let (mailbox, in_use) = (cx.mailbox(), self.in_use.clone());
+        let may_remove = self.core.has_old_folder(cx.now());
         self.parts.worker.run(Box::new(move || {
-            let listed =
-                scan_directories(engine.as_ref(), &folder, &in_use).unwrap_or_else(|error| {
+            let listed = scan_directories(engine.as_ref(), &folder, &in_use, may_remove)
+                .unwrap_or_else(|error| {
                     tracing::warn!(error, "cannot scan the snapshot directory");
                     Input::Listed { folders: Vec::new(), needed: BTreeSet::new() }
                 });
@@ -216,18 +217,15 @@ fn scan_directories(
     engine: &dyn KvEngine,
     parent: &Path,
     in_use: &FoldersInUse,
+    may_remove: bool,
 ) -> Result<Input, String> {
     // List the names first, so that a directory created in the meantime is never removed.
     let names = folders::list(parent).map_err(|error| error.to_string())?;
-    if names.is_empty() {
+    let folders = names.iter().map(|it| (it.clone(), folders::bytes(&parent.join(it)))).collect();
+    if !may_remove {
         // Finding out which directories are needed reads the state of every replica.
-        return Ok(Input::Listed { folders: Default::default(), needed: Default::default() });
+        return Ok(Input::Listed { folders, needed: names.into_iter().collect() });
     }
-    let with_bytes = |name: String| {
-        let bytes = folders::bytes(&parent.join(&name));
-        (name, bytes)
-    };
-    let folders = names.into_iter().map(with_bytes).collect();
     // Order matters: a directory is released only after no row refers to it.
     let mut needed = in_use.list();
     needed.extend(folders::needed(engine).map_err(|error| with_causes(&error))?);

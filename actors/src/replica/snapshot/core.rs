@@ -183,6 +183,18 @@ impl SnapshotCore {
         self.transfers.values().any(|transfer| transfer.folder == folder)
     }
 
+    fn retention(&self, folder: &str) -> Option<Duration> {
+        let SnapshotOptions { keep_generated, keep_received, .. } = self.options;
+        let kinds = [(GENERATED, keep_generated), (RECEIVED, keep_received)];
+        kinds.into_iter().find(|(prefix, _)| folder.starts_with(prefix)).map(|(_, keep)| keep)
+    }
+
+    /// Returns whether a directory has been unchanged for long enough to be removed.
+    #[must_use]
+    pub fn has_old_folder(&self, now: Moment) -> bool {
+        self.seen.iter().any(|(name, (_, since))| self.retention(name) <= Some(now.since(*since)))
+    }
+
     fn on_listed(
         &mut self,
         now: Moment,
@@ -192,13 +204,7 @@ impl SnapshotCore {
     ) {
         let before = std::mem::take(&mut self.seen);
         for (name, bytes) in folders {
-            let keep = if name.starts_with(GENERATED) {
-                self.options.keep_generated
-            } else if name.starts_with(RECEIVED) {
-                self.options.keep_received
-            } else {
-                continue;
-            };
+            let Some(keep) = self.retention(&name) else { continue };
             let same = before.get(&name).filter(|(earlier, _)| *earlier == bytes);
             let since = same.map_or(now, |(_, since)| *since);
             let is_old = now.since(since) >= keep;

@@ -199,7 +199,7 @@ impl SplitChecker {
             Output::Publish(region, figures) => self.with_meter(region, |it| it.publish(figures)),
             Output::Report(region) => {
                 if let Some(report) = self.parts.router.get(region).and_then(|it| it.report()) {
-                    self.parts.reports.cast(StoreMessage::RegionReported(Box::new(report)));
+                    self.parts.reports.cast(StoreMessage::SleeperReported(Box::new(report)));
                 }
             }
             Output::Survey(region, range) => {

@@ -2,7 +2,7 @@
 //! in a whole Store.
 use super::core::{
     Activity, BUSY_TICKS, FIRST_SURVEY_GAP, FIRST_SURVEYS_AT_ONCE, Figures, Input, MAX_SURVEY_AGE,
-    Output, Sample, SplitCore, Written,
+    Output, REGIONS_PER_STEP, Sample, SplitCore, Written,
 };
 use super::{Meter, SplitOptions};
 use std::collections::BTreeMap;

@@ -35,9 +35,13 @@ use troupe_types::{LogIndex, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGIO
 /// PD handles a call in one piece, on the thread that also renews support.
 const REPORTS_PER_CALL: usize = 512;
 
+/// Requests wait behind the ticks of one turn, so thousands of replicas are not ticked at once.
+const TICKS_PER_TURN: usize = 256;
+
 const TIMETABLE: u64 = 1;
 const STOPPING: u64 = 2;
 const WAKE: u64 = 3;
+const CUT: u64 = 4;
 /// Interval at which a stopping Store checks on its leader transfers.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -77,6 +81,10 @@ pub struct Store {
     wakes: WakeQueue,
     /// The last Region whose sleeping replica PD was asked about.
     audited: RegionId,
+    /// Replicas that PD is asked about ahead of their turn.
+    suspects: BTreeSet<RegionId>,
+    /// The last Region that the current round of ticks has reached.
+    ticked: RegionId,
     /// Replicas that a split gave their state while they were starting. They must start again.
     created_late: BTreeSet<RegionId>,
     /// While PD is being sent the reports of all leaders, the last Region that has been queued.
@@ -91,6 +99,8 @@ pub struct Store {
     truncating: bool,
     /// The replicas that fell asleep before the current flush, and whose logs are cut after it.
     uncut: BTreeSet<RegionId>,
+    /// Logs still to be truncated after the last flush, each with the index to truncate to.
+    cuts: Vec<(RegionId, LogIndex)>,
     space: (u64, u64),
     /// Since when each replica without a leader has had none.
     leaderless: BTreeMap<RegionId, Moment>,
@@ -125,6 +135,8 @@ impl Store {
             absorbed: BTreeSet::new(),
             wakes: WakeQueue::default(),
             audited: RegionId(0),
+            suspects: BTreeSet::new(),
+            ticked: RegionId(0),
             created_late: BTreeSet::new(),
             reported_through: None,
             bootstrapped,
@@ -135,6 +147,7 @@ impl Store {
             has_new_reports: false,
             truncating: false,
             uncut: BTreeSet::new(),
+            cuts: Vec::new(),
             space: (0, 0),
             leaderless: BTreeMap::new(),
             stopping: None,
@@ -169,14 +182,22 @@ impl Store {
 
     fn tick(&mut self, cx: &mut Cx<'_, Self>) {
         let now = cx.now();
-        let before = std::mem::take(&mut self.leaderless);
-        for handle in self.parts.router.awake() {
+        let page = self.parts.router.awake_after(self.ticked, TICKS_PER_TURN);
+        for handle in &page {
             let _ = handle.mailbox.tell(PeerMessage::PeerTick);
-            if !handle.knows_leader() {
-                let since = before.get(&handle.region).copied().unwrap_or(now);
-                self.leaderless.insert(handle.region, since);
+            if handle.knows_leader() {
+                self.leaderless.remove(&handle.region);
+            } else {
+                self.leaderless.entry(handle.region).or_insert(now);
             }
         }
+        self.ticked = page.get(TICKS_PER_TURN - 1).map_or(RegionId(0), |last| last.region);
+        if let Some(timetable) = self.timetable.as_mut().filter(|_| self.ticked != RegionId(0)) {
+            // The interval counts from the last turn, so that no replica's ticks come too close.
+            return timetable.make_due(Chore::Tick, now);
+        }
+        let router = &self.parts.router;
+        self.leaderless.retain(|id, _| router.get(*id).is_some_and(|it| !it.view.is_asleep()));
         self.early.expire(now, self.parts.options.core.election_timeout());
         self.advance_merges();
         self.measure_reports();
@@ -217,7 +238,7 @@ impl Store {
     }
 
     fn cut_logs(&mut self) {
-        if self.truncating {
+        if self.truncating || !self.cuts.is_empty() {
             return;
         }
         self.truncating = true;
@@ -237,11 +258,16 @@ impl Store {
     fn purge_log(&self) {
         let (log, router) = (self.parts.log.clone(), self.parts.router.clone());
         self.on_disk("the Store's chores", move || {
-            for (region, _) in chores::unless_full(log.purge()).unwrap_or_default() {
-                tracing::debug!(%region, "old entries are pinning Raft log files");
-                if let Some(handle) = router.get(region) {
-                    let _ = handle.mailbox.tell(PeerMessage::LogIsLarge);
-                }
+            let large = chores::unless_full(log.purge()).unwrap_or_default();
+            // The message wakes a sleeper. Those over the limit are listed again by the next purge.
+            let mut places = MAX_WAKING;
+            for handle in large.into_iter().filter_map(|(region, _)| router.get(region)) {
+                let Some(left) = places.checked_sub(handle.view.is_asleep().into()) else {
+                    continue;
+                };
+                places = left;
+                tracing::debug!(region = %handle.region, "old entries are pinning Raft log files");
+                let _ = handle.mailbox.tell(PeerMessage::LogIsLarge);
             }
         });
     }
@@ -316,6 +342,7 @@ impl Store {
         &mut self,
         indexes: Option<Vec<(RegionId, LogIndex)>>,
         absorbed: BTreeSet<RegionId>,
+        cx: &mut Cx<'_, Self>,
     ) {
         self.truncating = false;
         let Some(indexes) = indexes else { return self.absorbed.extend(absorbed) };
@@ -326,11 +353,9 @@ impl Store {
         if self.parts.space.room() != Room::Enough {
             self.collector.request();
         }
-        let is_nearly_full = self.parts.space.is_nearly_full();
         self.uncut.clear();
-        for (region, durable) in indexes {
-            self.cut_log(region, durable, is_nearly_full);
-        }
+        self.cuts = indexes;
+        self.cut_some_logs(cx);
     }
 
     fn on_disk_measured(&mut self, space: (u64, u64), cx: &mut Cx<'_, Self>) {
@@ -348,9 +373,7 @@ impl Store {
     fn stop(&mut self, within: Duration, reply: ReplyTo<()>, cx: &mut Cx<'_, Self>) {
         let until = cx.now().after(within);
         let (reply, hand_overs) = (Some(reply), LeaderTransfers::default());
-        let all = self.parts.router.list().into_iter().map(|(_, handle)| handle);
-        let asleep = all.filter(|it| it.view.is_asleep() && shared_lead(it).is_some()).collect();
-        self.stopping = Some(Stopping { until, reply, hand_overs, asleep });
+        self.stopping = Some(Stopping { until, reply, hand_overs, asleep: Vec::new() });
         self.hand_over(cx);
     }
 
@@ -358,6 +381,12 @@ impl Store {
         let Some(stopping) = &mut self.stopping else { return };
         let is_late = cx.now() >= stopping.until;
         let mut handles = self.parts.router.awake();
+        if stopping.asleep.is_empty() {
+            // Another stopping Store may have handed over Regions that have fallen asleep since.
+            let all = self.parts.router.list().into_iter().map(|(_, handle)| handle);
+            let asleep = all.filter(|it| it.view.is_asleep() && shared_lead(it).is_some());
+            stopping.asleep.extend(asleep.filter(|it| !stopping.hand_overs.has_chosen(it.region)));
+        }
         let places = MAX_WAKING.saturating_sub(handles.iter().filter_map(shared_lead).count());
         let woken = stopping.asleep.drain(stopping.asleep.len().saturating_sub(places)..);
         handles.extend(woken.filter(|handle| handle.view.is_asleep()));
@@ -484,6 +513,7 @@ impl ActorBehavior for Store {
                 self.reports.insert(report.region.id, *report);
                 self.has_new_reports = true;
             }
+            StoreMessage::SleeperReported(it) => drop(self.reports.insert(it.region.id, *it)),
             StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),
             StoreMessage::PeerStarting { region, replica } => {
                 self.starting.insert(region, replica);
@@ -497,11 +527,12 @@ impl ActorBehavior for Store {
             StoreMessage::PeerStarted(region) => self.on_peer_started(region),
             StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
             StoreMessage::SupportChanged => self.on_support_changed(cx),
+            StoreMessage::SnapshotPostponed(region) => self.on_snapshot_postponed(region, cx),
             StoreMessage::ReportAll => {
                 (self.reported_through, self.has_new_reports) = (Some(RegionId(0)), true);
             }
             StoreMessage::LogsDurable { indexes, absorbed } => {
-                self.on_logs_durable(indexes, absorbed)
+                self.on_logs_durable(indexes, absorbed, cx)
             }
             StoreMessage::DiskMeasured { space } => self.on_disk_measured(space, cx),
             StoreMessage::RegionsMeasured { reports } => self.send_reports(reports, cx),
@@ -528,6 +559,7 @@ impl ActorBehavior for Store {
         match token {
             STOPPING => return self.hand_over(cx),
             WAKE => return self.wake_sleepers(cx),
+            CUT => return self.cut_some_logs(cx),
             _ => {}
         }
         let now = cx.now();

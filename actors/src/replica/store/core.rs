@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_storage::region_state::ReplicaState;
 use troupe_types::raft_message::RaftEnvelope;
-use troupe_types::{Moment, PeerId, RegionId, SYSTEM_REGION, Term, codec};
+use troupe_types::{Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term, codec};
 
 /// A periodic task of a Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,6 +112,8 @@ pub struct Known {
     pub is_start_held: bool,
     /// The Raft log has committed entries of the Region.
     pub has_commits: bool,
+    /// The Store has yet to create the cluster's initial Regions.
+    pub awaits_bootstrap: bool,
 }
 
 /// How to handle the first message for a replica.
@@ -129,8 +131,11 @@ pub enum Unrouted {
 /// Decides how to handle a message that may create a replica.
 #[must_use]
 pub fn unrouted(known: &Known, envelope: &RaftEnvelope) -> Unrouted {
+    let is_initial = envelope.epoch == RegionEpoch::INITIAL && envelope.region != SYSTEM_REGION;
     match &known.row {
         _ if envelope.is_tombstone => Unrouted::Drop,
+        // PD is about to send the initial Regions. An empty replica of one would need a snapshot.
+        _ if is_initial && known.awaits_bootstrap => Unrouted::Wait,
         // Peer ids only increase: an older replica was either destroyed here or never here.
         Some(row) if row.has_ended(envelope.to.id) => Unrouted::Drop,
         Some(row) if row.range().is_some() => Unrouted::Wait,
@@ -220,6 +225,12 @@ pub struct LeaderTransfers {
 }
 
 impl LeaderTransfers {
+    /// Returns whether a transfer of `region` has been requested.
+    #[must_use]
+    pub fn has_chosen(&self, region: RegionId) -> bool {
+        self.told.contains_key(&region)
+    }
+
     /// Returns the Regions to transfer out of `led`, the locally led Regions and their terms.
     pub fn choose(&mut self, led: &[(RegionId, Term)], with_system_region: bool) -> Vec<RegionId> {
         let mut chosen = Vec::new();

@@ -19,8 +19,11 @@ pub enum StoreMessage {
     UnroutedRaft(Box<RaftEnvelope>),
     /// Inbox → Store: a snapshot for one of the Store's replicas. Raft retries if it is dropped.
     SnapshotArrived(Box<OutgoingSnapshot>),
-    /// RegionPeer, SplitChecker → Store: a report to forward to PD. Best effort; repeated by the sender.
+    /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
     RegionReported(Box<RegionReport>),
+    /// SplitChecker → Store: a sleeping leader's report, to forward to PD with the next tick. Best
+    /// effort.
+    SleeperReported(Box<RegionReport>),
     /// RegionPeer → Store: the replica has left its group, and its data is durably removed.
     PeerDestroyed(RegionId),
     /// Supervisor → Store: a replica is starting and may have to wait for an installation or for its
@@ -52,6 +55,9 @@ pub enum StoreMessage {
     RangesChanged(Vec<MapChange>),
     /// Support → Store: a Store has lost or regained support, so replicas may have to wake.
     SupportChanged,
+    /// RegionPeer → Store: the leader has fallen asleep although it owes a snapshot, and must be
+    /// woken in turn.
+    SnapshotPostponed(RegionId),
     /// PD → Store: send the reports of all leaders, because PD has a new leader. Idempotent.
     ReportAll,
     /// Worker → Store: the engine was flushed, unless the disk is full.
@@ -75,6 +81,7 @@ impl Message for StoreMessage {
             Self::UnroutedRaft(_) => ("UnroutedRaft", Droppable),
             Self::SnapshotArrived(_) => ("SnapshotArrived", Droppable),
             Self::RegionReported(_) => ("RegionReported", Droppable),
+            Self::SleeperReported(_) => ("SleeperReported", Droppable),
             Self::PeerDestroyed(_) => ("PeerDestroyed", Must),
             Self::PeerStarting { .. } => ("PeerStarting", Must),
             Self::PeerEnded { .. } => ("PeerEnded", Must),
@@ -84,6 +91,7 @@ impl Message for StoreMessage {
             Self::PeerStarted(_) => ("PeerStarted", Must),
             Self::RangesChanged(_) => ("RangesChanged", Must),
             Self::SupportChanged => ("SupportChanged", Must),
+            Self::SnapshotPostponed(_) => ("SnapshotPostponed", Must),
             Self::ReportAll => ("ReportAll", Ask),
             Self::LogsDurable { .. } => ("LogsDurable", Must),
             Self::DiskMeasured { .. } => ("Measured", Must),

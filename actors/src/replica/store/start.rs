@@ -346,6 +346,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         pd: setup.pd.clone(),
         apply: figures.clone(),
         interval: options.check_interval,
+        heartbeat_interval: options.core.heartbeat_interval(),
     };
     let checker = consistency::start(checker, entry.id);
     let support_view = SharedSupport::default();

@@ -199,9 +199,10 @@ fn a_message_for_an_unknown_replica_creates_it_unless_it_was_here_before() {
         (removed.clone(), 105, Unrouted::Create),
         (Known { has_commits: true, ..removed }, 105, Unrouted::Create),
         (merged, 105, Unrouted::Drop),
+        (Known { awaits_bootstrap: true, ..Known::default() }, 104, Unrouted::Wait),
         // The parent has yet to apply the split, or has just applied it.
         (Known { is_start_held: true, ..Known::default() }, 104, Unrouted::Wait),
-        (Known { is_start_held: true, has_commits: true, row: None }, 104, Unrouted::Wait),
+        (Known { is_start_held: true, has_commits: true, ..Known::default() }, 104, Unrouted::Wait),
         (row(ReplicaState::Normal { peer: PeerId(101), region: shape() }), 101, Unrouted::Wait),
         // A crash undid the split, and the parent is gone.
         (Known { has_commits: true, ..Known::default() }, 104, Unrouted::Remove),

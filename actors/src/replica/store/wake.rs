@@ -8,12 +8,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::{Moment, RegionId};
 
-/// Maximum number of woken replicas that have not found their leader yet.
+/// Maximum number of woken replicas that have not found their leader yet. As many leaders may be
+/// awake for their followers.
 pub const MAX_WAKING: usize = 256;
 
-/// How long a leader that wakes for a follower keeps its place, for each other Store that may be
-/// doing the same. A Store that returns then gets them at the same rate in a cluster of any size.
+/// How long a leader that was woken for a follower holds its place, per other Store. The rate at
+/// which a returning Store's replicas wake then does not depend on the size of the cluster.
 const CATCH_UP: Duration = Duration::from_millis(100);
+
+/// Maximum time that a leader holds its place while its follower waits for a snapshot.
+pub const LONGEST_CATCH_UP: Duration = Duration::from_secs(600);
 
 /// The most time that counts between two turns. Longer gaps show that the node is overloaded, and
 /// waking more replicas because the others are slow would make them slower still.
@@ -26,10 +30,18 @@ pub struct WakeQueue {
     cursor: Option<RegionId>,
     /// Support has changed since the search began, so another must follow.
     is_outdated: bool,
-    waiting: BTreeSet<(WakeReason, Reverse<Moment>, RegionId)>,
-    waking: Vec<(RegionId, WakeReason, Moment)>,
+    elections: Lane,
+    /// Leaders woken for a lagging follower. Catching up can take hours and must not delay elections.
+    catch_ups: Lane,
     /// The last turn, if it left replicas waiting.
     last_turn: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    waiting: BTreeSet<(WakeReason, Reverse<Moment>, RegionId)>,
+    /// The replicas that have a place, and since when.
+    waking: Vec<(RegionId, Moment)>,
 }
 
 impl WakeQueue {
@@ -53,47 +65,63 @@ impl WakeQueue {
 
     /// Queues a replica. For the same alarm, the most recently used one goes first.
     pub fn add(&mut self, region: RegionId, alarm: WakeReason, last_used: Moment) {
-        self.waiting.insert((alarm, Reverse(last_used), region));
+        let is_catch_up = alarm == WakeReason::Follower;
+        let lane = if is_catch_up { &mut self.catch_ups } else { &mut self.elections };
+        lane.waiting.insert((alarm, Reverse(last_used), region));
     }
 
-    /// Frees the places of the replicas that are done, or have had `patience` to get there.
+    /// Frees the places of the replicas that have a leader, or have had `patience` to find one, and
+    /// of the leaders that have had their turn and owe no snapshot.
     pub fn settle(
         &mut self,
         now: Moment,
         (patience, neighbours): (Duration, usize),
-        is_done: impl Fn(RegionId) -> bool,
+        has_leader: impl Fn(RegionId) -> bool,
+        owes_snapshot: impl Fn(RegionId) -> bool,
     ) {
         let catch_up =
             CATCH_UP * u32::try_from(neighbours).unwrap_or(u32::MAX).saturating_sub(1).max(1);
         let delay = self.last_turn.take().map(|last| now.since(last).saturating_sub(LONGEST_TURN));
-        for (_, _, since) in &mut self.waking {
+        for (_, since) in self.elections.waking.iter_mut().chain(&mut self.catch_ups.waking) {
             *since = since.after(delay.unwrap_or_default());
         }
-        self.waking.retain(|(region, alarm, since)| match alarm {
-            WakeReason::Follower => now.since(*since) < catch_up,
-            _ => now.since(*since) < patience && !is_done(*region),
+        let elections = &mut self.elections.waking;
+        elections.retain(|(region, since)| now.since(*since) < patience && !has_leader(*region));
+        self.catch_ups.waking.retain(|(region, since)| {
+            let held = now.since(*since);
+            held < catch_up || held < LONGEST_CATCH_UP && owes_snapshot(*region)
         });
     }
 
     /// Offers waiting replicas to `wake`, which returns whether they had to, until all places are
-    /// taken or `limit` have been offered.
+    /// taken or `limit` of each kind have been offered.
     pub fn admit(&mut self, now: Moment, limit: usize, mut wake: impl FnMut(RegionId) -> bool) {
-        for _ in 0..limit {
-            if self.waking.len() == MAX_WAKING {
-                self.last_turn = Some(now).filter(|_| !self.waiting.is_empty());
-                return;
+        for lane in [&mut self.elections, &mut self.catch_ups] {
+            for _ in 0..limit {
+                if lane.waking.len() == MAX_WAKING {
+                    break;
+                }
+                let Some((_, _, region)) = lane.waiting.pop_first() else { break };
+                if wake(region) {
+                    lane.waking.push((region, now));
+                }
             }
-            let Some((alarm, _, region)) = self.waiting.pop_first() else { return };
-            if wake(region) {
-                self.waking.push((region, alarm, now));
+            if !lane.waiting.is_empty() {
+                self.last_turn = Some(now);
             }
         }
+    }
+
+    /// Returns whether more replicas may have to wake to find a leader.
+    #[must_use]
+    pub fn is_electing(&self) -> bool {
+        self.is_outdated || self.cursor.is_some() || !self.elections.waiting.is_empty()
     }
 
     /// Returns whether more replicas may have to wake.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.is_outdated || self.cursor.is_some() || !self.waiting.is_empty()
+        self.is_electing() || !self.catch_ups.waiting.is_empty()
     }
 }
 

@@ -267,6 +267,35 @@ fn a_hot_actor_yields_to_others_on_its_arbiter() {
     });
 }
 
+/// An actor that all others send to.
+struct Shared(Seen);
+
+impl ActorBehavior for Shared {
+    const KIND: &'static str = "shared";
+    const IS_SHARED: bool = true;
+    type Message = ProbeMessage;
+
+    fn on(&mut self, _message: ProbeMessage, _cx: &mut Cx<'_, Self>) {
+        self.0.note("handled");
+    }
+}
+
+/// Regression: with thousands of replicas awake, the log writer fell ever further behind.
+#[test]
+fn a_shared_actor_with_a_long_queue_gets_longer_turns() {
+    let cells = CellOptions { yield_after_messages: 8, ..CellOptions::default() };
+    run_with(cells, |env| async move {
+        let seen = Seen::default();
+        let shared = start_essential(&env, ActorId(0), "shared".into(), |_| Shared(seen.clone()));
+        (0..10_000).for_each(|_| assert!(shared.tell(Say("x")).is_ok()));
+        while !seen.has("handled") {
+            tokio::task::yield_now().await;
+        }
+        let done = seen.take().len();
+        assert!((1000..10_000).contains(&done), "{done} messages in the first turn");
+    });
+}
+
 #[test]
 fn a_timer_fires_on_time_with_its_token() {
     run(|env| async move {

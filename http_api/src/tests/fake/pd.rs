@@ -66,6 +66,7 @@ impl Fake {
             | PdRequest::Register { .. }
             | PdRequest::AllocateIds { .. }
             | PdRequest::StoreHeartbeat { .. }
+            | PdRequest::AuditReplicas { .. }
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),

@@ -151,7 +151,6 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
                     peer,
                     start: data.range.start.clone(),
                     version: 1,
-                    has_data: false,
                 })
                 .to_vec(),
             directory: 0,
@@ -165,6 +164,21 @@ fn an_orphan_is_destroyed_only_after_a_newer_report_without_it() {
     let (region, peer) = orphan;
     let expulsion = Expulsion { region, peer, epoch: data.epoch };
     assert_eq!(destroyed, [vec![], vec![expulsion.clone()], vec![expulsion]]);
+}
+
+#[test]
+fn an_audit_finds_a_removed_replica_without_a_new_report() {
+    let mut pd = Bench::first(9, 4);
+    for id in 2..=4 {
+        pd.join(id);
+    }
+    let data = region(2, KeyRange::raw_space(), &[1, 2, 3]);
+    pd.ask(PdRequest::RegionHeartbeat { reports: vec![report(&data, 1)] }).unwrap();
+    let (region, peer) = (data.id, Peer::voter(PeerId(77), StoreId(4)));
+    let orphan = |peer| Orphan { region, peer, start: data.range.start.clone(), version: 1 };
+    let request = PdRequest::AuditReplicas { replicas: [peer, data.peers[1]].map(orphan).into() };
+    let Ok(PdReply::StoreHeartbeat(told)) = pd.ask(request) else { panic!("audit") };
+    assert_eq!(told.destroy, [Expulsion { region, peer, epoch: data.epoch }]);
 }
 
 /// Returns the directory sent to Store 1 when it already has version `directory`.

@@ -189,7 +189,7 @@ fn orphans_of_an_absorbed_region_are_confirmed() {
     let orphan = |world: &mut World, id| {
         let Region { range, epoch, peers, .. } = world.group(id).region.clone();
         let peer = *peers.iter().find(|peer| peer.store == StoreId(3)).unwrap();
-        Orphan { region: id, peer, start: range.start, version: epoch.version, has_data: true }
+        Orphan { region: id, peer, start: range.start, version: epoch.version }
     };
     let merged = |world: &mut World, orphan: &Orphan| {
         let (store, stats, orphans) = (StoreId(3), StoreStats::default(), vec![orphan.clone()]);

@@ -148,6 +148,20 @@ fn a_split_that_times_out_has_failed_only_if_it_was_never_sent() {
     }
 }
 
+/// Regression: the automatic split repeated the failed order, and pinned its key.
+#[test]
+fn a_requested_split_that_has_failed_does_not_happen_later() {
+    let mut world = World::new();
+    let parent = world.at("");
+    world.pd.ask(split(parent, &["g"], Requested)).unwrap();
+    (0..61).for_each(|_| world.pd.tick(true));
+    assert_eq!(world.latest().state, OperatorState::TimedOut);
+    world.pd.ask(split(parent, &["p"], BY_SIZE)).unwrap();
+    world.run(3);
+    assert_eq!((world.at("g"), world.pins()), (parent, keys(&[])));
+    assert_ne!(world.at("p"), parent);
+}
+
 #[test]
 fn requested_splits_are_limited_and_do_not_hold_up_automatic_ones() {
     let mut world = World::new();

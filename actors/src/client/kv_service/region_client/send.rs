@@ -68,6 +68,9 @@ struct ReplicaPicker {
     /// The Region that the other fields refer to.
     region: RegionId,
     hint: Option<Peer>,
+    /// The replica that has just rejected the route. If PD still names it as the leader, it may have
+    /// stopped, and its followers notice that only when they get a request.
+    rejected_by: Option<Peer>,
     /// Number of replicas tried so far.
     tried: usize,
 }
@@ -79,7 +82,9 @@ impl ReplicaPicker {
         }
         let peers = &route.region.peers;
         let rotated = || peers.get(self.tried % peers.len().max(1)).copied();
-        self.hint.take().or(route.leader).or_else(rotated)
+        let rejected_by = self.rejected_by.take();
+        let leader = route.leader.filter(|leader| Some(*leader) != rejected_by);
+        self.hint.take().or(leader).or_else(rotated)
     }
 }
 
@@ -172,6 +177,7 @@ impl RegionClient {
             }
             RetryAction::RefreshRoute => {
                 self.forget_route(region.id, region.epoch);
+                picker.rejected_by = Some(peer);
                 picker.tried += 1;
             }
             RetryAction::BackOff { .. } | RetryAction::Fail(_) => {}

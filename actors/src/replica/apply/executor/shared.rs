@@ -70,3 +70,6 @@ impl Executor {
         part
     }
 }
+
+#[cfg(test)]
+mod tests;

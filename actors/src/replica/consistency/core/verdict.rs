@@ -1,7 +1,8 @@
 //! Decides what checksums prove. A replica is blamed only if a majority of the voters contradicts it
 //! in two comparisons, neither of which garbage collection can have disturbed.
+use crate::replica::support::core::is_quorum;
 use troupe_types::check::{CheckOutcome, CheckReport, Checksum, Finding};
-use troupe_types::{LogIndex, Peer, PeerId, PeerRole, RegionId};
+use troupe_types::{LogIndex, Peer, PeerId, RegionId};
 
 /// Maximum number of comparisons in one check.
 pub const MAX_COMPARISONS: u32 = 4;
@@ -27,14 +28,9 @@ impl Comparison {
         self.sums.iter().filter_map(|(_, sum)| sum.as_ref().ok().copied())
     }
 
-    /// Returns whether the replicas with `checksum` are a quorum. During a membership change, that
-    /// takes a majority of both the old and the new voters.
+    /// Returns whether the replicas with `checksum` are a quorum.
     fn is_majority(&self, checksum: Checksum) -> bool {
-        [PeerRole::DemotingVoter, PeerRole::IncomingVoter].into_iter().all(|half| {
-            let voters = self.sums.iter();
-            let voters = voters.filter(|(peer, _)| [PeerRole::Voter, half].contains(&peer.role));
-            voters.clone().filter(|(_, sum)| *sum == Ok(checksum)).count() * 2 > voters.count()
-        })
+        is_quorum(self.sums.iter().map(|(peer, sum)| (peer.role, *sum == Ok(checksum))))
     }
 
     fn judge(self) -> CheckReport {

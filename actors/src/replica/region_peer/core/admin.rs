@@ -4,7 +4,7 @@ use super::{Output, RegionCore};
 use std::time::Duration;
 use troupe_types::range_change::RangeChange;
 use troupe_types::request::{AdminCommand, PeerChange, RegionReply};
-use troupe_types::{Merge, Moment, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
+use troupe_types::{Merge, Peer, PeerId, PeerRole, RegionEpoch, RegionError};
 
 /// How long a stopping node takes, at most, to transfer its leaders and exit.
 const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(10);
@@ -149,8 +149,7 @@ impl<W> RegionCore<W> {
     fn hand_over(&mut self, to: Peer, out: &mut Vec<Output<W>>) {
         let keeps_lease = [planted!(TransferKeepsLease), planted!(LeaseReturns)].contains(&true);
         if !keeps_lease {
-            self.lease.forfeit();
-            out.push(Output::Lease(Moment(0)));
+            self.forfeit_lease(out);
         }
         self.send_to_next_leader(to.id);
         self.node.transfer_leader(to.id.get());

@@ -17,7 +17,7 @@ use super::storage::entry_bytes;
 use super::{Output, RegionCore};
 use raft::eraftpb::{Message, MessageType};
 use troupe_types::error::UnknownReason;
-use troupe_types::{Moment, PeerId, RegionError};
+use troupe_types::{PeerId, RegionError};
 
 /// Number of leaderless election timeouts after which a halted replica regains normal priority.
 /// Needed because raft-rs compares priorities even if the candidate's log is newer but shorter.
@@ -34,8 +34,7 @@ impl<W> RegionCore<W> {
     pub(super) fn halt(&mut self, out: &mut Vec<Output<W>>) {
         self.halted = true;
         self.set_priority();
-        self.lease.forfeit();
-        out.push(Output::Lease(Moment(0)));
+        self.forfeit_lease(out);
         self.refuse_reads(&self.region_halted(), out);
         self.fail_all_proposals(UnknownReason::ActorCrashed, out);
         self.step_aside(false, out);

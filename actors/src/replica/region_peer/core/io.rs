@@ -152,6 +152,9 @@ pub enum Input<W> {
     /// TxnScheduler → RegionPeer: a command was refused because this replica does not lead. Best
     /// effort; the client retries.
     LeaderSought,
+    /// Store → RegionPeer: the leader has a place in the wake queue, and stays awake for snapshots
+    /// that it owes.
+    TurnGiven { until: Moment },
     /// End of a batch.
     Flush,
 }
@@ -185,6 +188,7 @@ impl<W> Input<W> {
             | Self::StateCreated
             | Self::SupportChanged
             | Self::LeaderSought
+            | Self::TurnGiven { .. }
             | Self::Flush => None,
         }
     }

@@ -352,6 +352,7 @@ impl<W> RegionCore<W> {
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::NeighboursSeen(neighbours) => self.on_neighbours(&neighbours, out),
             Input::SupportChanged | Input::LeaderSought => self.follow_support(out),
+            Input::TurnGiven { until } => self.rest.turn_ends = until,
             Input::Flush => self.on_flush(out),
         }
         self.spread_elections();
@@ -359,9 +360,6 @@ impl<W> RegionCore<W> {
 
     /// Records that the replica is in use. A client that turns to a follower may have found no leader.
     fn note_use(&mut self, input: &Input<W>) {
-        if !matches!(input, Input::Flush) {
-            self.rest.is_undisturbed = matches!(input, Input::PeerTick);
-        }
         match input {
             Input::ProposeWrite { .. } | Input::ReadIndexQuery { .. } | Input::LeaderSought => {
                 self.rest.last_used = self.now;
@@ -426,6 +424,7 @@ impl<W> RegionCore<W> {
             Some(target) => self.resend_timeout_now(target),
             None if self.lease.is_forfeited() => self.end_term(),
             None if self.must_step_down() => self.step_aside(false, out),
+            None if self.needs_timed_lease() => self.forfeit_lease(out),
             None => self.renew_idle_lease(),
         }
     }

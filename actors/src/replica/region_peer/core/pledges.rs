@@ -66,6 +66,14 @@ impl<W> RegionCore<W> {
         self.pledged.current.filter(|it| it.leader.id != self.me.id && !is_outdated(it))
     }
 
+    /// Returns the epoch of the pledge that this leader has collected from `peer`.
+    pub(super) fn pledge_of(&self, peer: Peer) -> Option<SupportEpoch> {
+        let collected = self.lease.collected.as_ref()?;
+        let by_store =
+            || collected.get(&PeerId(peer.store.get())).filter(|_| planted!(PledgeByStore));
+        collected.get(&peer.id).or_else(by_store).copied()
+    }
+
     /// Returns what `message`, which is about to be sent, says about pledges.
     pub fn note_for(&self, message: &Message) -> PledgeNote {
         let given = self.binding_pledge().filter(|pledge| {
@@ -118,6 +126,9 @@ impl<W> RegionCore<W> {
                 if let Some(collected) = &mut self.lease.collected {
                     let known = collected.entry(from.id).or_default();
                     *known = epoch.max(*known);
+                    if planted!(PledgeByStore) {
+                        collected.insert(PeerId(from.store.get()), epoch);
+                    }
                 }
             }
             PledgeNote::Released(term) => {
@@ -266,18 +277,31 @@ impl<W> RegionCore<W> {
         self.ask_for_pledges_if_supported();
     }
 
-    /// Switches to a lease by support once a majority of Stores gives it. A follower whose pledge
-    /// ends forgets its leader, which the timed lease does not allow, so there is no way back.
+    /// Switches to a lease by support once a majority of Stores gives it and none runs an older
+    /// build. A replica on such a Store never pledges, but may be needed for a majority.
     pub(super) fn ask_for_pledges_if_supported(&mut self) -> bool {
         let supports =
             |store| store == self.me.store || self.support.granted_by(store, self.now).is_some();
         let switches = self.lease.collected.is_none()
             && self.support.is_on()
+            && !self.support.has_outdated(&self.region().peers)
             && is_quorum(self.region().peers.iter().map(|peer| (peer.role, supports(peer.store))));
         if switches {
             self.lease.collected = Some(Collected::new());
         }
         switches
+    }
+
+    /// Returns whether this leader collects pledges although a member cannot give one. A follower whose
+    /// pledge ends forgets its leader, which the timed lease does not allow, so that takes a new term.
+    pub(super) fn needs_timed_lease(&self) -> bool {
+        self.lease.collected.is_some() && self.support.has_outdated(&self.region().peers)
+    }
+
+    /// Gives up the lease for the rest of the term.
+    pub(super) fn forfeit_lease(&mut self, out: &mut Vec<Output<W>>) {
+        self.lease.forfeit();
+        out.push(Output::Lease(Moment(0)));
     }
 
     /// Publishes the pledges that readers may rely on, if they have changed.
@@ -286,11 +310,10 @@ impl<W> RegionCore<W> {
         let is_changing = self.steps.pending.is_some() && !planted!(LeaseKeptInSplit)
             || planted!(LeaseReturns) && self.node.raft.lead_transferee.is_some();
         let has_lease = may_serve && self.is_leader() && !self.lease.is_forfeited() && !is_changing;
-        let Some(collected) = self.lease.collected.as_ref().filter(|_| has_lease) else {
+        if !has_lease || self.lease.collected.is_none() {
             return out.extend(self.lease.backing.take().map(|_| Output::Lease(Moment(0))));
-        };
-        let peers = self.node.store().region().peers.iter();
-        let members = peers.map(|peer| (*peer, collected.get(&peer.id).copied()));
+        }
+        let members = self.region().peers.iter().map(|peer| (*peer, self.pledge_of(*peer)));
         let is_same = |it: &Arc<Backing>| {
             members.clone().eq(it.members.iter().copied())
                 || planted!(LeaseOutlivesMembers) && self.support.upholds(it, self.now)

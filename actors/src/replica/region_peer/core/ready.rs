@@ -58,10 +58,11 @@ impl<W> RegionCore<W> {
         self.publish(out);
         self.publish_backing(out);
         self.report(out);
+        self.rest_if_unused(out);
         self.evict_entries();
     }
 
-    fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {
+    pub(super) fn drain_ready(&mut self, out: &mut Vec<Output<W>>) {
         self.on_role(out);
         while self.node.has_ready() {
             self.on_ready(out);

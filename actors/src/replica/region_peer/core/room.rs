@@ -21,6 +21,7 @@
 //! reports it and PD replaces the replica. In Regions without new values it receives every delete.
 //! While catching up it gets one message at a time, since each response may report less free space.
 use super::RegionCore;
+use crate::replica::support::core::is_quorum;
 use raft::eraftpb::Message;
 use raft::{Progress, ProgressState};
 use std::collections::BTreeMap;
@@ -191,9 +192,8 @@ impl<W> RegionCore<W> {
 
     /// Returns whether this leader and the replicas that satisfy `counts` form a quorum.
     pub(super) fn is_majority(&self, counts: impl Fn(PeerId) -> bool) -> bool {
-        let peers = self.region().peers.iter().map(|peer| peer.id);
-        let counted = peers.filter(|id| *id == self.me.id || counts(*id));
-        self.node.raft.prs().has_quorum(&counted.map(PeerId::get).collect())
+        let peers = self.region().peers.iter();
+        is_quorum(peers.map(|peer| (peer.role, peer.id == self.me.id || counts(peer.id))))
     }
 }
 

@@ -6,7 +6,7 @@
 //! follower does not expect heartbeats.
 use super::heard::LastContact;
 use super::lease::Lease;
-use super::{Delegate, RegionCore};
+use super::{Delegate, Output, RegionCore};
 use crate::replica::support::core::{Backing, SupportView, is_quorum};
 use raft::StateRole;
 use std::sync::Arc;
@@ -134,10 +134,10 @@ pub(super) struct Rest {
     /// On a follower: the leader's latest message said that it rests, and whether every replica
     /// has every entry.
     leader_rests: Option<bool>,
-    /// The last tick found nothing to do.
+    /// There was nothing to do at the last check.
     is_resting: bool,
-    /// That tick was also the last input.
-    pub(super) is_undisturbed: bool,
+    /// On a leader: until when it has a place in its Store's wake queue.
+    pub(super) turn_ends: Moment,
 }
 
 impl Rest {
@@ -173,10 +173,6 @@ impl<W> RegionCore<W> {
         self.region().peers.iter().filter(|peer| peer.id != self.me.id)
     }
 
-    fn pledge_of(&self, peer: PeerId) -> Option<SupportEpoch> {
-        self.lease.collected.as_ref()?.get(&peer).copied()
-    }
-
     fn has_all_entries(&self, peer: PeerId) -> bool {
         self.matched_by(peer) == self.node.raft.raft_log.last_index() && !self.is_peer_halted(peer)
     }
@@ -195,10 +191,24 @@ impl<W> RegionCore<W> {
     }
 
     fn no_follower_needs_leader(&self, is_current: impl Fn(PeerId) -> bool) -> bool {
-        let needs = |it: &Peer| {
-            self.support.needs_leader(it.store, is_current(it.id), self.pledge_of(it.id))
-        };
-        !self.others().any(needs)
+        let needs =
+            |it: &Peer| self.support.needs_leader(it.store, is_current(it.id), self.pledge_of(*it));
+        !self.others().filter(|it| !self.is_postponed(it.id)).any(needs)
+    }
+
+    /// Returns whether `peer` needs a snapshot that must wait for this leader's turn. Without one, an
+    /// unused leader sleeps, or all that a returning Store has woken would stay in memory for hours.
+    fn is_postponed(&self, peer: PeerId) -> bool {
+        self.snapshots.is_backing_off(self.now)
+            && self.now >= self.rest.turn_ends
+            && self.is_unused()
+            && self.needs_snapshot(peer)
+    }
+
+    /// Returns whether this replica leads, and a follower on a usable Store needs a snapshot.
+    pub fn owes_snapshot(&self) -> bool {
+        let is_owed = |it: &Peer| self.support.is_usable(it.store) && self.needs_snapshot(it.id);
+        self.is_leader() && self.others().any(is_owed)
     }
 
     pub(super) fn request_for_pledges(&self) -> PledgeNote {
@@ -218,7 +228,8 @@ impl<W> RegionCore<W> {
     pub(super) fn rest_as_leader(&mut self) -> bool {
         let is_settled = self.now.since(self.rest.last_used) >= self.options.heartbeat_interval()
             && self.is_quiet()
-            && self.lease.backing.is_some()
+            // Without a lease it must keep ticking, or it would never step down and free its voters.
+            && (self.is_backed() || planted!(LapsedLeaderSleeps) && self.lease.backing.is_some())
             && !self.must_step_down()
             && self.no_follower_needs_leader(|peer| self.has_all_entries(peer));
         if !is_settled {
@@ -273,13 +284,27 @@ impl<W> RegionCore<W> {
         }
     }
 
+    fn is_unused(&self) -> bool {
+        self.now.since(self.rest.last_used) >= self.options.sleep_after
+    }
+
+    /// Moves an unused replica towards rest after a flush. If it waited for ticks, all the replicas
+    /// that a failover wakes within a few seconds would be in memory at once.
+    pub(super) fn rest_if_unused(&mut self, out: &mut Vec<Output<W>>) {
+        if !self.is_unused() || !self.is_quiet() {
+            return;
+        }
+        if self.is_leader() {
+            self.rest_as_leader();
+            self.drain_ready(out);
+        } else {
+            self.rest_as_follower();
+        }
+    }
+
     /// Returns the replica's slot if it may sleep now. Call after a flush.
     pub fn slot(&mut self) -> Option<Slot> {
-        let is_idle = self.rest.is_resting
-            && self.rest.is_undisturbed
-            && self.now.since(self.rest.last_used) >= self.options.sleep_after
-            && !self.destroyed;
-        if !is_idle || !self.is_quiet() {
+        if !self.rest.is_resting || !self.is_unused() || self.destroyed || !self.is_quiet() {
             return None;
         }
         let role = match self.binding_pledge() {
@@ -303,18 +328,19 @@ impl<W> RegionCore<W> {
             self.node.store().term_at(through).ok()
         };
         let slot = Slot { role, last_used: self.rest.last_used, cut: term.map(|it| (through, it)) };
-        // The view may have changed since the tick.
-        slot.alarm(self.published.as_ref()?, self.me.store, &self.support).is_none().then_some(slot)
+        let alarm = slot.alarm(self.published.as_ref()?, self.me.store, &self.support);
+        let can_wait = self.is_leader() && self.no_follower_needs_leader(|it| self.is_current(it));
+        (alarm.is_none() || can_wait).then_some(slot)
     }
 
-    fn follower(&self, Peer { id, store, .. }: Peer) -> Follower {
+    fn follower(&self, peer @ Peer { id, store, .. }: Peer) -> Follower {
         let (down, pending, _) = &self.reported_trouble;
         Follower {
             id,
             store,
             matched: self.matched_by(id),
             heard_at: self.heard.get(&id).map_or(self.started, |heard| heard.at),
-            pledged: self.pledge_of(id),
+            pledged: self.pledge_of(peer),
             is_current: self.is_current(id),
             is_down: down.contains(&id),
             is_pending: pending.contains(&id),

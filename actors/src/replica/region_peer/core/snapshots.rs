@@ -97,6 +97,8 @@ pub(super) struct Snapshots<W> {
     bytes: u64,
     /// The local disk had too little space to generate the last snapshot.
     pub(super) lacks_room: bool,
+    /// The last request was turned down, usually because others were ahead of it.
+    was_refused: bool,
     catching_up: BTreeMap<PeerId, Receiver>,
     /// Replicas whose last snapshot was not delivered despite minutes of retries.
     pub(super) undelivered: BTreeSet<PeerId>,
@@ -114,6 +116,7 @@ impl<W> Default for Snapshots<W> {
             next: NextSnapshot::default(),
             bytes: 0,
             lacks_room: false,
+            was_refused: false,
             catching_up: BTreeMap::new(),
             undelivered: BTreeSet::new(),
             incoming: Vec::new(),
@@ -129,6 +132,12 @@ impl<W> Snapshots<W> {
             && self.catching_up.is_empty()
             && self.incoming.is_empty()
             && self.installing.is_none()
+    }
+
+    /// Returns whether a request was turned down, and it is too early to repeat it.
+    pub(super) fn is_backing_off(&self, now: Moment) -> bool {
+        self.was_refused
+            && matches!(self.next, NextSnapshot::Idle { not_before } if now < not_before)
     }
 
     /// Handles a change in a replica's snapshot capacity from `before` to `now` bytes. Cancels the
@@ -230,6 +239,7 @@ impl<W> RegionCore<W> {
         // The files of a snapshot in flight may be what is using the space.
         let sends = self.snapshots.catching_up.values().any(|receiver| receiver.sending.is_some());
         self.snapshots.lacks_room = self.is_leader() && !sends && made == Err(NoSnapshot::NoRoom);
+        self.snapshots.was_refused = made == Err(NoSnapshot::NotNow);
         let (manifest, folder) = match made {
             Ok(files) => files,
             Err(why) => {

@@ -19,7 +19,7 @@ pub use load::Sample;
 
 use load::Busy;
 use queue::{Priority, Queue};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use troupe_storage::engine::{RangeSize, Survey};
 use troupe_types::range_change::{MAX_SPLIT_KEYS, RegionLoad, SplitCause};
@@ -39,11 +39,14 @@ const REST_FACTOR: u32 = 3;
 const SPACING_FACTOR: u32 = 16;
 /// After a restart, this many Regions get their first survey at once, and the others one per gap.
 pub const FIRST_SURVEYS_AT_ONCE: u32 = 4096;
-pub const FIRST_SURVEY_GAP: Duration = Duration::from_millis(50);
+pub const FIRST_SURVEY_GAP: Duration = Duration::from_millis(200);
 /// The weight of the past in the reported load, where a tick weighs as much as it lasts.
 const LOAD_MEMORY_MILLIS: u64 = 2000;
 /// Number of requests to sample per tick from a busy Region.
 pub const SAMPLES_PER_TICK: u64 = 48;
+
+/// Number of Regions whose activity is handled in one step, so that other actors get their turn.
+pub const REGIONS_PER_STEP: usize = 512;
 
 /// The limits above which a Region is split.
 #[derive(Clone, Copy, Debug)]
@@ -83,12 +86,14 @@ impl SplitOptions {
             (Some(a), Some(b)) => by_an_eighth(a.bytes, b.bytes) || by_an_eighth(a.keys, b.keys),
             (a, b) => a != b,
         };
+        sizes_differ || self.loads_differ_much(a.load, b.load)
+    }
+
+    fn loads_differ_much(&self, a: RegionLoad, b: RegionLoad) -> bool {
         // Low rates fluctuate a lot, and PD treats all below a tenth of the limit as idle.
         let margin = |limit: u64, most: u64| if limit == 0 { most } else { most.min(limit / 50) };
         let twofold = |a: u64, b: u64, margin: u64| a.max(b) > 2 * a.min(b) + margin;
-        let (a, b) = (a.load, b.load);
-        sizes_differ
-            || twofold(a.reads + a.writes, b.reads + b.writes, margin(self.requests, 60))
+        twofold(a.reads + a.writes, b.reads + b.writes, margin(self.requests, 60))
             || twofold(a.bytes, b.bytes, margin(self.traffic, 600 << 10))
     }
 
@@ -246,6 +251,8 @@ pub struct SplitCore {
     queue: Queue,
     /// Regions that the next tick must visit even if they had no requests.
     active: BTreeSet<RegionId>,
+    /// Activity not handled yet, with the interval over which it was measured.
+    unhandled: VecDeque<(RegionId, Activity, Duration)>,
     /// Regions that garbage collection will shrink noticeably.
     with_garbage: BTreeSet<RegionId>,
     worker: Worker,
@@ -263,6 +270,7 @@ impl SplitCore {
             regions: BTreeMap::new(),
             queue: Queue::default(),
             active: BTreeSet::new(),
+            unhandled: VecDeque::new(),
             with_garbage: BTreeSet::new(),
             worker: Worker::IdleFrom(now),
             last_tick: now,
@@ -298,7 +306,7 @@ impl SplitCore {
                 }
                 out.push(Output::WakeAfter(rest));
             }
-            Input::Wake => {}
+            Input::Wake => self.handle_activity(now, REGIONS_PER_STEP, out),
         }
         self.start_survey(now, out);
     }
@@ -400,14 +408,22 @@ impl SplitCore {
         mut activities: BTreeMap<RegionId, Activity>,
         out: &mut Vec<Output>,
     ) {
+        self.handle_activity(now, usize::MAX, out);
         let elapsed = now.since(std::mem::replace(&mut self.last_tick, now));
         for region in std::mem::take(&mut self.active) {
             activities.entry(region).or_default();
         }
-        for (region, activity) in activities {
+        self.unhandled = activities.into_iter().map(|(id, it)| (id, it, elapsed)).collect();
+        self.handle_activity(now, REGIONS_PER_STEP, out);
+    }
+
+    fn handle_activity(&mut self, now: Moment, regions: usize, out: &mut Vec<Output>) {
+        for _ in 0..regions {
+            let Some((region, activity, elapsed)) = self.unhandled.pop_front() else { return };
             self.note_writes(now, region, activity.written);
             self.note_load(now, region, (activity, elapsed), out);
         }
+        out.push(Output::WakeAfter(Duration::ZERO));
     }
 
     fn note_writes(&mut self, now: Moment, region: RegionId, more: Written) {
@@ -449,6 +465,10 @@ impl SplitCore {
         average.reads = decayed(average.reads, load.reads, millis);
         average.writes = decayed(average.writes, load.writes, millis);
         average.bytes = decayed(average.bytes, load.bytes, millis);
+        // One request must not keep its Region active for as long as the average takes to decay.
+        if load == RegionLoad::default() && !self.options.loads_differ_much(*average, load) {
+            *average = load;
+        }
         led.publish(region, &self.options, out);
         if self.options.is_busy(load) && region != SYSTEM_REGION {
             let every = ((reads + writes) / SAMPLES_PER_TICK).max(1);

@@ -107,6 +107,24 @@ fn occasional_requests_cause_no_reports() {
     assert_eq!(rig.reports, 0);
 }
 
+/// Regression: each tick visited every Region that had been read in the last 25 ticks.
+#[test]
+fn scattered_reads_are_handled_in_steps_and_soon_forgotten() {
+    let mut rig = Rig::leading(REGION, Survey::default());
+    let regions = (10..10 + 2 * REGIONS_PER_STEP as u64).map(RegionId);
+    regions.clone().for_each(|region| rig.step(Input::Led(region, KeyRange::raw_space())));
+    let mut visits = |input| {
+        rig.now = rig.now.after(TICK / 3);
+        rig.outputs(input).iter().filter(|it| matches!(it, Output::Publish(..))).count()
+    };
+    let read = Activity { reads: 1, read_bytes: 1000, ..Activity::default() };
+    let reads = regions.map(|region| (region, read.clone())).collect();
+    for (activity, expected) in [(reads, 1), (BTreeMap::new(), 1), (BTreeMap::new(), 0)] {
+        let steps = [Input::Tick(activity), Input::Wake, Input::Wake].map(&mut visits);
+        assert_eq!(steps, [expected, expected, 0].map(|pages| pages * REGIONS_PER_STEP));
+    }
+}
+
 #[test]
 fn keys_are_sampled_only_while_the_region_is_busy() {
     let sampled = |rates: &[u64], requests| {

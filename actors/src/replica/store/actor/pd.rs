@@ -2,7 +2,6 @@
 use super::Store;
 use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
-use crate::replica::ranges::Phase;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::store::core::{Chore, one_call};
 use crate::runtime::cell::{Cx, ReplyTo};
@@ -20,7 +19,7 @@ use troupe_types::{Moment, Peer, PeerId, Region, RegionEpoch, RegionId, TraceTag
 /// Minimum timeout for a call to PD.
 const PD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Number of replicas that each heartbeat may ask PD about because they sleep.
+/// Number of replicas that are audited with each heartbeat.
 const AUDITED_PER_HEARTBEAT: usize = 64;
 
 impl Store {
@@ -41,18 +40,14 @@ impl Store {
 
     /// Returns the replicas that may have been removed or merged without knowing it: those that have long had
     /// no leader, and those that cannot apply entries or receive messages.
-    /// A sleeping replica would not notice either, so a few of them take their turn as well.
-    fn orphans(&mut self, now: Moment) -> Vec<Orphan> {
+    fn orphans(&self, now: Moment) -> Vec<Orphan> {
         let (store, patience) = (self.parts.ident.store, self.parts.options.orphan_after);
-        let page = self.parts.router.page_after(self.audited, AUDITED_PER_HEARTBEAT);
-        self.audited = page.get(AUDITED_PER_HEARTBEAT - 1).map_or(RegionId(0), |last| last.region);
-        let asleep = page.into_iter().filter(|it| it.view.is_asleep() && !it.is_leader());
         let is_lost = |region: &RegionId| {
             self.leaderless.get(region).is_some_and(|since| now.since(*since) > patience)
         };
         let awake = self.parts.router.awake().into_iter();
         let awake = awake.filter(|handle| is_lost(&handle.region) || handle.is_halted());
-        let running = awake.chain(asleep).map(|handle| (handle.region, handle.peer));
+        let running = awake.map(|handle| (handle.region, handle.peer));
         let starting = self.starting.iter();
         let starting = starting.filter(|(region, _)| self.parts.router.get(**region).is_none());
         let not_running = self.quarantined.iter().chain(starting);
@@ -66,8 +61,21 @@ impl Store {
         let ranges = self.parts.ranges.lock();
         let Some(holder) = ranges.get(region) else { return self.empty.get(&region).cloned() };
         let (start, version) = (holder.keys.start.clone(), holder.region.epoch.version);
-        let has_data = holder.phase != Phase::Replacing;
-        Some(Orphan { region, peer, start, version, has_data })
+        Some(Orphan { region, peer, start, version })
+    }
+
+    /// A sleeping follower would never notice that it was removed, so PD is asked about each in turn.
+    fn audit_sleepers(&mut self, cx: &mut Cx<'_, Self>) {
+        let router = &self.parts.router;
+        let page = router.page_after(self.audited, AUDITED_PER_HEARTBEAT);
+        self.audited = page.get(AUDITED_PER_HEARTBEAT - 1).map_or(RegionId(0), |last| last.region);
+        let suspects = std::mem::take(&mut self.suspects).into_iter();
+        let handles = suspects.filter_map(|region| router.get(region)).chain(page);
+        let asleep = handles.filter(|it| it.view.is_asleep() && !it.is_leader());
+        let replicas = one_call(asleep.filter_map(|it| self.orphan(it.region, it.peer)));
+        if !replicas.is_empty() {
+            self.ask_pd(PdRequest::AuditReplicas { replicas }, cx, Self::on_instructions);
+        }
     }
 
     pub(super) fn ask_pd(
@@ -92,16 +100,17 @@ impl Store {
         };
         self.ask_pd(request, cx, |store, result, cx| {
             store.heartbeat_in_flight = false;
-            match result {
-                Ok(PdReply::StoreHeartbeat(instructions)) => {
-                    store.follow_instructions(instructions, cx)
-                }
-                Ok(other) => {
-                    tracing::error!(?other, "unexpected reply from PD to a store heartbeat");
-                }
-                Err(error) => tracing::debug!(%error, "cannot send the store heartbeat to PD"),
-            }
+            store.on_instructions(result, cx);
         });
+        self.audit_sleepers(cx);
+    }
+
+    fn on_instructions(&mut self, result: PdResult, cx: &mut Cx<'_, Self>) {
+        match result {
+            Ok(PdReply::StoreHeartbeat(instructions)) => self.follow_instructions(instructions, cx),
+            Ok(other) => tracing::error!(?other, "unexpected reply from PD to a store heartbeat"),
+            Err(error) => tracing::debug!(%error, "cannot send the store heartbeat to PD"),
+        }
     }
 
     fn follow_instructions(&mut self, instructions: StoreInstructions, cx: &mut Cx<'_, Self>) {

@@ -10,7 +10,7 @@ use crate::runtime::cell::Cx;
 use troupe_types::pd::Orphan;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::PledgeNote;
-use troupe_types::{Key, RegionEpoch, RegionId, SYSTEM_REGION, TraceTags};
+use troupe_types::{Key, RegionEpoch, RegionId, TraceTags};
 
 impl Store {
     /// Handles a message for a Region whose replica was not running when it arrived.
@@ -55,24 +55,29 @@ impl Store {
 
     fn on_first_message(&mut self, envelope: RaftEnvelope, start: Key, cx: &mut Cx<'_, Self>) {
         let (region, peer) = (envelope.region, envelope.to);
-        // PD is about to send the initial Regions. An empty replica of one would need a snapshot.
-        let is_initial = envelope.epoch == RegionEpoch::INITIAL && region != SYSTEM_REGION;
-        let decision =
-            match self.children.contains_key(&region) || (is_initial && !self.bootstrapped) {
-                true => Unrouted::Wait,
-                false => unrouted(&self.known(region, &start), &envelope),
-            };
+        let decision = match self.children.contains_key(&region) {
+            true => Unrouted::Wait,
+            false => unrouted(&self.known(region, &start), &envelope),
+        };
         match decision {
             Unrouted::Drop => return,
             Unrouted::Remove => return self.remove_expelled(region, peer.id, cx),
-            Unrouted::Wait => {}
+            Unrouted::Wait => self.suspect_holder(&start, envelope.epoch),
             Unrouted::Create => {
                 let version = envelope.epoch.version;
-                self.empty.insert(region, Orphan { region, peer, start, version, has_data: false });
+                self.empty.insert(region, Orphan { region, peer, start, version });
                 self.start_peer(region, Origin::Empty(peer.id), cx);
             }
         }
         self.early.keep(envelope, cx.now());
+    }
+
+    /// The replica that holds `start` may have been removed while it slept. It would keep a newer
+    /// Region off this Store until its turn in the audit.
+    fn suspect_holder(&mut self, start: &Key, epoch: RegionEpoch) {
+        let ranges = self.parts.ranges.lock();
+        let holder = ranges.holder_of(start).map(|holder| &holder.region);
+        self.suspects.extend(holder.filter(|it| it.epoch.version < epoch.version).map(|it| it.id));
     }
 
     fn known(&self, region: RegionId, start: &Key) -> Known {
@@ -84,7 +89,8 @@ impl Store {
         }
         let row = chores::or_fatal(recovery::replica_state(&*self.parts.engine, region));
         let log = chores::or_fatal(self.parts.log.state(region));
-        Known { row, is_start_held, has_commits: log.is_some_and(|log| log.hard_state.commit > 0) }
+        let has_commits = log.is_some_and(|log| log.hard_state.commit > 0);
+        Known { row, is_start_held, has_commits, awaits_bootstrap: !self.bootstrapped }
     }
 
     /// Delivers the message that arrived before the replica was running, if any.

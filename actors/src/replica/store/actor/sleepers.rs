@@ -1,5 +1,5 @@
 //! Looks after sleeping replicas: wakes those that are needed, and acts for the others.
-use super::{REPORTS_PER_CALL, Store, WAKE};
+use super::{CUT, REPORTS_PER_CALL, Store, WAKE};
 use crate::replica::log_writer::LogMessage;
 use crate::replica::ranges::Phase;
 use crate::replica::region_peer::core::Delegate;
@@ -7,13 +7,17 @@ use crate::replica::region_peer::core::sleep::{Sleeper, Slot, WakeReason};
 use crate::replica::region_peer::{Origin, PeerMessage, PeerSpec};
 use crate::replica::router::PeerHandle;
 use crate::replica::store::recovery;
+use crate::replica::store::wake::LONGEST_CATCH_UP;
 use crate::runtime::cell::Cx;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use troupe_types::{LogIndex, Moment, Peer, RegionId, SYSTEM_REGION};
 
-/// The time between two turns of waking, and the number of replicas that a turn looks at.
+/// The time between two turns, and the number of replicas that a turn of waking looks at.
 const TURN: Duration = Duration::from_millis(5);
 const PER_TURN: usize = 4096;
+/// The number of logs that a turn cuts. Appends wait while the log thread does that.
+const CUTS_PER_TURN: usize = 256;
 
 impl Store {
     /// Starts a stored replica, which is not recovered until it is needed or its turn comes.
@@ -53,11 +57,21 @@ impl Store {
     }
 
     fn search_sleepers(&mut self, cx: &mut Cx<'_, Self>) {
+        self.parts.router.set_waking(true);
+        self.start_waking(cx);
+        self.wakes.search_again();
+    }
+
+    pub(super) fn on_snapshot_postponed(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
+        self.start_waking(cx);
+        self.wakes.add(region, WakeReason::Follower, Moment(0));
+    }
+
+    /// Call before giving the queue work. A busy queue already has a timer.
+    fn start_waking(&self, cx: &mut Cx<'_, Self>) {
         if !self.wakes.is_busy() {
-            self.parts.router.set_waking(true);
             cx.wake_after(Duration::from_millis(1), WAKE);
         }
-        self.wakes.search_again();
     }
 
     pub(super) fn wake_sleepers(&mut self, cx: &mut Cx<'_, Self>) {
@@ -83,12 +97,21 @@ impl Store {
         };
         let is_done =
             |region| router.get(region).is_none_or(|it| has_leader(&it) && alarm(&it).is_none());
-        self.wakes.settle(cx.now(), (view.length / 3, view.supporters.len()), is_done);
+        let owes_snapshot =
+            |region| router.get(region).is_some_and(|it| it.view.owes_snapshot.load(Relaxed));
+        let pace = (view.length / 3, view.supporters.len());
+        self.wakes.settle(cx.now(), pace, is_done, owes_snapshot);
+        let until = cx.now().after(LONGEST_CATCH_UP);
         self.wakes.admit(cx.now(), PER_TURN, |region| {
-            let needed = router.get(region).filter(|handle| alarm(handle).is_some());
-            needed.is_some_and(|handle| handle.mailbox.tell(PeerMessage::SupportChanged).is_ok())
+            let Some(handle) = router.get(region) else { return false };
+            let message = match alarm(&handle) {
+                Some((WakeReason::Follower, _)) => PeerMessage::TurnGiven { until },
+                Some(_) => PeerMessage::SupportChanged,
+                None => return false,
+            };
+            handle.mailbox.tell(message).is_ok()
         });
-        router.set_waking(self.wakes.is_busy());
+        router.set_waking(self.wakes.is_electing());
         if self.wakes.is_busy() {
             cx.wake_after(TURN, WAKE);
         }
@@ -105,8 +128,22 @@ impl Store {
         }
     }
 
+    /// Cuts the next logs that the last flush has made obsolete.
+    pub(super) fn cut_some_logs(&mut self, cx: &mut Cx<'_, Self>) {
+        let is_nearly_full = self.parts.space.is_nearly_full();
+        for (region, durable) in self.cuts.split_off(self.cuts.len().saturating_sub(CUTS_PER_TURN))
+        {
+            self.cut_log(region, durable, is_nearly_full);
+        }
+        if self.cuts.is_empty() {
+            self.cuts.shrink_to_fit();
+        } else {
+            cx.wake_after(TURN, CUT);
+        }
+    }
+
     /// Lets the replica truncate its log up to `durable`, or does that for it if it sleeps.
-    pub(super) fn cut_log(&self, region: RegionId, durable: LogIndex, is_nearly_full: bool) {
+    fn cut_log(&self, region: RegionId, durable: LogIndex, is_nearly_full: bool) {
         let Some(handle) = self.parts.router.get(region) else { return };
         let _ = handle.mailbox.tell(PeerMessage::LogMayBeCut { durable, is_nearly_full });
         // With a later cut, it fell asleep after the flush began, and is in the next one.

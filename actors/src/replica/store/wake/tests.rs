@@ -16,7 +16,7 @@ fn admit(queue: &mut WakeQueue, now: Moment) -> Vec<u64> {
 fn pass(queue: &mut WakeQueue, from: Moment, to: Moment) {
     let turns = std::iter::successors(Some(from), |now| Some(now.after(LONGEST_TURN)));
     for turn in turns.take_while(|turn| *turn < to) {
-        queue.settle(turn, (PATIENCE, 2), |_| false);
+        queue.settle(turn, (PATIENCE, 2), |_| false, |_| false);
         assert_eq!(admit(queue, turn), [0; 0]);
     }
 }
@@ -42,25 +42,37 @@ fn urgent_alarms_go_first_and_then_the_most_recently_used() {
 #[test]
 fn a_place_is_freed_by_an_election_or_by_time() {
     let mut queue = crowd(WakeReason::Campaign);
-    queue.settle(Moment(1), (PATIENCE, 2), |region| region.get() <= 2);
+    queue.settle(Moment(1), (PATIENCE, 2), |region| region.get() <= 2, |_| false);
     assert_eq!(admit(&mut queue, Moment(1)).len(), 2);
     let later = Moment(0).after(PATIENCE);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 2), |_| false);
+    queue.settle(later, (PATIENCE, 2), |_| false, |_| false);
     assert_eq!(admit(&mut queue, later).len(), MAX_WAKING - 2);
 }
 
 #[test]
 fn leaders_wake_for_their_followers_at_a_limited_rate() {
     let mut queue = crowd(WakeReason::Follower);
-    queue.settle(Moment(1), (PATIENCE, 2), |_| true);
+    queue.settle(Moment(1), (PATIENCE, 2), |_| true, |_| false);
     assert!(admit(&mut queue, Moment(1)).is_empty());
     let later = Moment(0).after(CATCH_UP);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 3), |_| true);
+    queue.settle(later, (PATIENCE, 3), |_| true, |_| false);
     assert!(admit(&mut queue, later).is_empty(), "the pace is slower in a larger cluster");
-    queue.settle(later, (PATIENCE, 2), |_| true);
+    queue.settle(later, (PATIENCE, 2), |_| true, |_| false);
     assert_eq!(admit(&mut queue, later).len(), MAX_WAKING);
+}
+
+/// Regression: every leader woke for a Store that returned, and stayed awake for hours.
+#[test]
+fn leaders_that_owe_snapshots_keep_their_places_but_delay_no_election() {
+    let mut queue = crowd(WakeReason::Follower);
+    let later = Moment(0).after(CATCH_UP);
+    pass(&mut queue, Moment(1), later);
+    queue.settle(later, (PATIENCE, 2), |_| true, |region| region.get() > 1);
+    queue.add(RegionId(5000), WakeReason::StandBy, Moment(0));
+    assert_eq!(admit(&mut queue, later), [5000, MAX_WAKING as u64 + 1]);
+    assert!(queue.is_busy() && !queue.is_electing());
 }
 
 #[test]
@@ -80,6 +92,6 @@ fn a_change_during_a_search_causes_another() {
 #[test]
 fn an_overloaded_node_frees_no_places_by_time() {
     let (mut queue, late) = (crowd(WakeReason::Campaign), Moment(0).after(PATIENCE * 2));
-    queue.settle(late, (PATIENCE, 2), |_| false);
+    queue.settle(late, (PATIENCE, 2), |_| false, |_| false);
     assert!(admit(&mut queue, late).is_empty());
 }

@@ -55,7 +55,7 @@ pub enum Output<W> {
     Save(Promises),
     Publish {
         view: Arc<SupportView>,
-        /// More has changed than the times, so replicas must look at it.
+        /// An epoch or a status has changed, not only an expiry time.
         affects_replicas: bool,
     },
 }
@@ -162,6 +162,7 @@ impl SupportCore {
                 self.is_round_due = true;
                 Supporter {
                     epoch: SupportEpoch(0),
+                    is_outdated: false,
                     until: Moment(0),
                     is_heard: true,
                     heard_at: now,
@@ -233,7 +234,7 @@ impl SupportCore {
         let Some(supporter) = self.supporters.get_mut(&store) else { return };
         // The request said that this Store hears nothing, so it was refused.
         self.is_round_due |= !std::mem::replace(&mut supporter.is_heard, true);
-        supporter.heard_at = self.now;
+        (supporter.heard_at, supporter.is_outdated) = (self.now, answer.is_none());
         let Some(answer) = answer.filter(|answer| answer.epoch >= supporter.epoch) else { return };
         if answer.epoch > supporter.epoch && !(planted!(OldEpochGranted) && supporter.epoch.0 > 0) {
             (supporter.epoch, supporter.until) = (answer.epoch, Moment(0));

@@ -26,6 +26,8 @@ pub struct SupportView {
 pub struct Supporter {
     /// 0 until it has answered, and for a build that knows nothing of support.
     pub epoch: SupportEpoch,
+    /// Its latest answer came from such a build.
+    pub is_outdated: bool,
     /// When its support in `epoch` ends.
     pub until: Moment,
     /// It has answered within the length of support, or has not been asked for that long.
@@ -97,6 +99,12 @@ impl SupportView {
     #[must_use]
     pub fn is_usable(&self, store: StoreId) -> bool {
         self.supporters.get(&store).is_none_or(|it| it.is_heard && !it.is_stalled)
+    }
+
+    /// Returns whether one of `members` is on a Store whose build gives no support.
+    #[must_use]
+    pub fn has_outdated(&self, members: &[Peer]) -> bool {
+        members.iter().any(|peer| self.supporters.get(&peer.store).is_some_and(|it| it.is_outdated))
     }
 
     /// Returns whether a leader must look after a replica on `store`: the Store is usable, and the
