@@ -25,11 +25,17 @@ TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
 SIM_TEST := a_cluster_keeps_its_promises_under_random_faults
 # Always select all crates, so that dependencies get the same features in every command.
-BUILD := cargo build --locked --workspace --bin troupe
-BUILD_WITH_BENCH := $(BUILD) --bin troupe-bench
+FEATURES :=
+BUILD = cargo build --locked --workspace $(FEATURES) --bin troupe
+BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
+# Compiles in bugs that stay dormant until a test plants one.
+MUTANTS := --features troupe-tests/mutants
+# Optimising the unit tests would take far longer than running them.
+CRATES := types config storage actors pd-actor http-api server tests bench
+UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
 
-.PHONY: help setup run test check fmt fmt-check lint unit mutants scenarios scenario sim sim-one \
-	bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
+.PHONY: help setup run test check fmt fmt-check lint unit integration mutants scenarios scenario \
+	sim sim-one bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -41,7 +47,9 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-test: setup fmt-check lint unit mutants scenarios ## check formatting, then run clippy, all tests and all scenarios
+# Integration tests, mutants and scenarios share one optimised build.
+test: FEATURES := $(MUTANTS)
+test: setup fmt-check lint unit integration scenarios ## check formatting, then run clippy, all tests and all scenarios
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets
@@ -54,10 +62,14 @@ fmt-check:
 
 lint:
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	cargo clippy --locked --workspace --all-targets --features troupe-tests/mutants -- -D warnings
+	cargo clippy --locked --workspace --all-targets $(MUTANTS) -- -D warnings
 
-unit:
-	cargo test --locked --workspace
+unit: ## run the unit tests, unoptimised: make unit [ARGS=lease]
+	cargo test --locked --workspace $(UNOPTIMISED) --lib --bins -- $(ARGS)
+	cargo test --locked --workspace $(UNOPTIMISED) --doc -- $(ARGS)
+
+integration: ## run the integration tests, the simulator and the mutants
+	cargo test --locked --workspace $(MUTANTS) --test '*'
 
 scenarios: ## run every scenario, each against a fresh cluster
 	$(BUILD_WITH_BENCH)
@@ -116,8 +128,7 @@ replace: ## replace a replica of a large Region under steady writes, and kill it
 	exec "$(CARGO_TARGET_DIR)/debug/replace" --gib "$(GIB)" $(ARGS)
 
 mutants: ## plant bugs one at a time and check that the simulator finds each
-	cargo test --locked --workspace --features troupe-tests/mutants --test mutants --test leases -- --nocapture \
-		--skip under_random_faults
+	cargo test --locked --workspace $(MUTANTS) --test mutants --test leases -- --nocapture --skip under_random_faults
 
 golden-update: ## regenerate the generated documents, golden files and scripts; review the diff
 	UPDATE_GOLDEN=1 cargo test --locked --workspace

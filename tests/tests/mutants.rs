@@ -257,14 +257,13 @@ fn lease_kept_in_split_is_caught() {
     is_caught(Mutant::LeaseKeptInSplit, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
 }
 
-/// Needs a client with the parent's route to read a key that the child has changed elsewhere, which
-/// few seeds bring about.
+/// Needs a client with the parent's route to read a key that the child has changed elsewhere.
 #[test]
 fn version_unchecked_is_caught() {
     is_caught(
         Mutant::VersionUnchecked,
         raw(&[Move::SplitThenMerge], &[Blow::Transfer, Blow::SlowApply]),
-        50,
+        10,
     );
 }
 

@@ -36,8 +36,8 @@ pub struct RegionView {
     backing: ArcSwapOption<Backing>,
     support: Option<SharedSupport>,
     slot: Mutex<Option<Slot>>,
-    /// The replica leads, and cannot rest until a follower has received a snapshot.
-    pub owes_snapshot: AtomicBool,
+    /// The replica leads, and is awake only because a follower lacks entries.
+    pub owes_entries: AtomicBool,
     pub meter: Meter,
 }
 

@@ -9,6 +9,7 @@ use troupe_actors::replica::split_check::SplitOptions;
 use troupe_actors::replica::store::StoreOptions;
 use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
+use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::CellOptions;
 use troupe_actors::runtime::supervision::Policy;
 use troupe_actors::transport::{ServerOptions, TransportOptions};
@@ -114,6 +115,7 @@ fn store(config: &Config) -> StoreOptions {
         storm_min: usize::try_from(config.actors.storm_min).unwrap_or(usize::MAX),
         storm_window: config.actors.storm_window,
         orphan_after: election * 5,
+        max_waking: MAX_WAKING,
         space_of,
         reserve_bytes: config.storage.reserve.bytes(),
         apply_threads: actor_threads(config),

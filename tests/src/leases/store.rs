@@ -11,10 +11,13 @@ use troupe_actors::replica::region_peer::core::{
     AppliedConfChange, ApplyOutcome, CoreOptions, Delegate, Input, Output, RegionCore,
 };
 use troupe_actors::replica::router::RegionView;
+use troupe_actors::replica::snapshot::NoSnapshot;
+use troupe_actors::replica::store::wake::LONGEST_CATCH_UP;
 use troupe_actors::replica::support::SharedSupport;
 use troupe_actors::replica::support::core::{self as support, Promises, SupportCore};
 use troupe_storage::raft_log::memory::MemoryRaftLog;
 use troupe_storage::raft_log::{LogBatch, RaftLog, RegionLogWrite};
+use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::support::{PledgeNote, SupportAnswer, SupportRequest};
 use troupe_types::{
@@ -87,13 +90,24 @@ struct Process {
     writes: VecDeque<(u64, RegionLogWrite)>,
     committed: VecDeque<Vec<Entry>>,
     saving: Option<Promises>,
+    /// The leader owed entries at its last step. If it sleeps, it is in the wake queue.
+    owes_entries: bool,
 }
 
 impl Process {
     fn new(support: SupportCore, shared: SharedSupport, core: Box<RegionCore<()>>) -> Self {
         let (view, replica) = (RegionView::new(shared.clone()), Ok(core));
         let (writes, committed) = Default::default();
-        Self { support, shared, view, replica, writes, committed, saving: None }
+        Self {
+            support,
+            shared,
+            view,
+            replica,
+            writes,
+            committed,
+            saving: None,
+            owes_entries: false,
+        }
     }
 }
 
@@ -109,6 +123,12 @@ pub struct Store {
     pub starts: u64,
     /// How often the replica has woken.
     pub wakes: u64,
+    /// The disk space that the other Stores claim to have.
+    pub others_room: DiskRoom,
+    /// Whether a leader that has postponed a catch-up has to go on waiting for a place.
+    pub is_queue_full: bool,
+    /// The replica's latest report to PD.
+    pub report: Option<RegionReport>,
     log: Arc<MemoryRaftLog>,
     promises: Promises,
     pub engine: Engine,
@@ -134,6 +154,9 @@ impl Store {
             now: Moment(0).after(Duration::from_secs(3600 * me.store.get())),
             starts: 0,
             wakes: 0,
+            others_room: DiskRoom::PLENTY,
+            is_queue_full: false,
+            report: None,
             log: engine.log(),
             promises: Promises::new(),
             flushed: engine.clone(),
@@ -156,6 +179,11 @@ impl Store {
         }
         self.process = Some(Process::new(support, shared, core));
         self.step(Input::SupportChanged);
+    }
+
+    /// Makes the Store run a build without support from its next start on.
+    pub fn use_older_build(&mut self) {
+        self.support_length = Duration::ZERO;
     }
 
     /// Ends the process. Unless `is_flushed`, the engine loses what it has applied since it last was.
@@ -235,10 +263,12 @@ impl Store {
         }
     }
 
-    /// Ticks the replica, unless it sleeps.
+    /// Ticks the replica. One that sleeps is woken only if it is in the wake queue.
     pub fn tick(&mut self) {
         if !self.is_asleep() {
             self.step(Input::PeerTick);
+        } else if !self.is_queue_full && self.process.as_ref().is_some_and(|it| it.owes_entries) {
+            self.step(Input::PlaceGranted { until: self.now.after(LONGEST_CATCH_UP) });
         }
     }
 
@@ -254,7 +284,7 @@ impl Store {
 
     /// Handles what has arrived from Store `sender`.
     pub fn receive(&mut self, sender: StoreId, load: Load) {
-        let room = DiskRoom::PLENTY;
+        let room = self.others_room;
         match load {
             Load::Raft { to, .. } if to != self.me.id => {}
             Load::Raft { from, note, message, .. } => {
@@ -394,9 +424,18 @@ impl Store {
                 Output::Lease(until) => process.view.set_lease(until),
                 Output::Backed(backing) => process.view.set_backing(backing),
                 Output::Withdraw(store) => withdrawn = Some(store),
+                Output::Report(report) => self.report = Some(report),
+                Output::Compact(through) => {
+                    self.log.compact(&[(self.engine.region.id, through)]).unwrap()
+                }
+                Output::GenerateSnapshot(_) => {
+                    let refused = Input::SnapshotGenerated(Err(NoSnapshot::NotNow));
+                    core.step(self.now, refused, &mut Vec::new());
+                }
                 _ => {}
             }
         }
+        process.owes_entries = core.owes_entries();
         if let Some(slot) = core.slot() {
             process.replica = Err(slot);
         }

@@ -12,6 +12,7 @@ use troupe_actors::replica::store::StoreOptions;
 use troupe_actors::replica::store::collector::CollectOptions;
 use troupe_actors::replica::store::core::ChoreTimes;
 use troupe_actors::replica::store::space::SpaceOf;
+use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::{CellOptions, Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::supervision::Policy;
@@ -124,6 +125,8 @@ pub struct Plan {
     pub reshaping: Reshaping,
     /// How long a replica must be idle before it sleeps.
     pub sleep_after: Duration,
+    /// Number of sleeping replicas that a Store wakes at a time.
+    pub max_waking: usize,
     /// Number of lanes in which a Store applies entries.
     pub apply_threads: usize,
     /// The nodes that run a build without support between Stores.
@@ -166,6 +169,7 @@ impl Plan {
             has_full_disks: false,
             reshaping: Reshaping::NONE,
             sleep_after: millis(300),
+            max_waking: MAX_WAKING,
             apply_threads: 1,
             outdated: Vec::new(),
         }
@@ -211,6 +215,7 @@ impl Plan {
             sleep_after: one_of(rng, &[plain.sleep_after, Duration::ZERO, millis(2_000)]),
             outdated: (1..=one_of(rng, &[0, 0, 0, 0, 0, 1, 2, 3])).map(NodeId).collect(),
             apply_threads: one_of(rng, &[1, 3]),
+            max_waking: one_of(rng, &[MAX_WAKING, 2]),
             ..plain
         }
     }
@@ -329,6 +334,7 @@ impl Plan {
             storm_min: 20,
             storm_window: Duration::from_secs(60),
             orphan_after: TICK * 50,
+            max_waking: self.max_waking,
             space_of: self.space_of,
             reserve_bytes: self.reserve_bytes,
             apply_threads: self.apply_threads,

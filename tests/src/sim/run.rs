@@ -356,13 +356,13 @@ async fn check_catching_up(world: &World, rage: &FaultInjector) {
 async fn check_leaders(world: &World) {
     let start = Instant::now();
     loop {
-        let unled = unled(world);
-        if unled.is_empty() {
+        let regions = without_sole_leaseholder(world);
+        if regions.is_empty() {
             return;
         }
         assert!(
             start.elapsed() < LIVENESS,
-            "each Region has one leader with a lease: after {LIVENESS:?}, these do not: {unled:?}"
+            "each Region has one leader with a lease: after {LIVENESS:?}, these do not: {regions:?}"
         );
         tokio::time::sleep(millis(20)).await;
     }
@@ -370,7 +370,7 @@ async fn check_leaders(world: &World) {
 
 /// Ignores merged Regions. A Store that missed the merge keeps its replica, without a leader, until
 /// the target's snapshot arrives. `check_replicas` checks that it is gone in the end.
-fn unled(world: &World) -> BTreeMap<RegionId, Vec<Claim>> {
+fn without_sole_leaseholder(world: &World) -> BTreeMap<RegionId, Vec<Claim>> {
     let mut regions: BTreeMap<RegionId, Vec<Claim>> = BTreeMap::new();
     for claim in world.claims() {
         regions.entry(claim.region).or_default().push(claim);

@@ -1,6 +1,7 @@
 //! Attacks the lease protocol (`docs/LEASES.md`). `LEASE_SEEDS=100000` runs a longer campaign, and
 //! `LEASE_FIRST` chooses its first seed.
 #![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+mod catch_up;
 #[expect(dead_code, reason = "the tests of known bugs use the rest")]
 #[path = "../known_bugs/cluster.rs"]
 mod cluster;

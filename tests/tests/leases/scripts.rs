@@ -20,7 +20,7 @@ fn is_election(kind: Option<MessageType>) -> bool {
     matches!(kind, Some(MsgRequestPreVote | MsgRequestVote))
 }
 
-fn asleep(members: (u64, u64)) -> Group {
+pub fn asleep(members: (u64, u64)) -> Group {
     let mut group = Group::new(members, TICK);
     group.lose(|it| it.from != 1 && is_election(it.kind()));
     group.ids().into_iter().for_each(|id| group.start(id));
@@ -31,7 +31,7 @@ fn asleep(members: (u64, u64)) -> Group {
     group
 }
 
-fn wakes(group: &Group) -> u64 {
+pub fn wakes(group: &Group) -> u64 {
     group.ids().into_iter().map(|id| group.store(id).wakes).sum()
 }
 
@@ -39,7 +39,7 @@ fn term(group: &Group, id: u64) -> Term {
     group.store(id).delegate().unwrap().term
 }
 
-fn until_replaced(group: &mut Group, limit: u64) {
+pub fn until_replaced(group: &mut Group, limit: u64) {
     group.until("another leader", limit, |it| it.leaseholder().is_some_and(|id| id != 1));
 }
 
@@ -94,6 +94,25 @@ pub fn a_pledged_child_does_not_campaign_at_once() {
     group.on(2, Store::campaign_at_once);
     group.run(3 * SUPPORT);
     assert_eq!(group.leaseholder(), Some(1));
+}
+
+/// Regression: as above, but the child had renewed a timed lease, which leaves nothing on disk.
+#[test]
+fn a_child_that_has_a_leader_does_not_campaign_at_once() {
+    let mut group = Group::new((3, 0), 100);
+    group.on(3, Store::use_older_build);
+    group.lose(|it| is_election(it.kind()) && (it.from != 1 || it.to == 2));
+    group.ids().into_iter().for_each(|id| group.start(id));
+    group.until("a timed lease", 5 * SUPPORT, |it| it.leaseholder() == Some(1));
+    group.run(SUPPORT);
+    group.lose(|it| it.touches(1) && it.touches(3) || it.from == 3 && is_election(it.kind()));
+    group.run(3 * SUPPORT);
+    group.write(1);
+    group.run(10);
+    group.lose(|it| it.touches(1));
+    group.start(2);
+    group.on(2, Store::campaign_at_once);
+    until_replaced(&mut group, 5 * SUPPORT);
 }
 
 #[test]
@@ -206,7 +225,7 @@ pub fn nobody_pledges_to_a_leader_with_a_timed_lease() {
 /// Returns a group that only Store 1 can lead, with an older build on Store 3.
 fn partly_upgraded() -> Group {
     let mut group = Group::new((3, 0), TICK);
-    group.on(3, |store| store.support_length *= 0);
+    group.on(3, Store::use_older_build);
     group.lose(|it| it.from != 1 && is_election(it.kind()));
     group
 }
@@ -235,6 +254,32 @@ fn a_leader_returns_to_a_timed_lease_when_it_learns_of_an_older_build() {
     group.on(2, |store| store.crash(false));
     group.run(3 * SUPPORT);
     assert_eq!((group.leaseholder(), term(&group, 1)), (Some(1), before.next()));
+}
+
+/// Regression: it recovered its pledge to an earlier leader, and campaigned for that one's place.
+#[test]
+fn a_restarted_follower_does_not_campaign_during_a_timed_lease() {
+    let mut group = Group::new((3, 1), 100);
+    // Support then expires well within a timed lease.
+    (1..=3).for_each(|id| group.on(id, |store| store.support_length /= 5));
+    group.on(4, Store::use_older_build);
+    group.lose(|it| it.from != 1 && is_election(it.kind()));
+    [1, 2, 3].into_iter().for_each(|id| group.start(id));
+    group.until("a lease by support", 20 * SUPPORT, |it| it.leaseholder() == Some(1));
+    group.run(2 * SUPPORT);
+    group.lose(|it| it.touches(1) || it.from == 3 && is_election(it.kind()));
+    group.start(4);
+    group.until("a timed lease", 20 * SUPPORT, |it| it.leaseholder() == Some(2));
+    group.run(10 * SUPPORT);
+    group.write(2);
+    group.run(10);
+    // Store 3 exchanges Raft messages only with Store 1, and support only with the others.
+    group.lose(|it| match it.kind() {
+        Some(_) => !(it.touches(1) && it.touches(3)),
+        None => it.touches(1),
+    });
+    group.start(3);
+    group.until("a new leader", 30 * SUPPORT, |it| it.leaseholder() == Some(3));
 }
 
 /// A clock that jumps by an hour each time it is read.
@@ -450,4 +495,18 @@ pub fn a_leader_that_steps_down_releases_its_voters() {
 #[test]
 pub fn the_campaign_of_a_former_leader_frees_its_voters() {
     step_down_unnoticed(MsgRequestPreVote);
+}
+
+/// Regression: after a restart of all nodes, some Regions waited for an election timeout.
+#[test]
+fn a_former_leader_repeats_vote_requests_that_were_lost() {
+    let mut group = asleep((3, 0));
+    let before = term(&group, 1);
+    group.lose(|it| is_election(it.kind()));
+    group.start(1);
+    group.until("its campaign", SUPPORT, |it| term(it, 1) > before);
+    group.run(TICK);
+    group.lose(|_| false);
+    group.until("its return", 2 * TICK, |it| it.leaseholder() == Some(1));
+    assert_eq!(term(&group, 1), before.next());
 }

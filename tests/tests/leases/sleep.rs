@@ -5,9 +5,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use troupe_actors::replica::region_peer::core::sleep::{Sleeper, Slot};
-use troupe_actors::replica::store::wake::MAX_WAKING;
 use troupe_actors::runtime::env::FaultPoint;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::net::CallVerdict;
@@ -54,7 +52,8 @@ impl Cluster {
         let key = |region: Region| [&region.range.start[..], b"\0\0\0\0"].concat().into();
         let changes: Vec<_> = regions.map(|region| (key(region), change(1))).collect();
         let options = self.options(node, 60 * SECOND);
-        assert!(self.service(node).raw_write(changes, &options).await.failed.is_empty());
+        let failed = self.service(node).raw_write(changes, &options).await.failed;
+        assert!(failed.is_empty(), "{failed:?}");
     }
 
     async fn read(&self, node: NodeId) -> u64 {
@@ -256,7 +255,7 @@ fn a_new_leader_owes_no_snapshot_once_the_old_one_has_caught_up() {
             handle.flatten().is_some_and(|it| it.knows_leader() && !it.is_leader())
         };
         cluster.until("it to follow", 10 * SECOND, || follows() && cluster.is_asleep()).await;
-        assert!(!view.owes_snapshot.load(Ordering::Relaxed));
+        assert!(!view.owes_entries.load(Ordering::Relaxed));
     });
 }
 
@@ -264,31 +263,28 @@ fn a_new_leader_owes_no_snapshot_once_the_old_one_has_caught_up() {
 /// sent.
 #[test]
 fn leaders_that_owe_a_snapshot_sleep_until_their_turn() {
-    let plan = Plan { regions: 900, log_keep_entries: 0, snapshot_transfer: SECOND, ..plan(14) };
+    let plan = Plan {
+        regions: 40,
+        max_waking: 2,
+        log_keep_entries: 0,
+        snapshot_transfer: 4 * SECOND,
+        max_concurrent_snapshots: 1,
+        ..plan(14)
+    };
     in_cluster(plan, |cluster| async move {
         let (world, returning) = (&cluster.world, NodeId(3));
+        let behind = || world.left_behind().unwrap().len();
         let is_raw = |region: &Region| KeyRange::raw_space().contains(&region.range.start);
         let raw = world.shapes().into_values().filter(is_raw);
         world.crash(returning, 0);
         cluster.write_to(NodeId(1), raw).await;
-        let is_behind = || world.left_behind().is_some_and(|behind| behind.len() >= 900);
-        world.until("the logs to be cut", 60 * SECOND, || after(SECOND, is_behind)).await;
+        cluster.until("sleep", 20 * SECOND, || behind() >= 40 && cluster.is_asleep()).await;
         world.start(returning);
-        sleep(10 * SECOND).await;
-        let (awake, behind) = (cluster.awake_leaders(), world.left_behind().unwrap().len());
-        eprintln!("{awake} {behind}");
-        let are_few = || cluster.awake_leaders() <= 2 * MAX_WAKING + 20;
-        world.until("most leaders to sleep", 10 * SECOND, || after(millis(200), are_few)).await;
-        assert!(world.left_behind().unwrap().len() > 2 * MAX_WAKING + 100);
-        let has_caught_up = || world.left_behind().is_some_and(|behind| behind.is_empty());
-        world.until("it to catch up", 900 * SECOND, || after(5 * SECOND, has_caught_up)).await;
+        sleep(5 * SECOND).await;
+        cluster.until("most leaders to sleep", 10 * SECOND, || cluster.awake_leaders() < 15).await;
+        assert!(behind() > 25);
+        cluster.until("it to catch up", 180 * SECOND, || behind() == 0).await;
     });
-}
-
-/// Evaluates a costly condition after a pause.
-async fn after(pause: Duration, is_so: impl Fn() -> bool) -> bool {
-    sleep(pause).await;
-    is_so()
 }
 
 /// Regression: a replica stayed in memory for several ticks after each election.

@@ -347,8 +347,8 @@ impl ActorBehavior for RegionPeer {
 
     fn flush(&mut self, cx: &mut Cx<'_, Self>) {
         self.step(Input::Flush, cx);
-        let owes_snapshot = self.core.owes_snapshot();
-        self.view.owes_snapshot.store(owes_snapshot, Ordering::Relaxed);
+        let owes_entries = self.core.owes_entries();
+        self.view.owes_entries.store(owes_entries, Ordering::Relaxed);
         self.reopen_lock_table();
         self.traces.end_flush();
         if self.hand_overs.is_idle()
@@ -356,9 +356,8 @@ impl ActorBehavior for RegionPeer {
             && cx.try_sleep()
         {
             self.parts.router.put_to_sleep(self.region, &self.view, slot);
-            if owes_snapshot {
-                self.view.owes_snapshot.store(false, Ordering::Relaxed);
-                let _ = self.parts.store.tell(StoreMessage::SnapshotPostponed(self.region));
+            if owes_entries {
+                let _ = self.parts.store.tell(StoreMessage::CatchUpPostponed(self.region));
             }
         }
     }

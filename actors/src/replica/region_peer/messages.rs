@@ -45,7 +45,7 @@ impl Message for PeerMessage {
             Self::NeighboursSeen(_) => ("NeighboursSeen", Droppable),
             Self::SupportChanged => ("SupportChanged", Droppable),
             Self::LeaderSought => ("LeaderSought", Droppable),
-            Self::TurnGiven { .. } => ("TurnGiven", Droppable),
+            Self::PlaceGranted { .. } => ("PlaceGranted", Droppable),
             Self::StateCreated => ("StateCreated", Must),
             Self::SnapshotBegun { .. }
             | Self::SnapshotGenerated(_)

@@ -119,6 +119,7 @@ impl Store {
         let bootstrapped = parts.ident.bootstrapped;
         let collector = Collector::new(parts.options.collect);
         let space_checker = parts.env.spawner.worker(&format!("s{}-look", parts.ident.store), 1);
+        let wakes = WakeQueue::new(parts.options.max_waking);
         let quarantined = parts.quarantined.iter().copied().collect();
         Self {
             peer_parts: Arc::new(peer_parts(me, &parts)),
@@ -133,7 +134,7 @@ impl Store {
             empty: BTreeMap::new(),
             early: EarlyMessages::default(),
             absorbed: BTreeSet::new(),
-            wakes: WakeQueue::default(),
+            wakes,
             audited: RegionId(0),
             suspects: BTreeSet::new(),
             ticked: RegionId(0),
@@ -513,7 +514,9 @@ impl ActorBehavior for Store {
                 self.reports.insert(report.region.id, *report);
                 self.has_new_reports = true;
             }
-            StoreMessage::SleeperReported(it) => drop(self.reports.insert(it.region.id, *it)),
+            StoreMessage::SleeperReported(report) => {
+                self.reports.insert(report.region.id, *report);
+            }
             StoreMessage::PeerDestroyed(region) => self.on_peer_destroyed(region),
             StoreMessage::PeerStarting { region, replica } => {
                 self.starting.insert(region, replica);
@@ -527,7 +530,7 @@ impl ActorBehavior for Store {
             StoreMessage::PeerStarted(region) => self.on_peer_started(region),
             StoreMessage::RangesChanged(events) => self.on_ranges_changed(events, cx),
             StoreMessage::SupportChanged => self.on_support_changed(cx),
-            StoreMessage::SnapshotPostponed(region) => self.on_snapshot_postponed(region, cx),
+            StoreMessage::CatchUpPostponed(region) => self.on_catch_up_postponed(region, cx),
             StoreMessage::ReportAll => {
                 (self.reported_through, self.has_new_reports) = (Some(RegionId(0)), true);
             }

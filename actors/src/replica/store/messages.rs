@@ -55,9 +55,9 @@ pub enum StoreMessage {
     RangesChanged(Vec<MapChange>),
     /// Support → Store: a Store has lost or regained support, so replicas may have to wake.
     SupportChanged,
-    /// RegionPeer → Store: the leader has fallen asleep although it owes a snapshot, and must be
-    /// woken in turn.
-    SnapshotPostponed(RegionId),
+    /// RegionPeer → Store: the leader has fallen asleep although a follower needs a snapshot, and
+    /// joins the wake queue.
+    CatchUpPostponed(RegionId),
     /// PD → Store: send the reports of all leaders, because PD has a new leader. Idempotent.
     ReportAll,
     /// Worker → Store: the engine was flushed, unless the disk is full.
@@ -91,7 +91,7 @@ impl Message for StoreMessage {
             Self::PeerStarted(_) => ("PeerStarted", Must),
             Self::RangesChanged(_) => ("RangesChanged", Must),
             Self::SupportChanged => ("SupportChanged", Must),
-            Self::SnapshotPostponed(_) => ("SnapshotPostponed", Must),
+            Self::CatchUpPostponed(_) => ("CatchUpPostponed", Must),
             Self::ReportAll => ("ReportAll", Ask),
             Self::LogsDurable { .. } => ("LogsDurable", Must),
             Self::DiskMeasured { .. } => ("Measured", Must),

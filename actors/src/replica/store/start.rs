@@ -64,6 +64,8 @@ pub struct StoreOptions {
     pub storm_window: Duration,
     /// How long a replica may be leaderless before the Store checks its membership with PD.
     pub orphan_after: Duration,
+    /// The number of places in the [wake queue](super::wake).
+    pub max_waking: usize,
     /// Measures the disk's capacity and free space.
     pub space_of: SpaceOf,
     /// Size of the reserve file, which is released when the disk fills up.

@@ -8,24 +8,35 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::{Moment, RegionId};
 
-/// Maximum number of woken replicas that have not found their leader yet. As many leaders may be
-/// awake for their followers.
+/// Maximum number of replicas woken for elections, and again of leaders woken for their followers.
 pub const MAX_WAKING: usize = 256;
 
 /// How long a leader that was woken for a follower holds its place, per other Store. The rate at
 /// which a returning Store's replicas wake then does not depend on the size of the cluster.
 const CATCH_UP: Duration = Duration::from_millis(100);
 
-/// Maximum time that a leader holds its place while its follower waits for a snapshot.
+/// Maximum time that a leader holds its place while its follower catches up.
 pub const LONGEST_CATCH_UP: Duration = Duration::from_secs(600);
 
 /// The most time that counts between two turns. Longer gaps show that the node is overloaded, and
 /// waking more replicas because the others are slow would make them slower still.
 const LONGEST_TURN: Duration = Duration::from_millis(20);
 
+/// How far a woken replica has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// It is still asleep, or has no leader yet.
+    Waking,
+    /// It leads, and a follower lacks entries.
+    OwesEntries,
+    Done,
+}
+
 /// The replicas that must wake, and the search for more.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct WakeQueue {
+    /// The number of places in each lane.
+    places: usize,
     /// The last Region that the search has looked at.
     cursor: Option<RegionId>,
     /// Support has changed since the search began, so another must follow.
@@ -33,6 +44,8 @@ pub struct WakeQueue {
     elections: Lane,
     /// Leaders woken for a lagging follower. Catching up can take hours and must not delay elections.
     catch_ups: Lane,
+    /// Leaders that join `catch_ups` once all those in it have had their turn.
+    postponed: BTreeSet<RegionId>,
     /// The last turn, if it left replicas waiting.
     last_turn: Option<Moment>,
 }
@@ -45,6 +58,21 @@ struct Lane {
 }
 
 impl WakeQueue {
+    /// Creates an empty queue.
+    #[must_use]
+    pub fn new(places: usize) -> Self {
+        let (elections, catch_ups, postponed) = Default::default();
+        Self {
+            places,
+            cursor: None,
+            is_outdated: false,
+            elections,
+            catch_ups,
+            postponed,
+            last_turn: None,
+        }
+    }
+
     /// Requests a search through all sleeping replicas.
     pub fn search_again(&mut self) {
         self.is_outdated = true;
@@ -70,14 +98,18 @@ impl WakeQueue {
         lane.waiting.insert((alarm, Reverse(last_used), region));
     }
 
+    /// Queues a leader that has fallen asleep while it owes a snapshot, behind all others.
+    pub fn postpone(&mut self, region: RegionId) {
+        self.postponed.insert(region);
+    }
+
     /// Frees the places of the replicas that have a leader, or have had `patience` to find one, and
-    /// of the leaders that have had their turn and owe no snapshot.
+    /// of the leaders that have had their turn and owe no entries.
     pub fn settle(
         &mut self,
         now: Moment,
         (patience, neighbours): (Duration, usize),
-        has_leader: impl Fn(RegionId) -> bool,
-        owes_snapshot: impl Fn(RegionId) -> bool,
+        stage: impl Fn(RegionId) -> Stage,
     ) {
         let catch_up =
             CATCH_UP * u32::try_from(neighbours).unwrap_or(u32::MAX).saturating_sub(1).max(1);
@@ -85,20 +117,26 @@ impl WakeQueue {
         for (_, since) in self.elections.waking.iter_mut().chain(&mut self.catch_ups.waking) {
             *since = since.after(delay.unwrap_or_default());
         }
-        let elections = &mut self.elections.waking;
-        elections.retain(|(region, since)| now.since(*since) < patience && !has_leader(*region));
+        self.elections.waking.retain(|(region, since)| {
+            now.since(*since) < patience && stage(*region) == Stage::Waking
+        });
         self.catch_ups.waking.retain(|(region, since)| {
             let held = now.since(*since);
-            held < catch_up || held < LONGEST_CATCH_UP && owes_snapshot(*region)
+            held < catch_up || held < LONGEST_CATCH_UP && stage(*region) == Stage::OwesEntries
         });
     }
 
     /// Offers waiting replicas to `wake`, which returns whether they had to, until all places are
     /// taken or `limit` of each kind have been offered.
     pub fn admit(&mut self, now: Moment, limit: usize, mut wake: impl FnMut(RegionId) -> bool) {
+        if self.catch_ups.waiting.is_empty() {
+            for region in std::mem::take(&mut self.postponed) {
+                self.add(region, WakeReason::Follower, Moment(0));
+            }
+        }
         for lane in [&mut self.elections, &mut self.catch_ups] {
             for _ in 0..limit {
-                if lane.waking.len() == MAX_WAKING {
+                if lane.waking.len() == self.places {
                     break;
                 }
                 let Some((_, _, region)) = lane.waiting.pop_first() else { break };
@@ -121,7 +159,7 @@ impl WakeQueue {
     /// Returns whether more replicas may have to wake.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.is_electing() || !self.catch_ups.waiting.is_empty()
+        self.is_electing() || !self.catch_ups.waiting.is_empty() || !self.postponed.is_empty()
     }
 }
 

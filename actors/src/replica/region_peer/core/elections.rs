@@ -34,7 +34,7 @@ impl<W> RegionCore<W> {
     ///
     /// Followers vote despite having just heard from a leader, which is safe because that leader
     /// was this replica. A leader of a later term is not disrupted: its voters have moved past
-    /// `term` and reject the request. This holds only for the term after `term`, and only once.
+    /// `term` and reject the request. This holds only for the term after `term`.
     pub fn resume_lead(&mut self, term: Term) {
         let vote = self.node.raft.vote;
         if self.term() != term || vote != self.me.id.get() {
@@ -45,9 +45,24 @@ impl<W> RegionCore<W> {
         order.from = self.me.id.get();
         order.to = order.from;
         order.term = term.get();
+        let queued = self.node.raft.msgs.len();
         // Ignored if this replica may no longer lead; the others then hold an election.
         let _ = self.node.step(order);
+        self.vote_requests = self.node.raft.msgs[queued..].to_vec();
+        self.campaigns_until = self.now.after(self.support.length);
         self.spread_elections();
+    }
+
+    /// Repeats the requests of [`RegionCore::resume_lead`] for a short while. Right after a restart,
+    /// the Store may have had no connections yet. Each repeat delays the voters' own campaigns.
+    pub(super) fn repeat_vote_requests(&mut self) {
+        let raft = &mut self.node.raft;
+        let is_open = |it: &Message| raft.state == StateRole::Candidate && it.term == raft.term;
+        if self.now < self.campaigns_until && self.vote_requests.first().is_some_and(is_open) {
+            raft.msgs.extend(self.vote_requests.iter().cloned());
+        } else {
+            self.vote_requests = Vec::new();
+        }
     }
 
     /// Returns the current term if the stored pledge shows that this replica led it. Having voted

@@ -152,9 +152,9 @@ pub enum Input<W> {
     /// TxnScheduler → RegionPeer: a command was refused because this replica does not lead. Best
     /// effort; the client retries.
     LeaderSought,
-    /// Store → RegionPeer: the leader has a place in the wake queue, and stays awake for snapshots
-    /// that it owes.
-    TurnGiven { until: Moment },
+    /// Store → RegionPeer: the leader has a place in the wake queue, and stays awake until its
+    /// followers have caught up.
+    PlaceGranted { until: Moment },
     /// End of a batch.
     Flush,
 }
@@ -188,7 +188,7 @@ impl<W> Input<W> {
             | Self::StateCreated
             | Self::SupportChanged
             | Self::LeaderSought
-            | Self::TurnGiven { .. }
+            | Self::PlaceGranted { .. }
             | Self::Flush => None,
         }
     }

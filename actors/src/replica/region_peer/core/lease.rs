@@ -1,7 +1,7 @@
 //! The leader lease: the period during which no other replica can become leader.
 //!
-//! A lease normally rests on support between Stores (`pledges.rs`). Until a majority of the voters'
-//! Stores gives support, as during an upgrade, it is *timed*:
+//! A lease normally rests on support between Stores (`pledges.rs`). It is *timed* until a majority
+//! of the voters' Stores gives support, and while a member runs an older build:
 //!
 //! If a majority acknowledges a message that the leader sent at time `t`, it votes for no other
 //! replica before `t` plus the election timeout (check-quorum). The leader may therefore serve

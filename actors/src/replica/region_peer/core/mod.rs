@@ -178,8 +178,10 @@ pub struct RegionCore<W> {
     steps: Steps,
     /// The commit index that this replica started with.
     replay_to: LogIndex,
-    /// Until when a new child campaigns with every tick.
+    /// Until when a new child or a former leader asks for votes with every tick.
     campaigns_until: Moment,
+    /// A former leader's vote requests, kept for resending.
+    vote_requests: Vec<Message>,
     /// Readies whose writes are not yet durable, oldest first.
     unpersisted: VecDeque<ready::Unpersisted>,
     persisted_number: u64,
@@ -269,6 +271,7 @@ impl<W> RegionCore<W> {
             steps: Steps::default(),
             replay_to: LogIndex(state.hard_state.commit),
             campaigns_until: Moment(0),
+            vote_requests: Vec::new(),
             unpersisted: VecDeque::new(),
             persisted_number: 0,
             durable_term: Term(state.hard_state.term),
@@ -352,7 +355,7 @@ impl<W> RegionCore<W> {
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::NeighboursSeen(neighbours) => self.on_neighbours(&neighbours, out),
             Input::SupportChanged | Input::LeaderSought => self.follow_support(out),
-            Input::TurnGiven { until } => self.rest.turn_ends = until,
+            Input::PlaceGranted { until } => self.take_place(until),
             Input::Flush => self.on_flush(out),
         }
         self.spread_elections();
@@ -370,7 +373,9 @@ impl<W> RegionCore<W> {
                     self.binding_pledge().is_some_and(|it| it.leader.id == from.id);
             }
             Input::RaftReceived { message, .. } => {
-                let has_data = message.entries.iter().any(|entry| !entry.data.is_empty());
+                // Entries that are already committed only show that this replica was behind.
+                let mut new = message.entries.iter().filter(|entry| entry.index > message.commit);
+                let has_data = new.any(|entry| !entry.data.is_empty());
                 if has_data || !message.context.is_empty() && !is_vote_request(message) {
                     self.rest.last_used = self.now;
                 }
@@ -386,6 +391,7 @@ impl<W> RegionCore<W> {
         }
         self.set_priority();
         self.campaign_early();
+        self.repeat_vote_requests();
         self.follow_support(out);
         if self.is_leader() {
             if !self.rest_as_leader() {
@@ -424,7 +430,10 @@ impl<W> RegionCore<W> {
             Some(target) => self.resend_timeout_now(target),
             None if self.lease.is_forfeited() => self.end_term(),
             None if self.must_step_down() => self.step_aside(false, out),
-            None if self.needs_timed_lease() => self.forfeit_lease(out),
+            None if self.needs_timed_lease() && !self.node.raft.has_pending_conf() => {
+                self.forfeit_lease(out);
+                self.end_term();
+            }
             None => self.renew_idle_lease(),
         }
     }

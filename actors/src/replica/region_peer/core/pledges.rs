@@ -221,7 +221,9 @@ impl<W> RegionCore<W> {
         let (gap, rank) = (self.support.length / 3, if planted!(NoOrder) { 0 } else { rank });
         let (due, tries) = self.pledged.campaign.unwrap_or((self.now.after(gap * rank), 0));
         self.pledged.campaign = Some((due, tries));
-        if self.now >= due && self.node.raft.leader_id == raft::INVALID_ID && self.may_campaign() {
+        // After a restart, the pledge may be older than a timed lease that this replica has renewed.
+        let is_free = self.node.raft.leader_id == raft::INVALID_ID && self.may_vote();
+        if self.now >= due && is_free && self.may_campaign() {
             // The waits grow, so that an election can finish however slow the disks are.
             let wait = gap * (rank + (2 << tries.min(8)));
             self.pledged.campaign = Some((self.now.after(wait), tries + 1));
@@ -292,8 +294,8 @@ impl<W> RegionCore<W> {
         switches
     }
 
-    /// Returns whether this leader collects pledges although a member cannot give one. A follower whose
-    /// pledge ends forgets its leader, which the timed lease does not allow, so that takes a new term.
+    /// Returns whether this leader collects pledges although a member cannot give one. Returning to a
+    /// timed lease requires a new term, because a follower whose pledge ends forgets its leader.
     pub(super) fn needs_timed_lease(&self) -> bool {
         self.lease.collected.is_some() && self.support.has_outdated(&self.region().peers)
     }

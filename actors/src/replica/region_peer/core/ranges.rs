@@ -186,7 +186,7 @@ impl<W> RegionCore<W> {
 
     /// Makes a child whose parent leads on this Store campaign without waiting for a timeout. This is
     /// safe because a new Region has never had a lease, unless a crash has made the Store repeat the
-    /// split. The replica has then voted or pledged.
+    /// split. The replica has then voted or pledged, or may not vote yet.
     pub fn campaign_at_once(&mut self) {
         self.campaigns_until = self.now.after(self.options.election_timeout());
         self.campaign_early();
@@ -196,7 +196,7 @@ impl<W> RegionCore<W> {
     pub(super) fn campaign_early(&mut self) {
         let raft = &self.node.raft;
         let is_waiting = raft.leader_id == raft::INVALID_ID && raft.state != StateRole::Candidate;
-        let is_new = raft.vote == 0 && self.pledged.current.is_none();
+        let is_new = raft.vote == 0 && self.pledged.current.is_none() && self.may_vote();
         if self.now < self.campaigns_until && is_waiting && is_new && self.may_campaign() {
             // This fails only if a campaign is already in progress.
             let _ = self.node.campaign();

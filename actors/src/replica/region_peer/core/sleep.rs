@@ -28,7 +28,7 @@ pub struct Slot {
 /// The role of a sleeping replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sleeper {
-    /// It has pledged to the leader on this Store, and has applied its whole log.
+    /// It has pledged to the leader on this Store, and has applied all it knows to be committed.
     Follower(StoreId),
     Leader {
         since: Moment,
@@ -54,6 +54,8 @@ pub struct Follower {
     pledged: Option<SupportEpoch>,
     /// It has every entry and knows that they are committed.
     is_current: bool,
+    /// It needs a snapshot that was refused, and the leader may retry at this time.
+    snapshot_retry_at: Option<Moment>,
     /// As last reported to PD.
     is_down: bool,
     is_pending: bool,
@@ -137,7 +139,7 @@ pub(super) struct Rest {
     /// There was nothing to do at the last check.
     is_resting: bool,
     /// On a leader: until when it has a place in its Store's wake queue.
-    pub(super) turn_ends: Moment,
+    has_place_until: Moment,
 }
 
 impl Rest {
@@ -151,11 +153,14 @@ impl Rest {
 }
 
 impl<W> RegionCore<W> {
-    /// Returns whether nothing is in flight, and everything in the log has been applied.
+    /// Returns whether nothing is in flight, and the log has been applied.
     fn is_quiet(&self) -> bool {
         let (log, region) = (&self.node.raft.raft_log, self.region());
         let last = log.last_index();
-        [log.committed, log.persisted, self.applied.get()] == [last; 3]
+        // A follower may rest with uncommitted entries: its leader knows that it lags, and wakes for it.
+        let may_lag = !self.is_leader() && self.rest.leader_rests == Some(false);
+        (log.committed == last || may_lag)
+            && (log.persisted, self.applied.get()) == (last, log.committed)
             && region.id != SYSTEM_REGION
             && region.merge == Merge::None
             && !region.is_joint()
@@ -196,19 +201,38 @@ impl<W> RegionCore<W> {
         !self.others().filter(|it| !self.is_postponed(it.id)).any(needs)
     }
 
-    /// Returns whether `peer` needs a snapshot that must wait for this leader's turn. Without one, an
-    /// unused leader sleeps, or all that a returning Store has woken would stay in memory for hours.
+    /// Returns whether `peer` needs a snapshot that it cannot get now. An unused leader then sleeps.
+    /// Otherwise every leader that a returning Store has woken would stay in memory for hours.
     fn is_postponed(&self, peer: PeerId) -> bool {
-        self.snapshots.is_backing_off(self.now)
-            && self.now >= self.rest.turn_ends
-            && self.is_unused()
-            && self.needs_snapshot(peer)
+        let (down, ..) = &self.reported_trouble;
+        // Sleep would lose the reason why a follower is down, and PD would never replace it.
+        let was_refused = self.snapshot_retry_at(peer).is_some() && !down.contains(&peer);
+        let must_queue = was_refused && self.now >= self.rest.has_place_until;
+        self.is_unused() && self.needs_snapshot(peer) && (must_queue || self.is_absent(peer))
     }
 
-    /// Returns whether this replica leads, and a follower on a usable Store needs a snapshot.
-    pub fn owes_snapshot(&self) -> bool {
-        let is_owed = |it: &Peer| self.support.is_usable(it.store) && self.needs_snapshot(it.id);
-        self.is_leader() && self.others().any(is_owed)
+    /// Returns the end of the backoff, if `peer` has asked for a snapshot that was turned down.
+    fn snapshot_retry_at(&self, peer: PeerId) -> Option<Moment> {
+        let next = self.node.raft.prs().get(peer.get())?.next_idx;
+        let has_asked = next <= self.node.store().truncated().0.get();
+        self.snapshots.refused_until().filter(|until| has_asked && self.now < *until)
+    }
+
+    /// Returns whether `peer` does not answer, although this replica has been awake for long enough.
+    fn is_absent(&self, peer: PeerId) -> bool {
+        self.now.since(self.started) >= self.options.election_timeout() && !self.answers(peer)
+    }
+
+    /// Returns whether this replica leads, and is awake only because a follower lacks entries.
+    pub fn owes_entries(&self) -> bool {
+        let last = self.node.raft.raft_log.last_index();
+        let can_take_them = |id| !self.is_absent(id) && !self.withholds_entries_from(id);
+        let is_owed = |it: &Peer| {
+            self.support.is_usable(it.store)
+                && self.matched_by(it.id) < last
+                && (self.needs_snapshot(it.id) || can_take_them(it.id))
+        };
+        self.is_leader() && self.is_unused() && self.others().any(is_owed)
     }
 
     pub(super) fn request_for_pledges(&self) -> PledgeNote {
@@ -221,6 +245,12 @@ impl<W> RegionCore<W> {
     /// Sends heartbeats now. The leader rests again once they are answered.
     pub(super) fn ping(&mut self) {
         self.rest.announced = self.announcement().map(|(_, last)| (self.now, last));
+        self.node.ping();
+    }
+
+    /// Looks after the followers without waiting for a tick, because other leaders need the place.
+    pub(super) fn take_place(&mut self, until: Moment) {
+        (self.rest.has_place_until, self.rest.announced) = (until, None);
         self.node.ping();
     }
 
@@ -342,6 +372,7 @@ impl<W> RegionCore<W> {
             heard_at: self.heard.get(&id).map_or(self.started, |heard| heard.at),
             pledged: self.pledge_of(peer),
             is_current: self.is_current(id),
+            snapshot_retry_at: self.snapshot_retry_at(id).filter(|_| self.answers(id)),
             is_down: down.contains(&id),
             is_pending: pending.contains(&id),
         }
@@ -356,7 +387,8 @@ impl<W> RegionCore<W> {
                 self.votes_from = self.votes_from.min(since.after(self.options.election_timeout()))
             }
             Sleeper::Follower(_) => {
-                let is_cut = self.node.store().truncated().0 == self.applied;
+                let last = self.node.raft.raft_log.last_index();
+                let is_cut = self.node.store().truncated().0.get() == last;
                 self.rest.leader_rests = Some(is_cut);
             }
             Sleeper::Leader { since, followers } => {
@@ -385,10 +417,18 @@ impl<W> RegionCore<W> {
             if follower.is_none_or(|it| it.is_current) {
                 progress.committed_index = last;
                 progress.become_replicate();
+            } else if let Some(until) = follower.and_then(|it| it.snapshot_retry_at) {
+                // Otherwise a late heartbeat response would request the snapshot again.
+                progress.next_idx = progress.matched + 1;
+                self.snapshots.refuse_until(until);
             }
         }
         for follower in followers {
-            let heard = LastContact::new(follower.heard_at, false, DiskRoom::PLENTY);
+            // It was silent only because the leader slept, and must not be reported as down.
+            let is_there =
+                follower.snapshot_retry_at.is_some() && self.support.is_usable(follower.store);
+            let at = if is_there { self.now } else { follower.heard_at };
+            let heard = LastContact::new(at, false, DiskRoom::PLENTY);
             self.heard.insert(follower.id, heard);
         }
         let heard = followers.iter().filter(|it| it.is_current).map(|it| it.heard_at);

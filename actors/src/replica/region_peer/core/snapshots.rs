@@ -134,10 +134,15 @@ impl<W> Snapshots<W> {
             && self.installing.is_none()
     }
 
-    /// Returns whether a request was turned down, and it is too early to repeat it.
-    pub(super) fn is_backing_off(&self, now: Moment) -> bool {
-        self.was_refused
-            && matches!(self.next, NextSnapshot::Idle { not_before } if now < not_before)
+    /// Returns when the last request may be repeated, if it was turned down.
+    pub(super) fn refused_until(&self) -> Option<Moment> {
+        let NextSnapshot::Idle { not_before } = self.next else { return None };
+        self.was_refused.then_some(not_before)
+    }
+
+    /// Restores [`Snapshots::refused_until`] after sleep.
+    pub(super) fn refuse_until(&mut self, not_before: Moment) {
+        (self.next, self.was_refused) = (NextSnapshot::Idle { not_before }, true);
     }
 
     /// Handles a change in a replica's snapshot capacity from `before` to `now` bytes. Cancels the
@@ -374,7 +379,11 @@ impl<W> RegionCore<W> {
         }
         let is_match =
             |answer: &mut Message| answer.get_msg_type() == MessageType::MsgHeartbeatResponse;
-        let last = answers.extract_if(.., is_match).last();
+        let mut last = answers.extract_if(.., is_match).last();
+        if let Some(last) = last.as_mut().filter(|it| it.term != self.durable_term.get()) {
+            // Renew no lease in an unpersisted term: after a crash, this replica could vote at once.
+            last.clear_context();
+        }
         if self.now.since(self.snapshots.answered) >= self.options.tick {
             self.snapshots.answered = self.now;
             self.send(last.into_iter().collect(), out);

@@ -78,6 +78,22 @@ fn a_replica_does_not_campaign_while_it_installs_a_snapshot() {
     assert!(cluster.node(2).leads() || cluster.node(3).leads());
 }
 
+/// Regression: such responses renewed a timed lease, but a crash would have freed the replica's vote.
+#[test]
+fn an_installing_replica_confirms_no_leader_of_a_term_that_it_has_not_persisted() {
+    let mut cluster = far_behind();
+    cluster.heal();
+    cluster.node(3).hold_apply = true;
+    cluster.tick(&[1], 4);
+    cluster.admin(1, AdminCommand::TransferLeader { to: voter(2) });
+    cluster.tick(&[2], 2);
+    assert!(cluster.node(2).leads());
+    cluster.isolate(1);
+    let read = cluster.read(2);
+    cluster.tick(&[2], 6);
+    assert_eq!(cluster.reply(2, read), None);
+}
+
 /// B11. Also checks that the log is reset only after the data is in place.
 #[test]
 fn nothing_is_persisted_while_a_snapshot_is_installed() {

@@ -7,7 +7,7 @@ use crate::replica::region_peer::core::sleep::{Sleeper, Slot, WakeReason};
 use crate::replica::region_peer::{Origin, PeerMessage, PeerSpec};
 use crate::replica::router::PeerHandle;
 use crate::replica::store::recovery;
-use crate::replica::store::wake::LONGEST_CATCH_UP;
+use crate::replica::store::wake::{LONGEST_CATCH_UP, Stage};
 use crate::runtime::cell::Cx;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -62,9 +62,9 @@ impl Store {
         self.wakes.search_again();
     }
 
-    pub(super) fn on_snapshot_postponed(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
+    pub(super) fn on_catch_up_postponed(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
         self.start_waking(cx);
-        self.wakes.add(region, WakeReason::Follower, Moment(0));
+        self.wakes.postpone(region);
     }
 
     /// Call before giving the queue work. A busy queue already has a timer.
@@ -90,22 +90,17 @@ impl Store {
             }
             self.wakes.searched(page.get(PER_TURN - 1).map(|last| last.region));
         }
-        // A new leader has used the log and the engine once it may serve, so they set the pace.
-        let has_leader = |it: &PeerHandle| match it.is_leader() {
-            true => it.view.delegate().is_some_and(|delegate| delegate.may_serve),
-            false => it.knows_leader(),
+        let stage = |region| match router.get(region) {
+            Some(handle) if alarm(&handle).is_some() => Stage::Waking,
+            Some(handle) if !handle.view.is_asleep() => stage_of(&handle),
+            Some(_) | None => Stage::Done,
         };
-        let is_done =
-            |region| router.get(region).is_none_or(|it| has_leader(&it) && alarm(&it).is_none());
-        let owes_snapshot =
-            |region| router.get(region).is_some_and(|it| it.view.owes_snapshot.load(Relaxed));
-        let pace = (view.length / 3, view.supporters.len());
-        self.wakes.settle(cx.now(), pace, is_done, owes_snapshot);
+        self.wakes.settle(cx.now(), (view.length / 3, view.supporters.len()), stage);
         let until = cx.now().after(LONGEST_CATCH_UP);
         self.wakes.admit(cx.now(), PER_TURN, |region| {
             let Some(handle) = router.get(region) else { return false };
             let message = match alarm(&handle) {
-                Some((WakeReason::Follower, _)) => PeerMessage::TurnGiven { until },
+                Some((WakeReason::Follower, _)) => PeerMessage::PlaceGranted { until },
                 Some(_) => PeerMessage::SupportChanged,
                 None => return false,
             };
@@ -151,5 +146,19 @@ impl Store {
         {
             let _ = self.parts.log_writer.tell(LogMessage::CompactLog(region, cut));
         }
+    }
+}
+
+/// Returns how far a replica that is awake has come. A new leader counts once it may serve: it has
+/// then used the log and the engine, so they set the pace.
+fn stage_of(handle: &PeerHandle) -> Stage {
+    let has_leader = match handle.is_leader() {
+        true => handle.view.delegate().is_some_and(|delegate| delegate.may_serve),
+        false => handle.knows_leader(),
+    };
+    match (has_leader, handle.view.owes_entries.load(Relaxed)) {
+        (false, _) => Stage::Waking,
+        (true, true) => Stage::OwesEntries,
+        (true, false) => Stage::Done,
     }
 }

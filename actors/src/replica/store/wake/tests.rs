@@ -16,13 +16,13 @@ fn admit(queue: &mut WakeQueue, now: Moment) -> Vec<u64> {
 fn pass(queue: &mut WakeQueue, from: Moment, to: Moment) {
     let turns = std::iter::successors(Some(from), |now| Some(now.after(LONGEST_TURN)));
     for turn in turns.take_while(|turn| *turn < to) {
-        queue.settle(turn, (PATIENCE, 2), |_| false, |_| false);
+        queue.settle(turn, (PATIENCE, 2), |_| Stage::Waking);
         assert_eq!(admit(queue, turn), [0; 0]);
     }
 }
 
 fn crowd(alarm: WakeReason) -> WakeQueue {
-    let mut queue = WakeQueue::default();
+    let mut queue = WakeQueue::new(MAX_WAKING);
     (1..=1000).for_each(|id| queue.add(RegionId(id), alarm, Moment(0)));
     assert_eq!(admit(&mut queue, Moment(0)).len(), MAX_WAKING);
     queue
@@ -30,7 +30,7 @@ fn crowd(alarm: WakeReason) -> WakeQueue {
 
 #[test]
 fn urgent_alarms_go_first_and_then_the_most_recently_used() {
-    let mut queue = WakeQueue::default();
+    let mut queue = WakeQueue::new(MAX_WAKING);
     queue.add(RegionId(1), WakeReason::StandBy, Moment(9));
     queue.add(RegionId(2), WakeReason::Campaign, Moment(1));
     queue.add(RegionId(3), WakeReason::Campaign, Moment(5));
@@ -42,24 +42,25 @@ fn urgent_alarms_go_first_and_then_the_most_recently_used() {
 #[test]
 fn a_place_is_freed_by_an_election_or_by_time() {
     let mut queue = crowd(WakeReason::Campaign);
-    queue.settle(Moment(1), (PATIENCE, 2), |region| region.get() <= 2, |_| false);
+    let stage = |region: RegionId| if region.get() <= 2 { Stage::Done } else { Stage::Waking };
+    queue.settle(Moment(1), (PATIENCE, 2), stage);
     assert_eq!(admit(&mut queue, Moment(1)).len(), 2);
     let later = Moment(0).after(PATIENCE);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 2), |_| false, |_| false);
+    queue.settle(later, (PATIENCE, 2), |_| Stage::Waking);
     assert_eq!(admit(&mut queue, later).len(), MAX_WAKING - 2);
 }
 
 #[test]
 fn leaders_wake_for_their_followers_at_a_limited_rate() {
     let mut queue = crowd(WakeReason::Follower);
-    queue.settle(Moment(1), (PATIENCE, 2), |_| true, |_| false);
+    queue.settle(Moment(1), (PATIENCE, 2), |_| Stage::Done);
     assert!(admit(&mut queue, Moment(1)).is_empty());
     let later = Moment(0).after(CATCH_UP);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 3), |_| true, |_| false);
+    queue.settle(later, (PATIENCE, 3), |_| Stage::Done);
     assert!(admit(&mut queue, later).is_empty(), "the pace is slower in a larger cluster");
-    queue.settle(later, (PATIENCE, 2), |_| true, |_| false);
+    queue.settle(later, (PATIENCE, 2), |_| Stage::Done);
     assert_eq!(admit(&mut queue, later).len(), MAX_WAKING);
 }
 
@@ -69,15 +70,28 @@ fn leaders_that_owe_snapshots_keep_their_places_but_delay_no_election() {
     let mut queue = crowd(WakeReason::Follower);
     let later = Moment(0).after(CATCH_UP);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 2), |_| true, |region| region.get() > 1);
+    let stage = |region: RegionId| if region.get() > 1 { Stage::OwesEntries } else { Stage::Done };
+    queue.settle(later, (PATIENCE, 2), stage);
     queue.add(RegionId(5000), WakeReason::StandBy, Moment(0));
     assert_eq!(admit(&mut queue, later), [5000, MAX_WAKING as u64 + 1]);
     assert!(queue.is_busy() && !queue.is_electing());
 }
 
 #[test]
+fn a_postponed_leader_waits_until_the_others_have_had_their_turn() {
+    let mut queue = WakeQueue::new(1);
+    queue.add(RegionId(2), WakeReason::Follower, Moment(0));
+    queue.postpone(RegionId(1));
+    assert_eq!(admit(&mut queue, Moment(0)), [2]);
+    assert!(queue.is_busy());
+    let later = Moment(0).after(CATCH_UP);
+    queue.settle(later, (PATIENCE, 2), |_| Stage::Done);
+    assert_eq!(admit(&mut queue, later), [1]);
+}
+
+#[test]
 fn a_change_during_a_search_causes_another() {
-    let mut queue = WakeQueue::default();
+    let mut queue = WakeQueue::new(MAX_WAKING);
     queue.search_again();
     assert_eq!(queue.cursor(), Some(RegionId(0)));
     queue.searched(Some(RegionId(7)));
@@ -92,6 +106,6 @@ fn a_change_during_a_search_causes_another() {
 #[test]
 fn an_overloaded_node_frees_no_places_by_time() {
     let (mut queue, late) = (crowd(WakeReason::Campaign), Moment(0).after(PATIENCE * 2));
-    queue.settle(late, (PATIENCE, 2), |_| false, |_| false);
+    queue.settle(late, (PATIENCE, 2), |_| Stage::Waking);
     assert!(admit(&mut queue, late).is_empty());
 }

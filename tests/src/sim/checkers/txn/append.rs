@@ -68,6 +68,21 @@ fn external_reads(txn: &ListTxn) -> Vec<(u32, &[u64])> {
     reads
 }
 
+/// The longest list visited for each key. Most reads only repeat an earlier one, or extend it.
+#[derive(Default)]
+struct Visited<'a>(BTreeMap<u32, &'a [u64]>);
+
+impl<'a> Visited<'a> {
+    /// Returns `list` without a prefix that has been visited before.
+    fn rest_of(&mut self, key: u32, list: &'a [u64]) -> &'a [u64] {
+        let known = self.0.entry(key).or_default();
+        if known.starts_with(list) {
+            return &[];
+        }
+        list.strip_prefix(std::mem::replace(known, list)).unwrap_or(list)
+    }
+}
+
 impl<'a> Checker<'a> {
     fn new(history: &'a [ListTxn]) -> Self {
         let mut writers = BTreeMap::new();
@@ -92,9 +107,10 @@ impl<'a> Checker<'a> {
         let mut new: Vec<usize> =
             self.history.iter().enumerate().filter(is_committed).map(|(n, _)| n).collect();
         self.counted.extend(&new);
+        let mut visited = Visited::default();
         while let Some(number) = new.pop() {
             for (key, list) in self.history[number].reads() {
-                for value in list {
+                for value in visited.rest_of(key, list) {
                     let Some(writer) = self.writers.get(&(key, *value)) else { continue };
                     let is_open = self.history[*writer].fate == Fate::Unknown;
                     if is_open && self.counted.insert(*writer) {
@@ -193,7 +209,9 @@ impl<'a> Checker<'a> {
     fn check_lost(&mut self, counted: &BTreeSet<usize>) {
         let history = self.history;
         let (mut last_asked, mut first_seen) = (BTreeMap::new(), BTreeMap::new());
-        for number in counted {
+        let (mut by_return, mut visited) = (Vec::from_iter(counted), Visited::default());
+        by_return.sort_by_key(|number| history[**number].returned);
+        for number in by_return {
             let txn = &history[*number];
             for (key, list) in txn.reads() {
                 if txn.level != Level::Past {
@@ -203,9 +221,9 @@ impl<'a> Checker<'a> {
                 let Some(returned) = txn.returned.filter(|_| txn.fate == Fate::Committed) else {
                     continue;
                 };
-                for writer in list.iter().filter_map(|value| self.writers.get(&(key, *value))) {
-                    let first = first_seen.entry(*writer).or_insert(returned);
-                    *first = (*first).min(returned);
+                let new = visited.rest_of(key, list).iter();
+                for writer in new.filter_map(|value| self.writers.get(&(key, *value))) {
+                    first_seen.entry(*writer).or_insert(returned);
                 }
             }
         }

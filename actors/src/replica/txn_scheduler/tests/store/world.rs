@@ -125,6 +125,7 @@ pub(super) fn store_options() -> StoreOptions {
         storm_min: 20,
         storm_window: Duration::from_secs(60),
         orphan_after: long,
+        max_waking: crate::replica::store::wake::MAX_WAKING,
         space_of: |_| Some((DISK, FREE.get())),
         reserve_bytes: 8192,
         apply_threads: 1,
