@@ -92,6 +92,7 @@ fn an_installing_replica_confirms_no_leader_of_a_term_that_it_has_not_persisted(
     let read = cluster.read(2);
     cluster.tick(&[2], 6);
     assert_eq!(cluster.reply(2, read), None);
+    assert_eq!(cluster.node(2).permits.get(&read), None);
 }
 
 /// B11. Also checks that the log is reset only after the data is in place.
