@@ -15,6 +15,7 @@ SEEDS ?= 200
 FIRST ?= 1
 RUNS ?= 1
 JSON ?=
+IDLE ?=
 SEED ?= 1
 EVENTS ?= 60
 GIB ?= 0.1
@@ -23,7 +24,7 @@ ARGS ?=
 
 TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
-SIM_TEST := a_cluster_keeps_its_promises_under_random_faults
+SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keeps_its_promises_under_random_faults)
 # Always select all crates, so that dependencies get the same features in every command.
 FEATURES :=
 BUILD = cargo build --locked --workspace $(FEATURES) --bin troupe
@@ -80,11 +81,11 @@ scenario: ## run one scenario: make scenario NAME=cas-race
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
-sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [FIRST=1 RUNS=2 JSON=out.json]
+sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 FIRST=1 RUNS=2 JSON=out.json]
 	SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" cargo test --locked \
 		--workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42
+sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1]
 	SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 # Directories for the benchmark's server data and results.

@@ -106,7 +106,7 @@ impl Cluster {
     fn entry(&self, node: NodeId, region: RegionId) -> Arc<ActorEntry> {
         let name = format!("store-{node}/region-{region}");
         let entries = self.world.with_life(node, |life| life.env.registry.list(usize::MAX));
-        let found = entries.into_iter().flatten().find(|entry| entry.name == name);
+        let found = entries.into_iter().flatten().find(|entry| *entry.name == name);
         found.expect("the replica is in the registry")
     }
 

@@ -1,10 +1,8 @@
 //! Runs seeded random faults against a simulated cluster: `make sim SEEDS=500`. To print every event
-//! of one seed, run `make sim-one SEED=42`.
+//! of one seed, run `make sim-one SEED=42`. With `IDLE=1`, both run a mostly idle cluster.
 use troupe_tests::sim::campaign::{Campaign, serve};
 use troupe_tests::sim::run::{RunOptions, quiet_panics, run, try_run};
-
-/// Default number of seeds.
-const SEEDS: u64 = 200;
+use troupe_tests::sim::summary::Summary;
 
 fn number_of(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok().filter(|text| !text.is_empty())?;
@@ -15,9 +13,9 @@ fn cores() -> u64 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64)
 }
 
-fn one(seed: u64) {
+fn one(options: RunOptions) {
     quiet_panics();
-    match try_run(RunOptions { is_printing: true, ..RunOptions::of_seed(seed) }) {
+    match try_run(RunOptions { is_printing: true, ..options }) {
         Ok(report) => println!("\n{report}"),
         Err(violation) => {
             println!("\n{violation}");
@@ -26,22 +24,24 @@ fn one(seed: u64) {
     }
 }
 
-#[test]
-fn a_cluster_keeps_its_promises_under_random_faults() {
+/// Runs `seeds` seeds, unless the environment says otherwise. `test` is the calling test.
+fn simulate(test: &'static str, options_of: fn(u64) -> RunOptions, seeds: u64) -> Option<Summary> {
     if std::env::var_os("SIM_CHILD").is_some() {
-        return serve();
+        serve(options_of);
+        return None;
     }
     if let Some(seed) = number_of("SIM_SEED") {
-        return one(seed);
+        one(options_of(seed));
+        return None;
     }
     let runs = number_of("SIM_RUNS").unwrap_or(2);
     let campaign = Campaign {
         first: number_of("SIM_FIRST").unwrap_or(1),
-        seeds: number_of("SIM_SEEDS").unwrap_or(SEEDS),
+        seeds: number_of("SIM_SEEDS").unwrap_or(seeds),
         runs,
         jobs: number_of("SIM_JOBS").unwrap_or_else(cores).max(runs),
         stops_early: number_of("SIM_STOP") == Some(1),
-        test: "a_cluster_keeps_its_promises_under_random_faults",
+        test,
     };
     let summary = campaign.run();
     println!("\n{summary}");
@@ -51,6 +51,21 @@ fn a_cluster_keeps_its_promises_under_random_faults() {
     }
     assert!(summary.violations.is_empty(), "see above");
     assert_eq!(summary.runs, campaign.seeds * campaign.runs, "every seed ran to completion");
+    Some(summary)
+}
+
+#[test]
+fn a_cluster_keeps_its_promises_under_random_faults() {
+    simulate("a_cluster_keeps_its_promises_under_random_faults", RunOptions::of_seed, 200);
+}
+
+#[test]
+fn a_mostly_idle_cluster_keeps_its_promises() {
+    let summary = simulate("a_mostly_idle_cluster_keeps_its_promises", RunOptions::mostly_idle, 50);
+    // A few seeds may all have older builds, which never sleep.
+    if let Some(summary) = summary.filter(|summary| summary.seeds >= 50) {
+        assert!(summary.percent_asleep() >= 30, "too little sleep for a meaningful run");
+    }
 }
 
 #[test]

@@ -32,7 +32,8 @@ pub struct SupportAnswer {
     pub is_granted: bool,
     /// The durable epoch; 0 if the answering Store has never supported the requester.
     pub epoch: SupportEpoch,
-    /// The Stores in the request's `misses` that the answering Store has also stopped supporting.
+    /// The Stores in the request's `misses` that the answering Store has also stopped supporting, and
+    /// the requester itself if the answering Store cannot reach it.
     pub misses: Vec<StoreId>,
     pub room: DiskRoom,
     /// The answering Store cannot write to its Raft log.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::pd::RegionReport;
-use troupe_types::{Generation, Moment, Peer, RegionId};
+use troupe_types::{Generation, Moment, Peer, Region, RegionId};
 
 mod tenures;
 
@@ -162,6 +162,12 @@ impl PeerHandle {
     #[must_use]
     pub fn knows_leader(&self) -> bool {
         self.view.delegate().is_some_and(|delegate| delegate.leader.is_some())
+    }
+
+    /// Returns the replica's descriptor, if it sleeps.
+    #[must_use]
+    pub fn sleeping_region(&self) -> Option<Arc<Region>> {
+        self.view.delegate().filter(|_| self.view.is_asleep()).map(|it| it.region.clone())
     }
 
     /// Returns the report of a sleeping leader. One that is awake is asked to send its own.

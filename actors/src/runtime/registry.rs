@@ -3,7 +3,7 @@
 use crate::runtime::cell::recorder::Recorder;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 use troupe_types::{Generation, UnixMillis};
 
 /// An actor's id in its node's registry. 0 means outside any actor, e.g. a gateway or a test.
@@ -62,13 +62,13 @@ pub struct ActorEntry {
     /// Kind, such as `region_peer`.
     pub kind: &'static str,
     /// Name, such as `store-1/region-7`.
-    pub name: String,
+    pub name: Box<str>,
     /// The actor's supervisor.
     pub parent: ActorId,
     state: AtomicU8,
     generation: AtomicU64,
     restarts: AtomicU64,
-    last_message: RwLock<&'static str>,
+    last_message: parking_lot::Mutex<&'static str>,
     /// Messages in the mailbox.
     pub depth: AtomicUsize,
     /// Bytes in the mailbox.
@@ -121,13 +121,11 @@ impl ActorEntry {
     /// Returns the name of the last message handled.
     #[must_use]
     pub fn last_message(&self) -> &'static str {
-        self.last_message.read().map_or("", |name| *name)
+        *self.last_message.lock()
     }
 
     pub(crate) fn set_last_message(&self, name: &'static str) {
-        if let Ok(mut last) = self.last_message.write() {
-            *last = name;
-        }
+        *self.last_message.lock() = name;
     }
 }
 
@@ -233,12 +231,12 @@ impl Registry {
         let entry = Arc::new(ActorEntry {
             id,
             kind,
-            name,
+            name: name.into(),
             parent,
             state: AtomicU8::new(0),
             generation: AtomicU64::new(0),
             restarts: AtomicU64::new(0),
-            last_message: RwLock::new(""),
+            last_message: "".into(),
             depth: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             handled: AtomicU64::new(0),
@@ -275,7 +273,7 @@ impl Registry {
     /// Removes the quarantined actor called `name`, which will restart under a new id.
     pub fn forget_quarantined(&self, name: &str) {
         let awake = &mut self.actors.write().awake;
-        awake.retain(|_, entry| entry.name != name || entry.state() != ActorState::Quarantined);
+        awake.retain(|_, entry| *entry.name != *name || entry.state() != ActorState::Quarantined);
     }
 
     /// Returns the entry for `id`.

@@ -45,7 +45,7 @@ impl From<&ActorEntry> for ActorOut {
         Self {
             id: entry.id.0,
             kind: entry.kind,
-            name: entry.name.clone(),
+            name: entry.name.to_string(),
             parent: entry.parent.0,
             state: entry.state().as_str(),
             generation: entry.generation().get(),

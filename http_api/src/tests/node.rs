@@ -52,7 +52,7 @@ async fn actors_are_listed() {
         at: UnixMillis(5),
         actor: peer.id,
         kind: "region_peer",
-        name: peer.name.clone(),
+        name: peer.name.to_string(),
         generation: Generation(1),
         verdict: "restart",
         panic: "index out of bounds".to_owned(),

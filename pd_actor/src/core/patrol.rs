@@ -62,7 +62,7 @@ impl Serving {
         stores.any(|store| store.state != StoreState::Up || self.is_silent(store.id, now))
     }
 
-    fn is_silent(&self, store: StoreId, now: Moment) -> bool {
+    pub(super) fn is_silent(&self, store: StoreId, now: Moment) -> bool {
         !self.heard.is_alive(store, now, self.options.silent_after)
     }
 

@@ -182,6 +182,9 @@ impl Serving {
         if is_busy || self.state.cluster.is_none() || report.down.contains(&report.leader.id) {
             return None;
         }
+        if self.lacks_majority(report, now) {
+            return None;
+        }
         let is_free = region == SYSTEM_REGION
             || self.operators.slots_taken() < self.options.max_concurrent_operators;
         let backs_off = self.placement.is_backing_off(region, self.options.silent_after, now);
@@ -192,6 +195,14 @@ impl Serving {
             }
             (false, _) => self.evict_leader(report),
         }
+    }
+
+    /// Returns whether too many voters are dead to commit anything. An operator would only hold a slot.
+    fn lacks_majority(&self, report: &RegionReport, now: Moment) -> bool {
+        let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+        let is_dead =
+            |peer: &&Peer| report.down.contains(&peer.id) && self.is_silent(peer.store, now);
+        voters.clone().filter(is_dead).count() * 2 >= voters.count()
     }
 
     /// Starts the operator that the Region needs, if any.

@@ -259,11 +259,15 @@ impl Group {
         self.leaseholder().is_some() && self.stores.values().all(is_done)
     }
 
-    /// Proposes a write at Store `id`.
+    /// Proposes a value at Store `id`.
     pub fn write(&mut self, id: u64) {
+        self.submit(id, RawChange::Put { value: "v".into(), expires_at: None });
+    }
+
+    /// Proposes `change` at Store `id`.
+    pub fn submit(&mut self, id: u64, change: RawChange) {
         let Some(epoch) = self.store(id).delegate().map(|it| it.region.epoch) else { return };
-        let command =
-            WriteCommand::RawWrite { changes: vec![(raw_key(0, b"k"), RawChange::Delete)] };
+        let command = WriteCommand::RawWrite { changes: vec![(raw_key(0, b"k"), change)] };
         self.on(id, |store| {
             store.step(Input::ProposeWrite { epoch, term: None, command, waiter: () })
         });

@@ -2,20 +2,69 @@
 use super::group::{Group, Network, Packet, SUPPORT};
 use super::store::{Job, Load};
 use crate::sim::plan::one_of;
+use raft::eraftpb::MessageType::{MsgAppend, MsgHeartbeat};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
+use troupe_types::raft_message::Room;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{Peer, PeerRole};
 
 /// The number of faults in a run.
 const FAULTS: u32 = 40;
-/// The number of cases in [`strike`].
-const KINDS: u64 = 24;
 
-/// Runs one seed. Panics on a stale read, or if the group does not recover.
-pub fn run(seed: u64) {
+/// A fault, a repair or a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Network,
+    Heal,
+    SlowDisk,
+    Crash,
+    Restart,
+    Pause,
+    Write,
+    Transfer,
+    SwapMembers,
+    /// The leader loses all messages, except for the support of one Store.
+    Isolate,
+    /// Support messages from the leader to one Store are lost.
+    CutSupport,
+    /// The Raft messages between the leader and one Store are lost.
+    CutRaft,
+    /// One Store gets no appends or heartbeats, but takes part in elections.
+    CutAppends,
+    BusyThread,
+    ReplaceReplica,
+    RepeatMessages,
+    /// A disk runs low on space, or has space again.
+    FillDisk,
+}
+
+/// The kinds that a seed chooses from, with their weights.
+const KINDS: [(Kind, usize); 17] = [
+    (Kind::Network, 4),
+    (Kind::Heal, 2),
+    (Kind::SlowDisk, 2),
+    (Kind::Crash, 1),
+    (Kind::Restart, 2),
+    (Kind::Pause, 1),
+    (Kind::Write, 1),
+    (Kind::Transfer, 1),
+    (Kind::SwapMembers, 1),
+    (Kind::Isolate, 3),
+    (Kind::CutSupport, 1),
+    (Kind::CutRaft, 1),
+    (Kind::CutAppends, 1),
+    (Kind::BusyThread, 1),
+    (Kind::ReplaceReplica, 1),
+    (Kind::RepeatMessages, 2),
+    (Kind::FillDisk, 1),
+];
+
+/// Runs one seed with the kinds of faults in `only`, or with some that it chooses if that is empty.
+/// Panics on a stale read, or if the group does not recover.
+pub fn run(seed: u64, only: &[Kind]) {
     let rngs = SeededRngs::new(seed);
     let rng = &mut *rngs.rng("faults");
     let members = one_of(rng, &[(3, 0), (3, 0), (3, 0), (3, 2), (5, 0)]);
@@ -32,13 +81,15 @@ pub fn run(seed: u64) {
     }
     // Rare sequences are far more likely if each run has only some kinds of faults, and a favourite
     // victim.
-    let kinds: Vec<_> = (0..one_of(rng, &[3, 5, 8, 40])).map(|_| rng.between(0, KINDS)).collect();
+    let all: Vec<_> = KINDS.into_iter().flat_map(|(kind, weight)| vec![kind; weight]).collect();
+    let drawn: Vec<_> = (0..one_of(rng, &[3, 5, 8, 40])).map(|_| one_of(rng, &all)).collect();
+    let kinds = if only.is_empty() { &drawn } else { only };
     let (ids, victim) = (group.ids(), one_of(rng, &group.ids()));
     for _ in 0..FAULTS {
         let pause = one_of(rng, &[0, 3, 30, 300, 1200, 2500]);
         group.run(pause + rng.between(0, pause + 1));
         let other = one_of(rng, &ids);
-        strike(&mut group, (one_of(rng, &kinds), one_of(rng, &[victim, victim, other])), rng);
+        strike(&mut group, (one_of(rng, kinds), one_of(rng, &[victim, victim, other])), rng);
     }
     heal(&mut group);
     group.until("the group to sleep with a lease", 60 * SUPPORT, Group::is_asleep);
@@ -48,6 +99,7 @@ fn heal(group: &mut Group) {
     group.lose(|_| false);
     (group.disks, group.busy) = (Box::new(|_, _| 1), None);
     for id in group.ids() {
+        group.on(id, |store| store.room.writes = Room::Enough);
         if group.store(id).support_length.is_zero() || group.store(id).delegate().is_none() {
             restart(group, id, SUPPORT);
         }
@@ -64,15 +116,15 @@ fn restart(group: &mut Group, id: u64, support: u64) {
     group.start(id);
 }
 
-fn strike(group: &mut Group, (kind, any): (u64, u64), rng: &mut dyn Rng) {
+fn strike(group: &mut Group, (kind, any): (Kind, u64), rng: &mut dyn Rng) {
     let ids = group.ids();
     let leader = group.leaseholder().unwrap_or(any);
     match kind {
-        0..=3 => group.network = network(&ids, leader, rng),
-        4 | 5 => group.lose(|_| false),
-        6 | 21 => group.disks = disks(any, rng),
-        7 => group.on(any, |store| store.crash(rng.between(0, 2) == 0)),
-        8 | 9 => {
+        Kind::Network => group.network = network(&ids, leader, rng),
+        Kind::Heal => group.lose(|_| false),
+        Kind::SlowDisk => group.disks = disks(any, rng),
+        Kind::Crash => group.on(any, |store| store.crash(rng.between(0, 2) == 0)),
+        Kind::Restart => {
             let is_old = group.store(any).support_length.is_zero() && rng.between(0, 2) == 0;
             restart(
                 group,
@@ -85,25 +137,41 @@ fn strike(group: &mut Group, (kind, any): (u64, u64), rng: &mut dyn Rng) {
                 }
             }
         }
-        10 => drop(
+        Kind::Pause => drop(
             group
                 .paused
                 .insert(one_of(rng, &[any, leader]), group.now + rng.between(0, 3 * SUPPORT)),
         ),
-        11 => group.write(one_of(rng, &[any, leader])),
-        12 => group.admin(leader, AdminCommand::TransferLeader { to: group.store(any).me }),
-        13 => swap_members(group, leader, rng),
-        14..=16 => {
+        Kind::Write => group.write(one_of(rng, &[any, leader])),
+        Kind::Transfer => {
+            group.admin(leader, AdminCommand::TransferLeader { to: group.store(any).me })
+        }
+        Kind::SwapMembers => swap_members(group, leader, rng),
+        Kind::Isolate => {
             // The leader keeps the support of one Store, and with it any lease that it wrongly has.
             let supporter = one_of(rng, &[any, any, any, leader]);
             let is_kept = move |it: &Packet| it.touches(supporter) && it.kind().is_none();
             group.lose(move |it| it.touches(leader) && (supporter == leader || !is_kept(it)));
         }
-        17 => group.lose(move |it| (it.from, it.to) == (leader, any) && it.kind().is_none()),
-        18 => group.lose(move |it| it.touches(leader) && it.touches(any) && it.kind().is_some()),
-        19 => group.busy = one_of(rng, &[Some(leader), Some(leader), None]),
-        20 if any != leader => group.replace_replica(leader, any, 10),
-        _ => repeat_old_messages(group, rng),
+        Kind::CutSupport => {
+            group.lose(move |it| (it.from, it.to) == (leader, any) && it.kind().is_none())
+        }
+        Kind::CutRaft => {
+            group.lose(move |it| it.touches(leader) && it.touches(any) && it.kind().is_some())
+        }
+        Kind::BusyThread => group.busy = one_of(rng, &[Some(leader), Some(leader), None]),
+        Kind::CutAppends => {
+            group.lose(move |it| {
+                it.to == any && matches!(it.kind(), Some(MsgAppend | MsgHeartbeat))
+            });
+        }
+        Kind::ReplaceReplica if any == leader => {}
+        Kind::ReplaceReplica => group.replace_replica(leader, any, 10),
+        Kind::RepeatMessages => repeat_old_messages(group, rng),
+        Kind::FillDisk => {
+            let writes = one_of(rng, &[Room::Enough, Room::Short, Room::Exhausted]);
+            group.on(any, |store| store.room.writes = writes);
+        }
     }
 }
 

@@ -34,6 +34,7 @@ pub enum Load {
     Raft {
         from: Peer,
         to: PeerId,
+        room: DiskRoom,
         note: PledgeNote,
         message: Box<Message>,
     },
@@ -123,10 +124,12 @@ pub struct Store {
     pub starts: u64,
     /// How often the replica has woken.
     pub wakes: u64,
-    /// The disk space that the other Stores claim to have.
-    pub others_room: DiskRoom,
+    pub room: DiskRoom,
     /// Whether a leader that has postponed a catch-up has to go on waiting for a place.
     pub is_queue_full: bool,
+    /// How many snapshots the replica has asked for, and why it gets none.
+    pub snapshots: u64,
+    pub snapshot_refusal: NoSnapshot,
     /// The replica's latest report to PD.
     pub report: Option<RegionReport>,
     log: Arc<MemoryRaftLog>,
@@ -154,8 +157,10 @@ impl Store {
             now: Moment(0).after(Duration::from_secs(3600 * me.store.get())),
             starts: 0,
             wakes: 0,
-            others_room: DiskRoom::PLENTY,
+            room: DiskRoom::PLENTY,
             is_queue_full: false,
+            snapshots: 0,
+            snapshot_refusal: NoSnapshot::NotNow,
             report: None,
             log: engine.log(),
             promises: Promises::new(),
@@ -284,10 +289,9 @@ impl Store {
 
     /// Handles what has arrived from Store `sender`.
     pub fn receive(&mut self, sender: StoreId, load: Load) {
-        let room = self.others_room;
         match load {
             Load::Raft { to, .. } if to != self.me.id => {}
-            Load::Raft { from, note, message, .. } => {
+            Load::Raft { from, room, note, message, .. } => {
                 let epoch = self.engine.region.epoch;
                 self.step(Input::RaftReceived {
                     from,
@@ -299,7 +303,8 @@ impl Store {
                 });
             }
             Load::Request(call, request) => {
-                self.step_support(support::Input::Asked { request, room, waiter: (sender, call) });
+                let (room, waiter) = (self.room, (sender, call));
+                self.step_support(support::Input::Asked { request, room, waiter });
             }
             Load::Answer((start, sent), answer) if start == self.starts => {
                 self.step_support(support::Input::Answered { store: sender, sent, answer });
@@ -402,8 +407,8 @@ impl Store {
         core.step(self.now, input, &mut out);
         core.step(self.now, Input::Flush, &mut out);
         let raft = |to: Peer, note, message| {
-            let (from, message) = (self.me, Box::new(message));
-            Effect::Send(to.store, Load::Raft { from, to: to.id, note, message })
+            let (from, room, message) = (self.me, self.room, Box::new(message));
+            Effect::Send(to.store, Load::Raft { from, to: to.id, room, note, message })
         };
         for output in out {
             match output {
@@ -429,7 +434,8 @@ impl Store {
                     self.log.compact(&[(self.engine.region.id, through)]).unwrap()
                 }
                 Output::GenerateSnapshot(_) => {
-                    let refused = Input::SnapshotGenerated(Err(NoSnapshot::NotNow));
+                    self.snapshots += 1;
+                    let refused = Input::SnapshotGenerated(Err(self.snapshot_refusal));
                     core.step(self.now, refused, &mut Vec::new());
                 }
                 _ => {}

@@ -38,12 +38,12 @@ pub struct Campaign {
 type SeedResult = (u64, Result<Value, String>);
 
 /// Runs each seed read from stdin. This is the entry point of a child process.
-pub fn serve() {
+pub fn serve(options_of: fn(u64) -> RunOptions) {
     quiet_panics();
     for line in std::io::stdin().lines() {
         let seed: u64 = line.expect("the parent writes").trim().parse().expect("a seed");
         // Use a fresh thread so that no state leaks between worlds.
-        let world = std::thread::spawn(move || try_run(RunOptions::of_seed(seed)));
+        let world = std::thread::spawn(move || try_run(options_of(seed)));
         let result = match world.join() {
             Ok(Ok(report)) => to_json(&report),
             Ok(Err(violation)) => violation_to_json(&violation),
@@ -74,6 +74,7 @@ fn to_json(report: &Report) -> Value {
         "cancelled_merges": report.changes.cancelled,
         "timestamps": report.timestamps,
         "terms": report.terms,
+        "percent_asleep": report.percent_asleep,
         "virtual_ms": report.virtual_ms,
         "faults": report.faults,
     })

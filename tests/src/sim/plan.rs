@@ -108,6 +108,8 @@ pub struct Plan {
     pub check_interval: Duration,
     /// Number of clients that write to a few keys of one Region, to keep many entries in flight.
     pub crowd: u32,
+    /// Multiplies the pauses between each client's requests.
+    pub pause_factor: u32,
     /// Minimum size of a raw value.
     pub value_bytes: usize,
     /// Memory budget shared by all requests on a node.
@@ -160,6 +162,7 @@ impl Plan {
             gc_life_time: Duration::from_secs(5),
             check_interval: Duration::ZERO,
             crowd: 0,
+            pause_factor: 1,
             value_bytes: 0,
             space_of,
             reserve_bytes: 0,
@@ -217,6 +220,20 @@ impl Plan {
             apply_threads: one_of(rng, &[1, 3]),
             max_waking: one_of(rng, &[MAX_WAKING, 2]),
             ..plain
+        }
+    }
+
+    /// Reduces the load so far that most replicas are asleep when a fault strikes.
+    #[must_use]
+    pub fn mostly_idle(self) -> Self {
+        let Reshaping { pause_ms, .. } = self.reshaping;
+        Self {
+            crowd: 0,
+            pause_factor: 20,
+            sleep_after: self.sleep_after.min(millis(300)),
+            check_interval: self.check_interval * 3,
+            reshaping: Reshaping { pause_ms: pause_ms * 20, prelude: SUPPORT, ..self.reshaping },
+            ..self
         }
     }
 

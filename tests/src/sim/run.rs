@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_types::request::Consistency;
-use troupe_types::{NodeId, RegionId};
+use troupe_types::{NodeId, RegionId, SYSTEM_REGION};
 
 /// Parameters of a run.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +39,8 @@ pub struct RunOptions {
     pub likes: &'static [Kind],
     /// Replaces the splits and merges that the seed would choose.
     pub reshaping: Option<Reshaping>,
+    /// Whether the load is light enough for Regions to sleep most of the time.
+    pub is_mostly_idle: bool,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -53,8 +55,17 @@ impl RunOptions {
             clients: 5,
             likes: &[],
             reshaping: None,
+            is_mostly_idle: false,
             is_printing: false,
         }
+    }
+
+    /// Returns options for a light load, and for the faults that sleeping replicas cannot see.
+    #[must_use]
+    pub fn mostly_idle(seed: u64) -> Self {
+        use Kind::{Crash, Heal, Hold, OneWay, ReceiveOnly, StuckDisk};
+        let likes = &[Hold, OneWay, ReceiveOnly, StuckDisk, Crash, Heal];
+        Self { likes, is_mostly_idle: true, ..Self::of_seed(seed) }
     }
 }
 
@@ -74,6 +85,8 @@ pub struct Report {
     pub timestamps: usize,
     /// Terms with a leader.
     pub terms: usize,
+    /// The share of the time that replicas slept, until the last fault was healed.
+    pub percent_asleep: usize,
     /// Faults, by kind.
     pub faults: BTreeMap<String, u64>,
     /// Milliseconds of virtual time.
@@ -138,7 +151,8 @@ impl fmt::Display for Violation {
         writeln!(f, "plan for seed {seed}: {plan:?}\n")?;
         writeln!(f, "faults for seed {seed}, in order:\n{faults}\n")?;
         writeln!(f, "VIOLATION in seed {seed}: {verdict}\n")?;
-        write!(f, "to see all events, run: make sim-one SEED={seed}")
+        let idle = if plan.pause_factor > 1 { " IDLE=1" } else { "" };
+        write!(f, "to see all events, run: make sim-one SEED={seed}{idle}")
     }
 }
 
@@ -192,6 +206,7 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
         OWN_PANIC.set(None);
         let mut plan = Plan::wild(options.seed);
         plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
+        let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
         let world = Rc::new(World::new(plan, options.is_printing));
         let rage = FaultInjector::new(&world);
         let result = AssertUnwindSafe(inside(&world, &rage, options)).catch_unwind().await;
@@ -238,6 +253,7 @@ async fn under_load(
     let reshaper = Reshaper::start(world, rage);
     tokio::time::sleep(world.plan.reshaping.prelude).await;
     rage.run(options.rage, options.likes).await;
+    let percent_asleep = watch.borrow().percent_asleep();
     check_liveness(world, rage, &clients).await;
     reshaper.stop();
     clients.stop();
@@ -262,6 +278,7 @@ async fn under_load(
         changes: world.rows.watch().changes(),
         timestamps: clients.given().len(),
         terms,
+        percent_asleep,
         faults: faults(world, rage),
         virtual_ms: world.log.now_ms(),
     }
@@ -272,9 +289,25 @@ async fn under_load(
 struct Watch {
     leaders: LeaderWatch,
     logs: LogWatch,
+    /// How often a replica of a data Region was seen, and how often it was asleep.
+    seen: usize,
+    seen_asleep: usize,
 }
 
 impl Watch {
+    fn count_sleepers(&mut self, world: &World) {
+        let of_node = |node| world.with_life(node, |life| life.store.router.list());
+        let replicas = world.up().into_iter().filter_map(of_node).flatten();
+        for (_, replica) in replicas.filter(|(region, _)| *region != SYSTEM_REGION) {
+            self.seen += 1;
+            self.seen_asleep += usize::from(replica.view.is_asleep());
+        }
+    }
+
+    fn percent_asleep(&self) -> usize {
+        100 * self.seen_asleep / self.seen.max(1)
+    }
+
     fn check_logs(&mut self, world: &World) {
         if let Some(logs) = world.logs() {
             self.logs.look(&logs);
@@ -304,6 +337,7 @@ impl Watch {
 async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
     loop {
         watch.borrow_mut().check_logs(world);
+        watch.borrow_mut().count_sleepers(world);
         for _ in 0..10 {
             watch.borrow_mut().leaders.look(&world.claims());
             world.shapes().values().for_each(|shape| world.rows.watch().leased(shape));

@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 14] = [
+const SUMMED: [&str; 15] = [
     "events",
     "answered",
     "failed",
@@ -38,6 +38,7 @@ const SUMMED: [&str; 14] = [
     "cancelled_merges",
     "timestamps",
     "terms",
+    "percent_asleep",
     "virtual_ms",
 ];
 
@@ -65,6 +66,12 @@ impl Summary {
             *self.faults.entry(kind.clone()).or_default() += count.as_u64().unwrap_or_default();
         }
         None
+    }
+
+    /// Returns the share of the time that replicas slept while faults were injected.
+    #[must_use]
+    pub fn percent_asleep(&self) -> u64 {
+        self.sums.get("percent_asleep").copied().unwrap_or_default() / self.seeds.max(1)
     }
 
     fn simulated_hours(&self) -> f64 {
@@ -119,6 +126,7 @@ impl fmt::Display for Summary {
         )?;
         let (splits, merges, cancelled) = (sum("splits"), sum("merges"), sum("cancelled_merges"));
         writeln!(f, "Regions: {splits} splits, {merges} merges, {cancelled} cancelled merges")?;
+        writeln!(f, "replicas were asleep {}% of the time", self.percent_asleep())?;
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(
             f,

@@ -5,6 +5,9 @@ mod catch_up;
 #[expect(dead_code, reason = "the tests of known bugs use the rest")]
 #[path = "../known_bugs/cluster.rs"]
 mod cluster;
+mod empty;
+mod links;
+mod many;
 #[cfg(feature = "mutants")]
 mod planted;
 mod scripts;
@@ -19,7 +22,7 @@ use troupe_tests::leases::random;
 fn no_read_is_stale_and_the_group_recovers_under_random_faults() {
     let seeds = std::env::var("LEASE_SEEDS").map_or(2000, |seeds| seeds.parse().unwrap());
     let first = std::env::var("LEASE_FIRST").map_or(1, |first| first.parse().unwrap());
-    let fails = |seed: &u64| std::panic::catch_unwind(|| random::run(*seed)).is_err();
+    let fails = |seed: &u64| std::panic::catch_unwind(|| random::run(*seed, &[])).is_err();
     assert_eq!(
         (first..first + seeds).filter(fails).take(5).collect::<Vec<_>>(),
         [0; 0],

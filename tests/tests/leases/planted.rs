@@ -1,8 +1,9 @@
 //! Removes one rule of the protocol at a time, and expects the adversary or a script to notice.
+use super::links::a_leader_that_gets_no_answers_is_replaced;
 use super::scripts::*;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
-use troupe_tests::leases::random;
+use troupe_tests::leases::random::{self, Kind};
 use troupe_tests::sim::run::quiet_panics;
 
 /// Returns the message that `test` fails with while `mutant` is planted.
@@ -11,6 +12,16 @@ fn failure(mutant: Mutant, test: impl FnOnce() + std::panic::UnwindSafe) -> Opti
     let result = std::panic::catch_unwind(test);
     plant(None);
     result.err().map(|panic| panic_message(panic.as_ref()))
+}
+
+/// Returns whether no seed makes `mutant` fail with a message that starts with `expected`.
+fn survives(mutant: Mutant, only: &[Kind], expected: &str) -> bool {
+    let is_caught = |seed: &u64| {
+        failure(mutant, || random::run(*seed, only)).is_some_and(|it| it.starts_with(expected))
+    };
+    let seed = (1..=3000).find(is_caught);
+    println!("{mutant:?} is caught at seed {seed:?}");
+    seed.is_none()
 }
 
 #[test]
@@ -35,15 +46,27 @@ fn random_faults_find_stale_reads() {
         BothLeases,
         WithdrawalNotSynced,
     ];
-    let survives = |mutant: &Mutant| {
-        let is_caught = |seed: &u64| {
-            failure(*mutant, || random::run(*seed)).is_some_and(|it| it.starts_with("stale read"))
-        };
-        let seed = (1..=3000).find(is_caught);
-        println!("{mutant:?} is caught at seed {seed:?}");
-        seed.is_none()
-    };
-    assert_eq!(mutants.into_iter().filter(survives).collect::<Vec<_>>(), []);
+    let survivors = mutants.into_iter().filter(|mutant| survives(*mutant, &[], "stale read"));
+    assert_eq!(survivors.collect::<Vec<_>>(), []);
+}
+
+/// These need several faults in a row, which is rare unless a run has few kinds.
+#[test]
+fn random_faults_of_chosen_kinds_find_more() {
+    use {Kind::*, Mutant::*};
+    quiet_panics();
+    let (stale, stuck) = ("stale read", "no progress");
+    let hunts: [(Mutant, &[Kind], &str); 7] = [
+        (PledgeOfOldTerm, &[CutAppends, Transfer, RepeatMessages, RepeatMessages, Isolate], stale),
+        (PledgeByStore, &[CutSupport, ReplaceReplica, Isolate, RepeatMessages], stale),
+        (LeaseOutlivesMembers, &[SwapMembers, Network, Isolate, Heal], stale),
+        (NoSilence, &[Restart, Network, Write], stale),
+        (PledgeUnasked, &[Restart, Network, CutSupport, Isolate], stale),
+        (NoReminder, &[], stuck),
+        (LaggardForgotten, &[], stuck),
+    ];
+    let survivors = hunts.into_iter().filter(|it| survives(it.0, it.1, it.2));
+    assert_eq!(survivors.map(|it| it.0).collect::<Vec<_>>(), []);
 }
 
 #[test]
@@ -68,7 +91,7 @@ fn scripts_find_the_others() {
         (NoRelease, a_leader_that_steps_down_releases_its_voters, stuck),
         (NoReminder, a_follower_that_forgot_the_commit_index_asks_for_it, stuck),
         (HungDiskLeads, a_leader_with_a_stuck_disk_is_replaced, stuck),
-        (DeafLeaderSupported, a_leader_that_hears_nothing_is_replaced, stuck),
+        (DeafLeaderSupported, a_leader_that_gets_no_answers_is_replaced, stuck),
         (
             LapsedLeaderSleeps,
             a_leader_without_a_majority_frees_the_voter_that_it_still_reaches,
@@ -79,10 +102,10 @@ fn scripts_find_the_others() {
         (MissedAlone, one_cut_link_wakes_nobody, costly),
         (NoOrder, a_dead_leader_is_replaced_in_one_election, ""),
     ];
-    let survives = |(mutant, script, expected): &(Mutant, fn(), &str)| {
+    let passes = |(mutant, script, expected): &(Mutant, fn(), &str)| {
         let failure = failure(*mutant, script);
         println!("{mutant:?}: {failure:?}");
         !failure.is_some_and(|it| it.starts_with(expected))
     };
-    assert_eq!(scripts.into_iter().filter(survives).map(|it| it.0).collect::<Vec<_>>(), []);
+    assert_eq!(scripts.into_iter().filter(passes).map(|it| it.0).collect::<Vec<_>>(), []);
 }

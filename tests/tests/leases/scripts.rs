@@ -438,7 +438,7 @@ pub fn a_leader_keeps_its_lease_if_all_disks_are_stuck() {
 }
 
 #[test]
-pub fn a_leader_that_hears_nothing_is_replaced() {
+fn a_leader_that_hears_nothing_is_replaced() {
     let mut group = asleep((3, 0));
     group.lose(|it| it.to == 1);
     until_replaced(&mut group, 3 * SUPPORT);

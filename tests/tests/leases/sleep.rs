@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_actors::replica::region_peer::core::sleep::{Sleeper, Slot};
+use troupe_actors::replica::store::StoreMessage;
+use troupe_actors::runtime::cell::ReplyTo;
 use troupe_actors::runtime::env::FaultPoint;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::net::CallVerdict;
@@ -21,13 +23,13 @@ use troupe_types::{
 
 impl Cluster {
     /// Returns the data Regions whose replica on `node` is awake.
-    fn awake_on(&self, node: NodeId) -> Vec<RegionId> {
+    pub fn awake_on(&self, node: NodeId) -> Vec<RegionId> {
         let awake = self.world.with_life(node, |life| life.store.router.awake());
         let regions = awake.into_iter().flatten().map(|handle| handle.region);
         regions.filter(|region| *region != SYSTEM_REGION).collect()
     }
 
-    fn is_asleep(&self) -> bool {
+    pub fn is_asleep(&self) -> bool {
         self.world.up().into_iter().all(|node| self.awake_on(node).is_empty())
     }
 
@@ -294,5 +296,18 @@ fn an_unused_replica_goes_back_to_sleep_without_a_tick() {
         cluster.status(leader, region).await;
         sleep(millis(1)).await;
         assert!(cluster.is_asleep());
+    });
+}
+
+#[test]
+fn a_stopping_store_hands_over_its_sleeping_leaders() {
+    asleep(17, |cluster, region, leader| async move {
+        let store = cluster.world.with_life(leader, |life| life.store.clone()).unwrap();
+        let began = tokio::time::Instant::now();
+        let (reply, stopped) = ReplyTo::channel();
+        assert!(store.mailbox.tell(StoreMessage::StopStore { within: 10 * SECOND, reply }).is_ok());
+        stopped.await.unwrap();
+        cluster.wait_for_other_leader(region, leader).await;
+        assert!(began.elapsed() < SECOND / 2, "it waited for support to expire");
     });
 }

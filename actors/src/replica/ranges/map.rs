@@ -13,8 +13,8 @@ use troupe_types::{Key, KeyRange, Merge, Region, RegionId, StoreId};
 pub struct Holder {
     /// The applied descriptor, or that of the snapshot being installed.
     pub region: Arc<Region>,
-    /// The Region's range. During an installation, also the old keys that are being deleted.
-    pub keys: KeyRange,
+    /// The keys held during an installation, which include the old ones that are being deleted.
+    held: Option<Box<KeyRange>>,
     pub phase: Phase,
 }
 
@@ -64,8 +64,19 @@ impl Holder {
     /// Creates a holder of exactly the Region's range.
     #[must_use]
     pub fn new(region: impl Into<Arc<Region>>, phase: Phase) -> Self {
-        let region = region.into();
-        Self { keys: region.range.clone(), region, phase }
+        Self { region: region.into(), held: None, phase }
+    }
+
+    /// Creates a holder whose `keys` are being replaced by a snapshot of `region`.
+    #[must_use]
+    pub fn installing(region: Region, keys: KeyRange) -> Self {
+        Self { held: Some(Box::new(keys)), ..Self::new(region, Phase::Replacing) }
+    }
+
+    /// Returns the keys that it holds.
+    #[must_use]
+    pub fn keys(&self) -> &KeyRange {
+        self.held.as_deref().unwrap_or(&self.region.range)
     }
 }
 
@@ -74,7 +85,7 @@ impl RangeMap {
     pub fn insert(&mut self, holder: Holder) {
         let id = holder.region.id;
         self.remove(id);
-        let other = self.overlapping(&holder.keys).next();
+        let other = self.overlapping(holder.keys()).next();
         assert!(other.is_none() || planted!(OverlapUnchecked), "{holder:?} overlaps {other:?}");
         if holder.region.merge != Merge::None {
             self.merging.insert(id);
@@ -82,14 +93,14 @@ impl RangeMap {
         for peer in &holder.region.peers {
             *self.stores.entry(peer.store).or_default() += 1;
         }
-        self.by_start.insert(holder.keys.start.clone(), id);
+        self.by_start.insert(holder.keys().start.clone(), id);
         self.holders.insert(id, holder);
     }
 
     /// Frees the keys of `region`.
     pub fn remove(&mut self, region: RegionId) {
         if let Some(holder) = self.holders.remove(&region) {
-            self.by_start.remove(&holder.keys.start);
+            self.by_start.remove(&holder.keys().start);
             self.merging.remove(&region);
             for peer in &holder.region.peers {
                 self.stores.entry(peer.store).and_modify(|count| *count -= 1);
@@ -143,7 +154,7 @@ impl RangeMap {
     #[must_use]
     pub fn holder_of(&self, key: &Key) -> Option<&Holder> {
         let (_, id) = self.by_start.range::<Key, _>(..=key).next_back()?;
-        self.get(*id).filter(|holder| holder.keys.contains(key))
+        self.get(*id).filter(|holder| holder.keys().contains(key))
     }
 
     /// Returns the holders that overlap `range`, in key order.
@@ -166,7 +177,7 @@ impl RangeMap {
                 continue;
             }
             // A replica with the same start key may still be needed by its left neighbour.
-            let is_absorbed = holder.keys.start > region.range.start
+            let is_absorbed = holder.keys().start > region.range.start
                 && holder.region.epoch.version < region.epoch.version;
             if is_absorbed {
                 displaced.push(holder.region.id);
@@ -180,11 +191,11 @@ impl RangeMap {
     /// Returns the holders that directly precede and follow `region`.
     #[must_use]
     pub fn neighbours(&self, region: RegionId) -> Neighbours {
-        let Some(KeyRange { start, end }) = self.get(region).map(|holder| &holder.keys) else {
+        let Some(KeyRange { start, end }) = self.get(region).map(Holder::keys) else {
             return Neighbours::default();
         };
         let before = self.by_start.range::<Key, _>(..start).next_back();
-        let left = before.and_then(|(_, id)| self.get(*id)).filter(|left| left.keys.end == start);
+        let left = before.and_then(|(_, id)| self.get(*id)).filter(|left| left.keys().end == start);
         let descriptor = |holder: &Holder| Region::clone(&holder.region);
         let right = self.holder_of(end).filter(|_| !end.is_empty());
         Neighbours { left: left.map(descriptor), right: right.map(descriptor), is_merged: false }
@@ -204,8 +215,8 @@ impl RangeMap {
     pub fn siblings<'a>(&'a self, region: &'a Region) -> impl Iterator<Item = &'a Region> {
         let next = |before: &&Region| {
             let holder = self.holder_of(&before.range.end)?;
-            let is_sibling = holder.keys.start == before.range.end
-                && holder.keys.start.first() == region.range.start.first()
+            let is_sibling = holder.keys().start == before.range.end
+                && holder.keys().start.first() == region.range.start.first()
                 && holder.region.epoch.version == region.epoch.version;
             is_sibling.then_some(&*holder.region)
         };

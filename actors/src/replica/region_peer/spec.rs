@@ -236,6 +236,8 @@ impl ChildSpec for PeerSpec {
     fn build(&mut self, generation: Generation) -> Result<RegionPeer, StartFailure> {
         let slept = self.life.as_ref().map(|(_, view)| view.clone());
         let slot = slept.as_ref().and_then(|view| self.parts.router.wake(self.region, view));
+        // A split may have given an empty replica its data while it slept.
+        self.is_adopted &= slot.as_ref().is_none_or(|it| it.role != Sleeper::Empty);
         let (peer, mut core) = self.recover(generation, slot.as_ref().and_then(|slot| slot.cut))?;
         let is_new = slot.as_ref().is_none_or(|it| matches!(it.role, Sleeper::Stored { .. }));
         let view =

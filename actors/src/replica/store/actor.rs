@@ -2,6 +2,7 @@
 //! logic and `chores.rs` for its disk work.
 mod expiry;
 mod garbage;
+mod hand_over;
 mod pd;
 mod quarantine;
 mod ranges;
@@ -17,20 +18,20 @@ use super::wake::{MAX_WAKING, WakeQueue};
 use crate::replica::log_writer::LogMessage;
 use crate::replica::region_peer::core::memory::EntryMemory;
 use crate::replica::region_peer::{Origin, PeerMessage, PeerParts, PeerSpec};
-use crate::replica::router::PeerHandle;
 use crate::replica::snapshot::folders;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, CrashRateMeter, Verdict, supervise_on};
 use crate::transport::OutgoingSnapshot;
+use hand_over::{Stopping, shared_lead, step_aside};
 use protobuf::Message as _;
 use raft::eraftpb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use troupe_types::pd::{Orphan, RegionReport};
-use troupe_types::{LogIndex, Moment, PeerId, RegionEpoch, RegionId, SYSTEM_REGION, Term};
+use troupe_types::pd::RegionReport;
+use troupe_types::{Key, LogIndex, Moment, Peer, PeerId, RegionEpoch, RegionId, SYSTEM_REGION};
 
 /// PD handles a call in one piece, on the thread that also renews support.
 const REPORTS_PER_CALL: usize = 512;
@@ -45,13 +46,11 @@ const CUT: u64 = 4;
 /// Interval at which a stopping Store checks on its leader transfers.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// State of a shutdown in progress.
-struct Stopping {
-    until: Moment,
-    reply: Option<ReplyTo<()>>,
-    hand_overs: LeaderTransfers,
-    /// The sleeping leaders that have not been asked to step aside yet.
-    asleep: Vec<PeerHandle>,
+/// A replica without data, as described by the message that created it.
+struct EmptyReplica {
+    peer: Peer,
+    start: Key,
+    epoch: RegionEpoch,
 }
 
 /// The actor that supervises a Store's replicas, runs its chores and reports to PD.
@@ -71,8 +70,7 @@ pub struct Store {
     changing: BTreeSet<RegionId>,
     /// Replicas that failed a consistency check and are on their way into quarantine.
     diverged: BTreeMap<RegionId, quarantine::Diverged>,
-    /// Replicas without data, as described by the message that created them.
-    empty: BTreeMap<RegionId, Orphan>,
+    empty: BTreeMap<RegionId, EmptyReplica>,
     early: EarlyMessages,
     /// Absorbed Regions that still have a log. A crash could undo the merge, and repeating it needs
     /// that log, so it is deleted only after the next flush.
@@ -372,31 +370,14 @@ impl Store {
     }
 
     fn stop(&mut self, within: Duration, reply: ReplyTo<()>, cx: &mut Cx<'_, Self>) {
-        let until = cx.now().after(within);
-        let (reply, hand_overs) = (Some(reply), LeaderTransfers::default());
-        self.stopping = Some(Stopping { until, reply, hand_overs, asleep: Vec::new() });
+        self.stopping = Some(Stopping::new(cx.now().after(within), reply));
         self.hand_over(cx);
     }
 
     fn hand_over(&mut self, cx: &mut Cx<'_, Self>) {
         let Some(stopping) = &mut self.stopping else { return };
-        let is_late = cx.now() >= stopping.until;
-        let mut handles = self.parts.router.awake();
-        if stopping.asleep.is_empty() {
-            // Another stopping Store may have handed over Regions that have fallen asleep since.
-            let all = self.parts.router.list().into_iter().map(|(_, handle)| handle);
-            let asleep = all.filter(|it| it.view.is_asleep() && shared_lead(it).is_some());
-            stopping.asleep.extend(asleep.filter(|it| !stopping.hand_overs.has_chosen(it.region)));
-        }
-        let places = MAX_WAKING.saturating_sub(handles.iter().filter_map(shared_lead).count());
-        let woken = stopping.asleep.drain(stopping.asleep.len().saturating_sub(places)..);
-        handles.extend(woken.filter(|handle| handle.view.is_asleep()));
-        if is_late
-            || step_aside(&handles, &mut stopping.hand_overs, true).is_empty()
-                && stopping.asleep.is_empty()
-        {
-            self.stop_children();
-            return;
+        if cx.now() >= stopping.until || !stopping.hand_over_more(&self.parts.router, cx.now()) {
+            return self.stop_children();
         }
         cx.wake_after(STOP_POLL_INTERVAL, STOPPING);
     }
@@ -443,28 +424,6 @@ impl Store {
             });
         }
     }
-}
-
-/// Requests a transfer from each of the leaders among `handles` that `hand_overs` selects. Returns
-/// their Regions.
-fn step_aside(
-    handles: &[PeerHandle],
-    hand_overs: &mut LeaderTransfers,
-    with_system_region: bool,
-) -> BTreeSet<RegionId> {
-    let led: Vec<_> = handles.iter().filter_map(shared_lead).collect();
-    let chosen: BTreeSet<_> = hand_overs.choose(&led, with_system_region).into_iter().collect();
-    for handle in handles.iter().filter(|handle| chosen.contains(&handle.region)) {
-        let _ = handle.mailbox.tell(PeerMessage::StepAside { require_free_space: false });
-    }
-    chosen
-}
-
-/// Returns the Region and term of a replica that leads a Region with more than one replica.
-fn shared_lead(handle: &PeerHandle) -> Option<(RegionId, Term)> {
-    let delegate = handle.view.delegate()?;
-    let leads = delegate.leader.is_some_and(|leader| leader.id == handle.peer.id);
-    (leads && delegate.region.peers.len() > 1).then_some((handle.region, delegate.term))
 }
 
 fn peer_parts(store: &Mailbox<Store>, parts: &StoreParts) -> PeerParts {

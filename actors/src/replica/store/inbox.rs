@@ -96,10 +96,18 @@ impl LocalStores {
             let _ = store.mailbox.tell(StoreMessage::UnroutedRaft(Box::new(envelope)));
             return;
         };
-        if !deliver(&handle, envelope) {
+        if !is_left_asleep(store, &handle) && !deliver(&handle, envelope) {
             self.0.misdirected.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+/// Returns whether to drop messages for a sleeping replica because this Store cannot write. Its
+/// leader catches it up later.
+fn is_left_asleep(store: &StoreHandle, handle: &PeerHandle) -> bool {
+    let support = store.support_view.load();
+    support.is_stalled
+        && handle.sleeping_region().is_some_and(|it| support.sits_out(&it.peers, store.id))
 }
 
 /// Passes a message to a running replica. Returns `false` if it is undecodable or for an older one.

@@ -21,7 +21,7 @@ pub enum StoreMessage {
     SnapshotArrived(Box<OutgoingSnapshot>),
     /// RegionPeer → Store: a report to forward to PD. Best effort; repeated by the sender.
     RegionReported(Box<RegionReport>),
-    /// SplitChecker → Store: a sleeping leader's report, to forward to PD with the next tick. Best
+    /// SplitChecker or a request → Store: a sleeping leader's report, to forward to PD with the next tick. Best
     /// effort.
     SleeperReported(Box<RegionReport>),
     /// RegionPeer → Store: the replica has left its group, and its data is durably removed.

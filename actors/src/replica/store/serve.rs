@@ -230,10 +230,28 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
+        if matches!(command, AdminCommand::Report) && self.report_without_majority(&handle) {
+            return Err(RegionError::NotLeader { region: target.region, leader: None });
+        }
         // A late duplicate of a split could reuse the id of a Region that has been merged since.
         let planned_for = matches!(command, AdminCommand::Split { .. }).then_some(target.epoch);
         let request = |waiter| PeerMessage::AdminRequest { command, planned_for, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await
+    }
+
+    /// Reports for a sleeping replica that lacks a majority, because it could not fall asleep again.
+    /// Returns whether this is such a replica.
+    fn report_without_majority(&self, handle: &PeerHandle) -> bool {
+        let support = self.support_view.load();
+        if handle.sleeping_region().is_none_or(|it| support.has_majority(&it.peers)) {
+            return false;
+        }
+        if let Some(mut report) = handle.report() {
+            let down = report.region.peers.iter().filter(|peer| !support.is_usable(peer.store));
+            report.down = down.map(|peer| peer.id).collect();
+            let _ = self.mailbox.tell(StoreMessage::SleeperReported(Box::new(report)));
+        }
+        true
     }
 
     fn report_all(&self) -> RegionResult {

@@ -244,7 +244,7 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
             // An unfinished installation is completed before the replica starts (see `PeerSpec`).
             ReplicaState::Applying { manifest, held, .. } => {
                 found.replicas.push(region);
-                Holder { region: manifest.region.into(), keys: held, phase: Phase::Replacing }
+                Holder::installing(manifest.region, held)
             }
             ReplicaState::Quarantined { peer, region: descriptor, .. } => {
                 found.quarantined.push((region, (peer, descriptor.epoch)));
@@ -252,7 +252,7 @@ pub fn find_replicas(engine: &dyn KvEngine) -> Result<Found, StorageError> {
             }
             ReplicaState::Tombstone { .. } => continue,
         };
-        if let Some(other) = found.ranges.overlapping(&holder.keys).next() {
+        if let Some(other) = found.ranges.overlapping(holder.keys()).next() {
             let detail = format!("regions {region} and {} hold the same keys", other.region.id);
             return Err(StorageError::Inconsistent { detail });
         }

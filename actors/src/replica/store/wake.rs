@@ -11,6 +11,11 @@ use troupe_types::{Moment, RegionId};
 /// Maximum number of replicas woken for elections, and again of leaders woken for their followers.
 pub const MAX_WAKING: usize = 256;
 
+/// Maximum number of elections that began within [`RECENT`]. That many saturate a core, and more would
+/// only take memory and delay requests. Older ones are usually waiting for a link or a timer.
+pub const MAX_RECENT_ELECTIONS: usize = 48;
+const RECENT: Duration = Duration::from_millis(160);
+
 /// How long a leader that was woken for a follower holds its place, per other Store. The rate at
 /// which a returning Store's replicas wake then does not depend on the size of the cluster.
 const CATCH_UP: Duration = Duration::from_millis(100);
@@ -134,9 +139,11 @@ impl WakeQueue {
                 self.add(region, WakeReason::Follower, Moment(0));
             }
         }
-        for lane in [&mut self.elections, &mut self.catch_ups] {
+        let older = self.elections.waking.iter().filter(|it| now.since(it.1) >= RECENT).count();
+        let elections = (&mut self.elections, self.places.min(older + MAX_RECENT_ELECTIONS));
+        for (lane, places) in [elections, (&mut self.catch_ups, self.places)] {
             for _ in 0..limit {
-                if lane.waking.len() == self.places {
+                if lane.waking.len() >= places {
                     break;
                 }
                 let Some((_, _, region)) = lane.waiting.pop_first() else { break };

@@ -36,7 +36,10 @@ impl Rig {
                     self.durable = record;
                     self.step(Input::Saved(true));
                 }
-                Output::Save(_) | Output::Ask(..) | Output::Publish { .. } => {}
+                Output::Ask(store, _) => {
+                    self.step(Input::Answered { store, sent: self.now, answer: None });
+                }
+                Output::Save(_) | Output::Publish { .. } => {}
             }
         }
         answer

@@ -1,6 +1,6 @@
 //! The flight recorder: keeps an actor's most recent inputs for crash reports.
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use troupe_types::{Generation, Moment};
 
 /// An input that the actor handled.
@@ -17,14 +17,15 @@ pub struct Recorded {
 /// A ring buffer of recent inputs.
 pub struct Recorder {
     capacity: usize,
-    inputs: Mutex<VecDeque<Recorded>>,
+    #[expect(clippy::box_collection, reason = "every sleeping actor has an empty recorder")]
+    inputs: Mutex<Option<Box<VecDeque<Recorded>>>>,
 }
 
 impl Recorder {
     /// Creates a recorder that keeps `capacity` inputs; 0 disables it.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        Self { capacity, inputs: Mutex::new(VecDeque::new()) }
+        Self { capacity, inputs: Mutex::default() }
     }
 
     /// Records an input, evicting the oldest if the buffer is full.
@@ -32,25 +33,23 @@ impl Recorder {
         if self.capacity == 0 {
             return;
         }
-        if let Ok(mut inputs) = self.inputs.lock() {
-            if inputs.len() == self.capacity {
-                inputs.pop_front();
-            }
-            inputs.push_back(recorded);
+        let mut inputs = self.inputs.lock();
+        let inputs = inputs.get_or_insert_default();
+        if inputs.len() == self.capacity {
+            inputs.pop_front();
         }
+        inputs.push_back(recorded);
     }
 
     /// Forgets all inputs and frees their memory.
     pub fn clear(&self) {
-        if let Ok(mut inputs) = self.inputs.lock() {
-            *inputs = VecDeque::new();
-        }
+        *self.inputs.lock() = None;
     }
 
     /// Returns one line per input, oldest first.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        let inputs = self.inputs.lock().map(|all| all.iter().copied().collect::<Vec<_>>());
+        let inputs = self.inputs.lock().clone();
         let line = |r: Recorded| {
             let [a, b] = r.detail;
             format!("{:>14} ns  generation {}  {} {a} {b}", r.at.0, r.generation, r.input)

@@ -240,7 +240,7 @@ impl<S: ChildSpec> Supervisor<S> {
         let built = catch_unwind(AssertUnwindSafe(|| self.spec.build(self.entry.generation())));
         built.unwrap_or_else(|panic| {
             let why = panic_message(panic.as_ref());
-            Err(StartFailure { name: self.entry.name.clone(), why, is_transient: false })
+            Err(StartFailure { name: self.entry.name.to_string(), why, is_transient: false })
         })
     }
 
@@ -318,7 +318,7 @@ fn record(env: &Env, entry: &ActorEntry, verdict: &'static str, panic: &str) {
         at: env.clock.unix(),
         actor: entry.id,
         kind: entry.kind,
-        name: entry.name.clone(),
+        name: entry.name.to_string(),
         generation: entry.generation(),
         verdict,
         panic: panic.to_owned(),

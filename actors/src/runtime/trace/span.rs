@@ -46,7 +46,7 @@ impl From<&'static str> for Place {
 
 impl From<&ActorEntry> for Place {
     fn from(entry: &ActorEntry) -> Self {
-        Self { kind: entry.kind.into(), name: entry.name.clone().into() }
+        Self { kind: entry.kind.into(), name: entry.name.to_string().into() }
     }
 }
 

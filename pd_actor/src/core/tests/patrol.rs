@@ -53,3 +53,14 @@ fn a_replica_counts_as_down_from_the_time_its_store_fell_silent() {
     late.down = vec![late.region.peer_on(StoreId(3)).unwrap().id];
     assert!(super::operators::send(late, &mut world.pd).is_some(), "the repair starts");
 }
+
+/// Regression: such repairs took all slots, and held each for ten minutes.
+#[test]
+fn a_region_without_a_majority_is_not_repaired() {
+    let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
+    let region = world.at("a");
+    wait(&mut world, ticks_in(options.silent_after + options.replace_down_after) + 2, &[2, 3]);
+    let mut report = world.group(region).to_report();
+    report.down = [2, 3].map(|store| report.region.peer_on(StoreId(store)).unwrap().id).into();
+    assert_eq!(super::operators::send(report, &mut world.pd), None);
+}

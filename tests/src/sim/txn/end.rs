@@ -19,7 +19,7 @@ const LIVENESS: Duration = Duration::from_secs(30);
 /// Virtual time allowed for all locks to clear. A lock lives for twenty seconds, and an abandoned
 /// interactive transaction keeps its locks until its idle timeout.
 const NO_LOCKS: Duration = Duration::from_secs(90);
-/// A meaningful run must commit more than this many transactions.
+/// A meaningful run must commit more than this many transactions, or half as many at a light load.
 const MIN_COMMITTED: usize = 40;
 /// Client number for the final checks.
 const LAST: u32 = 1_000;
@@ -31,7 +31,8 @@ impl TxnClients {
     /// # Panics
     /// Panics if too few transactions commit in time.
     pub async fn stop(&self) {
-        let has_enough = || ready(self.counts().committed > MIN_COMMITTED);
+        let least = MIN_COMMITTED / if self.world.plan.pause_factor > 1 { 2 } else { 1 };
+        let has_enough = || ready(self.counts().committed > least);
         self.world.until("transactions to commit", LIVENESS, has_enough).await;
         self.is_over.set(true);
     }

@@ -183,7 +183,7 @@ impl TxnClients {
     async fn run(self: Rc<Self>, number: u32, kind: Kind, mut draw: Draw) {
         let mut values = Values { client: number, written: 0 };
         while !self.is_over.get() {
-            tokio::time::sleep(draw.ms(20, 500)).await;
+            tokio::time::sleep(draw.ms(20, 500) * self.world.plan.pause_factor).await;
             match kind {
                 Kind::Lists => self.list_step(&mut draw, &mut values).await,
                 Kind::Bank => self.bank_step(number, &mut draw).await,

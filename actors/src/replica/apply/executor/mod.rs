@@ -104,7 +104,7 @@ struct Replica {
     applied: LogIndex,
     applied_term: Term,
     /// The entry that halted the replica, if any.
-    halted: Option<Halt>,
+    halted: Option<Box<Halt>>,
     /// The index that ends [`Phase::Replaying`].
     replay_to: Option<LogIndex>,
 }
@@ -127,7 +127,7 @@ impl Replica {
 
     fn apply_row(&self) -> Modify {
         let Self { applied, applied_term, .. } = *self;
-        let state = ApplyState { applied, applied_term, halted: self.halted.clone() };
+        let state = ApplyState { applied, applied_term, halted: self.halted.as_deref().cloned() };
         Modify::Put(Cf::Raft, apply_key(self.region.id), codec::encode(&state).into())
     }
 }
@@ -396,7 +396,7 @@ impl Executor {
             region = %state.region.id, %index, %term, crc = crc32c, panic = %message,
             "an entry cannot be applied: the Region is halted on this Store"
         );
-        state.halted = Some(Halt { index, term, crc32c, message });
+        state.halted = Some(Box::new(Halt { index, term, crc32c, message }));
         self.write_synced(vec![state.apply_row()]);
         self.regions.insert(state.region.id, state);
     }

@@ -115,8 +115,8 @@ impl Executor {
         let displaced = displaced.map_err(|why| InstallError::Unusable(why.to_owned()))?;
         let (mut held, mut changes) = (region.range.clone(), Vec::new());
         for id in displaced.iter().chain([&region.id]) {
-            if let Some(old) = self.ranges.lock().get(*id).filter(|old| !held.covers(&old.keys)) {
-                held.end = old.keys.end.clone();
+            if let Some(old) = self.ranges.lock().get(*id).filter(|old| !held.covers(old.keys())) {
+                held.end = old.keys().end.clone();
             }
         }
         for id in &displaced {
@@ -133,11 +133,7 @@ impl Executor {
             ranges.remove(id);
             ranges.announce(MapChange::Absorbed(id));
         }
-        ranges.insert(Holder {
-            region: region.clone().into(),
-            keys: held.clone(),
-            phase: Phase::Replacing,
-        });
+        ranges.insert(Holder::installing(region.clone(), held.clone()));
         Ok(held)
     }
 
@@ -166,7 +162,7 @@ impl Executor {
         let changes = tombstone_rows(region, newest, false).to_vec();
         self.ranges.lock().set_phase(region, Phase::Replacing);
         if let Some(holder) = self.ranges.lock().get(region) {
-            return Some((holder.keys.clone(), changes));
+            return Some((holder.keys().clone(), changes));
         }
         if !state.is_some_and(|state| state.has_ended(peer)) {
             self.write(WriteBatch { changes });

@@ -54,8 +54,8 @@ impl Bench {
         let describe = |map: &crate::replica::ranges::RangeMap| {
             let all = KeyRange::default();
             let holders = map.overlapping(&all).map(|holder| {
-                let start = String::from_utf8_lossy(&holder.keys.start);
-                let end = String::from_utf8_lossy(&holder.keys.end);
+                let start = String::from_utf8_lossy(&holder.keys().start);
+                let end = String::from_utf8_lossy(&holder.keys().end);
                 format!("{}:{start}-{end}", holder.region.id)
             });
             holders.collect::<Vec<_>>().join(" ")

@@ -1,5 +1,5 @@
 //! An in-memory summary of a replica's log: the exact terms and approximate sizes of its entries.
-//! Covers only the entries appended by the current incarnation.
+//! Covers only the entries that the current incarnation has appended or measured.
 use super::storage::entry_bytes;
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;

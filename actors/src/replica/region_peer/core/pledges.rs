@@ -241,6 +241,13 @@ impl<W> RegionCore<W> {
         }
     }
 
+    /// Clears doubts if the leader's Store is unreachable, because no reminder would be answered.
+    /// Keeps them while a refused vote request is pending.
+    pub(super) fn drop_futile_doubts(&mut self, leader: StoreId) {
+        self.pledged.has_doubts &=
+            self.support.is_connected(leader) || self.pledged.refused.is_some();
+    }
+
     /// Reminds the leader of the pledge if there are doubts. A former leader releases its voters:
     /// its Store is alive, so nothing else would free them.
     pub(super) fn send_notes(&mut self, out: &mut Vec<Output<W>>) {

@@ -53,12 +53,15 @@ impl<W> RegionCore<W> {
 
     /// Throttles replicas that are low on space. raft-rs resumes on the next heartbeat response.
     pub(super) fn throttle_full_disks(&mut self) {
-        let peers = &self.region().peers;
-        let all_have_room = peers.iter().all(|peer| self.has_room(peer.id));
+        let all_have_room = self.region().peers.iter().all(|peer| self.has_room(peer.id));
         if !self.is_leader() || (all_have_room && self.throttled.is_empty()) {
             return;
         }
         let is_needed = !self.majority_takes_values();
+        if is_needed {
+            self.measure_missing_entries();
+        }
+        let peers = &self.region().peers;
         // A disk that has free space again may still not fit all the missing entries.
         let catches_up = |id| self.throttled.contains_key(&id) && !self.is_nearly_caught_up(id);
         let short = peers.iter().filter(|peer| !self.has_room(peer.id) || catches_up(peer.id));
@@ -97,7 +100,16 @@ impl<W> RegionCore<W> {
 
     /// Returns whether entries are withheld from `id` because it has no space for a missing value.
     pub(super) fn withholds_entries_from(&self, id: PeerId) -> bool {
-        self.throttled.get(&id).is_some_and(|throttle| throttle.messages == 0)
+        self.withheld_since(id).is_some()
+    }
+
+    pub(super) fn withheld_since(&self, id: PeerId) -> Option<Moment> {
+        self.throttled.get(&id).filter(|throttle| throttle.messages == 0).map(|it| it.since)
+    }
+
+    /// Restores [`RegionCore::withheld_since`] after sleep.
+    pub(super) fn resume_withholding(&mut self, id: PeerId, since: Moment) {
+        self.throttled.insert(id, Throttle { messages: 0, since });
     }
 
     fn is_new_leader(&self) -> bool {
@@ -121,8 +133,7 @@ impl<W> RegionCore<W> {
         }
         let lacks_room = |id: &PeerId| !self.has_room(*id) || !self.takes_last_snapshot(*id);
         let gets_nothing = |id: PeerId| {
-            let throttle = self.throttled.get(&id).filter(|throttle| throttle.messages == 0);
-            throttle.is_some_and(|it| self.now.since(it.since) >= self.options.down_after)
+            self.withheld_since(id).is_some_and(|it| self.now.since(it) >= self.options.down_after)
         };
         let waits = |id: &PeerId| {
             (self.needs_snapshot(*id) || gets_nothing(*id))
@@ -169,6 +180,18 @@ impl<W> RegionCore<W> {
         let is_little = matched.get() >= log.committed
             || store.knows_sizes_after(matched) && lacking <= self.options.max_message_bytes;
         is_little && !self.is_far_behind(id)
+    }
+
+    /// A leader that has slept or restarted does not know how much its followers lack. That decides
+    /// whether an exhausted disk may catch up.
+    fn measure_missing_entries(&mut self) {
+        let may_fit =
+            |id: &PeerId| self.room_of(*id) == Room::Exhausted && !self.is_far_behind(*id);
+        let voters = self.others().filter(|it| it.role != PeerRole::Learner && self.answers(it.id));
+        let matched = voters.map(|it| it.id).filter(may_fit).map(|id| self.matched_by(id));
+        if let Some(most) = matched.filter(|it| *it < self.node.raft.raft_log.committed).max() {
+            self.node.mut_store().measure_after(LogIndex(most), self.options.max_message_bytes);
+        }
     }
 
     /// Returns whether `id` has responded to a recent heartbeat.

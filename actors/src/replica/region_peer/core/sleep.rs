@@ -7,11 +7,11 @@
 use super::heard::LastContact;
 use super::lease::Lease;
 use super::{Delegate, Output, RegionCore};
-use crate::replica::support::core::{Backing, SupportView, is_quorum};
+use crate::replica::support::core::{Backing, SupportView};
 use raft::StateRole;
 use std::sync::Arc;
 use troupe_types::pd::RegionReport;
-use troupe_types::raft_message::DiskRoom;
+use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::support::{PledgeNote, SupportEpoch};
 use troupe_types::{LogIndex, Merge, Moment, Peer, PeerId, Region, SYSTEM_REGION, StoreId, Term};
 
@@ -32,8 +32,12 @@ pub enum Sleeper {
     Follower(StoreId),
     Leader {
         since: Moment,
+        /// The last entry that may store client values.
+        last_value: LogIndex,
         followers: Box<[Follower]>,
     },
+    /// It has no data, and waits for its first snapshot.
+    Empty,
     /// It has not run since the Store started at `since`, and has work to do.
     Stored {
         since: Moment,
@@ -54,11 +58,47 @@ pub struct Follower {
     pledged: Option<SupportEpoch>,
     /// It has every entry and knows that they are committed.
     is_current: bool,
-    /// It needs a snapshot that was refused, and the leader may retry at this time.
-    snapshot_retry_at: Option<Moment>,
+    wait: Option<Wait>,
     /// As last reported to PD.
     is_down: bool,
     is_pending: bool,
+}
+
+/// What a follower that answers but lacks entries is waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    /// Its snapshot was refused, and the leader may retry at this time.
+    Snapshot { retry_at: Moment },
+    /// Its disk has no space for a snapshot of this size. The Region may shrink, so a leader that is
+    /// awake after `retry_at` measures it again.
+    SnapshotRoom { bytes: u64, retry_at: Moment },
+    /// Its disk is low on space, so entries have been withheld since this time.
+    Room { since: Moment },
+}
+
+impl Wait {
+    /// Returns whether `store` says that it lacks the space that its follower waits for.
+    fn is_for_room_on(self, store: StoreId, view: &SupportView) -> bool {
+        match self {
+            Self::Snapshot { .. } => false,
+            Self::SnapshotRoom { bytes, .. } => view.room_on(store).snapshot < bytes,
+            Self::Room { .. } => view.room_on(store).writes != Room::Enough,
+        }
+    }
+}
+
+impl Follower {
+    fn waits_for_room(&self) -> bool {
+        matches!(self.wait, Some(Wait::Room { .. } | Wait::SnapshotRoom { .. }))
+    }
+
+    fn needs_leader(&self, view: &SupportView) -> bool {
+        if self.wait.is_some_and(|wait| wait.is_for_room_on(self.store, view)) {
+            // It can take no entries, but the lease may depend on its pledge.
+            return self.pledged.is_some() && view.needs_leader(self.store, true, self.pledged);
+        }
+        view.needs_leader(self.store, self.is_current || planted!(LaggardForgotten), self.pledged)
+    }
 }
 
 /// Why a sleeping replica must wake, most urgent first.
@@ -83,26 +123,23 @@ impl Slot {
         view: &SupportView,
     ) -> Option<WakeReason> {
         let region = &delegate.region;
+        // Without a majority, a candidate would stay awake and not count towards any limit.
+        let may_win = || view.has_majority(&region.peers);
         match &self.role {
+            _ if view.sits_out(&region.peers, me) => None,
             Sleeper::Stored { must_replay: true, .. } => Some(WakeReason::Replay),
-            Sleeper::Stored { has_led, .. } => {
-                // Without a majority, it would stay awake and not count towards any limit.
-                let members = region.peers.iter().map(|it| (it.role, view.is_usable(it.store)));
-                is_quorum(members).then_some(if *has_led {
-                    WakeReason::Campaign
-                } else {
-                    WakeReason::StandBy
+            Sleeper::Stored { has_led: true, .. } => may_win().then_some(WakeReason::Campaign),
+            Sleeper::Stored { .. } => may_win().then_some(WakeReason::StandBy),
+            Sleeper::Follower(leader) => {
+                (view.is_deserted(*leader, &region.peers, me) && may_win()).then(|| {
+                    let is_first = view.rank(&region.peers, me, region.id.get()) == 0;
+                    if is_first { WakeReason::Campaign } else { WakeReason::StandBy }
                 })
             }
-            Sleeper::Follower(leader) => view.is_deserted(*leader, &region.peers, me).then(|| {
-                let is_first = view.rank(&region.peers, me, region.id.get()) == 0;
-                if is_first { WakeReason::Campaign } else { WakeReason::StandBy }
-            }),
             Sleeper::Leader { followers, .. } => {
-                let is_current = |it: &Follower| it.is_current || planted!(LaggardForgotten);
-                let needs = |it: &Follower| view.needs_leader(it.store, is_current(it), it.pledged);
-                followers.iter().any(needs).then_some(WakeReason::Follower)
+                followers.iter().any(|it| it.needs_leader(view)).then_some(WakeReason::Follower)
             }
+            Sleeper::Empty => None,
         }
     }
 
@@ -113,18 +150,23 @@ impl Slot {
         let followers = match &self.role {
             Sleeper::Leader { followers, .. } => &followers[..],
             Sleeper::Stored { has_led: true, .. } => &[],
-            Sleeper::Stored { .. } | Sleeper::Follower(_) => return None,
+            Sleeper::Stored { .. } | Sleeper::Follower(_) | Sleeper::Empty => return None,
         };
         let (down, pending) = trouble(followers);
+        let without_room = ids(followers, |it| it.is_down && it.waits_for_room());
         let (region, term) = (Region::clone(&delegate.region), delegate.term);
         let leader = region.peer_on(me)?;
-        Some(RegionReport { down, pending, ..super::report::plain(region, leader, term) })
+        let plain = super::report::plain(region, leader, term);
+        Some(RegionReport { down, without_room, pending, ..plain })
     }
 }
 
+fn ids(followers: &[Follower], is_match: fn(&&Follower) -> bool) -> Vec<PeerId> {
+    followers.iter().filter(is_match).map(|it| it.id).collect()
+}
+
 fn trouble(followers: &[Follower]) -> (Vec<PeerId>, Vec<PeerId>) {
-    let ids = |is: fn(&&Follower) -> bool| followers.iter().filter(is).map(|it| it.id).collect();
-    (ids(|it| it.is_down), ids(|it| it.is_pending))
+    (ids(followers, |it| it.is_down), ids(followers, |it| it.is_pending))
 }
 
 /// How far a replica is on its way to sleep.
@@ -198,23 +240,51 @@ impl<W> RegionCore<W> {
     fn no_follower_needs_leader(&self, is_current: impl Fn(PeerId) -> bool) -> bool {
         let needs =
             |it: &Peer| self.support.needs_leader(it.store, is_current(it.id), self.pledge_of(*it));
-        !self.others().filter(|it| !self.is_postponed(it.id)).any(needs)
+        !self.others().filter(|it| !self.is_postponed(**it)).any(needs)
     }
 
-    /// Returns whether `peer` needs a snapshot that it cannot get now. An unused leader then sleeps.
-    /// Otherwise every leader that a returning Store has woken would stay in memory for hours.
-    fn is_postponed(&self, peer: PeerId) -> bool {
+    /// Returns whether `peer` cannot catch up now. An unused leader then sleeps. Otherwise every
+    /// leader with a follower on a returning or full Store would stay in memory for hours.
+    fn is_postponed(&self, peer: Peer) -> bool {
+        self.is_unused()
+            && (self.room_awaited_by(peer).is_some() || self.snapshot_must_wait(peer.id))
+    }
+
+    /// Returns why `peer` waits for disk space, if its Store's latest answer confirms the shortage.
+    fn room_awaited_by(&self, Peer { id, store, .. }: Peer) -> Option<Wait> {
+        let mut waits = self.withheld_entries(id).into_iter().chain(self.oversized_snapshot(id));
+        waits.find(|wait| wait.is_for_room_on(store, &self.support))
+    }
+
+    fn withheld_entries(&self, peer: PeerId) -> Option<Wait> {
+        // A new leader does not know what the follower lacks until it answers.
+        let has_answered = self.matched_by(peer) > 0 || self.has_asked_for_snapshot(peer);
+        self.withheld_since(peer).filter(|_| has_answered).map(|since| Wait::Room { since })
+    }
+
+    fn oversized_snapshot(&self, peer: PeerId) -> Option<Wait> {
+        let retry_at = self.snapshots.not_before().filter(|it| self.now < *it)?;
+        let is_too_large = self.has_asked_for_snapshot(peer) && !self.takes_last_snapshot(peer);
+        is_too_large.then_some(Wait::SnapshotRoom { bytes: self.snapshots.bytes, retry_at })
+    }
+
+    fn has_asked_for_snapshot(&self, peer: PeerId) -> bool {
+        let truncated = self.node.store().truncated().0.get();
+        self.node.raft.prs().get(peer.get()).is_some_and(|it| it.next_idx <= truncated)
+    }
+
+    /// Returns whether `peer` needs a snapshot that it cannot get now.
+    fn snapshot_must_wait(&self, peer: PeerId) -> bool {
         let (down, ..) = &self.reported_trouble;
         // Sleep would lose the reason why a follower is down, and PD would never replace it.
         let was_refused = self.snapshot_retry_at(peer).is_some() && !down.contains(&peer);
         let must_queue = was_refused && self.now >= self.rest.has_place_until;
-        self.is_unused() && self.needs_snapshot(peer) && (must_queue || self.is_absent(peer))
+        self.needs_snapshot(peer) && (must_queue || self.is_absent(peer))
     }
 
     /// Returns the end of the backoff, if `peer` has asked for a snapshot that was turned down.
     fn snapshot_retry_at(&self, peer: PeerId) -> Option<Moment> {
-        let next = self.node.raft.prs().get(peer.get())?.next_idx;
-        let has_asked = next <= self.node.store().truncated().0.get();
+        let has_asked = self.has_asked_for_snapshot(peer);
         self.snapshots.refused_until().filter(|until| has_asked && self.now < *until)
     }
 
@@ -230,6 +300,7 @@ impl<W> RegionCore<W> {
         let is_owed = |it: &Peer| {
             self.support.is_usable(it.store)
                 && self.matched_by(it.id) < last
+                && self.room_awaited_by(*it).is_none()
                 && (self.needs_snapshot(it.id) || can_take_them(it.id))
         };
         self.is_leader() && self.is_unused() && self.others().any(is_owed)
@@ -302,6 +373,7 @@ impl<W> RegionCore<W> {
             && self.region().peer(pledge.leader.id).is_some();
         let is_silent = silence >= self.options.heartbeat_interval() * 2;
         if follows && self.is_quiet() {
+            self.drop_futile_doubts(pledge.leader.store);
             self.rest.is_resting = (is_silent || self.rest.leader_rests.is_some())
                 && !self.pledged.has_doubts
                 && !self.support.is_deserted(
@@ -309,9 +381,15 @@ impl<W> RegionCore<W> {
                     &self.region().peers,
                     self.me.store,
                 );
-        } else if is_silent {
+        } else if is_silent && !(follows && self.waits_only_for_apply()) {
             self.pledged.has_doubts = true;
         }
+    }
+
+    /// Returns whether every entry is committed, but not applied yet. No leader can help with that.
+    fn waits_only_for_apply(&self) -> bool {
+        let log = &self.node.raft.raft_log;
+        !self.halted && log.committed == log.last_index() && self.applied.get() < log.committed
     }
 
     fn is_unused(&self) -> bool {
@@ -332,8 +410,24 @@ impl<W> RegionCore<W> {
         }
     }
 
+    /// Returns whether this replica has no data, and has heard nothing for an election timeout. Any
+    /// timed lease that it has renewed is then over, so it may vote as soon as it wakes.
+    fn is_empty_and_idle(&self) -> bool {
+        let last_heard = self.heard.values().map(|it| it.at).fold(self.started, Moment::max);
+        self.region().peers.is_empty()
+            && self.now.since(last_heard) >= self.options.election_timeout()
+            && self.is_unused()
+            && !self.destroyed
+            && self.unpersisted.is_empty()
+            && self.reads.is_empty()
+            && self.snapshots.is_idle()
+    }
+
     /// Returns the replica's slot if it may sleep now. Call after a flush.
     pub fn slot(&mut self) -> Option<Slot> {
+        if self.is_empty_and_idle() {
+            return Some(Slot { role: Sleeper::Empty, last_used: self.rest.last_used, cut: None });
+        }
         if !self.rest.is_resting || !self.is_unused() || self.destroyed || !self.is_quiet() {
             return None;
         }
@@ -341,7 +435,8 @@ impl<W> RegionCore<W> {
             Some(pledge) => Sleeper::Follower(pledge.leader.store),
             None if self.is_leader() && !self.report_due => {
                 let followers = self.others().map(|peer| self.follower(*peer)).collect();
-                Sleeper::Leader { since: self.led_since, followers }
+                let last_value = self.node.store().last_value();
+                Sleeper::Leader { since: self.led_since, last_value, followers }
             }
             None => return None,
         };
@@ -365,6 +460,7 @@ impl<W> RegionCore<W> {
 
     fn follower(&self, peer @ Peer { id, store, .. }: Peer) -> Follower {
         let (down, pending, _) = &self.reported_trouble;
+        let snapshot = self.snapshot_retry_at(id).filter(|_| self.answers(id));
         Follower {
             id,
             store,
@@ -372,7 +468,9 @@ impl<W> RegionCore<W> {
             heard_at: self.heard.get(&id).map_or(self.started, |heard| heard.at),
             pledged: self.pledge_of(peer),
             is_current: self.is_current(id),
-            snapshot_retry_at: self.snapshot_retry_at(id).filter(|_| self.answers(id)),
+            wait: self
+                .room_awaited_by(peer)
+                .or(snapshot.map(|retry_at| Wait::Snapshot { retry_at })),
             is_down: down.contains(&id),
             is_pending: pending.contains(&id),
         }
@@ -386,12 +484,14 @@ impl<W> RegionCore<W> {
             Sleeper::Stored { since, .. } => {
                 self.votes_from = self.votes_from.min(since.after(self.options.election_timeout()))
             }
+            Sleeper::Empty => self.votes_from = self.now,
             Sleeper::Follower(_) => {
                 let last = self.node.raft.raft_log.last_index();
                 let is_cut = self.node.store().truncated().0.get() == last;
                 self.rest.leader_rests = Some(is_cut);
             }
-            Sleeper::Leader { since, followers } => {
+            Sleeper::Leader { since, last_value, followers } => {
+                self.node.mut_store().note_value(last_value);
                 self.lead_again(&followers);
                 self.lease = Lease::of_term(self.term());
                 let pledges = followers.iter().filter_map(|it| Some((it.id, it.pledged?)));
@@ -417,21 +517,33 @@ impl<W> RegionCore<W> {
             if follower.is_none_or(|it| it.is_current) {
                 progress.committed_index = last;
                 progress.become_replicate();
-            } else if let Some(until) = follower.and_then(|it| it.snapshot_retry_at) {
-                // Otherwise a late heartbeat response would request the snapshot again.
+            } else if follower.is_some_and(|it| it.wait.is_some()) {
                 progress.next_idx = progress.matched + 1;
-                self.snapshots.refuse_until(until);
             }
         }
-        for follower in followers {
-            // It was silent only because the leader slept, and must not be reported as down.
-            let is_there =
-                follower.snapshot_retry_at.is_some() && self.support.is_usable(follower.store);
-            let at = if is_there { self.now } else { follower.heard_at };
-            let heard = LastContact::new(at, false, DiskRoom::PLENTY);
-            self.heard.insert(follower.id, heard);
-        }
+        followers.iter().for_each(|follower| self.restore_follower(follower));
         let heard = followers.iter().filter(|it| it.is_current).map(|it| it.heard_at);
         self.rest.announced = Some((heard.min().unwrap_or(self.now), last));
+    }
+
+    fn restore_follower(&mut self, follower: &Follower) {
+        // It was silent only because the leader slept, and must not be reported as down.
+        let is_there = follower.wait.is_some() && self.support.is_usable(follower.store);
+        let at = if is_there { self.now } else { follower.heard_at };
+        let room = match follower.waits_for_room() {
+            true => self.support.room_on(follower.store),
+            false => DiskRoom::PLENTY,
+        };
+        self.heard.insert(follower.id, LastContact::new(at, false, room));
+        match follower.wait {
+            Some(Wait::Room { since }) => self.resume_withholding(follower.id, since),
+            Some(Wait::SnapshotRoom { bytes, retry_at }) => {
+                self.snapshots.bytes = bytes;
+                self.snapshots.refuse_until(retry_at);
+            }
+            // Otherwise a late heartbeat response would request the snapshot again.
+            Some(Wait::Snapshot { retry_at }) => self.snapshots.refuse_until(retry_at),
+            None => {}
+        }
     }
 }

@@ -94,7 +94,7 @@ impl NextSnapshot {
 pub(super) struct Snapshots<W> {
     next: NextSnapshot,
     /// Size of the last snapshot, or of one that was too large for every receiver.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// The local disk had too little space to generate the last snapshot.
     pub(super) lacks_room: bool,
     /// The last request was turned down, usually because others were ahead of it.
@@ -134,10 +134,15 @@ impl<W> Snapshots<W> {
             && self.installing.is_none()
     }
 
+    /// Returns the end of the backoff, unless a snapshot is under way.
+    pub(super) fn not_before(&self) -> Option<Moment> {
+        let NextSnapshot::Idle { not_before } = self.next else { return None };
+        Some(not_before)
+    }
+
     /// Returns when the last request may be repeated, if it was turned down.
     pub(super) fn refused_until(&self) -> Option<Moment> {
-        let NextSnapshot::Idle { not_before } = self.next else { return None };
-        self.was_refused.then_some(not_before)
+        self.not_before().filter(|_| self.was_refused)
     }
 
     /// Restores [`Snapshots::refused_until`] after sleep.

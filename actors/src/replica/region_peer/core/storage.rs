@@ -41,6 +41,8 @@ pub struct PeerStorage {
     last_value: LogIndex,
     /// No later entry is a step of a split or merge. Entries from before a restart may be.
     last_step: LogIndex,
+    /// The last argument of [`PeerStorage::measure_after`], which need not be tried again.
+    measured_after: Option<LogIndex>,
     cache: VecDeque<Entry>,
     held: Held,
     outline: Outline,
@@ -115,6 +117,7 @@ impl PeerStorage {
             last_index: state.last_index,
             last_value: state.last_index,
             last_step: state.last_index,
+            measured_after: None,
             cache: VecDeque::new(),
             held: Held::empty(memory),
             outline: Outline::new(size_step),
@@ -249,7 +252,21 @@ impl PeerStorage {
         self.outline.bytes_between(low, high)
     }
 
-    /// Returns whether all entries after `index` were written since this replica last started.
+    /// Reads the entries after `index` to learn their sizes, unless they exceed `limit` bytes.
+    pub(super) fn measure_after(&mut self, index: LogIndex, limit: u64) {
+        if self.knows_sizes_after(index) || self.measured_after.replace(index) == Some(index) {
+            return;
+        }
+        let (low, last) = (index.next().get(), self.last_index.get());
+        let entries = self.entries(low, last + 1, limit, GetEntriesContext::empty(false));
+        if let Some(all) = entries.ok().filter(|all| all.last().is_some_and(|it| it.index == last))
+        {
+            self.outline.clear();
+            self.outline.append(&all);
+        }
+    }
+
+    /// Returns whether all entries after `index` were measured, or written since this replica started.
     pub(super) fn knows_sizes_after(&self, index: LogIndex) -> bool {
         self.outline.term(index.next()).is_some()
     }

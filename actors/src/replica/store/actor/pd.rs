@@ -59,9 +59,11 @@ impl Store {
 
     fn orphan(&self, region: RegionId, peer: Peer) -> Option<Orphan> {
         let ranges = self.parts.ranges.lock();
-        let Some(holder) = ranges.get(region) else { return self.empty.get(&region).cloned() };
-        let (start, version) = (holder.keys.start.clone(), holder.region.epoch.version);
-        Some(Orphan { region, peer, start, version })
+        let (peer, start, epoch) = match ranges.get(region) {
+            Some(holder) => (peer, &holder.keys().start, holder.region.epoch),
+            None => self.empty.get(&region).map(|it| (it.peer, &it.start, it.epoch))?,
+        };
+        Some(Orphan { region, peer, start: start.clone(), version: epoch.version })
     }
 
     /// A sleeping follower would never notice that it was removed, so PD is asked about each in turn.
@@ -145,6 +147,10 @@ impl Store {
     /// Handles PD's notice that a replica is no longer a member. A running replica gets `Expelled`,
     /// as it would from a peer. Any other is removed here, after the same epoch comparison.
     fn expel(&mut self, Expulsion { region, peer, epoch }: &Expulsion, cx: &mut Cx<'_, Self>) {
+        // An empty replica has no epoch of its own to show that PD's route is stale.
+        if self.empty.get(region).is_some_and(|it| epoch.conf_ver <= it.epoch.conf_ver) {
+            return;
+        }
         if let Some(handle) = self.parts.router.get(*region) {
             if handle.peer.id == peer.id {
                 let _ = handle.mailbox.tell(PeerMessage::Expelled { epoch: *epoch });

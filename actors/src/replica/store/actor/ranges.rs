@@ -1,13 +1,12 @@
 //! Starts and stops replicas as Regions split and merge, and creates replicas for incoming messages.
-use super::Store;
+use super::{EmptyReplica, Store};
 use crate::replica::log_writer::LogMessage;
 use crate::replica::ranges::{MapChange, Neighbours};
 use crate::replica::region_peer::{Origin, PeerMessage};
 use crate::replica::store::core::{Addressee, Known, Unrouted, addressee, unrouted};
-use crate::replica::store::wake::MAX_WAKING;
+use crate::replica::store::wake::MAX_RECENT_ELECTIONS;
 use crate::replica::store::{chores, inbox, recovery};
 use crate::runtime::cell::Cx;
-use troupe_types::pd::Orphan;
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::support::PledgeNote;
 use troupe_types::{Key, RegionEpoch, RegionId, TraceTags};
@@ -62,10 +61,15 @@ impl Store {
         match decision {
             Unrouted::Drop => return,
             Unrouted::Remove => return self.remove_expelled(region, peer.id, cx),
+            // The sender already has the initial Regions. Send PD a heartbeat now to get them too.
+            Unrouted::Wait if !self.bootstrapped && envelope.epoch == RegionEpoch::INITIAL => {
+                if !self.bootstrapping {
+                    self.measure();
+                }
+            }
             Unrouted::Wait => self.suspect_holder(&start, envelope.epoch),
             Unrouted::Create => {
-                let version = envelope.epoch.version;
-                self.empty.insert(region, Orphan { region, peer, start, version });
+                self.empty.insert(region, EmptyReplica { peer, start, epoch: envelope.epoch });
                 self.start_peer(region, Origin::Empty(peer.id), cx);
             }
         }
@@ -141,7 +145,7 @@ impl Store {
 
     /// Thousands of elections at once would all time out, so most of them wait for their turn.
     fn start_initial(&mut self, region: RegionId, cx: &mut Cx<'_, Self>) {
-        if self.children.len() < MAX_WAKING {
+        if self.children.len() < MAX_RECENT_ELECTIONS {
             return self.start_peer(region, Origin::Stored, cx);
         }
         let first = self.parts.ranges.lock().get(region).map(|it| it.region.peers[0].store);

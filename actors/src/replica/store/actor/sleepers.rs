@@ -8,6 +8,7 @@ use crate::replica::region_peer::{Origin, PeerMessage, PeerSpec};
 use crate::replica::router::PeerHandle;
 use crate::replica::store::recovery;
 use crate::replica::store::wake::{LONGEST_CATCH_UP, Stage};
+use crate::replica::support::SupportView;
 use crate::runtime::cell::Cx;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -92,7 +93,7 @@ impl Store {
         }
         let stage = |region| match router.get(region) {
             Some(handle) if alarm(&handle).is_some() => Stage::Waking,
-            Some(handle) if !handle.view.is_asleep() => stage_of(&handle),
+            Some(handle) if !handle.view.is_asleep() => stage_of(&handle, &view),
             Some(_) | None => Stage::Done,
         };
         self.wakes.settle(cx.now(), (view.length / 3, view.supporters.len()), stage);
@@ -150,12 +151,14 @@ impl Store {
 }
 
 /// Returns how far a replica that is awake has come. A new leader counts once it may serve: it has
-/// then used the log and the engine, so they set the pace.
-fn stage_of(handle: &PeerHandle) -> Stage {
-    let has_leader = match handle.is_leader() {
-        true => handle.view.delegate().is_some_and(|delegate| delegate.may_serve),
-        false => handle.knows_leader(),
-    };
+/// then used the log and the engine, so they set the pace. A follower names its old leader until
+/// the withdrawal of support is durable.
+fn stage_of(handle: &PeerHandle, support: &SupportView) -> Stage {
+    let has_leader = handle.view.delegate().is_some_and(|delegate| match delegate.leader {
+        Some(leader) if leader.id == handle.peer.id => delegate.may_serve,
+        Some(leader) => !support.promise_to(leader.store).is_missed,
+        None => false,
+    });
     match (has_leader, handle.view.owes_entries.load(Relaxed)) {
         (false, _) => Stage::Waking,
         (true, true) => Stage::OwesEntries,

@@ -24,7 +24,8 @@ fn pass(queue: &mut WakeQueue, from: Moment, to: Moment) {
 fn crowd(alarm: WakeReason) -> WakeQueue {
     let mut queue = WakeQueue::new(MAX_WAKING);
     (1..=1000).for_each(|id| queue.add(RegionId(id), alarm, Moment(0)));
-    assert_eq!(admit(&mut queue, Moment(0)).len(), MAX_WAKING);
+    let places = if alarm == WakeReason::Follower { MAX_WAKING } else { MAX_RECENT_ELECTIONS };
+    assert_eq!(admit(&mut queue, Moment(0)).len(), places);
     queue
 }
 
@@ -45,10 +46,21 @@ fn a_place_is_freed_by_an_election_or_by_time() {
     let stage = |region: RegionId| if region.get() <= 2 { Stage::Done } else { Stage::Waking };
     queue.settle(Moment(1), (PATIENCE, 2), stage);
     assert_eq!(admit(&mut queue, Moment(1)).len(), 2);
-    let later = Moment(0).after(PATIENCE);
+    let (later, patience) = (Moment(0).after(RECENT / 2), RECENT / 2);
     pass(&mut queue, Moment(1), later);
-    queue.settle(later, (PATIENCE, 2), |_| Stage::Waking);
-    assert_eq!(admit(&mut queue, later).len(), MAX_WAKING - 2);
+    queue.settle(later, (patience, 2), |_| Stage::Waking);
+    assert_eq!(admit(&mut queue, later).len(), MAX_RECENT_ELECTIONS - 2);
+}
+
+#[test]
+fn slow_elections_make_way_for_more_until_all_places_are_taken() {
+    let (mut queue, mut woken) = (crowd(WakeReason::Campaign), Vec::new());
+    for turn in 1..=200 {
+        let now = Moment(0).after(LONGEST_TURN * turn);
+        queue.settle(now, (Duration::MAX, 2), |_| Stage::Waking);
+        woken.extend(Some(admit(&mut queue, now).len()).filter(|count| *count > 0));
+    }
+    assert_eq!(woken, [48, 48, 48, 48, 16]);
 }
 
 #[test]

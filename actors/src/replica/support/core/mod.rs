@@ -165,6 +165,7 @@ impl SupportCore {
                     is_outdated: false,
                     until: Moment(0),
                     is_heard: true,
+                    reaches_us: true,
                     heard_at: now,
                     misses: Vec::new(),
                     room: DiskRoom::PLENTY,
@@ -191,7 +192,13 @@ impl SupportCore {
         // A leader that cannot hear the answers has no lease, and one with a stuck disk commits
         // nothing. Neither may keep others from leading, unless they would do no better.
         let is_worse_off = request.is_stalled && !self.is_stalled() && !planted!(HungDiskLeads);
-        let is_renewed = request.hears_you && !is_worse_off && request.length <= MAX_SUPPORT;
+        // Raft messages need a connection in each direction, whereas an answer uses the request's.
+        // The margin covers a Store that has just restarted, and has not been asked again yet.
+        let is_recent =
+            |it: &Supporter| self.now.since(it.heard_at.max(self.resumed)) < self.length * 3 / 2;
+        let is_reached = self.supporters.get(&request.from).is_none_or(is_recent);
+        let is_renewed =
+            request.hears_you && is_reached && !is_worse_off && request.length <= MAX_SUPPORT;
         if is_renewed {
             self.renew(request.from, request.length);
         }
@@ -206,10 +213,11 @@ impl SupportCore {
         let lacks_support = |store: &StoreId| {
             *store != self.me && self.promises.get(store).is_none_or(|promise| promise.is_expired)
         };
+        let misses = request.misses.iter().copied().filter(lacks_support);
         SupportAnswer {
             is_granted: is_renewed && is_durable,
             epoch: durable.epoch,
-            misses: request.misses.iter().copied().filter(lacks_support).collect(),
+            misses: misses.chain((!is_reached).then_some(request.from)).collect(),
             room,
             is_stalled: self.is_stalled(),
         }
@@ -245,6 +253,7 @@ impl SupportCore {
             supporter.until = supporter.until.max(from.after(length));
         }
         supporter.misses = missed.into_iter().filter(|it| answer.misses.contains(it)).collect();
+        supporter.reaches_us = !answer.misses.contains(&self.me);
         (supporter.room, supporter.is_stalled) = (answer.room, answer.is_stalled);
     }
 

@@ -4,7 +4,7 @@
 use crate::runtime::env::spread;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use troupe_types::raft_message::DiskRoom;
+use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::support::SupportEpoch;
 use troupe_types::{Moment, Peer, PeerRole, StoreId};
 
@@ -33,6 +33,8 @@ pub struct Supporter {
     /// It has answered within the length of support, or has not been asked for that long.
     pub is_heard: bool,
     pub heard_at: Moment,
+    /// Its own requests to this Store are answered.
+    pub reaches_us: bool,
     /// The Stores that neither it nor this Store supports.
     pub misses: Vec<StoreId>,
     pub room: DiskRoom,
@@ -95,10 +97,36 @@ impl SupportView {
         }))
     }
 
+    /// Returns whether this Store and `store` reach each other, as far as is known.
+    #[must_use]
+    pub fn is_connected(&self, store: StoreId) -> bool {
+        self.supporters.get(&store).is_none_or(|it| it.is_heard && it.reaches_us)
+    }
+
     /// Returns whether `store` can take part in an election or store entries, as far as is known.
     #[must_use]
     pub fn is_usable(&self, store: StoreId) -> bool {
-        self.supporters.get(&store).is_none_or(|it| it.is_heard && !it.is_stalled)
+        self.is_connected(store) && self.supporters.get(&store).is_none_or(|it| !it.is_stalled)
+    }
+
+    /// Returns whether a majority of `members` is on Stores that are usable. This Store always is.
+    #[must_use]
+    pub fn has_majority(&self, members: &[Peer]) -> bool {
+        is_quorum(members.iter().map(|peer| (peer.role, self.is_usable(peer.store))))
+    }
+
+    /// Returns whether this Store (`me`) cannot write, and `members` have a majority without it. Its
+    /// replica is then left asleep: it could store nothing, and so could not fall asleep again.
+    #[must_use]
+    pub fn sits_out(&self, members: &[Peer], me: StoreId) -> bool {
+        let others = members.iter().map(|it| (it.role, it.store != me && self.is_usable(it.store)));
+        self.is_stalled && is_quorum(others)
+    }
+
+    /// Returns the disk space that `store` last reported.
+    #[must_use]
+    pub fn room_on(&self, store: StoreId) -> DiskRoom {
+        self.supporters.get(&store).map_or(DiskRoom::PLENTY, |it| it.room)
     }
 
     /// Returns whether one of `members` is on a Store whose build gives no support.
@@ -152,12 +180,14 @@ impl SupportView {
         members.iter().filter(is_before).map(|_| 1).sum()
     }
 
-    /// Returns whether replicas would act differently on `other`.
+    /// Returns whether replicas would act differently on `other`. Space for snapshots is ignored,
+    /// because it changes constantly. PD's requests for reports wake the leaders that wait for it.
     pub(super) fn differs(&self, other: &Self) -> bool {
         fn standing(view: &SupportView) -> impl Iterator<Item = impl PartialEq> {
-            view.supporters
-                .iter()
-                .map(|(store, it)| (store, it.epoch, it.is_heard, it.is_stalled, &it.misses))
+            view.supporters.iter().map(|(store, it)| {
+                let is_low = it.room.writes != Room::Enough;
+                (store, it.epoch, it.is_heard, it.reaches_us, it.is_stalled, is_low, &it.misses)
+            })
         }
         self.is_stalled != other.is_stalled
             || self.supported != other.supported

@@ -124,7 +124,7 @@ fn a_replica_that_crashes_while_waiting_for_disk_space_can_be_removed() {
             world.crash_at_next_tick();
             let starts_again = || {
                 let actors = world.env.registry.list(usize::MAX);
-                let it = actors.iter().find(|actor| actor.name == "store-1/region-7");
+                let it = actors.iter().find(|actor| &*actor.name == "store-1/region-7");
                 it.is_some_and(|actor| actor.state() == ActorState::Starting)
             };
             until("the replica restarts", starts_again).await;

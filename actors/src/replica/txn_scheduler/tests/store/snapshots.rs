@@ -47,7 +47,7 @@ fn a_snapshot_that_lost_its_files_puts_one_replica_out_of_service() {
         let world = interrupted(env, vec![lost]);
         let is_out = || {
             let actors = world.env.registry.list(usize::MAX);
-            let it = actors.iter().find(|actor| actor.name == "store-1/region-7");
+            let it = actors.iter().find(|actor| &*actor.name == "store-1/region-7");
             it.is_some_and(|actor| actor.state() == ActorState::Quarantined)
         };
         until("the replica is out of service", is_out).await;
