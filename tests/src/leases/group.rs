@@ -75,7 +75,7 @@ pub struct Group {
     /// The Store whose replica gets no ticks, because its thread is busy.
     pub busy: Option<u64>,
     /// The highest index that a leader has applied, and so may have acknowledged.
-    acknowledged: LogIndex,
+    pub(super) acknowledged: LogIndex,
 }
 
 impl Group {
@@ -208,7 +208,7 @@ impl Group {
         }
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let line = |store: &Store| {
             let (me, applied, is_asleep) = (store.me.id, store.applied(), store.is_asleep());
             let state = store.delegate().map(|it| (it.term, it.leader, it.region.peers.clone()));
@@ -257,6 +257,12 @@ impl Group {
     pub fn is_asleep(&self) -> bool {
         let is_done = |store: &Store| store.is_asleep() && store.applied() == self.acknowledged;
         self.leaseholder().is_some() && self.stores.values().all(is_done)
+    }
+
+    /// Returns how often the replicas have woken.
+    #[must_use]
+    pub fn wakes(&self) -> u64 {
+        self.stores.values().map(|store| store.wakes).sum()
     }
 
     /// Proposes a value at Store `id`.

@@ -9,8 +9,10 @@
 //! |---|---|
 //! | `store.rs` | one Store: its clock, disk, support and replica |
 //! | `group.rs` | the event queue, the network and the check |
-//! | `random.rs` | random faults from a seed |
+//! | `random.rs` | a series of random faults, and then recovery |
+//! | `lasting.rs` | one random fault that stays, and what it may cost |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod group;
+pub mod lasting;
 pub mod random;
 pub mod store;

@@ -261,6 +261,13 @@ impl Store {
         self.process.as_ref().is_some_and(|process| process.replica.is_err())
     }
 
+    /// Returns what the Store would report to PD for its sleeping replica.
+    #[must_use]
+    pub fn report_of_slot(&self) -> Option<RegionReport> {
+        let slot = self.process.as_ref()?.replica.as_ref().err()?;
+        slot.report(&*self.delegate()?, self.me.store)
+    }
+
     /// Treats the replica as a child whose parent leads on this Store.
     pub fn campaign_at_once(&mut self) {
         if let Some(Process { replica: Ok(core), .. }) = &mut self.process {

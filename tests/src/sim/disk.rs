@@ -63,6 +63,8 @@ pub struct Disk {
     pub log: Arc<MemoryRaftLog>,
     /// Maximum latency added to each job, to simulate a slow disk.
     pub slow_ms: AtomicU64,
+    /// The Regions that the next purge of the log names as pinning old files.
+    pub pinning: Mutex<Vec<(RegionId, LogIndex)>>,
     events: Arc<EventLog>,
     rows: Arc<Rows>,
     state: Mutex<State>,
@@ -89,6 +91,7 @@ impl Disk {
             engine: Arc::new(MemoryEngine::new()),
             log: Arc::new(MemoryRaftLog::new()),
             slow_ms: AtomicU64::new(0),
+            pinning: Mutex::default(),
             events,
             rows,
             state: Mutex::default(),
@@ -255,7 +258,7 @@ impl RaftLog for Mounted {
     }
 
     fn purge(&self) -> Result<Vec<(RegionId, LogIndex)>, StorageError> {
-        self.disk.log.purge()
+        Ok(std::mem::take(&mut self.disk.pinning.lock().unwrap()))
     }
 
     fn save_promises(&self, record: &[u8]) -> Result<(), StorageError> {

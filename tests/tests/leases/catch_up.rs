@@ -1,5 +1,5 @@
 //! Scripts in which a follower waits for a snapshot or for disk space while its leader sleeps.
-use super::scripts::{asleep, until_replaced, wakes};
+use super::scripts::{asleep, until_replaced};
 use raft::eraftpb::MessageType::{MsgAppendResponse, MsgHeartbeatResponse};
 use troupe_actors::replica::region_peer::core::Input;
 use troupe_actors::replica::snapshot::NoSnapshot;
@@ -35,9 +35,9 @@ fn waiting_for_a_snapshot() -> (Group, u64) {
 #[test]
 fn a_follower_that_waits_for_a_snapshot_sleeps() {
     let (mut group, _) = waiting_for_a_snapshot();
-    let before = wakes(&group);
+    let before = group.wakes();
     group.run(5 * SUPPORT);
-    assert_eq!((group.store(1).is_asleep(), wakes(&group)), (true, before));
+    assert_eq!((group.store(1).is_asleep(), group.wakes()), (true, before));
 }
 
 /// Regression: PD replaced such replicas.
@@ -112,10 +112,10 @@ fn report(group: &mut Group) -> RegionReport {
 #[test]
 fn a_region_sleeps_until_its_follower_has_disk_space_again() {
     let mut group = waiting_for_room(Room::Short);
-    let before = wakes(&group);
+    let before = group.wakes();
     group.run(10 * SUPPORT);
     assert!(group.ids().into_iter().all(|id| group.store(id).is_asleep()));
-    assert_eq!(wakes(&group), before);
+    assert_eq!(group.wakes(), before);
     group.on(3, |store| store.room = DiskRoom::PLENTY);
     group.until("it to catch up", 2 * SUPPORT, Group::is_asleep);
     assert_eq!(report(&mut group).pending, []);
@@ -140,7 +140,9 @@ fn time_asleep_counts_towards_reporting_a_follower_without_room() {
     group.run(60 * SUPPORT);
     assert!(group.store(1).is_asleep());
     let late = report(&mut group);
-    assert_eq!((late.down, late.without_room), (follower.clone(), follower));
+    assert_eq!((&late.down, &late.without_room), (&follower, &follower));
+    group.until("it to sleep again", SUPPORT, |group| group.store(1).is_asleep());
+    assert_eq!(group.store(1).report_of_slot().unwrap().without_room, follower);
 }
 
 /// Regression: after sleep, no replica knew that the follower lacked only a few bytes.

@@ -1,5 +1,5 @@
 //! Scripts in which one Store or link is partly broken, and replicas must still fail over and sleep.
-use super::scripts::{asleep, until_replaced, wakes};
+use super::scripts::{asleep, until_replaced};
 use troupe_tests::leases::group::{Packet, SUPPORT};
 use troupe_tests::leases::store::{Job, Load};
 
@@ -14,9 +14,9 @@ fn a_follower_that_gets_a_request_while_its_link_is_cut_sleeps_again() {
     let mut group = asleep((3, 0));
     group.lose(|it| it.touches(1) && it.touches(2));
     group.run(2 * SUPPORT);
-    let before = wakes(&group);
+    let before = group.wakes();
     group.write(2);
-    assert!(wakes(&group) > before);
+    assert!(group.wakes() > before);
     group.until("it to sleep", SUPPORT, |group| group.store(2).is_asleep());
 }
 
@@ -45,9 +45,9 @@ fn a_follower_that_cannot_apply_wakes_nobody() {
     group.disks = Box::new(|id, job| if (id, job) == (3, Job::Apply) { 60 * SUPPORT } else { 1 });
     group.write(1);
     group.run(SUPPORT);
-    let before = wakes(&group);
+    let before = group.wakes();
     group.run(5 * SUPPORT);
-    assert_eq!((group.store(1).is_asleep(), wakes(&group)), (true, before));
+    assert_eq!((group.store(1).is_asleep(), group.wakes()), (true, before));
 }
 
 /// It still answers requests for support, so only its own requests show that it has no lease.

@@ -10,22 +10,34 @@ mod links;
 mod many;
 #[cfg(feature = "mutants")]
 mod planted;
+#[expect(dead_code, reason = "the tests of known bugs use the rest")]
+#[path = "../known_bugs/ranges.rs"]
+mod ranges;
 mod scripts;
 mod sleep;
 #[expect(dead_code, reason = "the tests of known bugs use the rest")]
 #[path = "../known_bugs/transactions.rs"]
 mod transactions;
 
-use troupe_tests::leases::random;
+use troupe_tests::leases::{lasting, random};
 
-#[test]
-fn no_read_is_stale_and_the_group_recovers_under_random_faults() {
+fn every_seed_passes(run: fn(u64)) {
     let seeds = std::env::var("LEASE_SEEDS").map_or(2000, |seeds| seeds.parse().unwrap());
     let first = std::env::var("LEASE_FIRST").map_or(1, |first| first.parse().unwrap());
-    let fails = |seed: &u64| std::panic::catch_unwind(|| random::run(*seed, &[])).is_err();
+    let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
     assert_eq!(
         (first..first + seeds).filter(fails).take(5).collect::<Vec<_>>(),
         [0; 0],
         "these seeds fail"
     );
+}
+
+#[test]
+fn no_read_is_stale_and_the_group_recovers_under_random_faults() {
+    every_seed_passes(|seed| random::run(seed, &[]));
+}
+
+#[test]
+fn a_healthy_majority_serves_under_random_faults_that_last() {
+    every_seed_passes(lasting::run);
 }

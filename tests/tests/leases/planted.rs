@@ -1,8 +1,10 @@
 //! Removes one rule of the protocol at a time, and expects the adversary or a script to notice.
 use super::links::a_leader_that_gets_no_answers_is_replaced;
 use super::scripts::*;
+use std::panic::RefUnwindSafe;
 use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_storage::mutants::{Mutant, plant};
+use troupe_tests::leases::lasting;
 use troupe_tests::leases::random::{self, Kind};
 use troupe_tests::sim::run::quiet_panics;
 
@@ -14,11 +16,10 @@ fn failure(mutant: Mutant, test: impl FnOnce() + std::panic::UnwindSafe) -> Opti
     result.err().map(|panic| panic_message(panic.as_ref()))
 }
 
-/// Returns whether no seed makes `mutant` fail with a message that starts with `expected`.
-fn survives(mutant: Mutant, only: &[Kind], expected: &str) -> bool {
-    let is_caught = |seed: &u64| {
-        failure(mutant, || random::run(*seed, only)).is_some_and(|it| it.starts_with(expected))
-    };
+/// Returns whether no seed of `run` makes `mutant` fail with a message that starts with `expected`.
+fn survives(mutant: Mutant, run: impl Fn(u64) + RefUnwindSafe, expected: &str) -> bool {
+    let is_caught =
+        |seed: &u64| failure(mutant, || run(*seed)).is_some_and(|it| it.starts_with(expected));
     let seed = (1..=3000).find(is_caught);
     println!("{mutant:?} is caught at seed {seed:?}");
     seed.is_none()
@@ -46,7 +47,8 @@ fn random_faults_find_stale_reads() {
         BothLeases,
         WithdrawalNotSynced,
     ];
-    let survivors = mutants.into_iter().filter(|mutant| survives(*mutant, &[], "stale read"));
+    let survivors =
+        mutants.into_iter().filter(|it| survives(*it, |seed| random::run(seed, &[]), "stale read"));
     assert_eq!(survivors.collect::<Vec<_>>(), []);
 }
 
@@ -65,7 +67,28 @@ fn random_faults_of_chosen_kinds_find_more() {
         (NoReminder, &[], stuck),
         (LaggardForgotten, &[], stuck),
     ];
-    let survivors = hunts.into_iter().filter(|it| survives(it.0, it.1, it.2));
+    let survivors =
+        hunts.into_iter().filter(|it| survives(it.0, |seed| random::run(seed, it.1), it.2));
+    assert_eq!(survivors.map(|it| it.0).collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn lasting_faults_find_what_costs_availability() {
+    use Mutant::*;
+    quiet_panics();
+    let (stuck, woken) = ("no progress", "needless wake");
+    let hunts = [
+        (PledgeWithoutSupport, stuck),
+        (CampaignDoesNotFree, stuck),
+        (NoRelease, stuck),
+        (HungDiskLeads, stuck),
+        (DeafLeaderSupported, stuck),
+        (LapsedLeaderSleeps, stuck),
+        (WithdrawnEarly, woken),
+        (MissedAlone, woken),
+        (NoOrder, stuck),
+    ];
+    let survivors = hunts.into_iter().filter(|it| survives(it.0, lasting::run, it.1));
     assert_eq!(survivors.map(|it| it.0).collect::<Vec<_>>(), []);
 }
 

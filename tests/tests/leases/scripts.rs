@@ -31,10 +31,6 @@ pub fn asleep(members: (u64, u64)) -> Group {
     group
 }
 
-pub fn wakes(group: &Group) -> u64 {
-    group.ids().into_iter().map(|id| group.store(id).wakes).sum()
-}
-
 fn term(group: &Group, id: u64) -> Term {
     group.store(id).delegate().unwrap().term
 }
@@ -341,7 +337,7 @@ pub fn former_voters_do_not_count_towards_a_lease() {
 #[test]
 pub fn an_idle_group_sends_nothing_and_keeps_its_lease_if_two_rounds_in_three_are_lost() {
     let mut group = asleep((3, 0));
-    let (before, mut requests) = ((group.sent.len(), wakes(&group)), [0; 16]);
+    let (before, mut requests) = ((group.sent.len(), group.wakes()), [0; 16]);
     group.network = Box::new(move |it| {
         let count = &mut requests[usize::try_from(it.from * 4 + it.to).unwrap()];
         *count += u64::from(matches!(it.load, Load::Request(..)));
@@ -351,29 +347,29 @@ pub fn an_idle_group_sends_nothing_and_keeps_its_lease_if_two_rounds_in_three_ar
         group.run(1);
         assert_eq!(group.leaseholder(), Some(1));
     }
-    assert_eq!((group.sent.len(), wakes(&group)), before);
+    assert_eq!((group.sent.len(), group.wakes()), before);
 }
 
 #[test]
 pub fn one_cut_link_wakes_nobody() {
     let mut group = asleep((3, 0));
-    let before = wakes(&group);
+    let before = group.wakes();
     group.lose(|it| it.touches(1) && it.touches(2));
     group.run(5 * SUPPORT);
     assert_eq!(group.leaseholder(), Some(1));
     group.lose(|_| false);
     group.run(5 * SUPPORT);
-    assert_eq!(wakes(&group), before);
+    assert_eq!(group.wakes(), before);
 }
 
 #[test]
 pub fn a_pause_of_the_whole_machine_deposes_nobody() {
     let mut group = asleep((3, 0));
-    let before = wakes(&group);
+    let before = group.wakes();
     group.paused =
         [(1, 200), (2, 0), (3, 0)].map(|(id, late)| (id, group.now + 5 * SUPPORT + late)).into();
     group.run(8 * SUPPORT);
-    assert_eq!((group.leaseholder(), wakes(&group)), (Some(1), before));
+    assert_eq!((group.leaseholder(), group.wakes()), (Some(1), before));
 }
 
 #[test]

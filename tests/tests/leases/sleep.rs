@@ -12,6 +12,7 @@ use troupe_actors::runtime::env::FaultPoint;
 use troupe_tests::sim::filters::Verdict;
 use troupe_tests::sim::net::CallVerdict;
 use troupe_tests::sim::node::Plan;
+use troupe_tests::sim::world::World;
 use troupe_types::key::txn_key;
 use troupe_types::pd::{OperatorRequest, PdRequest};
 use troupe_types::request::{Consistency, RegionBody, RegionReply};
@@ -50,12 +51,22 @@ impl Cluster {
         awake.filter(|handle| handle.is_leader()).count()
     }
 
-    async fn write_to(&self, node: NodeId, regions: impl Iterator<Item = Region>) {
+    /// Writes to every Region for raw keys.
+    pub async fn write_to_all(&self, node: NodeId) {
+        let is_raw = |region: &Region| KeyRange::raw_space().contains(&region.range.start);
+        let regions = self.world.shapes().into_values().filter(is_raw);
         let key = |region: Region| [&region.range.start[..], b"\0\0\0\0"].concat().into();
         let changes: Vec<_> = regions.map(|region| (key(region), change(1))).collect();
         let options = self.options(node, 60 * SECOND);
         let failed = self.service(node).raw_write(changes, &options).await.failed;
         assert!(failed.is_empty(), "{failed:?}");
+    }
+
+    /// Asks PD for an operator.
+    pub async fn operate(&self, region: RegionId, request: OperatorRequest) {
+        let service = self.service(NodeId(1));
+        let deadline = service.env().now().after(5 * SECOND);
+        service.pd(PdRequest::AddOperator { region, request }, deadline).await.unwrap();
     }
 
     async fn read(&self, node: NodeId) -> u64 {
@@ -147,10 +158,10 @@ fn a_transactional_command_wakes_a_follower() {
 #[test]
 fn an_operator_wakes_its_region() {
     asleep(6, |cluster, region, leader| async move {
-        let (next, service) = (cluster.others(leader)[0], cluster.service(leader));
-        let request = OperatorRequest::TransferLeader { store: StoreId(next.get()) };
-        let deadline = service.env().now().after(SECOND);
-        service.pd(PdRequest::AddOperator { region, request }, deadline).await.unwrap();
+        let next = cluster.others(leader)[0];
+        cluster
+            .operate(region, OperatorRequest::TransferLeader { store: StoreId(next.get()) })
+            .await;
         cluster.until("the transfer", SECOND, || cluster.holder(region) == Some(next)).await;
     });
 }
@@ -195,8 +206,8 @@ fn a_store_without_support_tells_garbage_collection_nothing() {
     });
 }
 
-#[test]
-fn a_former_leader_does_not_wake_without_a_majority() {
+/// Expects that `fault`, which gets the leader's node and the others, keeps a former leader asleep.
+fn keeps_a_former_leader_asleep(fault: fn(&World, NodeId, Vec<NodeId>)) {
     asleep(9, |cluster, region, leader| async move {
         let delegate = cluster.probe(leader, region).view.delegate().unwrap();
         let role = Sleeper::Stored { since: Moment(0), has_led: true, must_replay: false };
@@ -206,8 +217,24 @@ fn a_former_leader_does_not_wake_without_a_majority() {
             slot.alarm(&delegate, StoreId(leader.get()), &view.unwrap()).is_some()
         };
         assert!(must_wake());
-        cluster.others(leader).into_iter().for_each(|node| cluster.world.crash(node, 0));
-        cluster.until("it to miss the others", 10 * SECOND, || !must_wake()).await;
+        fault(&cluster.world, leader, cluster.others(leader));
+        cluster.until("it to notice", 10 * SECOND, || !must_wake()).await;
+    });
+}
+
+#[test]
+fn a_former_leader_does_not_wake_without_a_majority() {
+    keeps_a_former_leader_asleep(|world, _, others| {
+        others.into_iter().for_each(|node| world.crash(node, 0));
+    });
+}
+
+/// Regression: a Store that could not write counted itself towards a majority.
+#[test]
+fn a_former_leader_does_not_wake_if_its_log_is_stuck() {
+    keeps_a_former_leader_asleep(|world, leader, others| {
+        world.crash(others[0], 0);
+        world.with_node(leader, |node| node.holds.hold("log"));
     });
 }
 
@@ -276,10 +303,8 @@ fn leaders_that_owe_a_snapshot_sleep_until_their_turn() {
     in_cluster(plan, |cluster| async move {
         let (world, returning) = (&cluster.world, NodeId(3));
         let behind = || world.left_behind().unwrap().len();
-        let is_raw = |region: &Region| KeyRange::raw_space().contains(&region.range.start);
-        let raw = world.shapes().into_values().filter(is_raw);
         world.crash(returning, 0);
-        cluster.write_to(NodeId(1), raw).await;
+        cluster.write_to_all(NodeId(1)).await;
         cluster.until("sleep", 20 * SECOND, || behind() >= 40 && cluster.is_asleep()).await;
         world.start(returning);
         sleep(5 * SECOND).await;

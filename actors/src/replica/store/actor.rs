@@ -14,7 +14,7 @@ use super::core::{Chore, EarlyMessages, LeaderTransfers, Timetable, one_call};
 use super::messages::StoreMessage;
 use super::space::Room;
 use super::start::StoreParts;
-use super::wake::{MAX_WAKING, WakeQueue};
+use super::wake::WakeQueue;
 use crate::replica::log_writer::LogMessage;
 use crate::replica::region_peer::core::memory::EntryMemory;
 use crate::replica::region_peer::{Origin, PeerMessage, PeerParts, PeerSpec};
@@ -256,10 +256,10 @@ impl Store {
 
     fn purge_log(&self) {
         let (log, router) = (self.parts.log.clone(), self.parts.router.clone());
+        let mut places = self.parts.options.max_waking;
         self.on_disk("the Store's chores", move || {
             let large = chores::unless_full(log.purge()).unwrap_or_default();
             // The message wakes a sleeper. Those over the limit are listed again by the next purge.
-            let mut places = MAX_WAKING;
             for handle in large.into_iter().filter_map(|(region, _)| router.get(region)) {
                 let Some(left) = places.checked_sub(handle.view.is_asleep().into()) else {
                     continue;

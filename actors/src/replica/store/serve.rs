@@ -230,7 +230,7 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let handle = self.peer(target)?;
-        if matches!(command, AdminCommand::Report) && self.report_without_majority(&handle) {
+        if matches!(command, AdminCommand::Report) && self.report_if_stuck(&handle) {
             return Err(RegionError::NotLeader { region: target.region, leader: None });
         }
         // A late duplicate of a split could reuse the id of a Region that has been merged since.
@@ -239,11 +239,11 @@ impl StoreHandle {
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
-    /// Reports for a sleeping replica that lacks a majority, because it could not fall asleep again.
+    /// Reports for a sleeping replica that cannot commit, because it could not fall asleep again.
     /// Returns whether this is such a replica.
-    fn report_without_majority(&self, handle: &PeerHandle) -> bool {
+    fn report_if_stuck(&self, handle: &PeerHandle) -> bool {
         let support = self.support_view.load();
-        if handle.sleeping_region().is_none_or(|it| support.has_majority(&it.peers)) {
+        if handle.sleeping_region().is_none_or(|it| support.can_commit(&it.peers)) {
             return false;
         }
         if let Some(mut report) = handle.report() {

@@ -14,12 +14,20 @@ struct Rig {
     now: Moment,
     durable: Promises,
     is_disk_stuck: bool,
+    /// Whether its own requests get answers.
+    is_answered: bool,
 }
 
 impl Rig {
     fn new() -> Self {
         let core = SupportCore::new(StoreId(1), LENGTH, Promises::new(), Moment(0));
-        let mut rig = Self { core, now: Moment(0), durable: Promises::new(), is_disk_stuck: false };
+        let mut rig = Self {
+            core,
+            now: Moment(0),
+            durable: Promises::new(),
+            is_disk_stuck: false,
+            is_answered: true,
+        };
         rig.step(Input::Tick(vec![OTHER]));
         rig
     }
@@ -36,10 +44,10 @@ impl Rig {
                     self.durable = record;
                     self.step(Input::Saved(true));
                 }
-                Output::Ask(store, _) => {
+                Output::Ask(store, _) if self.is_answered => {
                     self.step(Input::Answered { store, sent: self.now, answer: None });
                 }
-                Output::Save(_) | Output::Publish { .. } => {}
+                Output::Ask(..) | Output::Save(_) | Output::Publish { .. } => {}
             }
         }
         answer
@@ -152,4 +160,15 @@ fn support_counts_from_the_request_and_leaves_a_margin_for_the_clocks() {
     let (view, end) = (rig.core.view(), sent.after(LENGTH * 9 / 10));
     assert_eq!(view.granted_by(OTHER, Moment(end.0 - 1)), Some(epoch));
     assert_eq!(view.granted_by(OTHER, end), None);
+}
+
+/// A Store that has just restarted asks for support before it is asked again.
+#[test]
+fn a_store_that_does_not_answer_loses_its_support_after_one_and_a_half_lengths() {
+    let mut rig = Rig::supporting();
+    rig.is_answered = false;
+    rig.tick(TICKS * 3 / 2 - 1);
+    assert!(rig.ask(request()).is_granted);
+    rig.tick(1);
+    assert!(!rig.ask(request()).is_granted);
 }

@@ -123,8 +123,8 @@ impl Slot {
         view: &SupportView,
     ) -> Option<WakeReason> {
         let region = &delegate.region;
-        // Without a majority, a candidate would stay awake and not count towards any limit.
-        let may_win = || view.has_majority(&region.peers);
+        // A candidate that cannot win would stay awake and not count towards any limit.
+        let may_win = || view.can_commit(&region.peers);
         match &self.role {
             _ if view.sits_out(&region.peers, me) => None,
             Sleeper::Stored { must_replay: true, .. } => Some(WakeReason::Replay),

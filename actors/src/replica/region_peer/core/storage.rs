@@ -252,7 +252,8 @@ impl PeerStorage {
         self.outline.bytes_between(low, high)
     }
 
-    /// Reads the entries after `index` to learn their sizes, unless they exceed `limit` bytes.
+    /// Reads the entries after `index` to learn their sizes, unless they exceed `limit` bytes. A
+    /// single entry is always read.
     pub(super) fn measure_after(&mut self, index: LogIndex, limit: u64) {
         if self.knows_sizes_after(index) || self.measured_after.replace(index) == Some(index) {
             return;

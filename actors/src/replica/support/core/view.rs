@@ -109,10 +109,10 @@ impl SupportView {
         self.is_connected(store) && self.supporters.get(&store).is_none_or(|it| !it.is_stalled)
     }
 
-    /// Returns whether a majority of `members` is on Stores that are usable. This Store always is.
+    /// Returns whether this Store can write, and a majority of `members` is on usable Stores.
     #[must_use]
-    pub fn has_majority(&self, members: &[Peer]) -> bool {
-        is_quorum(members.iter().map(|peer| (peer.role, self.is_usable(peer.store))))
+    pub fn can_commit(&self, members: &[Peer]) -> bool {
+        !self.is_stalled && is_quorum(members.iter().map(|it| (it.role, self.is_usable(it.store))))
     }
 
     /// Returns whether this Store (`me`) cannot write, and `members` have a majority without it. Its
