@@ -21,8 +21,11 @@ mod transactions;
 
 use troupe_tests::leases::{lasting, random};
 
+/// These seeds pass without a planted bug, so a failure with one is due to that bug.
+const SEEDS: u64 = 2000;
+
 fn every_seed_passes(run: fn(u64)) {
-    let seeds = std::env::var("LEASE_SEEDS").map_or(2000, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("LEASE_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     let first = std::env::var("LEASE_FIRST").map_or(1, |first| first.parse().unwrap());
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed)).is_err();
     assert_eq!(

@@ -191,7 +191,8 @@ fn a_stopping_store_also_hands_over_the_leaders_that_it_gains() {
         sleep(millis(302)).await;
         cluster.transfer(gained, other, stopping).await.unwrap();
         let leader = || cluster.newest_leader(gained);
-        cluster.until("the transfer", SECOND, || leader() == Some(stopping)).await;
+        let sleeps = || leader() == Some(stopping) && !cluster.awake_on(stopping).contains(&gained);
+        cluster.until("the new leader to sleep", SECOND, sleeps).await;
         cluster
             .until("the hand-over", 2 * SECOND, || leader().is_some_and(|it| it != stopping))
             .await;

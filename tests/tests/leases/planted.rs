@@ -20,7 +20,7 @@ fn failure(mutant: Mutant, test: impl FnOnce() + std::panic::UnwindSafe) -> Opti
 fn survives(mutant: Mutant, run: impl Fn(u64) + RefUnwindSafe, expected: &str) -> bool {
     let is_caught =
         |seed: &u64| failure(mutant, || run(*seed)).is_some_and(|it| it.starts_with(expected));
-    let seed = (1..=3000).find(is_caught);
+    let seed = (1..=super::SEEDS).find(is_caught);
     println!("{mutant:?} is caught at seed {seed:?}");
     seed.is_none()
 }

@@ -27,7 +27,7 @@ use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
 use troupe_types::{
-    LogIndex, Moment, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
+    LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
 };
 
 mod check;
@@ -247,8 +247,8 @@ impl StoreHandle {
             return false;
         }
         if let Some(mut report) = handle.report() {
-            let down = report.region.peers.iter().filter(|peer| !support.is_usable(peer.store));
-            report.down = down.map(|peer| peer.id).collect();
+            let is_down = |it: &&Peer| !support.is_usable(it.store) || report.down.contains(&it.id);
+            report.down = report.region.peers.iter().filter(is_down).map(|it| it.id).collect();
             let _ = self.mailbox.tell(StoreMessage::SleeperReported(Box::new(report)));
         }
         true

@@ -172,3 +172,18 @@ fn a_store_that_does_not_answer_loses_its_support_after_one_and_a_half_lengths()
     rig.tick(1);
     assert!(!rig.ask(request()).is_granted);
 }
+
+#[test]
+fn a_stall_ends_although_the_last_neighbour_has_left() {
+    let mut rig = Rig::supporting();
+    rig.is_disk_stuck = true;
+    rig.tick(2 * TICKS);
+    // The save that hung fails, and so does the one that waited for it.
+    rig.step(Input::Saved(false));
+    rig.step(Input::Saved(false));
+    assert!(rig.core.view().is_stalled);
+    rig.is_disk_stuck = false;
+    rig.step(Input::Tick(Vec::new()));
+    rig.step(Input::Tick(Vec::new()));
+    assert!(!rig.core.view().is_stalled);
+}

@@ -183,7 +183,9 @@ impl SupportCore {
             (promise.is_expired, self.is_round_due) = (true, true);
         }
         self.ticks += 1;
-        if self.ticks.is_multiple_of(2) && !neighbours.is_empty() {
+        // A failed save is retried even without neighbours, or the Store would stay stalled.
+        let is_needed = !neighbours.is_empty() || self.unsaved_since.is_some();
+        if self.ticks.is_multiple_of(2) && is_needed {
             (self.is_round_due, self.must_save) = (true, true);
         }
     }
