@@ -1,4 +1,4 @@
-//! Gives one Store of a sleeping group a random fault that stays, and checks what it costs.
+//! Gives one Store of a sleeping group a permanent random fault, and checks what it costs.
 //!
 //! A series of faults that ends with a repair cannot show that a group would have been stuck
 //! without the repair, or that it woke for nothing.

@@ -10,7 +10,7 @@
 //! | `store.rs` | one Store: its clock, disk, support and replica |
 //! | `group.rs` | the event queue, the network and the check |
 //! | `random.rs` | a series of random faults, and then recovery |
-//! | `lasting.rs` | one random fault that stays, and what it may cost |
+//! | `lasting.rs` | one permanent random fault, and what it may cost |
 #![allow(clippy::unwrap_used, reason = "this code runs in tests only: it may panic")]
 pub mod group;
 pub mod lasting;

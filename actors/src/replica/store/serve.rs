@@ -239,8 +239,8 @@ impl StoreHandle {
         self.ask(&handle, deadline, Outcome::Unknown, request).await
     }
 
-    /// Reports for a sleeping replica that cannot commit, because it could not fall asleep again.
-    /// Returns whether this is such a replica.
+    /// Reports for a sleeping replica that cannot commit. If woken, it could not fall asleep again.
+    /// Returns whether the replica must be left asleep.
     fn report_if_stuck(&self, handle: &PeerHandle) -> bool {
         let support = self.support_view.load();
         if handle.sleeping_region().is_none_or(|it| support.can_commit(&it.peers)) {
