@@ -121,7 +121,7 @@ fn count_changed(before: &[u64], after: &[u64]) -> usize {
 
 /// Regression: it was woken for every request, and could not fall asleep again.
 #[test]
-fn a_store_with_a_stuck_log_reports_to_pd_without_waking_its_replicas() {
+fn a_request_for_a_report_wakes_no_replica_on_a_stuck_store() {
     many_asleep(22, 3, |cluster| async move {
         let stuck = NodeId(3);
         let region = *cluster.regions_on(stuck, true).last().unwrap();
