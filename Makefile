@@ -36,7 +36,7 @@ CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
 
 .PHONY: help setup run test check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
+	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -87,6 +87,10 @@ sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDL
 
 sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1]
 	SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
+
+placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/placement.svg
+	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" cargo test --locked \
+		--workspace --test placement -- --nocapture story
 
 # Directories for the benchmark's server data and results.
 BENCH_DIR ?= $(CARGO_TARGET_DIR)/bench

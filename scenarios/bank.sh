@@ -6,8 +6,6 @@
 source "$(dirname "$0")/lib.sh"
 CLIENTS="$(dirname "$0")/transactions.py"
 
-acknowledged() { wc -l <"$TROUPE_SCRATCH/acknowledged"; }
-has_acknowledged() { (($(acknowledged) >= $1)); }
 finds_leader() { node_that_leads 0/account/00 >"$TROUPE_SCRATCH/leader"; }
 no_lock_is_left() {
     post /v1/locks/resolve '{}'

@@ -12,7 +12,7 @@ source "$(dirname "$0")/lib.sh"
 HELPER="$(dirname "$0")/grow_and_shrink.py"
 DOCUMENTS=${DOCUMENTS:-1000000}
 
-ctl() { "$TROUPE_BIN" ctl "$@" --url "$BASE"; }
+show() { "$TROUPE_BIN" ctl "$@" --url "$BASE"; }
 # COMPARISON: checks the number of Regions in the transactional space.
 regions_are() {
     get '/v1/regions?limit=1000'
@@ -46,7 +46,7 @@ least=$((DOCUMENTS * 100 / (16 << 20) + 1))
 wait_until 60 "there are at least $least Regions" regions_are ">= $least"
 get '/v1/regions?limit=1000'
 expect 'all(.items[].range.start | strings | select(startswith("doc/")); test("^doc/[0-9]*/?$"))'
-ctl regions
+show regions
 stop_clients
 
 step "every document is there"
@@ -77,5 +77,5 @@ get '/v1/regions/history?limit=500'
 expect 'any(.items[]; .cause == "size") and any(.items[]; .cause == "small")'
 expect '([.items[] | select(.kind == "split") | .others[]] | sort)
     == ([.items[] | select(.kind == "merge") | .others[]] | sort)'
-ctl region history
+show region history
 step "done"

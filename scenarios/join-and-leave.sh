@@ -8,9 +8,6 @@ source "$(dirname "$0")/lib.sh"
 
 ROWS=20000
 
-free_port() {
-    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
-}
 store_of_node() {
     get /v1/stores
     jq -er ".items[] | select(.node == $1 and .state != \"removed\") | .id" <<<"$BODY"
@@ -43,33 +40,15 @@ is_removed() {
 is_same() { [ "$(checksum)" = "$before" ]; }
 
 step "import $ROWS rows over the whole key space"
-python3 - "$ROWS" >"$TROUPE_SCRATCH/rows.ndjson" <<'PYTHON'
-import json, sys
-rows = int(sys.argv[1])
-for i in range(rows):
-    key = f"{(i * 256 // rows):02x}" + f"{i:08x}"
-    print(json.dumps({"key": {"hex": key}, "value": f"value {i} " + "x" * (i % 200)}))
-PYTHON
-curl -sS -N --max-time 120 -X POST -H 'Content-Type: application/x-ndjson' \
-    -T "$TROUPE_SCRATCH/rows.ndjson" "$BASE/v1/raw/import" >"$TROUPE_SCRATCH/import"
-BODY=$(tail -n 1 "$TROUPE_SCRATCH/import")
-expect_json .done true
-expect_json .rows "$ROWS"
+import_rows "$ROWS" 100
 before=$(checksum)
 step "$before"
 
 step "a fourth node joins"
-http=$(free_port)
-grpc=$(free_port)
-"$TROUPE_BIN" start --fast-clock --http "127.0.0.1:$http" --grpc "127.0.0.1:$grpc" \
-    --data "$TROUPE_SCRATCH/node-4" --join "${NODE_URLS[0]#http://}" \
-    >"$TROUPE_SCRATCH/node-4.log" 2>&1 &
-joined=$!
-NODE_URLS+=("http://127.0.0.1:$http")
-wait_ready 60 4
+join_node
 wait_until 30 "four Stores are alive" stores_alive 4
 get /v1/cluster
-new_node=$(jq -er ".nodes[] | select(.http | endswith(\":$http\")) | .id" <<<"$BODY")
+new_node=$(jq -er ".nodes[] | select(\"http://\" + .http == \"$(url 4)\") | .id" <<<"$BODY")
 new=$(store_of_node "$new_node")
 old_node=$(node_id 3)
 old=$(store_of_node "$old_node")
@@ -111,5 +90,4 @@ use_node 4
 wait_until 30 "the surviving nodes return the same checksum" is_same
 put /v1/raw/keys/after-all alive
 expect_status 200
-kill "$joined"
 step "done"

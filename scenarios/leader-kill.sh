@@ -4,14 +4,11 @@
 # regions: 8
 # timeout: 3m
 source "$(dirname "$0")/lib.sh"
-LOAD="$(dirname "$0")/load.py"
 
 # The cluster must accept writes again within this many seconds of a node dying. With the demo's
 # fast clock, an election takes up to two.
 SERVES_WITHIN=10
 
-acknowledged() { wc -l <"$TROUPE_SCRATCH/acknowledged"; }
-has_acknowledged() { (($(acknowledged) >= $1)); }
 finds_leader() { node_that_leads "$1" raw >"$TROUPE_SCRATCH/leader"; }
 # Writes one key in each part of the key space, so that every Region is covered.
 takes_writes() {
@@ -23,10 +20,8 @@ takes_writes() {
 }
 
 step "start eight writers, each with its own keys"
-touch "$TROUPE_SCRATCH/acknowledged"
-python3 "$LOAD" write "$TROUPE_SCRATCH" "${NODE_URLS[@]}" &
-load=$!
-wait_until 30 "500 writes are acknowledged" has_acknowledged 500
+start_load
+wait_for_writes 500
 
 for round in 1 2; do
     wait_until 30 "the Region of 0/load has a leader" finds_leader 0/load/
@@ -45,15 +40,9 @@ for round in 1 2; do
     step "restart node $victim"
     restart_node "$victim"
     wait_ready 60 "$victim"
-    wait_until 30 "the writers still make progress" has_acknowledged $(($(acknowledged) + 500))
+    wait_for_writes 500
 done
 
-step "the writers stop"
-touch "$TROUPE_SCRATCH/stop"
-wait "$load" || fail "a writer got an unexpected response"
-
-step "read every acknowledged write back, from each node"
-for node in 1 2 3; do
-    python3 "$LOAD" verify "$TROUPE_SCRATCH" "$(url "$node")" || fail "node $node lost writes"
-done
+step "stop the writers, and read every acknowledged write back from each node"
+stop_load 1 2 3
 step "done"

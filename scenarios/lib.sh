@@ -9,6 +9,9 @@
 #   expect EXPRESSION                  checks that a jq expression is true of the last BODY
 #   wait_until SECONDS WHAT COMMAND    retries COMMAND until it succeeds; fails on timeout
 #   kill_node N · restart_node N       kills with -9 · restarts with the same command line
+#   join_node [ARGS]                   starts another node, which gets the next number
+#   ctl ARGS                           runs `troupe ctl`; sets BODY to its JSON output
+#   start_load · stop_load             starts the writers of load.py · stops them and checks their writes
 #   wait_ready SECONDS N…              waits until these nodes are ready
 set -Eeuo pipefail
 
@@ -153,4 +156,72 @@ checksum() {
     post /v1/raw/checksum '{}'
     expect_status 200
     jq -er '"\(.rows) rows, \(.bytes) bytes, checksum \(.checksum)"' <<<"$BODY"
+}
+
+free_port() {
+    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
+}
+
+# [ARGS]: starts a node with further arguments for `troupe start`, and waits until it is ready.
+join_node() {
+    local number=$((${#NODE_URLS[@]} + 1)) http
+    http=127.0.0.1:$(free_port)
+    "$TROUPE_BIN" start --fast-clock --http "$http" --grpc "127.0.0.1:$(free_port)" \
+        --data "$TROUPE_SCRATCH/node-$number" --join "${BASE#http://}" "$@" \
+        >"$TROUPE_SCRATCH/node-$number.log" 2>&1 &
+    disown
+    NODE_URLS+=("http://$http")
+    wait_ready 60 "$number"
+}
+
+ctl() {
+    LAST_REQUEST="troupe ctl $*" STATUS=
+    BODY=$("$TROUPE_BIN" --url "$BASE" --output json ctl "$@" 2>&1) || fail "the command failed"
+}
+
+# ROWS BYTES: imports raw rows with values of this size, spread evenly over the key space.
+import_rows() {
+    python3 - "$1" "$2" >"$TROUPE_SCRATCH/rows.ndjson" <<'PYTHON'
+import json, os, sys
+rows, size = map(int, sys.argv[1:])
+for i in range(rows):
+    print(json.dumps({"key": {"hex": f"{i * 256 // rows:02x}{i:08x}"}, "value": os.urandom(size // 2).hex()}))
+PYTHON
+    BODY=$(curl -sS -N --max-time 120 -X POST -H 'Content-Type: application/x-ndjson' \
+        -T "$TROUPE_SCRATCH/rows.ndjson" "$BASE/v1/raw/import" | tail -n 1)
+    expect_json .done true
+    expect_json .rows "$1"
+}
+
+acknowledged() { wc -l <"$TROUPE_SCRATCH/acknowledged"; }
+has_acknowledged() { (($(acknowledged) >= $1)); }
+# COUNT: waits for this many more acknowledged writes.
+wait_for_writes() { wait_until 60 "$1 more writes are acknowledged" has_acknowledged $(($(acknowledged) + $1)); }
+
+# [URL…]: starts the writers, by default on all nodes.
+start_load() {
+    (($# > 0)) || set -- "${NODE_URLS[@]}"
+    touch "$TROUPE_SCRATCH/acknowledged"
+    python3 "$(dirname "${BASH_SOURCE[0]}")/load.py" write "$TROUPE_SCRATCH" "$@" &
+    LOAD_PID=$!
+}
+
+# [NODE…]: stops the writers, and reads their writes back through these nodes; by default, the current one.
+stop_load() {
+    local urls=() node address
+    for node in "$@"; do urls+=("$(url "$node")"); done
+    touch "$TROUPE_SCRATCH/stop"
+    wait "$LOAD_PID" || fail "a writer got an unexpected response"
+    for address in "${urls[@]:-$BASE}"; do
+        python3 "$(dirname "${BASH_SOURCE[0]}")/load.py" verify "$TROUPE_SCRATCH" "$address" ||
+            fail "$address lost writes"
+    done
+}
+
+# Succeeds if no operator is running and every Region meets its rule.
+is_placed() {
+    ctl operators --state running
+    expect '.items == []'
+    ctl rule check
+    expect '.items == []'
 }

@@ -2,6 +2,9 @@
 
     load.py write DIR URL…    writes until DIR/stop exists, one line per write in DIR/acknowledged
     load.py verify DIR URL    reads back every write that was acknowledged or has an unknown outcome
+
+DIR/latencies gets the milliseconds of each acknowledged write. LOAD_PREFIX starts every key, and
+LOAD_PAUSE is the seconds between two writes of a writer.
 """
 
 import base64
@@ -15,6 +18,8 @@ import urllib.parse
 
 WRITERS = 8
 BATCH = 500
+PREFIX = os.environ.get("LOAD_PREFIX", "")
+PAUSE = float(os.environ.get("LOAD_PAUSE", "0"))
 
 
 class Node:
@@ -39,7 +44,7 @@ class Node:
 
 def key_of(writer, number):
     """Returns a key whose first character depends on the writer, to spread keys across Regions."""
-    return f"{chr(0x30 + writer * 8)}/load/{writer}/{number:08}"
+    return f"{PREFIX}{chr(0x30 + writer * 8)}/load/{writer}/{number:08}"
 
 
 class Journal:
@@ -49,6 +54,11 @@ class Journal:
         self.lock = threading.Lock()
         self.acknowledged = open(os.path.join(folder, "acknowledged"), "w", encoding="utf-8")
         self.unknown = open(os.path.join(folder, "unknown"), "w", encoding="utf-8")
+        self.latencies = open(os.path.join(folder, "latencies"), "w", encoding="utf-8", buffering=1)
+
+    def note_latency(self, seconds):
+        with self.lock:
+            self.latencies.write(f"{seconds * 1000:.1f}\n")
 
     def note(self, file, key, value):
         with self.lock:
@@ -79,6 +89,8 @@ def writer(writer_number, urls, journal, stop, failures):
         key, value = key_of(writer_number, number), f"{writer_number}-{number}-{os.urandom(8).hex()}"
         number += 1
         path = "/v1/raw/keys/" + urllib.parse.quote(key, safe="") + "?timeout=3s"
+        time.sleep(PAUSE)
+        began = time.monotonic()
         try:
             status, body = nodes[at].send("PUT", path, value)
         except (OSError, http.client.HTTPException):
@@ -87,6 +99,7 @@ def writer(writer_number, urls, journal, stop, failures):
             time.sleep(0.02)
             continue
         if status == 200:
+            journal.note_latency(time.monotonic() - began)
             journal.note(journal.acknowledged, key, value)
         elif status >= 500 or status == 429:
             # Ignore the outcome that a 5xx claims: verification accepts applied or not applied.

@@ -6,7 +6,7 @@
 # timeout: 90s
 source "$(dirname "$0")/lib.sh"
 
-ctl() { "$TROUPE_BIN" ctl "$@" --url "$BASE"; }
+show() { "$TROUPE_BIN" ctl "$@" --url "$BASE"; }
 region_of() { get "/v1/regions?key=$1" && jq -er '.items[0].id' <<<"$BODY"; }
 # Checks the start keys of the transactional space's Regions.
 starts_are() {
@@ -43,7 +43,7 @@ post "/v1/regions/$first/split?wait=30s" '{"keys":["p","k","m"]}'
 expect_status 200
 expect_json .state succeeded
 wait_until 10 "all four Regions are listed" starts_are '[null, "k", "m", "p"]'
-ctl regions
+show regions
 every_node_reads_all_keys
 
 step "a key outside the Region is rejected"
@@ -55,11 +55,11 @@ get /v1/regions/history
 expect '.items[0] | .kind == "split" and .keys == ["k", "m", "p"] and .cause == "requested"'
 trace=$(jq -r '.items[0].trace' <<<"$BODY")
 wait_until 10 "the trace shows the split on every node" shows_entries "$trace" 1
-ctl traces "$trace"
+show traces "$trace"
 
 step "merge the first Region with its right neighbour, and the last with its left one"
-ctl region merge "$first" --wait 30s
-ctl region merge "$(region_of plum)" --with "$(region_of mango)" --wait 30s
+show region merge "$first" --wait 30s
+show region merge "$(region_of plum)" --with "$(region_of mango)" --wait 30s
 starts_are '[null, "m"]'
 every_node_reads_all_keys
 
@@ -72,10 +72,10 @@ wait_until 10 "the trace shows the merge on every node" shows_entries "$trace" 4
 step "the last boundary is pinned; once it is unpinned, the two small Regions merge by themselves"
 get /v1/boundaries
 expect_json '[.items[].key] | join(" ")' m
-ctl boundary unpin m
+show boundary unpin m
 wait_until 40 "one Region is left" starts_are '[null]'
 every_node_reads_all_keys
 get /v1/regions/history
 expect '[.items[].cause] == ["small", "requested", "requested", "requested"]'
-ctl region history
+show region history
 step "done"

@@ -27,11 +27,13 @@ impl Config {
         self.gc.safe_point_trust = Duration::from_secs(10);
         self.regions.split_size = ByteSize::mib(16);
         self.regions.merge_after = Duration::from_secs(30);
+        self.schedule.cooldown = Duration::from_secs(60);
+        self.schedule.slow_recovery = Duration::from_secs(10);
         self
     }
 
-    /// Leaves Regions as they are unless a user splits or merges them, for measurements and tests that
-    /// depend on their number.
+    /// Turns off automatic splits, merges and balancing, for measurements and tests that depend on the
+    /// number and places of Regions.
     #[must_use]
     pub fn fixed_regions(mut self) -> Self {
         self.regions.split_size = ByteSize::mib(1 << 20);
@@ -39,6 +41,7 @@ impl Config {
         self.regions.split_requests = 0;
         self.regions.split_traffic = ByteSize(0);
         self.regions.merge = false;
+        self.schedule.balance = false;
         self
     }
 }

@@ -1,5 +1,6 @@
-//! Configuration layers: default < profile < file < environment < flag. Later layers override
-//! earlier ones key by key, and the origin of each value is recorded.
+//! Configuration layers: default < profile < file < cluster < environment < flag. Later layers
+//! override earlier ones key by key, and the origin of each value is recorded.
+use crate::cluster::{check_key, objection};
 use crate::error::ConfigError;
 use crate::file::{self, is_known, unknown_key, value_at};
 use crate::sections::Config;
@@ -25,6 +26,8 @@ pub enum Origin {
         /// Line number, starting at 1.
         line: usize,
     },
+    /// Set for the whole cluster.
+    Cluster,
     Environment(String),
     Flag(String),
 }
@@ -35,6 +38,7 @@ impl fmt::Display for Origin {
             Self::Default => f.write_str("default"),
             Self::Profile(name) => write!(f, "profile {name}"),
             Self::File { path, line } => write!(f, "{path}:{line}"),
+            Self::Cluster => f.write_str("cluster"),
             Self::Environment(name) => write!(f, "environment {name}"),
             Self::Flag(name) => write!(f, "flag {name}"),
         }
@@ -50,14 +54,16 @@ pub struct Loaded {
 }
 
 /// The value of one key and where it came from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Explained {
     /// `section.key`.
     pub key: String,
-    /// The value in TOML syntax.
-    pub value: String,
+    /// `None` if the key is optional and not set.
+    pub value: Option<Value>,
     /// The layer that set the value.
     pub origin: Origin,
+    /// The key's description.
+    pub about: String,
 }
 
 impl Loaded {
@@ -72,10 +78,11 @@ impl Loaded {
     pub fn explain(&self) -> Vec<Explained> {
         let values = as_table(&self.config);
         let keys = Config::SECTIONS.into_iter().flat_map(|section| {
-            section.keys.iter().map(move |key| format!("{}.{}", section.name, key.name()))
+            section.keys.iter().map(move |key| (format!("{}.{}", section.name, key.name()), key))
         });
-        keys.map(|key| Explained {
-            value: value_at(&values, &key).map(Value::to_string).unwrap_or_default(),
+        keys.map(|(key, info)| Explained {
+            about: info.doc.concat().trim().to_owned(),
+            value: value_at(&values, &key).cloned(),
             origin: self.origin(&key),
             key,
         })
@@ -84,7 +91,7 @@ impl Loaded {
 }
 
 /// Builds a configuration from layers. Add them in increasing precedence: file, environment, flags.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Layers {
     values: Table,
     origins: BTreeMap<String, Origin>,
@@ -166,6 +173,29 @@ impl Layers {
             return Err(ConfigError::UnknownKeys(vec![unknown_key(format!("flag {flag}"), key)]));
         }
         self.set_text(key, text, Origin::Flag(flag.to_owned()))
+    }
+
+    /// Applies a value that is set for the whole cluster, unless the environment or a flag has set the
+    /// key. Call this last.
+    ///
+    /// # Errors
+    /// Fails if the key is unknown or cannot be set for the cluster, or if the value is invalid.
+    pub(crate) fn cluster(&mut self, key: &str, text: &str) -> Result<(), ConfigError> {
+        let origin = Origin::Cluster.to_string();
+        check_key(key)?;
+        if let Some(message) = objection(key, text).map(str::to_owned) {
+            return Err(ConfigError::BadValue { origin, key: key.to_owned(), message });
+        }
+        // Only the cluster's number of replicas matters once the cluster exists.
+        let is_overridden = !key.starts_with("cluster.")
+            && matches!(self.origins.get(key), Some(Origin::Environment(_) | Origin::Flag(_)));
+        let mut ignored = Self::new();
+        if is_overridden { &mut ignored } else { self }.set_text(key, text, Origin::Cluster)
+    }
+
+    /// Returns layers with the same values, all of which [`Layers::cluster`] may override.
+    pub(crate) fn overridable(&self) -> Self {
+        Self { values: self.values.clone(), origins: BTreeMap::new() }
     }
 
     /// Returns the effective configuration, without [validating](Config::validate) it.

@@ -8,7 +8,8 @@
 //! | [`sections`] | all keys, by section |
 //! | `table` | the macro that declares a section, and key metadata |
 //! | [`units`] | sizes (`64MiB`) and durations (`250ms`) |
-//! | [`layers`] | default < file < environment < flag, and which of them set a key |
+//! | [`layers`] | default < file < cluster < environment < flag, and which of them set a key |
+//! | `cluster` | which keys can be set for the whole cluster, and which of those need a restart |
 //! | [`validate`](mod@validate) | range checks and rules that span several keys |
 //! | [`sample`](mod@sample) | the commented sample file |
 //!
@@ -22,6 +23,7 @@
 //! assert_eq!(loaded.config.raft.tick.as_millis(), 500);
 //! assert_eq!(loaded.config.node.http_address, "127.0.0.1:8080");
 //! ```
+mod cluster;
 mod error;
 mod fast_clock;
 mod file;
@@ -32,11 +34,12 @@ mod table;
 pub mod units;
 pub mod validate;
 
+pub use cluster::{Combined, Scope, check_key};
 pub use error::{ConfigError, Finding, UnknownKey};
-pub use layers::{Layers, Loaded, Origin};
+pub use layers::{Explained, Layers, Loaded, Origin};
 pub use sections::{
     ActorsConfig, ClusterConfig, Config, HttpConfig, LimitsConfig, LogConfig, LogFormat,
-    NodeConfig, PdConfig, RaftConfig, RegionsConfig, SnapshotConfig, StorageConfig,
+    NodeConfig, PdConfig, RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
 pub use table::{KeyInfo, Kind, SectionInfo};
 pub use units::ByteSize;

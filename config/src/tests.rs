@@ -56,9 +56,9 @@ fn explain_lists_every_key_with_its_value() {
     let declared: usize = Config::SECTIONS.iter().map(|section| section.keys.len()).sum();
     assert_eq!(explained.len(), declared);
     let labels = explained.iter().find(|key| key.key == "node.labels").unwrap();
-    assert_eq!(labels.value, "{ zone = \"a\" }");
+    assert_eq!(labels.value.as_ref().unwrap().to_string(), "{ zone = \"a\" }");
     assert_eq!(labels.origin.to_string(), "troupe.toml:2");
-    assert!(explained.iter().all(|key| !key.value.is_empty()));
+    assert!(explained.iter().all(|key| key.value.is_some()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::error::{ConfigError, Finding};
 use crate::sections::{
     ActorsConfig, ClusterConfig, Config, GcConfig, HttpConfig, LimitsConfig, NodeConfig, PdConfig,
-    RaftConfig, RegionsConfig, SnapshotConfig, StorageConfig,
+    RaftConfig, RegionsConfig, ScheduleConfig, SnapshotConfig, StorageConfig,
 };
 use crate::units::ByteSize;
 use std::collections::BTreeSet;
@@ -51,6 +51,10 @@ impl Findings {
         self.require(!value.is_zero(), key, "must be greater than zero");
     }
 
+    fn at_most_a_year(&mut self, key: &'static str, value: Duration) {
+        self.require(value <= Duration::from_secs(365 * 86_400), key, "must be at most 365d");
+    }
+
     fn at_least_one(&mut self, key: &'static str, count: usize) {
         self.require(count >= 1, key, "must be at least 1");
     }
@@ -73,6 +77,7 @@ impl Config {
         actors(&self.actors, &mut findings);
         pd(&self.pd, &mut findings);
         regions(&self.regions, &mut findings);
+        schedule(&self.schedule, &mut findings);
         gc(&self.gc, &self.pd, &self.limits, &mut findings);
         http(&self.http, &mut findings);
         if findings.0.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(findings.0)) }
@@ -309,6 +314,7 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     findings.positive("pd.store-heartbeat", pd.store_heartbeat);
     findings.positive("pd.region-heartbeat", pd.region_heartbeat);
     findings.positive("pd.operator-timeout", pd.operator_timeout);
+    findings.at_most_a_year("pd.operator-timeout", pd.operator_timeout);
     let problem = "must be at least twice pd.store-heartbeat, to tolerate one lost heartbeat";
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
@@ -321,6 +327,25 @@ fn regions(regions: &RegionsConfig, findings: &mut Findings) {
     let long_enough = regions.split_load_for >= Duration::from_secs(1);
     let problem = "must be at least 1s, to tell steady load from a scan";
     findings.require(long_enough, "regions.split-load-for", problem);
+    findings.at_most_a_year("regions.split-load-for", regions.split_load_for);
+}
+
+fn schedule(schedule: &ScheduleConfig, findings: &mut Findings) {
+    let labels = &schedule.location_labels;
+    let distinct: BTreeSet<_> = labels.iter().collect();
+    let holds = labels.len() <= 8 && distinct.len() == labels.len();
+    findings.require(holds, "schedule.location-labels", "must be at most 8 different labels");
+    let long_enough = schedule.replace_down_after >= Duration::from_secs(1);
+    findings.require(long_enough, "schedule.replace-down-after", "must be at least 1s");
+    findings.at_most_a_year("schedule.replace-down-after", schedule.replace_down_after);
+    findings.at_most_a_year("schedule.cooldown", schedule.cooldown);
+    findings.at_most_a_year("schedule.slow-recovery", schedule.slow_recovery);
+    findings.within("schedule.snapshots-per-store", schedule.snapshots_per_store, 1..=64);
+    findings.within("schedule.transfers-per-store", schedule.transfers_per_store, 1..=256);
+    findings.within("schedule.max-operators", schedule.max_operators, 1..=4096);
+    findings.within("schedule.tolerance-percent", schedule.tolerance_percent, 1..=100);
+    findings.within("schedule.low-space-percent", schedule.low_space_percent, 20..=99);
+    findings.require(schedule.hot_requests >= 1, "schedule.hot-requests", "must be at least 1");
 }
 
 fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findings) {

@@ -43,6 +43,8 @@ pub mod flags {
     pub const LEASES: u8 = 64;
     /// A listing of pinned boundaries.
     pub const BOUNDARIES: u8 = 128;
+    /// A check of placement rules.
+    pub const PLACEMENT: u8 = REGIONS | BOUNDARIES;
 
     /// Returns the flags for a scan.
     #[must_use]

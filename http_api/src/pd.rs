@@ -2,6 +2,7 @@
 use crate::error::Problem;
 use crate::gate::call::Call;
 use bytes::Bytes;
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{
     ClusterView, KeepTogether, OperatorRequest, OperatorView, PdReply, PdRequest, RangeEvent,
     RegionRoute,
@@ -36,7 +37,9 @@ async fn list(call: &Call, request: PdRequest, deadline: Moment) -> Result<PdRep
     Ok(asked.await.map_err(|_| other())??)
 }
 
-fn other() -> Problem {
+/// Returns the error for a reply of the wrong kind.
+#[must_use]
+pub fn other() -> Problem {
     Problem::internal("unexpected reply from the Placement Driver")
 }
 
@@ -116,12 +119,14 @@ pub async fn add_operator(
     Ok(view)
 }
 
-/// Returns running and recent operators, newest first.
-pub async fn operators(call: &Call) -> Result<Vec<OperatorView>, Problem> {
-    let PdReply::Operators(views) = list(call, PdRequest::Operators, call.deadline()).await? else {
-        return Err(other());
+/// Sends a request about scheduling.
+pub async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleReply, Problem> {
+    let reply = match request.is_change() {
+        true => ask(call, request.into()).await?,
+        false => list(call, request.into(), call.deadline()).await?,
     };
-    Ok(views)
+    let PdReply::Schedule(reply) = reply else { return Err(other()) };
+    Ok(reply)
 }
 
 /// Returns the operator with this id, if PD still knows it.

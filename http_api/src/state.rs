@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
-use troupe_config::Config;
+use troupe_config::{Config, Layers};
 use troupe_types::ClusterId;
 use troupe_types::pd::NodeInfo;
 
@@ -27,6 +27,8 @@ pub struct HttpParts {
     pub service: KvService,
     /// The gateway reads the `limits`, `http`, `node`, `actors` and `pd` sections.
     pub config: Arc<Config>,
+    /// The node's own sources of `config`, without the cluster's settings.
+    pub layers: Arc<Layers>,
     pub node: NodeInfo,
     pub cluster: ClusterId,
     pub ready: ReadyChecks,

@@ -11,6 +11,7 @@ mod large;
 mod leases;
 mod malformed;
 mod node;
+mod placement;
 mod problems;
 mod ranges;
 mod raw;

@@ -4,12 +4,14 @@ use crate::core::{
     BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, RequestId, WriteOutcome,
 };
 use crate::oracle::TsoOracle;
+use crate::schedulers::{Schedulers, SharedCore};
 use crate::system_region::SystemRegionClient;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use troupe_actors::node::{RegionService, SharedDirectory};
 use troupe_actors::runtime::cell::{ActorBehavior, Cx, Delivery, Message, ReplyTo};
 use troupe_actors::runtime::env::Env;
@@ -59,7 +61,10 @@ pub struct PdParts {
 /// Feeds messages to the [`Core`] and performs its outputs.
 pub struct PdActor {
     parts: PdParts,
-    core: Core,
+    core: SharedCore,
+    schedulers: Schedulers,
+    /// The options as the node last set them.
+    options: watch::Receiver<PdOptions>,
     region: SystemRegionClient,
     waiting: BTreeMap<RequestId, ReplyTo<PdResult>>,
     next_request: RequestId,
@@ -71,8 +76,19 @@ pub struct PdActor {
 impl PdActor {
     /// Creates the actor as a follower.
     #[must_use]
-    pub fn new(parts: PdParts, oracle: Arc<TsoOracle>) -> Self {
-        let core = Core::new(parts.node.clone(), parts.options, parts.bootstrap.clone(), oracle);
+    pub(crate) fn new(
+        parts: PdParts,
+        oracle: Arc<TsoOracle>,
+        schedulers: Schedulers,
+        mut options: watch::Receiver<PdOptions>,
+    ) -> Self {
+        let current = options.borrow_and_update().clone();
+        let core = SharedCore::new(Core::new(
+            parts.node.clone(),
+            current,
+            parts.bootstrap.clone(),
+            oracle,
+        ));
         let timeout = (parts.options.tick * 10).max(Duration::from_secs(5));
         let region = SystemRegionClient {
             env: parts.env.clone(),
@@ -84,6 +100,8 @@ impl PdActor {
         Self {
             parts,
             core,
+            schedulers,
+            options,
             region,
             waiting: BTreeMap::new(),
             next_request: 1,
@@ -94,7 +112,7 @@ impl PdActor {
 
     fn step(&mut self, input: Input, cx: &mut Cx<'_, Self>) {
         let unix = cx.env().clock.unix();
-        self.core.step(cx.now(), unix, input, &mut self.outputs);
+        self.core.write().step(cx.now(), unix, input, &mut self.outputs);
         for output in std::mem::take(&mut self.outputs) {
             self.perform(output, cx);
         }
@@ -135,6 +153,10 @@ impl PdActor {
                         actor.step(Input::Reporting { store, asked }, cx);
                     }
                 });
+            }
+            Output::Plan(tasks) => {
+                let plans = self.schedulers.plan(tasks, &self.core);
+                cx.spawn(plans, |actor, plans, cx| actor.step(Input::Planned(plans), cx));
             }
             Output::UpdateDirectory(list) => self.parts.directory.update(&list),
             Output::Note(text) => tracing::info!(node = %self.parts.node.id, "pd: {text}"),
@@ -204,6 +226,10 @@ impl ActorBehavior for PdActor {
     fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
         cx.wake_after(self.parts.options.tick, 0);
         self.waiting.retain(|_, reply| !reply.is_abandoned());
+        if self.options.has_changed().unwrap_or_default() {
+            let options = Box::new(self.options.borrow_and_update().clone());
+            self.step(Input::Configure(options), cx);
+        }
         self.step(Input::Tick, cx);
         self.ask_status(cx);
     }

@@ -1,9 +1,12 @@
 //! The handle through which the rest of the node calls PD.
 use crate::actor::{PdActor, PdCall, PdParts};
+use crate::core::PdOptions;
 use crate::oracle::TsoOracle;
+use crate::schedulers::Schedulers;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, PoisonError, RwLock};
+use tokio::sync::watch;
 use troupe_actors::node::LocalPd;
 use troupe_actors::runtime::cell::{Mailbox, ReplyTo};
 use troupe_actors::runtime::env::Env;
@@ -18,6 +21,7 @@ struct Shared {
     env: Env,
     oracle: Arc<TsoOracle>,
     mailbox: RwLock<Option<Mailbox<PdActor>>>,
+    options: watch::Sender<PdOptions>,
 }
 
 impl Shared {
@@ -35,22 +39,26 @@ impl Shared {
 pub struct PdHandle {
     shared: Arc<Shared>,
     child: Arc<ChildHandle>,
+    schedulers: Schedulers,
 }
 
-/// Starts PD under `parent` on the caller's arbiter.
+/// Starts PD and its schedulers under `parent` on the caller's arbiter.
 #[must_use]
 pub fn start(parts: PdParts, parent: ActorId) -> PdHandle {
     let env = parts.env.clone();
     let oracle = Arc::new(TsoOracle::default());
-    let shared = Arc::new(Shared { env: env.clone(), oracle, mailbox: RwLock::new(None) });
-    let spec = PdSpec { parts, shared: shared.clone() };
+    let options = watch::Sender::new(parts.options.clone());
+    let shared = Arc::new(Shared { env: env.clone(), oracle, mailbox: RwLock::new(None), options });
+    let schedulers = Schedulers::start(&env, parent);
+    let spec = PdSpec { parts, shared: shared.clone(), schedulers: schedulers.clone() };
     let child = Arc::new(supervise(&env, parent, spec));
-    PdHandle { shared, child }
+    PdHandle { shared, child, schedulers }
 }
 
 struct PdSpec {
     parts: PdParts,
     shared: Arc<Shared>,
+    schedulers: Schedulers,
 }
 
 impl ChildSpec for PdSpec {
@@ -66,7 +74,13 @@ impl ChildSpec for PdSpec {
     }
 
     fn build(&mut self, _generation: Generation) -> Result<PdActor, StartFailure> {
-        Ok(PdActor::new(self.parts.clone(), self.shared.oracle.clone()))
+        let Shared { oracle, options, .. } = &*self.shared;
+        Ok(PdActor::new(
+            self.parts.clone(),
+            oracle.clone(),
+            self.schedulers.clone(),
+            options.subscribe(),
+        ))
     }
 
     fn install(&mut self, mailbox: &Mailbox<PdActor>) {
@@ -95,6 +109,12 @@ impl PdHandle {
     /// Stops PD on this node.
     pub fn stop(&self) {
         self.child.stop();
+        self.schedulers.stop();
+    }
+
+    /// Applies changed settings from the next tick on. The tick and the lease must stay the same.
+    pub fn configure(&self, options: PdOptions) {
+        self.shared.options.send_replace(options);
     }
 
     /// Takes `count` timestamps without messaging the actor and returns the last. Returns `None` if

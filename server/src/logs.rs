@@ -2,26 +2,26 @@
 use crate::error::CliError;
 use crate::output::stderr_in_colour;
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 use troupe_config::{ConfigError, LogConfig, LogFormat};
+
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Sets up logging for this process. Only the first call takes effect.
 ///
 /// # Errors
 /// Fails if the log level is not a valid filter.
 pub fn init(config: &LogConfig) -> Result<(), CliError> {
-    // Libraries log only warnings and errors, unless the filter names them.
-    let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
-    let filter = EnvFilter::try_new(format!("{quiet},{}", config.level)).map_err(|error| {
-        ConfigError::BadValue {
-            origin: "configuration".to_owned(),
-            key: "log.level".to_owned(),
-            message: format!("`{}` is not a valid filter: {error}", config.level),
-        }
+    let filter = filter(&config.level).map_err(|error| ConfigError::BadValue {
+        origin: "configuration".to_owned(),
+        key: "log.level".to_owned(),
+        message: format!("`{}` is not a valid filter: {error}", config.level),
     })?;
     let terminal = std::io::stderr().is_terminal();
     let human = match config.format {
@@ -29,18 +29,33 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
         LogFormat::Human => true,
         LogFormat::Json => false,
     };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    let set = if human {
-        let builder = builder.with_ansi(stderr_in_colour()).with_target(false);
-        builder.finish().with(WithoutFreeTail).try_init()
-    } else {
-        let builder = builder.json().flatten_event(true).with_current_span(false);
-        builder.finish().with(WithoutFreeTail).try_init()
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = match human {
+        true => lines.with_ansi(stderr_in_colour()).with_target(false).boxed(),
+        false => lines.json().flatten_event(true).with_current_span(false).boxed(),
     };
+    let (filter, handle) = reload::Layer::new(filter);
+    FILTER.get_or_init(|| handle);
+    let set = Registry::default().with(filter).with(lines).with(WithoutFreeTail).try_init();
     if set.is_err() {
         tracing::debug!("logging is already set up");
     }
     Ok(())
+}
+
+fn filter(level: &str) -> Result<EnvFilter, ParseError> {
+    // Libraries log only warnings and errors, unless the filter names them.
+    let quiet = "raft_engine=warn,actix_server=warn,actix_http=warn,h2=warn,hyper=warn,tonic=warn";
+    EnvFilter::try_new(format!("{quiet},{level}"))
+}
+
+/// Changes the log level of the running process.
+pub(crate) fn set_level(level: &str) {
+    match (FILTER.get(), filter(level)) {
+        (Some(handle), Ok(filter)) => _ = handle.reload(filter),
+        (_, Err(error)) => tracing::warn!(%error, level, "cannot change the log level"),
+        (None, Ok(_)) => {}
+    }
 }
 
 /// Suppresses the warning that raft-engine logs on nearly every start, when it truncates the

@@ -1,44 +1,44 @@
 //! `troupe start`: loads and validates the configuration, sets up logging and runs a node.
+use crate::boot::BootConfig;
 use crate::cli::StartArgs;
 use crate::error::CliError;
 use crate::{boot, logs};
 use std::path::Path;
 use std::process::ExitCode;
-use troupe_config::{Config, Layers, Loaded};
+use troupe_config::{Config, Layers};
 
 /// Runs a node until it receives a stop signal.
 ///
 /// # Errors
 /// Fails if the configuration is invalid or logging cannot be set up.
 pub fn run(args: &StartArgs) -> Result<ExitCode, CliError> {
-    let loaded = load(args, std::env::vars())?;
-    loaded.config.validate()?;
+    let boot = BootConfig::load(layers(args, std::env::vars())?)?;
     if args.check_config {
         eprintln!("troupe: the configuration is valid");
         return Ok(ExitCode::SUCCESS);
     }
-    logs::init(&loaded.config.log)?;
-    if loaded.config.node.insecure {
+    logs::init(&boot.config.log)?;
+    if boot.config.node.insecure {
         tracing::warn!("insecure: anyone who can reach this node can read and write all data");
     }
-    Ok(boot::run(loaded.config))
+    Ok(boot::run(boot))
 }
 
-/// Loads all layers: defaults, the fast clock, file, environment, flags.
+/// Reads the node's own layers: defaults, the fast clock, file, environment, flags.
 ///
 /// # Errors
 /// Fails if a layer is invalid.
-pub fn load(
+pub fn layers(
     args: &StartArgs,
     environment: impl IntoIterator<Item = (String, String)>,
-) -> Result<Loaded, CliError> {
+) -> Result<Layers, CliError> {
     let mut layers = Layers::new();
     if args.fast_clock {
         layers.profile("--fast-clock", &Config::default().fast_clock());
     }
     file_and_environment(&mut layers, args.config.as_deref(), environment)?;
     flags(&mut layers, args)?;
-    Ok(layers.load()?)
+    Ok(layers)
 }
 
 /// Applies the file and environment layers, which all commands that read a configuration share.

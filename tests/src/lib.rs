@@ -1,6 +1,7 @@
 //! Shared code for the test suites in `tests/tests/`.
 pub mod leases;
 pub mod nemesis;
+pub mod placement;
 pub mod replace;
 pub mod sim;
 pub mod tidy;

@@ -71,7 +71,7 @@ fn raw(moves: &'static [Move], blows: &'static [Blow]) -> World {
 fn run(world: World, mutant: Option<Mutant>, seed: u64) -> Option<String> {
     let running = std::thread::spawn(move || {
         plant(mutant);
-        let usual = RunOptions::of_seed(seed);
+        let usual = RunOptions { balances: false, ..RunOptions::of_seed(seed) };
         let options = match world {
             World::Random(likes) => RunOptions { likes, reshaping: Some(Reshaping::NONE), ..usual },
             World::Reshaped(plan) => {

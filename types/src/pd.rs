@@ -11,6 +11,10 @@ use crate::txn::gc::{GcBarrier, GcRound, GcState};
 use serde::{Deserialize, Serialize};
 
 mod ranges;
+pub mod rules;
+pub mod schedule;
+pub mod settings;
+
 pub use ranges::{
     KeepTogether, MAX_EVENT_KEY_BYTES, MAX_PIN_BYTES, MAX_PINS, MAX_RANGE_EVENTS, MAX_RULE_BYTES,
     MAX_RULES, MergeCause, RangeEvent, RangeEventKind,
@@ -188,6 +192,10 @@ pub enum OperatorRequest {
     },
     /// Absorb the right neighbour, `source`.
     Merge { source: RegionId },
+    /// Add a learner on `store` that stays a learner, or turn the voter there into one.
+    AddLearner { store: StoreId },
+    /// Leave a joint configuration.
+    FinishJoint,
 }
 
 /// The state of an operator.
@@ -197,9 +205,9 @@ pub enum OperatorState {
     Running,
     Succeeded,
     TimedOut,
-    /// The Region was changed by something other than this operator.
+    /// It was cancelled or replaced, or something else changed the Region.
     Cancelled,
-    /// PD stopped following a split or merge that the leader may still carry out.
+    /// PD stopped following a change that the leader may still carry out.
     Unknown,
 }
 
@@ -345,6 +353,8 @@ pub enum PdRequest {
     /// all have data, so they can check an [`Expulsion`] and their leaders need not report first.
     /// Returns [`PdReply::StoreHeartbeat`].
     AuditReplicas { replicas: Vec<Orphan> },
+    /// Returns [`PdReply::Schedule`].
+    Schedule(Box<schedule::ScheduleRequest>),
 }
 
 impl PdRequest {
@@ -352,6 +362,7 @@ impl PdRequest {
     #[must_use]
     pub fn is_change(&self) -> bool {
         match self {
+            Self::Schedule(request) => request.is_change(),
             Self::AddOperator { .. }
             | Self::DrainStore { .. }
             | Self::UndrainStore { .. }
@@ -464,6 +475,7 @@ pub enum PdReply {
     Pins(Vec<Key>),
     /// All rules, ordered by prefix.
     KeepTogether(Vec<KeepTogether>),
+    Schedule(schedule::ScheduleReply),
 }
 
 /// An error from PD.

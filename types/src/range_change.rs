@@ -93,4 +93,6 @@ pub enum SplitCause {
     Keys { keys: u64, limit: u64 },
     /// The Region has been receiving this load for a while.
     Load(RegionLoad),
+    /// A placement rule begins or ends inside the Region.
+    Rule,
 }

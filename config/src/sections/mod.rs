@@ -7,6 +7,7 @@ mod node;
 mod pd;
 mod raft;
 mod regions;
+mod schedule;
 mod storage;
 
 pub use actors::ActorsConfig;
@@ -16,6 +17,7 @@ pub use node::{ClusterConfig, LogConfig, LogFormat, NodeConfig};
 pub use pd::PdConfig;
 pub use raft::RaftConfig;
 pub use regions::RegionsConfig;
+pub use schedule::ScheduleConfig;
 pub use storage::{SnapshotConfig, StorageConfig};
 
 use crate::table::SectionInfo;
@@ -34,6 +36,7 @@ pub struct Config {
     pub actors: ActorsConfig,
     pub pd: PdConfig,
     pub regions: RegionsConfig,
+    pub schedule: ScheduleConfig,
     pub gc: GcConfig,
     pub http: HttpConfig,
     pub log: LogConfig,
@@ -41,7 +44,7 @@ pub struct Config {
 
 impl Config {
     /// All sections, in the order of the sample file.
-    pub const SECTIONS: [SectionInfo; 12] = [
+    pub const SECTIONS: [SectionInfo; 13] = [
         NodeConfig::INFO,
         ClusterConfig::INFO,
         RaftConfig::INFO,
@@ -51,6 +54,7 @@ impl Config {
         ActorsConfig::INFO,
         PdConfig::INFO,
         RegionsConfig::INFO,
+        ScheduleConfig::INFO,
         GcConfig::INFO,
         HttpConfig::INFO,
         LogConfig::INFO,

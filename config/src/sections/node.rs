@@ -22,8 +22,8 @@ section! {
         advertise_grpc: Option<String> = None,
         /// Data directories; at least one. Each is a separate Store, so use one per disk.
         data: Vec<PathBuf> = vec![PathBuf::from("data")],
-        /// Location labels, such as `{ zone = "a", rack = "7" }`, shown in `GET /v1/stores`.
-        /// Placement does not use them yet, so replicas may share a zone.
+        /// Location labels, such as `{ zone = "a", rack = "7" }`. Replicas are spread by the labels in
+        /// `schedule.location-labels`, and placement rules can refer to any label.
         labels: BTreeMap<String, String> = BTreeMap::new(),
         /// Allow addresses that other machines can reach. There is no encryption or authentication.
         insecure: bool = false,
@@ -60,11 +60,10 @@ section! {
         /// Initial number of Regions in each of the two key spaces. Read at cluster creation.
         /// 1 to 100000.
         bootstrap_regions: u32 = 1,
-        /// Number of replicas per Region, given enough nodes. Read at cluster creation. An odd
-        /// number from 1 to 7.
+        /// Number of replicas per Region, unless a placement rule says otherwise. An odd number from 1 to
+        /// 7. Read at cluster creation; change it later with `troupe ctl config set`.
         replicas: u32 = 3,
-        /// Number of replicas of the Placement Driver's state, given enough nodes. Read at cluster
-        /// creation. An odd number from 1 to 7.
+        /// Number of replicas of the Placement Driver's state. Otherwise like `replicas`.
         pd_replicas: u32 = 3,
     }
 }

@@ -11,7 +11,7 @@ section! {
         /// How often a leader that is awake reports on an unchanged Region. Changes are reported immediately.
         #[serde(with = "crate::units::duration")]
         region_heartbeat: Duration = Duration::from_secs(60),
-        /// A Store that has been silent for this long counts as down. At least twice `store-heartbeat`.
+        /// A Store that has been silent for this long counts as disconnected. At least twice `store-heartbeat`.
         #[serde(with = "crate::units::duration")]
         store_silent_after: Duration = Duration::from_secs(30),
         /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader starts after

@@ -1,15 +1,11 @@
-//! Response bodies that describe the cluster: Stores, Regions and operators.
-use crate::json::bytes::{BytesOut, Enc};
-use crate::json::ranges::{LoadOut, MergeOut, RangeOut, explain_split, key_out};
+//! Response bodies that describe the cluster and its Regions.
+use crate::json::bytes::Enc;
+use crate::json::ranges::{LoadOut, MergeOut, RangeOut};
 use crate::json::reply::Decimal;
 use serde::Serialize;
-use std::collections::BTreeMap;
-use troupe_types::pd::{
-    ClusterView, NodeInfo, OperatorRequest, OperatorState, OperatorView, RegionRoute, StoreState,
-    StoreStats, StoreView,
-};
+use troupe_types::pd::{ClusterView, NodeInfo, RegionRoute};
 use troupe_types::request::PeerStatus;
-use troupe_types::{Peer, PeerId, PeerRole, RegionEpoch, StoreId};
+use troupe_types::{Peer, PeerId, PeerRole, RegionEpoch};
 use utoipa::ToSchema;
 
 /// A node.
@@ -81,88 +77,6 @@ impl From<&ClusterView> for ClusterOut {
             regions: view.regions,
         }
     }
-}
-
-/// A Store.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct StoreOut {
-    pub id: u64,
-    /// Id of its node.
-    pub node: u64,
-    /// `up`, `leaving` (its replicas are moving away) or `removed`.
-    pub state: &'static str,
-    /// Whether it has reported recently.
-    pub alive: bool,
-    /// Milliseconds since its last report; null if it has not yet reported to the Placement Driver's current
-    /// leader.
-    pub silent_ms: Option<u64>,
-    /// Labels of its node.
-    pub labels: BTreeMap<String, String>,
-    /// Size of its file system in bytes. This and the other statistics are null until the Store has
-    /// reported to the Placement Driver's current leader.
-    pub capacity_bytes: Option<u64>,
-    /// Free space on its file system in bytes.
-    pub available_bytes: Option<u64>,
-    /// Number of replicas.
-    pub regions: Option<u64>,
-    /// Number of replicas that lead their Regions.
-    pub leaders: Option<u64>,
-    /// Number of replicas that are quarantined or halted.
-    pub halted: Option<u64>,
-    /// Number of writes applied since the Store started.
-    pub writes: Option<u64>,
-    /// Number of reads served since the Store started.
-    pub reads: Option<u64>,
-}
-
-impl StoreOut {
-    /// Converts `view`. The Store counts as alive if it has reported within `silence_ms`.
-    #[must_use]
-    pub fn new(view: &StoreView, silence_ms: u64) -> Self {
-        let StoreView { info, stats, silent_ms } = view;
-        // All zero: the Store has not reported yet.
-        let stats = (*stats != StoreStats::default()).then_some(stats);
-        Self {
-            id: info.id.get(),
-            node: info.node.get(),
-            state: store_state(info.state),
-            alive: silent_ms.is_some_and(|ms| ms <= silence_ms),
-            silent_ms: *silent_ms,
-            labels: info.labels.iter().cloned().collect(),
-            capacity_bytes: stats.map(|stats| stats.capacity_bytes),
-            available_bytes: stats.map(|stats| stats.available_bytes),
-            regions: stats.map(|stats| stats.regions),
-            leaders: stats.map(|stats| stats.leaders),
-            halted: stats.map(|stats| stats.halted),
-            writes: stats.map(|stats| stats.writes_total),
-            reads: stats.map(|stats| stats.reads_total),
-        }
-    }
-}
-
-/// Returns the API's name for `state`.
-#[must_use]
-pub fn store_state(state: StoreState) -> &'static str {
-    match state {
-        StoreState::Up => "up",
-        StoreState::Leaving => "leaving",
-        StoreState::Removed => "removed",
-    }
-}
-
-/// All Stores.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct StoresOut {
-    /// Stores, ordered by id.
-    pub items: Vec<StoreOut>,
-}
-
-/// A Store whose state was changed.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct StoreChanged {
-    pub id: u64,
-    /// Its new state.
-    pub state: &'static str,
 }
 
 /// A replica.
@@ -259,7 +173,7 @@ fn ids(peers: &[PeerId]) -> Vec<u64> {
 /// A page of Regions.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RegionsOut {
-    /// Regions, in key order.
+    /// Regions, in key order or by load.
     pub items: Vec<RegionOut>,
     /// Cursor for the next page; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -355,110 +269,6 @@ pub struct ReleasedOut {
     pub store: u64,
     /// Always true.
     pub released: bool,
-}
-
-/// One step of an operator.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct OperatorStep {
-    /// What the step does.
-    pub what: String,
-    /// Whether it is done.
-    pub done: bool,
-}
-
-/// The change that an operator makes.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub struct OperatorAsked {
-    /// `add-peer`, `remove-peer`, `move-peer`, `transfer-leader`, `split` or `merge`.
-    pub kind: &'static str,
-    /// `add-peer`, `remove-peer` and `transfer-leader` only: id of the Store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub store: Option<u64>,
-    /// `move-peer` only: id of the source Store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<u64>,
-    /// `move-peer` only: id of the destination Store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<u64>,
-    /// `split` only: the first key of each new Region.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub keys: Option<Vec<BytesOut>>,
-    /// `split` only: `requested`, `size`, `keys` or `load`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause: Option<&'static str>,
-    /// `merge` only: id of the right neighbour that the Region absorbs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub with: Option<u64>,
-}
-
-impl From<&OperatorRequest> for OperatorAsked {
-    fn from(request: &OperatorRequest) -> Self {
-        let of = |kind| Self { kind, ..Self::default() };
-        let one = |kind, store: &StoreId| Self { store: Some(store.get()), ..of(kind) };
-        match request {
-            OperatorRequest::AddPeer { store } => one("add-peer", store),
-            OperatorRequest::RemovePeer { store } => one("remove-peer", store),
-            OperatorRequest::MovePeer { from, to } => {
-                Self { from: Some(from.get()), to: Some(to.get()), ..of("move-peer") }
-            }
-            OperatorRequest::TransferLeader { store } => one("transfer-leader", store),
-            OperatorRequest::Split { keys, cause } => Self {
-                keys: Some(keys.iter().map(|key| key_out(key, Enc::Auto)).collect()),
-                cause: Some(explain_split(*cause).0),
-                ..of("split")
-            },
-            OperatorRequest::Merge { source } => Self { with: Some(source.get()), ..of("merge") },
-        }
-    }
-}
-
-/// An operator: a step-by-step change to a Region's replicas or range.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct OperatorOut {
-    pub id: u64,
-    /// Id of the Region.
-    pub region: u64,
-    /// The requested change.
-    pub request: OperatorAsked,
-    /// `running`, `succeeded`, `timed_out`, `cancelled` or `unknown`. The last means that the change
-    /// may have happened or may still happen, but PD no longer follows it.
-    pub state: &'static str,
-    /// Steps, in order.
-    pub steps: Vec<OperatorStep>,
-    /// Milliseconds since it was created.
-    pub age_ms: u64,
-    /// Why it ended, if it did not succeed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-}
-
-impl From<&OperatorView> for OperatorOut {
-    fn from(view: &OperatorView) -> Self {
-        let state = match view.state {
-            OperatorState::Running => "running",
-            OperatorState::Succeeded => "succeeded",
-            OperatorState::TimedOut => "timed_out",
-            OperatorState::Cancelled => "cancelled",
-            OperatorState::Unknown => "unknown",
-        };
-        let step = |(what, done): &(String, bool)| OperatorStep { what: what.clone(), done: *done };
-        Self {
-            id: view.id,
-            region: view.region.get(),
-            request: OperatorAsked::from(&view.request),
-            state,
-            steps: view.steps.iter().map(step).collect(),
-            age_ms: view.age_ms,
-            reason: view.reason.clone(),
-        }
-    }
-}
-
-/// Running and recent operators.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct OperatorsOut {
-    /// Newest first.
-    pub items: Vec<OperatorOut>,
 }
 
 /// A block of timestamps allocated by the timestamp oracle.

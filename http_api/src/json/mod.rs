@@ -11,6 +11,8 @@
 //! | [`lines`] | OpenAPI schemas for streamed lines |
 //! | [`txn`] | requests and responses for the transactional space |
 //! | [`ranges`] | Region ranges as users know them; splits, merges and boundaries |
+//! | [`stores`], [`operators`] | Stores and their scores; operators and schedulers |
+//! | [`placement`], [`settings`] | placement rules; settings for the whole cluster |
 //! | [`check`] | the result of a consistency check |
 //! | [`cluster`], [`node`], [`trace`] | responses that describe the cluster, this node and traces |
 pub mod bytes;
@@ -21,9 +23,13 @@ pub mod formats;
 pub mod lines;
 pub mod node;
 mod objects;
+pub mod operators;
+pub mod placement;
 pub mod ranges;
 pub mod reply;
 pub mod request;
+pub mod settings;
+pub mod stores;
 pub mod strict;
 pub mod trace;
 pub mod txn;

@@ -130,7 +130,7 @@ pub struct RangeEventOut {
     pub space: &'static str,
     /// The first key of each Region in `others`. Long keys are truncated.
     pub keys: Vec<BytesOut>,
-    /// `requested`, `size`, `keys`, `load`, `small` or `unknown`.
+    /// `requested`, `size`, `keys`, `load`, `rule`, `small` or `unknown`.
     pub cause: &'static str,
     /// The cause in words, with the numbers that led to it.
     pub reason: String,
@@ -177,6 +177,7 @@ const REQUESTED: &str = "a user asked for it";
 pub fn explain_split(cause: SplitCause) -> (&'static str, String) {
     match cause {
         SplitCause::Requested => ("requested", REQUESTED.to_owned()),
+        SplitCause::Rule => ("rule", "a placement rule begins or ends there".to_owned()),
         SplitCause::Size { bytes, limit } => {
             ("size", format!("it held {}; the limit is {}", size(bytes), size(limit)))
         }

@@ -187,12 +187,23 @@ pub struct RangeBody {
     pub end: Option<BytesIn>,
 }
 
-/// The Store to add a replica to, remove a replica from, or transfer leadership to.
+/// The Store to remove a replica from, or to transfer leadership to.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StoreBody {
     /// Id of the Store.
     pub store: u64,
+}
+
+/// The Store to add a replica to.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddPeerBody {
+    /// Id of the Store.
+    pub store: u64,
+    /// Add a learner, which does not vote. A voter on that Store becomes a learner.
+    #[serde(default)]
+    pub learner: bool,
 }
 
 /// The replica to release from quarantine.
@@ -214,13 +225,4 @@ pub struct MoveBody {
     pub from: u64,
     /// Id of the destination Store.
     pub to: u64,
-}
-
-/// A change to a Store's state.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct StorePatch {
-    /// `leaving` moves all replicas off the Store; `up` lets it accept replicas again.
-    #[schema(pattern = "^(up|leaving)$")]
-    pub state: String,
 }

@@ -6,13 +6,14 @@ use super::{HandlerResult, json, ok, path_id};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
-use crate::json::cluster::{ClusterOut, StoreChanged, StoreOut, StoresOut, TimestampsOut};
+use crate::json::cluster::{ClusterOut, TimestampsOut};
 use crate::json::reply::Decimal;
-use crate::json::request::StorePatch;
+use crate::json::stores::{StoreChanged, StoreOut, StorePatch, StoresOut, weight_in};
 use crate::json::strict::not_one_of;
 use crate::pd;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{MAX_TIMESTAMPS, PdRequest};
 use troupe_types::{Code, StoreId};
 
@@ -61,10 +62,10 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/stores/{id}",
         name: "store_drain",
         tag: "cluster",
-        summary: "Drain a Store, or stop draining it",
+        summary: "Drain a Store, or change its weights",
         about: "`{\"state\":\"leaving\"}` moves all its replicas to other Stores; GET shows how many are left. \
                 The request is rejected if too few nodes would remain for a Region's replicas. `{\"state\":\"up\"}` \
-                lets the Store accept replicas again.",
+                lets the Store accept replicas again. Weights and the snapshot limit need a separate request.",
         params: &[STORE],
         body: BodyKind::Json,
         takes: Content::Json(schema::<StorePatch>),
@@ -122,20 +123,32 @@ fn silence_ms(call: &Call) -> u64 {
     u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)
 }
 
+async fn all_stores(call: &Call) -> Result<Vec<StoreOut>, Problem> {
+    let (view, silence) = (pd::cluster(call).await?, silence_ms(call));
+    // During an upgrade, PD's leader may not know scores yet.
+    let scores = match pd::schedule(call, ScheduleRequest::Scores).await {
+        Ok(ScheduleReply::Scores(scores)) => scores,
+        Ok(_) | Err(_) => Vec::new(),
+    };
+    let score =
+        |id: StoreId| scores.binary_search_by_key(&id, |it| it.store).ok().map(|at| &scores[at]);
+    Ok(view
+        .stores
+        .iter()
+        .map(|store| StoreOut::new(store, score(store.info.id), silence))
+        .collect())
+}
+
 async fn stores(call: Call) -> HandlerResult {
-    let (view, silence) = (pd::cluster(&call).await?, silence_ms(&call));
-    ok(&StoresOut { items: view.stores.iter().map(|s| StoreOut::new(s, silence)).collect() })
+    ok(&StoresOut { items: all_stores(&call).await? })
 }
 
 async fn store(request: HttpRequest, call: Call) -> HandlerResult {
-    let id = store_id(&request)?;
-    let view = pd::cluster(&call).await?;
-    let store = view.stores.iter().find(|store| store.info.id == id);
-    let missing = || {
-        let detail = format!("there is no Store {id}");
-        Problem::new(Code::StoreNotFound, detail).with("store", id.get())
-    };
-    ok(&StoreOut::new(store.ok_or_else(missing)?, silence_ms(&call)))
+    let id = store_id(&request)?.get();
+    let store = all_stores(&call).await?.into_iter().find(|store| store.id == id);
+    let missing =
+        || Problem::new(Code::StoreNotFound, format!("there is no Store {id}")).with("store", id);
+    ok(&store.ok_or_else(missing)?)
 }
 
 fn store_id(request: &HttpRequest) -> Result<StoreId, Problem> {
@@ -144,19 +157,36 @@ fn store_id(request: &HttpRequest) -> Result<StoreId, Problem> {
 
 async fn patch(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let store = store_id(&request)?;
-    let (state, change) = match call.json::<StorePatch>(body).await?.state.as_str() {
-        "leaving" => ("leaving", PdRequest::DrainStore { store }),
-        "up" => ("up", PdRequest::UndrainStore { store }),
-        other => return Err(not_one_of("state", other, &["leaving", "up"])),
-    };
-    pd::command(&call, change).await?;
+    let StorePatch { state, region_weight, leader_weight, snapshot_limit: snapshots } =
+        call.json(body).await?;
+    let region_weight = region_weight.map(|it| weight_in("region_weight", it)).transpose()?;
+    let leader_weight = leader_weight.map(|it| weight_in("leader_weight", it)).transpose()?;
+    // PD could refuse one of two requests, so a body may ask for only one.
+    if state.is_some() == region_weight.or(leader_weight).or(snapshots).is_some() {
+        let detail = "specify either `state`, or any of `region_weight`, `leader_weight` and `snapshot_limit`";
+        return Err(Problem::bad_parameter("state", detail));
+    }
+    let state = match state.as_deref() {
+        Some("leaving") => {
+            pd::command(&call, PdRequest::DrainStore { store }).await.map(|()| Some("leaving"))
+        }
+        Some("up") => {
+            pd::command(&call, PdRequest::UndrainStore { store }).await.map(|()| Some("up"))
+        }
+        Some(other) => Err(not_one_of("state", other, &["leaving", "up"])),
+        None => {
+            let tune =
+                ScheduleRequest::TuneStore { store, region_weight, leader_weight, snapshots };
+            pd::schedule(&call, tune).await.map(|_| None)
+        }
+    }?;
     json(StatusCode::ACCEPTED, &StoreChanged { id: store.get(), state })
 }
 
 async fn remove(request: HttpRequest, call: Call) -> HandlerResult {
     let store = store_id(&request)?;
     pd::command(&call, PdRequest::RemoveStore { store }).await?;
-    ok(&StoreChanged { id: store.get(), state: "removed" })
+    ok(&StoreChanged { id: store.get(), state: Some("removed") })
 }
 
 async fn timestamps(call: Call) -> HandlerResult {

@@ -17,7 +17,8 @@
 //! | [`txn`], [`txns`] | `/v1/txn`, `/v1/txns` |
 //! | [`leases`] | `/v1/leases` |
 //! | [`locks`], [`gc`] | `/v1/locks`, `/v1/deadlocks`, `/v1/gc` |
-//! | [`cluster`] | `/v1/cluster`, `/v1/stores`, `/v1/ts` |
+//! | [`cluster`], [`settings`] | `/v1/cluster`, `/v1/stores`, `/v1/ts`, `/v1/config` |
+//! | [`schedulers`], [`placement`] | `/v1/schedulers`, `/v1/placement` |
 //! | [`regions`], [`operators`] | `/v1/regions`, `/v1/operators` |
 //! | [`ranges`] | `/v1/regions/{id}/{split,merge}`, `/v1/regions/history` |
 //! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
@@ -41,10 +42,13 @@ pub mod operation;
 pub mod operators;
 mod pages;
 mod params;
+pub mod placement;
 pub mod range;
 pub mod ranges;
 pub mod regions;
 pub mod scan;
+pub mod schedulers;
+pub mod settings;
 pub mod system;
 pub mod traces;
 pub mod txn;
@@ -92,10 +96,13 @@ pub fn all() -> Vec<&'static Operation> {
         locks::OPERATIONS,
         gc::OPERATIONS,
         cluster::OPERATIONS,
+        settings::OPERATIONS,
         ranges::OPERATIONS,
         regions::OPERATIONS,
         boundaries::OPERATIONS,
         operators::OPERATIONS,
+        schedulers::OPERATIONS,
+        placement::OPERATIONS,
         check::OPERATIONS,
         node::OPERATIONS,
         traces::OPERATIONS,

@@ -1,19 +1,23 @@
 //! `/v1/operators`: running and recent changes to Regions.
-use super::operation::{Operation, ParamType, READ, Reply, path, query};
+use super::operation::{Operation, Param, ParamType, READ, Reply, Verb, path, query};
+use super::pages::{LIMIT, limit};
 use super::{HandlerResult, json_offloaded, json_with, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::{Call, read_duration};
-use crate::json::cluster::{OperatorOut, OperatorsOut};
+use crate::json::operators::{OperatorOut, OperatorsOut, STATE_NAMES, state_from_name};
 use crate::pd;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::time::Duration;
 use troupe_config::units::duration;
-use troupe_types::pd::{OperatorState, OperatorView};
+use troupe_types::pd::schedule::{OperatorFilter, OperatorRecord, ScheduleReply, ScheduleRequest};
+use troupe_types::pd::{OperatorRequest, OperatorState, OperatorView};
 use troupe_types::{Code, RegionId};
 
 /// How often to poll PD while waiting for an operator.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const OPERATOR: Param = path("id", ParamType::Number, "Id of the operator.");
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {
@@ -21,8 +25,18 @@ pub const OPERATIONS: &[Operation] = &[
         name: "operators",
         tag: "regions",
         summary: "List operators",
-        about: "Lists running and recent changes to Regions, newest first. Long split keys are truncated.",
-        params: &[query("region", ParamType::Number, "Only operators for this Region.")],
+        about: "Lists running and recent changes to Regions, newest first. The Placement Driver remembers \
+                the last 1000 that have ended. Long split keys are truncated.",
+        params: &[
+            query("region", ParamType::Number, "Only operators for this Region."),
+            query("state", ParamType::Choice(STATE_NAMES), "Only operators in this state."),
+            query(
+                "since",
+                ParamType::Number,
+                "Only operators that started after the one with this id.",
+            ),
+            LIMIT,
+        ],
         replies: &[Reply::json::<OperatorsOut>(200, "The operators.")],
         errors: &[Code::PdUnavailable],
         curl: "curl localhost:20180/v1/operators",
@@ -35,28 +49,72 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "regions",
         summary: "Get an operator",
         about: "Returns the operator's state and the progress of each step.",
-        params: &[path("id", ParamType::Number, "Id of the operator.")],
+        params: &[OPERATOR],
         replies: &[Reply::json::<OperatorOut>(200, "The operator.")],
         errors: &[Code::PdUnavailable, Code::NotFound],
         curl: "curl localhost:20180/v1/operators/17",
         route: || web::to(one),
         ..READ
     },
+    Operation {
+        verb: Verb::Delete,
+        path: "/v1/operators/{id}",
+        name: "operator_cancel",
+        tag: "regions",
+        summary: "Cancel an operator",
+        about: "Completed steps stay in effect, and the checkers remove any learner that is left over. \
+                Balancing leaves the Region alone for `schedule.cooldown`. Does nothing if the operator has ended.",
+        params: &[OPERATOR],
+        replies: &[Reply::json::<OperatorOut>(200, "The operator, which has ended.")],
+        errors: &[Code::PdUnavailable, Code::NotFound],
+        curl: "curl -X DELETE localhost:20180/v1/operators/17",
+        writes: true,
+        route: || web::to(cancel),
+        ..READ
+    },
 ];
 
+async fn records(call: &Call, request: ScheduleRequest) -> Result<Vec<OperatorRecord>, Problem> {
+    let ScheduleReply::Operators(records) = pd::schedule(call, request).await? else {
+        return Err(pd::other());
+    };
+    Ok(records)
+}
+
 async fn list(call: Call) -> HandlerResult {
-    let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
-    let mut all = pd::operators(&call).await?;
-    all.retain(|view| region.is_none_or(|region| view.region == region));
-    let show = move || OperatorsOut { items: all.iter().map(OperatorOut::from).collect() };
+    let filter = OperatorFilter {
+        id: None,
+        region: call.query.number("region", 0, u64::MAX)?.map(RegionId),
+        state: call.query.choice("state", STATE_NAMES, state_from_name)?,
+        after: call.query.number("since", 0, u64::MAX)?.unwrap_or(0),
+        limit: limit(&call)?,
+    };
+    let found = records(&call, ScheduleRequest::Operators(filter)).await?;
+    let show = move || OperatorsOut { items: found.into_iter().map(OperatorOut::from).collect() };
     json_offloaded(&call, show).await
 }
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let id = path_id(&request, "id", Code::NotFound)?;
-    let found = pd::operator(&call, id).await?;
+    let filter = OperatorFilter { id: Some(id), limit: 1, ..OperatorFilter::default() };
+    let found = records(&call, ScheduleRequest::Operators(filter)).await?.pop();
     let missing = || Problem::new(Code::NotFound, format!("there is no operator {id}"));
-    ok(&OperatorOut::from(&found.ok_or_else(missing)?))
+    ok(&OperatorOut::from(found.ok_or_else(missing)?))
+}
+
+async fn cancel(request: HttpRequest, call: Call) -> HandlerResult {
+    let id = path_id(&request, "id", Code::NotFound)?;
+    let found = records(&call, ScheduleRequest::CancelOperator { id }).await?.pop();
+    ok(&OperatorOut::from(found.ok_or_else(pd::other)?))
+}
+
+/// Responds with the operator that `request` would create.
+pub async fn planned(call: &Call, region: RegionId, request: OperatorRequest) -> HandlerResult {
+    let found = records(call, ScheduleRequest::PlanOperator { region, request }).await?.pop();
+    ok(&OperatorOut {
+        state: "planned",
+        ..OperatorOut::from(&found.ok_or_else(pd::other)?.operator)
+    })
 }
 
 /// Parses `wait`: how long to wait for the operator to finish.

@@ -16,6 +16,12 @@ pub(super) const LIMIT: Param = query(
 pub(super) const CURSOR: Param =
     query("cursor", ParamType::Text, "`next_cursor` of the previous page.");
 
+/// Parses `limit`.
+pub(super) fn limit(call: &Call) -> Result<u32, Problem> {
+    let limit = call.query.number("limit", 1, MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT);
+    Ok(u32::try_from(limit).unwrap_or(1))
+}
+
 /// The requested page of a list.
 pub(super) struct Page {
     cluster: ClusterId,
@@ -29,11 +35,11 @@ pub(super) struct Page {
 impl Page {
     /// Parses `limit` and `cursor`. The cursor must have been issued for the same `list`.
     pub(super) fn requested(call: &Call, list: ListingParams) -> Result<Self, Problem> {
-        let limit = call.query.number("limit", 1, MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT);
+        let limit = limit(call)?;
         let cluster = call.state.parts.cluster;
         let place = call.query.get("cursor").map(|text| cursor::decode(cluster, &list, text));
         let rest = place.transpose()?.map(|place| place.rest);
-        Ok(Self { cluster, list, limit: u32::try_from(limit).unwrap_or(1), rest })
+        Ok(Self { cluster, list, limit, rest })
     }
 
     /// Returns the key range of this and all later pages.

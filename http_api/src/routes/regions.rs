@@ -2,22 +2,22 @@
 use super::operation::{
     Content, Operation, Param, ParamType, READ, Reply, Verb, path, query, schema,
 };
-use super::operators::{added, wait_of};
-use super::pages::{CURSOR, LIMIT, Page};
+use super::operators::{added, planned, wait_of};
+use super::pages::{CURSOR, LIMIT, Page, limit};
 use super::params::{ENC, QUERY_KENC};
 use super::{HandlerResult, json_rows, ok, path_id};
 use crate::cursor::{ListingParams, flags};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
 use crate::gate::call::Call;
-use crate::json::cluster::{
-    OperatorOut, RegionDetail, RegionOut, RegionsOut, ReleasedOut, ReplicaOut,
-};
-use crate::json::request::{MoveBody, ReleaseBody, StoreBody};
+use crate::json::cluster::{RegionDetail, RegionOut, RegionsOut, ReleasedOut, ReplicaOut};
+use crate::json::operators::OperatorOut;
+use crate::json::request::{AddPeerBody, MoveBody, ReleaseBody, StoreBody};
 use crate::pd;
 use crate::space::Space;
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures::future::join_all;
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
 use troupe_types::pd::{OperatorRequest, RegionRoute};
 use troupe_types::{Code, KeyRange, RegionId, StoreId};
 
@@ -44,7 +44,10 @@ const CHANGE_REPLIES: &[Reply] = &[
         202,
         "The change is running. `Location` contains the URL of its operator.",
     ),
-    Reply::json::<OperatorOut>(200, "The change has finished; only with `wait`."),
+    Reply::json::<OperatorOut>(
+        200,
+        "The change has finished; only with `wait`. With `dry_run`, the plan.",
+    ),
 ];
 
 /// Defaults shared by the operations that change a Region.
@@ -59,6 +62,18 @@ pub(super) const CHANGE: Operation = Operation {
     errors: CHANGE_ERRORS,
     writes: true,
     ..READ
+};
+
+/// Defaults for changes to replicas and leaders, which can be planned without making them.
+const PLACE: Operation = Operation {
+    about: "Creates an operator, which makes the change step by step and keeps running after the request ends. \
+            After `schedule.cooldown`, balancing and placement rules may undo the change.",
+    params: &[
+        REGION,
+        WAIT,
+        query("dry_run", ParamType::Switch, "Only check the change and show its steps."),
+    ],
+    ..CHANGE
 };
 
 pub const OPERATIONS: &[Operation] = &[
@@ -94,6 +109,19 @@ pub const OPERATIONS: &[Operation] = &[
         ..READ
     },
     Operation {
+        path: "/v1/regions/hot",
+        name: "hot_regions",
+        tag: "regions",
+        summary: "List hot Regions",
+        about: "Lists the Regions that get at least `schedule.hot-requests` requests per second, busiest first.",
+        params: &[LIMIT, ENC],
+        replies: &[Reply::json::<RegionsOut>(200, "The hottest Regions.")],
+        errors: &[Code::PdUnavailable],
+        curl: "curl 'localhost:20180/v1/regions/hot?limit=10'",
+        route: || web::to(hot),
+        ..READ
+    },
+    Operation {
         path: "/v1/regions/{id}",
         name: "region",
         tag: "regions",
@@ -110,9 +138,10 @@ pub const OPERATIONS: &[Operation] = &[
         path: "/v1/regions/{id}/add-peer",
         name: "region_add_peer",
         summary: "Add a replica",
+        takes: Content::Json(schema::<AddPeerBody>),
         curl: "curl \"localhost:20180/v1/regions/$REGION/add-peer\" -d '{\"store\":4}'",
         route: || web::to(add_peer),
-        ..CHANGE
+        ..PLACE
     },
     Operation {
         path: "/v1/regions/{id}/remove-peer",
@@ -120,7 +149,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Remove a replica",
         curl: "curl \"localhost:20180/v1/regions/$REGION/remove-peer\" -d '{\"store\":1}'",
         route: || web::to(remove_peer),
-        ..CHANGE
+        ..PLACE
     },
     Operation {
         path: "/v1/regions/{id}/move-peer",
@@ -129,7 +158,7 @@ pub const OPERATIONS: &[Operation] = &[
         takes: Content::Json(schema::<MoveBody>),
         curl: "curl \"localhost:20180/v1/regions/$REGION/move-peer?wait=30s\" -d '{\"from\":1,\"to\":4}'",
         route: || web::to(move_peer),
-        ..CHANGE
+        ..PLACE
     },
     Operation {
         path: "/v1/regions/{id}/transfer-leader",
@@ -137,7 +166,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Transfer leadership",
         curl: "curl \"localhost:20180/v1/regions/$REGION/transfer-leader\" -d '{\"store\":2}'",
         route: || web::to(transfer_leader),
-        ..CHANGE
+        ..PLACE
     },
     Operation {
         path: "/v1/regions/{id}/quarantine/release",
@@ -179,6 +208,20 @@ async fn list(call: Call) -> HandlerResult {
     let show = move |found: Vec<RegionRoute>| RegionsOut {
         items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
         next_cursor,
+    };
+    json_rows(&call, HttpResponse::Ok(), found, show).await
+}
+
+async fn hot(call: Call) -> HandlerResult {
+    let (enc, limit) = (call.enc()?.or_auto(), limit(&call)?);
+    let ScheduleReply::HotRegions(found) =
+        pd::schedule(&call, ScheduleRequest::HotRegions { limit }).await?
+    else {
+        return Err(pd::other());
+    };
+    let show = move |found: Vec<RegionRoute>| RegionsOut {
+        items: found.iter().map(|route| RegionOut::new(route, enc)).collect(),
+        next_cursor: None,
     };
     json_rows(&call, HttpResponse::Ok(), found, show).await
 }
@@ -236,8 +279,13 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
 }
 
 async fn add_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
-    let store = StoreId(call.json::<StoreBody>(body).await?.store);
-    change(&request, &call, OperatorRequest::AddPeer { store }).await
+    let asked = match call.json(body).await? {
+        AddPeerBody { store, learner: true } => {
+            OperatorRequest::AddLearner { store: StoreId(store) }
+        }
+        AddPeerBody { store, learner: false } => OperatorRequest::AddPeer { store: StoreId(store) },
+    };
+    change(&request, &call, asked).await
 }
 
 async fn remove_peer(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -258,6 +306,9 @@ async fn transfer_leader(request: HttpRequest, call: Call, body: Body) -> Handle
 
 async fn change(request: &HttpRequest, call: &Call, asked: OperatorRequest) -> HandlerResult {
     let (region, wait) = (region_id(request)?, wait_of(call)?);
+    if call.query.switch("dry_run")? {
+        return planned(call, region, asked).await;
+    }
     let operator = pd::add_operator(call, region, asked).await?;
     added(call, operator, wait).await
 }

@@ -96,6 +96,8 @@ async fn root(call: Call) -> HandlerResult {
         ("cluster", "/v1/cluster"),
         ("stores", "/v1/stores"),
         ("regions", "/v1/regions"),
+        ("schedulers", "/v1/schedulers"),
+        ("config", "/v1/config/explain"),
         ("actors", "/v1/actors"),
         ("limits", "/v1/limits"),
         ("metrics", "/metrics"),

@@ -1,6 +1,6 @@
 //! Tests for the cluster, Store, Region and operator endpoints.
 use super::fake::{Fake, app, gateway, request, send};
-use crate::json::cluster::StoreOut;
+use crate::json::stores::StoreOut;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 use troupe_config::Config;
@@ -28,7 +28,7 @@ async fn the_cluster_and_its_stores_are_shown() {
 #[test]
 fn store_statistics_are_null_until_reported() {
     let view = Fake::store_view(StoreStats::default());
-    let shown = json!(StoreOut::new(&view, 1000));
+    let shown = json!(StoreOut::new(&view, None, 1000));
     assert_eq!((&shown["alive"], &shown["regions"]), (&json!(true), &json!(null)));
 }
 

@@ -74,6 +74,8 @@ pub struct Fake {
     pub middle_key: Mutex<Option<Key>>,
     pub pins: Mutex<Vec<Key>>,
     rules: Mutex<Vec<KeepTogether>>,
+    pub scheduled: Mutex<Vec<troupe_types::pd::schedule::ScheduleRequest>>,
+    settings: Mutex<troupe_types::pd::settings::Settings>,
     pub pd_down: AtomicBool,
     /// Replaces PD's replies with errors. The requests are still executed.
     pub pd_fails: Mutex<Option<PdFails>>,
@@ -371,9 +373,12 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         labels: vec![("disk", "a\"b".to_owned())],
         value: 1.5,
     };
+    let mut layers = troupe_config::Layers::new();
+    layers.profile("test", &config);
     let parts = HttpParts {
         env,
         service,
+        layers: Arc::new(layers),
         config: Arc::new(config),
         node: node(),
         cluster: ClusterId(77),

@@ -277,7 +277,8 @@ fn one_batched_stream_gets_a_million_timestamps_a_second() {
         let region = SystemRegion::new();
         let node = Node::start(1, &region);
         let mut before = node.timestamp().await;
-        let handled = node.env.registry.list(usize::MAX)[0].handled.load(Ordering::Relaxed);
+        let pd = node.env.registry.list(usize::MAX).into_iter().find(|it| it.kind == "pd").unwrap();
+        let handled = pd.handled.load(Ordering::Relaxed);
         let began = std::time::Instant::now();
         for _ in 0..CALLS {
             match node.ask(PdRequest::Timestamps { count: COUNT }).await {
@@ -291,8 +292,7 @@ fn one_batched_stream_gets_a_million_timestamps_a_second() {
         let took = began.elapsed();
         let rate = f64::from(CALLS) * f64::from(COUNT) / took.as_secs_f64();
         assert!(rate >= 1e6, "{rate:.0} timestamps/s");
-        let messages =
-            node.env.registry.list(usize::MAX)[0].handled.load(Ordering::Relaxed) - handled;
+        let messages = pd.handled.load(Ordering::Relaxed) - handled;
         assert_eq!(messages, 0, "timestamps must bypass the mailbox");
     });
 }

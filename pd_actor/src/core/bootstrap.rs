@@ -133,9 +133,10 @@ impl Serving {
         }
     }
 
-    fn put_cluster(&mut self, cluster: ClusterRow) {
+    pub(super) fn put_cluster(&mut self, cluster: ClusterRow) {
         self.writer.stage(put(CLUSTER, &cluster));
         self.state.cluster = Some(cluster);
+        self.resolve_rules();
     }
 
     /// Plans the initial data Regions once enough Stores have reported.

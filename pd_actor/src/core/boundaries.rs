@@ -61,7 +61,7 @@ impl Serving {
         Ok(PdReply::Pins(pins.take(limit).cloned().collect()))
     }
 
-    pub(super) fn rules(&self) -> PdReply {
+    pub(super) fn keep_together_rules(&self) -> PdReply {
         PdReply::KeepTogether(self.state.rules.values().cloned().collect())
     }
 
@@ -79,13 +79,13 @@ impl Serving {
         }
         self.writer.stage(put(rule_key(&rule.prefix), &rule));
         self.state.rules.insert(rule.prefix.clone(), rule);
-        Ok(self.rules())
+        Ok(self.keep_together_rules())
     }
 
     pub(super) fn on_remove_rule(&mut self, prefix: &Key) -> PdReply {
         if self.state.rules.remove(prefix).is_some() {
             self.writer.stage((rule_key(prefix), None));
         }
-        self.rules()
+        self.keep_together_rules()
     }
 }

@@ -1,69 +1,17 @@
 //! Handles Store and Region heartbeats and replies with instructions.
 use super::Turn;
 use super::serving::Serving;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{
-    Expulsion, Orphan, PdReply, PdResult, RegionInstruction, RegionReport, StoreInfo,
-    StoreInstructions, StoreStats, StoreView, snapshot_fits,
+    Expulsion, Orphan, PdReply, PdResult, RegionInstruction, RegionReport, StoreInstructions,
+    StoreStats,
 };
 use troupe_types::request::AdminCommand;
 use troupe_types::{Moment, PeerId, RegionId, StoreId};
 
-/// What Stores have reported during this leadership term.
-#[derive(Clone, Debug, Default)]
-pub struct StoreReports {
-    /// The time of last contact and the latest statistics of each Store.
-    stores: BTreeMap<StoreId, (Moment, Option<StoreStats>)>,
-    /// Stores that have been sent their initial Regions.
-    told: BTreeSet<StoreId>,
-    /// The orphans in each Store's latest heartbeat, and when each was first reported.
-    orphans: BTreeMap<StoreId, BTreeMap<(RegionId, PeerId), Moment>>,
-}
-
-impl StoreReports {
-    /// Records contact with `store`.
-    pub fn touch(&mut self, store: StoreId, now: Moment) {
-        self.stores.entry(store).or_default().0 = now;
-    }
-
-    /// Returns the time of last contact with `store`.
-    #[must_use]
-    pub fn since(&self, store: StoreId) -> Option<Moment> {
-        self.stores.get(&store).map(|(at, _)| *at)
-    }
-
-    /// Returns whether `store` has been in contact within `limit`.
-    #[must_use]
-    pub fn is_alive(&self, store: StoreId, now: Moment, limit: Duration) -> bool {
-        self.since(store).is_some_and(|at| now.since(at) <= limit)
-    }
-
-    /// Returns the latest statistics of `store`.
-    #[must_use]
-    pub fn stats(&self, store: StoreId) -> Option<StoreStats> {
-        self.stores.get(&store)?.1
-    }
-
-    /// Returns whether a snapshot of `bytes` fits on `store`. True until it reports its disk space.
-    #[must_use]
-    pub fn has_room(&self, store: StoreId, bytes: u64) -> bool {
-        self.stats(store)
-            .is_none_or(|it| snapshot_fits(bytes, (it.capacity_bytes, it.available_bytes)))
-    }
-
-    /// Returns the user-facing view of `store`.
-    #[must_use]
-    pub fn view(&self, store: &StoreInfo, now: Moment) -> StoreView {
-        let silent = self.since(store.id).map(|at| now.since(at).as_millis());
-        StoreView {
-            info: store.clone(),
-            stats: self.stats(store.id).unwrap_or_default(),
-            silent_ms: silent.map(|ms| u64::try_from(ms).unwrap_or(u64::MAX)),
-        }
-    }
-}
+/// The orphans in each Store's latest heartbeat, and when each was first reported.
+pub type Orphans = BTreeMap<StoreId, BTreeMap<(RegionId, PeerId), Moment>>;
 
 impl Serving {
     /// Records a Store's heartbeat and returns its instructions.
@@ -74,22 +22,23 @@ impl Serving {
         known_directory: u64,
         turn: &mut Turn<'_>,
     ) -> PdResult {
-        self.live_store(store)?;
-        self.heard.stores.insert(store, (turn.now, Some(stats)));
+        self.state.live_store(store)?;
+        self.heard.touch(store, turn.now, self.options.late_after()).stats = Some(stats);
         self.bootstrap_regions(turn);
         let is_planned = self.state.cluster.as_ref().is_some_and(|c| c.bootstrapped);
         // Ignore `bootstrapped` until the Store has been sent the Regions to create.
-        let knows = self.regions_to_create(store).is_empty() || self.heard.told.contains(&store);
+        let knows =
+            self.regions_to_create(store).is_empty() || self.told_to_create.contains(&store);
         if (bootstrapped && is_planned && knows) || self.missed_bootstrap(store) {
             self.on_bootstrapped(store);
         }
         let create = self.regions_to_create(store);
         if !create.is_empty() {
-            self.heard.told.insert(store);
+            self.told_to_create.insert(store);
         }
         let own = orphans.iter().filter(|orphan| orphan.peer.store == store);
         // An orphan without data knows no epoch, so its route must be newer than its first mention.
-        let named = self.heard.orphans.get(&store);
+        let named = self.orphans.get(&store);
         let removed = self.find_removed(own, |orphan, reported| {
             let named = named.and_then(|named| named.get(&(orphan.region, orphan.peer.id)));
             named.is_some_and(|named| reported > *named)
@@ -144,14 +93,14 @@ impl Serving {
 
     /// Records when each orphan was first reported and forgets orphans that are no longer listed.
     fn note_orphans(&mut self, store: StoreId, orphans: &[Orphan], now: Moment) {
-        let before = self.heard.orphans.remove(&store).unwrap_or_default();
+        let before = self.orphans.remove(&store).unwrap_or_default();
         let first_named = |orphan: &Orphan| {
             let key = (orphan.region, orphan.peer.id);
             (key, before.get(&key).copied().unwrap_or(now))
         };
         let named: BTreeMap<_, _> = orphans.iter().map(first_named).collect();
         if !named.is_empty() {
-            self.heard.orphans.insert(store, named);
+            self.orphans.insert(store, named);
         }
     }
 
@@ -172,25 +121,34 @@ impl Serving {
 
     fn on_report(&mut self, report: &RegionReport, turn: &mut Turn<'_>) -> Option<AdminCommand> {
         let region = report.region.id;
-        self.heard.touch(report.leader.store, turn.now);
+        self.heard.touch(report.leader.store, turn.now, self.options.late_after());
         self.settle_split(report, turn);
         let before = self.routes.get(region).filter(|_| !report.pending.is_empty()).cloned();
-        for (source, boundary) in self.routes.report(report, turn.now)? {
+        for (source, boundary) in
+            self.routes.report(report, self.options.schedule.hot_requests, turn.now)?
+        {
             self.on_absorbed(source, &boundary, report, turn);
         }
         self.settle_merge(report, turn);
-        self.placement.behind.note(report, before.as_ref());
+        self.troubles.behind.note(report, before.as_ref());
         if region == SYSTEM_REGION {
             self.update_directory(turn);
         }
-        self.operators.on_report(report);
-        // In this order, a merge gives way to a repair and never starts ahead of one.
+        self.controller.note_progress(self.operators.on_report(report));
         self.review_merge(region, turn);
-        self.place(report, turn);
-        self.consider_merge(&report.region, turn);
+        self.note_troubles(report, turn);
+        if self.options.auto_merge.is_some_and(|limits| limits.is_busy(report.load)) {
+            self.routes.note_load(region, turn.now);
+        }
+        if self.view(turn.now).eviction(report.leader.store).is_some() {
+            self.controller.compare_stores_soon();
+        }
+        self.examine(region, turn.now);
         self.merge_command(report, turn)
             .or_else(|| self.move_leader_off_full_disk(report, turn))
             .or_else(|| self.split_command(&report.region))
-            .or_else(|| self.operators.command(report, &|store| self.burden(report, store)))
+            .or_else(|| {
+                self.operators.command(report, &|store| self.view(turn.now).burden(report, store))
+            })
     }
 }

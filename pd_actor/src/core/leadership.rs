@@ -9,6 +9,7 @@
 use super::bootstrap::BootstrapPlan;
 use super::rows::{self, Claim, LEADER, State};
 use super::serving::Serving;
+use super::view::View;
 use super::writer::Writer;
 use super::{EffectId, Input, Output, PdOptions, RequestId, Turn, WriteOutcome};
 use crate::oracle::TsoOracle;
@@ -97,6 +98,18 @@ impl Core {
         matches!(self.tenure, Some(Tenure { stage: Stage::Serving(_), .. }))
     }
 
+    /// Returns the cluster as of `now`, if this node leads PD.
+    #[must_use]
+    pub fn view(&self, now: Moment) -> Option<View<'_>> {
+        let Stage::Serving(serving) = &self.tenure.as_ref()?.stage else { return None };
+        Some(serving.view(now))
+    }
+
+    fn serving(&mut self) -> Option<&mut Serving> {
+        let Stage::Serving(serving) = &mut self.tenure.as_mut()?.stage else { return None };
+        Some(serving)
+    }
+
     /// Handles one input and appends the resulting outputs to `out`.
     pub fn step(&mut self, now: Moment, unix: UnixMillis, input: Input, out: &mut Vec<Output>) {
         let mut turn = Turn { now, unix, out };
@@ -106,22 +119,31 @@ impl Core {
             Input::RowsLoaded { id, rows } => self.on_rows(id, rows, &mut turn),
             Input::WriteDone { id, outcome } => self.on_write_done(id, outcome, &mut turn),
             Input::Reporting { store, asked } => {
-                if let Some(Tenure { stage: Stage::Serving(serving), .. }) = &mut self.tenure {
+                if let Some(serving) = self.serving() {
                     serving.on_reporting(store, asked);
+                }
+            }
+            Input::Planned(plans) => {
+                if let Some(serving) = self.serving() {
+                    serving.on_planned(plans, &mut turn);
+                }
+            }
+            Input::Configure(options) => {
+                self.options = PdOptions::clone(&options);
+                if let Some(serving) = self.serving() {
+                    serving.configure(*options);
                 }
             }
             Input::Request { id, request } => self.on_request(id, request, &mut turn),
         }
-        if let Some(Stage::Serving(serving)) = self.tenure.as_mut().map(|tenure| &mut tenure.stage)
-        {
+        if let Some(serving) = self.serving() {
             serving.finish(&mut turn);
         }
     }
 
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
         self.is_backing_off = false;
-        if let Some(Stage::Serving(serving)) = self.tenure.as_mut().map(|tenure| &mut tenure.stage)
-        {
+        if let Some(serving) = self.serving() {
             serving.on_tick(turn);
         }
     }
@@ -272,7 +294,8 @@ impl Core {
         let first_effect = self.next_effect;
         let Some(tenure) = &mut self.tenure else { return };
         let writer = Writer::new(tenure.store, codec::encode(&claim).into(), first_effect);
-        let mut serving = Serving::new(&self.node, self.options, state, writer, &self.oracle);
+        let mut serving =
+            Serving::new(&self.node, self.options.clone(), state, writer, &self.oracle);
         serving.start(opens_at, self.plan.as_ref(), turn);
         tenure.stage = Stage::Serving(Box::new(serving));
         self.leader = Some(self.node.grpc_address.clone());

@@ -1,11 +1,28 @@
 //! Membership of nodes and Stores: join, register, drain, undrain and remove.
 use super::Turn;
 use super::bootstrap::Registration;
-use super::rows::{node_key, put, store_key};
+use super::rows::{State, node_key, put, store_key};
+use super::rules::layout::Layout;
 use super::serving::{Serving, refuse};
 use std::collections::BTreeSet;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreState};
 use troupe_types::{Code, Moment, NodeId, StoreId};
+
+impl State {
+    /// Returns Store `id` unless it has been removed.
+    ///
+    /// # Errors
+    /// `STORE_NOT_FOUND`.
+    pub(super) fn live_store(&self, id: StoreId) -> Result<&StoreInfo, PdError> {
+        match self.stores.get(&id) {
+            None => refuse(Code::StoreNotFound, format!("there is no Store {id}")),
+            Some(store) if store.state == StoreState::Removed => {
+                refuse(Code::StoreNotFound, format!("Store {id} was removed"))
+            }
+            Some(store) => Ok(store),
+        }
+    }
+}
 
 impl Serving {
     /// Admits a node. The identities of its Stores determine whether it is new.
@@ -92,7 +109,7 @@ impl Serving {
             self.check_registration(node.id, *store, *identity)?;
         }
         for (id, _, labels) in stores {
-            self.heard.touch(id, turn.now);
+            self.heard.restart(id, turn.now);
             if let Some(store) = self.state.stores.get(&id).filter(|s| s.labels != labels) {
                 self.put_store(StoreInfo { labels, ..store.clone() });
             }
@@ -108,7 +125,7 @@ impl Serving {
         store: StoreId,
         identity: u64,
     ) -> Result<(), PdError> {
-        let known = self.live_store(store)?;
+        let known = self.state.live_store(store)?;
         if known.identity != identity {
             let detail = format!("Store {store} now has a different disk");
             return refuse(Code::BadParameter, detail);
@@ -120,23 +137,9 @@ impl Serving {
         Ok(())
     }
 
-    /// Returns Store `id` unless it has been removed.
-    ///
-    /// # Errors
-    /// `STORE_NOT_FOUND`.
-    pub(super) fn live_store(&self, id: StoreId) -> Result<&StoreInfo, PdError> {
-        match self.state.stores.get(&id) {
-            None => refuse(Code::StoreNotFound, format!("there is no Store {id}")),
-            Some(store) if store.state == StoreState::Removed => {
-                refuse(Code::StoreNotFound, format!("Store {id} was removed"))
-            }
-            Some(store) => Ok(store),
-        }
-    }
-
-    /// Marks the Store as leaving, so that placement moves its replicas away.
+    /// Marks the Store as leaving, so that the checkers move its replicas away.
     pub(super) fn on_drain_store(&mut self, id: StoreId) -> PdResult {
-        let store = self.live_store(id)?.clone();
+        let store = self.state.live_store(id)?.clone();
         if store.state == StoreState::Up {
             self.check_nodes_without(id)?;
             self.put_store(StoreInfo { state: StoreState::Leaving, ..store });
@@ -144,9 +147,9 @@ impl Serving {
         Ok(PdReply::Done)
     }
 
-    /// Lets the Store take replicas again. Replicas that have already moved do not return.
+    /// Lets the Store take replicas again. Balancing brings some back.
     pub(super) fn on_undrain_store(&mut self, id: StoreId) -> PdResult {
-        let store = self.live_store(id)?.clone();
+        let store = self.state.live_store(id)?.clone();
         if store.state == StoreState::Leaving {
             self.put_store(StoreInfo { state: StoreState::Up, ..store });
         }
@@ -155,15 +158,14 @@ impl Serving {
 
     /// Checks that, without Store `id`, each replica of a Region can still have its own node.
     fn check_nodes_without(&self, id: StoreId) -> Result<(), PdError> {
-        let cluster = self.cluster()?;
-        let needed = cluster.replicas.max(cluster.pd_replicas) as usize;
+        let needed = self.rules.most_replicas();
         let others = self.state.stores.values().filter(|s| s.id != id && s.state == StoreState::Up);
         let nodes: BTreeSet<NodeId> = others.map(|store| store.node).collect();
         if nodes.len() >= needed {
             return Ok(());
         }
         let detail = format!(
-            "without Store {id}, only {} nodes could take replicas, but each Region needs {needed}; add a node \
+            "without Store {id}, only {} nodes could take replicas, but a Region needs {needed}; add a node \
              first",
             nodes.len()
         );
@@ -172,19 +174,19 @@ impl Serving {
 
     /// Removes a Store once every Region has reported having no replica on it.
     pub(super) fn on_remove_store(&mut self, id: StoreId, now: Moment) -> PdResult {
-        let store = self.live_store(id)?.clone();
+        let store = self.state.live_store(id)?.clone();
         if !self.routes.are_complete(self.cluster()?.bootstrapped) {
             let why = "not all Regions have reported to the new leader of the Placement Driver yet; try again".to_owned();
             return Err(PdError::Unavailable { why });
         }
-        let held = self.routes.replicas_on(id);
+        let held = self.routes.tally(id).replicas.unsigned_abs();
         let said = self.heard.stats(id).map_or(0, |stats| stats.regions);
         let is_alive = self.heard.is_alive(id, now, self.options.silent_after);
         if held > 0 || (is_alive && said > 0) {
-            let detail = format!("Store {id} still holds {} replicas", said.max(held as u64));
+            let detail = format!("Store {id} still holds {} replicas", said.max(held));
             return refuse(Code::StoreNotEmpty, detail);
         }
-        if self.operators.arriving(id) > 0 {
+        if self.operators.influence(id).arriving > 0 {
             return refuse(
                 Code::OperatorConflict,
                 format!("a replica is being moved to Store {id}"),
@@ -204,5 +206,16 @@ impl Serving {
     pub(super) fn put_store(&mut self, store: StoreInfo) {
         self.writer.stage_member(put(store_key(store.id), &store));
         self.state.stores.insert(store.id, store);
+        self.locate_stores();
+    }
+
+    /// Applies a change to the Stores or to the location labels.
+    pub(super) fn locate_stores(&mut self) {
+        let layout = Layout::new(&self.state.stores, &self.options.schedule.location_labels);
+        if layout != self.layout {
+            self.layout = layout;
+            self.hurry_patrol();
+        }
+        self.controller.compare_stores_soon();
     }
 }

@@ -6,11 +6,13 @@
 //! if its operator is lost.
 use super::Turn;
 use super::history::abridged;
-use super::operators::{Origin, time_to_copy};
+use super::operators::{Intent, REQUESTED, time_to_copy};
 use super::plan::check_settled;
 use super::rows::{merge_key, put};
 use super::serving::{Serving, refuse};
+use super::view::View;
 use serde::{Deserialize, Serialize};
+use troupe_types::pd::schedule::{Origin, Scheduler};
 use troupe_types::pd::{
     MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RangeEventKind,
     RegionReport, RegionRoute,
@@ -44,6 +46,59 @@ fn conflict<T>(region: RegionId, why: impl std::fmt::Display) -> Result<T, PdErr
     refuse(Code::OperatorConflict, format!("Region {region} cannot be merged: {why}"))
 }
 
+impl View<'_> {
+    /// Checks that the Region needs no repair, which a merge would hold up.
+    fn check_healthy(self, report: &RegionReport) -> Result<(), PdError> {
+        let region = &report.region;
+        if let Some(peer) = region.peers.iter().find(|peer| report.down.contains(&peer.id)) {
+            return conflict(region.id, format!("its replica on Store {} is down", peer.store));
+        }
+        match region.peers.iter().find(|peer| self.is_leaving(peer.store)) {
+            Some(peer) => conflict(region.id, format!("Store {} is being drained", peer.store)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the neighbours can be merged. Returns the next move that takes the source to the
+    /// target's Stores, or `None` if it is there.
+    pub(super) fn check_merge(
+        self,
+        left: &RegionReport,
+        right: &RegionReport,
+    ) -> Result<Option<OperatorRequest>, PdError> {
+        if self.rules.is_boundary(&right.region.range.start) {
+            return conflict(left.region.id, "its neighbour has another placement rule");
+        }
+        for report in [left, right] {
+            let region = &report.region;
+            self.check_healthy(report)?;
+            check_settled(region).or_else(|error| conflict(region.id, error))?;
+            if region.peers.iter().any(|peer| peer.role != PeerRole::Voter) {
+                return conflict(region.id, "it has a learner");
+            }
+        }
+        if left.region.peers.len() != right.region.peers.len() {
+            return conflict(left.region.id, "its neighbour has a different number of replicas");
+        }
+        self.next_move(left, right)
+    }
+
+    fn next_move(
+        self,
+        left: &RegionReport,
+        right: &RegionReport,
+    ) -> Result<Option<OperatorRequest>, PdError> {
+        let (target, source) = (&left.region, &right.region);
+        let Some((to, spare)) = only_in(target, source).zip(only_in(source, target)).next() else {
+            return Ok(None);
+        };
+        // A node may hold only one replica of a Region.
+        let from = self.other_on_node(source, self.state.live_store(to)?, None).unwrap_or(spare);
+        self.check_target(right, to, Some(from))?;
+        Ok(Some(OperatorRequest::MovePeer { from, to }))
+    }
+}
+
 impl Serving {
     /// Starts an operator that merges `source` into `target`.
     pub(super) fn start_merge(
@@ -62,8 +117,7 @@ impl Serving {
         }
         self.operators.check_way(&[target, source], origin)?;
         self.check_range_changes(origin)?;
-        self.check_mergeable(&left, &right)?;
-        self.next_move(&left, &right, turn.now)?;
+        self.view(turn.now).check_merge(&left, &right)?;
         self.operators.make_way(&[target, source], origin)?;
         let timeout = match only_in(&left.region, &right.region).count() as u64 {
             0 => self.options.range_timeout(),
@@ -71,9 +125,15 @@ impl Serving {
         };
         self.request_report(target, turn);
         self.request_report(source, turn);
-        let request = OperatorRequest::Merge { source };
-        let made =
-            self.make_operator_until(turn.now.after(timeout), &left, request, origin, turn.now)?;
+        let purpose = match origin {
+            Origin::Manual => REQUESTED.to_owned(),
+            _ => format!("it and Region {source} are small and idle"),
+        };
+        let intent = Intent { request: OperatorRequest::Merge { source }, origin, purpose };
+        let made = self.make_operator(&left, intent, timeout, turn)?;
+        if origin != Origin::Manual {
+            self.routes.note_merge_attempt(source, turn.now);
+        }
         let cause = match origin {
             Origin::Manual => MergeCause::Requested,
             _ => MergeCause::Small {
@@ -85,54 +145,10 @@ impl Serving {
         Ok(made)
     }
 
-    /// Checks that the Region needs no repair, which a merge would hold up.
-    fn check_healthy(&self, report: &RegionReport) -> Result<(), PdError> {
-        let region = &report.region;
-        if let Some(peer) = region.peers.iter().find(|peer| report.down.contains(&peer.id)) {
-            return conflict(region.id, format!("its replica on Store {} is down", peer.store));
-        }
-        match region.peers.iter().find(|peer| self.is_leaving(peer.store)) {
-            Some(peer) => conflict(region.id, format!("Store {} is being drained", peer.store)),
-            None => Ok(()),
-        }
-    }
-
-    fn check_mergeable(&self, left: &RegionReport, right: &RegionReport) -> Result<(), PdError> {
-        for report in [left, right] {
-            let region = &report.region;
-            self.check_healthy(report)?;
-            check_settled(region).or_else(|error| conflict(region.id, error))?;
-            if region.peers.iter().any(|peer| peer.role != PeerRole::Voter) {
-                return conflict(region.id, "it has a learner");
-            }
-        }
-        if left.region.peers.len() != right.region.peers.len() {
-            return conflict(left.region.id, "its neighbour has a different number of replicas");
-        }
-        Ok(())
-    }
-
-    /// Returns the next move that takes the source to the target's Stores, or `None` if it is there.
-    fn next_move(
-        &self,
-        left: &RegionReport,
-        right: &RegionReport,
-        now: Moment,
-    ) -> Result<Option<OperatorRequest>, PdError> {
-        let (target, source) = (&left.region, &right.region);
-        let Some((to, spare)) = only_in(target, source).zip(only_in(source, target)).next() else {
-            return Ok(None);
-        };
-        // A node may hold only one replica of a Region.
-        let from = self.other_on_node(source, self.live_store(to)?, None).unwrap_or(spare);
-        self.check_target(right, to, Some(from), now)?;
-        Ok(Some(OperatorRequest::MovePeer { from, to }))
-    }
-
     /// Advances the merge operator that `region` is part of, or cancels it if it cannot go on.
     pub(super) fn review_merge(&mut self, region: RegionId, turn: &mut Turn<'_>) {
         let Some((target, source)) = self.operators.merge_of(region) else { return };
-        if let Err(error) = self.advance_merge(target, source, turn.now) {
+        if let Err(error) = self.advance_merge(target, source, turn) {
             turn.note(format!("cancelled the merge of Regions {target} and {source}: {error}"));
             let planned = self.operators.get(target).map(|operator| operator.epoch.version);
             match self.routes.get(target).map(|route| route.region.epoch.version) > planned {
@@ -148,8 +164,9 @@ impl Serving {
         &mut self,
         target: RegionId,
         source: RegionId,
-        now: Moment,
+        turn: &Turn<'_>,
     ) -> Result<(), PdError> {
+        let view = self.view(turn.now);
         let (left, right) = (self.last_report(target)?, self.last_report(source)?);
         let Some(operator) = self.operators.get(target) else { return Ok(()) };
         if matches!(left.region.merge, Merge::Expecting { source: it, .. } if it == source) {
@@ -169,16 +186,18 @@ impl Serving {
         if operator.is_sent && left.down.is_empty() && right.down.is_empty() {
             return Ok(());
         }
-        if operator.origin != Origin::Manual && !self.are_small(target, source) {
+        if !operator.is_requested && !view.are_small(target, source) {
             return conflict(source, "the result would no longer be small and idle");
         }
         if self.operators.get(source).is_some() {
-            self.check_healthy(&left)?;
-            return self.check_healthy(&right);
+            view.check_healthy(&left)?;
+            return view.check_healthy(&right);
         }
-        self.check_mergeable(&left, &right)?;
-        if let Some(request) = self.next_move(&left, &right, now)? {
-            self.make_operator(&right, request, Origin::Ranges, now)?;
+        if let Some(request) = view.check_merge(&left, &right)? {
+            let purpose = format!("it must be on the same Stores as Region {target} to be merged");
+            let intent =
+                Intent { request, origin: Origin::Scheduler(Scheduler::MergeRegions), purpose };
+            self.make_operator(&right, intent, self.options.operator_timeout, turn)?;
         }
         Ok(())
     }
@@ -283,7 +302,7 @@ impl Serving {
             self.operators.succeed(target);
         }
         self.operators.cancel(source, format!("the Region was merged into Region {target}"));
-        self.placement.forget(source);
+        self.troubles.forget(source);
         self.drop_merge_order(source);
         // A late report can bring the source back for a new PD leader, and another Region may
         // start at the boundary by now.

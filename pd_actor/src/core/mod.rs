@@ -11,11 +11,16 @@
 //! | [`ids`], [`tso`] | unique ids and timestamps |
 //! | [`gc`] | safe points of the transactional space, and barriers |
 //! | [`heartbeats`] | Store and Region reports, and the instructions sent in reply |
-//! | [`routes`] | which Region holds a key, rebuilt from reports |
-//! | [`operators`], [`plan`] | step-by-step changes to a Region's replicas |
-//! | [`placement`] | operators that PD creates automatically |
+//! | [`stores`] | what Stores have reported, their scores and their weights |
+//! | [`routes`], [`tally`] | which Region holds a key, and the sums for each Store |
+//! | [`troubles`] | since when replicas have been down or left over |
+//! | [`rules`] | placement rules, and how well a Region meets its own |
+//! | [`view`] | all of the above, read-only |
+//! | [`schedule`] | schedulers and checkers, and the admission of their operators |
+//! | `patrol` | finds the Regions that need a checker or a report |
+//! | [`operators`], [`plan`] | step-by-step changes to a Region, and their history |
 //! | [`splits`], [`merges`] | changes to a Region's range |
-//! | [`auto_merge`] | which neighbours PD merges by itself |
+//! | `settings` | settings for the whole cluster |
 //! | [`boundaries`] | pinned boundaries and keep-together rules |
 //! | [`history`] | completed splits and merges |
 //! | [`lag`] | how much data lagging replicas hold and are missing |
@@ -25,7 +30,6 @@
 //!                          ▲                                                         │
 //!                          └──── Rejected, lost lead, unknown outcome ◄──────────────┘
 //! ```
-pub mod auto_merge;
 pub mod bootstrap;
 pub mod boundaries;
 pub mod gc;
@@ -38,23 +42,30 @@ pub mod members;
 pub mod merges;
 pub mod operators;
 mod patrol;
-pub mod placement;
 pub mod plan;
 pub mod routes;
 pub mod rows;
+pub mod rules;
+pub mod schedule;
 pub mod serving;
+mod settings;
 pub mod splits;
-pub mod store_counts;
+pub mod stores;
+pub mod tally;
+pub mod troubles;
 pub mod tso;
+pub mod view;
 pub mod writer;
 
-pub use auto_merge::MergeLimits;
 pub use bootstrap::BootstrapPlan;
 pub use leadership::{Core, LocalStatus};
+pub use schedule::{MergeLimits, Plan, Planner, Task};
 
 use bytes::Bytes;
 use rows::RowChange;
 use std::time::Duration;
+use troupe_config::ScheduleConfig;
+use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::request::RegionTarget;
 use troupe_types::{Key, KeyRange, Moment, StoreId, UnixMillis};
@@ -86,6 +97,10 @@ pub enum Input {
         store: StoreId,
         asked: Moment,
     },
+    /// The result of [`Output::Plan`], in the same order. `None` stands for an actor that is down.
+    Planned(Vec<(Scheduler, Option<Plan>)>),
+    /// The settings have changed. The tick and the lease must stay the same.
+    Configure(Box<PdOptions>),
     Request {
         /// Echoed in the reply.
         id: RequestId,
@@ -139,6 +154,8 @@ pub enum Output {
     },
     /// Ask every leader on the Store to report now. Repeated until [`Input::Reporting`].
     RequestAllReports(StoreId),
+    /// Let each of these schedulers make a plan.
+    Plan(Vec<Task>),
     /// Publish the current nodes and their Stores.
     UpdateDirectory(Vec<(NodeInfo, Vec<StoreId>)>),
     /// Log a message.
@@ -146,7 +163,7 @@ pub enum Output {
 }
 
 /// PD's timeouts and limits.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PdOptions {
     /// Time between ticks. The Stores' Raft tick is a good value.
     pub tick: Duration,
@@ -159,20 +176,24 @@ pub struct PdOptions {
     /// replica up before it counts as recovered, and how long a new replica may be down before it
     /// is abandoned.
     pub silent_after: Duration,
-    /// A replica that stays down for longer is replaced.
-    pub replace_down_after: Duration,
+    /// A Store gets nothing for balance until it has been up and well for this long.
+    pub warm_up: Duration,
+    /// The shortest time between two rounds of the schedulers.
+    pub round_gap: Duration,
+    /// What a replica adds to its Store's score, in addition to its size.
+    pub replica_bytes: u64,
+    pub schedule: ScheduleConfig,
     /// A learner without an operator is removed (or promoted) after this time.
     pub learner_grace: Duration,
     /// An operator that takes longer is abandoned.
     pub operator_timeout: Duration,
-    /// Maximum number of concurrent automatic operators, excluding leader transfers.
-    pub max_concurrent_operators: usize,
     /// `None` turns automatic merges off.
     pub auto_merge: Option<MergeLimits>,
 }
 
 impl PdOptions {
-    /// Returns the defaults for a Raft tick of `tick` (1 s in production, less in tests).
+    /// Returns the defaults for a Raft tick of `tick` (1 s in production, less in tests), without
+    /// automatic merges or balancing.
     #[must_use]
     pub fn for_tick(tick: Duration) -> Self {
         Self {
@@ -180,16 +201,23 @@ impl PdOptions {
             lease: tick * 4,
             tso_window: Duration::from_secs(3),
             silent_after: Duration::from_secs(30),
-            replace_down_after: Duration::from_secs(1800),
+            warm_up: tick * 20,
+            round_gap: tick / 10,
+            replica_bytes: 64 << 20,
+            schedule: ScheduleConfig { balance: false, ..ScheduleConfig::default() },
             learner_grace: Duration::from_secs(60),
             operator_timeout: Duration::from_secs(600),
-            max_concurrent_operators: 4,
             auto_merge: None,
         }
     }
 
+    /// Returns the silence after which a Store has probably missed a heartbeat.
+    fn late_after(&self) -> Duration {
+        self.silent_after * 2 / 3
+    }
+
     /// Returns the timeout of a split or merge that moves no replicas. It normally takes a few
-    /// ticks, and placement cannot repair the Region in the meantime.
+    /// ticks, and no checker can repair the Region in the meantime.
     fn range_timeout(&self) -> Duration {
         self.operator_timeout.min(self.tick * 60)
     }

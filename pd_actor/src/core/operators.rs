@@ -1,25 +1,29 @@
-//! Runs operators, at most one per Region, and keeps a history of finished ones.
+//! Runs operators, at most one per Region.
 //!
-//! Operators are not persisted. When the PD leader changes, completed steps stay in effect and
-//! placement deals with any leftover learner.
+//! A new PD leader does not resume them. Completed steps stay in effect, and the checkers deal with
+//! whatever is left over.
+mod history;
 mod start;
 
+pub use history::History;
 pub(super) use start::as_report;
 
-use super::plan::{LeaderCost, Step};
+use super::plan::{Influence, LeaderCost, Step, influence};
 use super::serving::refuse;
-use super::store_counts::StoreCounts;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use super::tally::{Figures, Tallies, Tally};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use troupe_types::pd::schedule::{Origin, Priority};
 use troupe_types::pd::{
     MAX_EVENT_KEY_BYTES, MergeCause, OperatorRequest, OperatorState, OperatorView, PdError,
     RegionReport,
 };
+use troupe_types::range_change::SplitCause;
 use troupe_types::request::AdminCommand;
 use troupe_types::{Code, Moment, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionId, StoreId};
 
-/// Number of finished operators kept for display.
-const HISTORY: usize = 100;
+/// The purpose of a manual operator.
+pub(super) const REQUESTED: &str = "a user asked for it";
 
 /// The slowest snapshot transfer that deadlines allow for, in bytes per second.
 const MIN_COPY_RATE: u64 = 8 << 20;
@@ -35,23 +39,22 @@ fn members(region: &Region) -> Members {
     region.peers.iter().map(|peer| (peer.id, (peer.store, peer.role))).collect()
 }
 
-/// Who requested an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// PD's placement, which can plan another one if this one fails.
-    Placement,
-    /// An automatic split or merge, or a move that prepares a merge.
-    Ranges,
-    /// An administrator.
-    Manual,
+/// What an operator is to do, for whom and why.
+#[derive(Clone, Debug)]
+pub struct Intent {
+    pub request: OperatorRequest,
+    pub origin: Origin,
+    pub purpose: String,
 }
 
 /// A change to one Region, and its progress.
 #[derive(Clone, Debug)]
 pub struct Operator {
     id: u64,
-    region: RegionId,
+    pub region: RegionId,
     pub origin: Origin,
+    /// Whether a user has asked for this operator, or for the same change while it was running.
+    pub is_requested: bool,
     pub request: OperatorRequest,
     /// The epoch that the operator was planned for.
     pub epoch: RegionEpoch,
@@ -65,7 +68,11 @@ pub struct Operator {
     members: Members,
     made: Moment,
     deadline: Moment,
-    state: OperatorState,
+    /// Where the Region was led from when the operator began.
+    pub first_leader: StoreId,
+    figures: Figures,
+    pub influence: Influence,
+    pub state: OperatorState,
     reason: Option<String>,
 }
 
@@ -82,7 +89,9 @@ impl Operator {
         }
         let others_moved = self.others(&now) != self.others(&self.members);
         let own_moved = now != self.members && self.done == before;
-        if !report.region.is_joint() && (others_moved || own_moved) {
+        let expects_changes =
+            report.region.is_joint() || self.request == OperatorRequest::FinishJoint;
+        if !expects_changes && (others_moved || own_moved) {
             let reason = "the Region's membership changed unexpectedly".to_owned();
             return Some((OperatorState::Cancelled, Some(reason)));
         }
@@ -119,27 +128,53 @@ impl Operator {
         }
     }
 
-    /// Returns whether a manual request may pre-empt the operator. Other automatic operators than
-    /// these may already have a change in flight.
-    fn is_preemptible(&self) -> bool {
-        let moves_lead = matches!(self.request, OperatorRequest::TransferLeader { .. });
-        self.origin != Origin::Manual && (moves_lead || (self.changes_range() && !self.is_sent))
-    }
-
-    /// Returns whether the operator counts towards [`super::PdOptions::max_concurrent_operators`].
-    fn takes_slot(&self) -> bool {
-        let changes_members = !matches!(self.request, OperatorRequest::TransferLeader { .. });
-        self.origin == Origin::Placement && changes_members
-    }
-
-    /// Returns the Store that gains a replica, if any.
-    fn target(&self) -> Option<StoreId> {
-        match self.request {
-            OperatorRequest::AddPeer { store: to } | OperatorRequest::MovePeer { to, .. } => {
-                Some(to)
+    /// Returns whether an operator with `priority` may take this one's place. At any other step, a
+    /// membership change may be in flight.
+    fn yields_to(&self, priority: Priority) -> bool {
+        let own = if self.is_requested { Priority::Manual } else { self.origin.priority() };
+        own < priority
+            && match self.steps.get(self.done) {
+                Some(Step::Lead(_)) => true,
+                // The copy so far is lost, which only an urgent change justifies.
+                Some(Step::CatchUp(_)) => own == Priority::Low && priority >= Priority::High,
+                _ => self.changes_range() && !self.is_sent,
             }
+    }
+
+    /// Returns whether the operator counts towards `schedule.max-operators`.
+    fn is_limited(&self) -> bool {
+        self.origin != Origin::Manual && !self.changes_range()
+    }
+
+    /// Returns the replica that an automatic operator adds, and the Store that it moves from.
+    #[must_use]
+    pub fn new_replica(&self) -> Option<(Peer, Option<StoreId>)> {
+        let from = match self.request {
+            OperatorRequest::MovePeer { from, .. } => Some(from),
             _ => None,
+        };
+        let new = self.steps.iter().find_map(|step| match step {
+            Step::CatchUp(peer) => Some((*peer, from)),
+            _ => None,
+        });
+        new.filter(|_| self.origin != Origin::Manual)
+    }
+
+    /// Returns the estimated size of the snapshot that the operator needs, if any.
+    #[must_use]
+    pub fn copied_bytes(&self) -> u64 {
+        let is_copied = self.steps.iter().any(|step| matches!(step, Step::AddLearner(_)));
+        u64::from(is_copied) * self.figures.bytes.unsigned_abs()
+    }
+
+    /// Replaces its share in `total` by what remains to be done, or by nothing without a `leader`.
+    fn update_influence(&mut self, leader: Option<StoreId>, total: &mut Tallies) {
+        self.influence.drain(..).for_each(|(store, change)| total.add(store, -change));
+        if let Some(leader) = leader {
+            self.influence =
+                influence((&self.steps, self.done), leader, self.figures, self.is_limited());
         }
+        self.influence.iter().for_each(|(store, change)| total.add(*store, *change));
     }
 
     /// Returns the members that the steps do not touch.
@@ -177,15 +212,11 @@ fn own_peers(step: &Step) -> Vec<PeerId> {
         | Step::Demote(peer)
         | Step::Remove(peer) => vec![peer.id],
         Step::Swap(new, old) => vec![new.id, old.id],
-        Step::Split(_) | Step::Gather(_) | Step::Absorb(_) => Vec::new(),
+        Step::LeaveJoint(_) | Step::Split(_) | Step::Gather(_) | Step::Absorb(_) => Vec::new(),
     }
 }
 
-/// The number of operators for which PD asks for reports. It moves no further leaders by itself
-/// while so many are running.
-const MAX_FOLLOWED: usize = 256;
-
-/// The running and recently finished operators.
+/// The running operators.
 #[derive(Clone, Debug, Default)]
 pub struct Operators {
     running: BTreeMap<RegionId, Operator>,
@@ -196,10 +227,11 @@ pub struct Operators {
     /// Running operators by deadline and id.
     by_deadline: BTreeMap<(Moment, u64), RegionId>,
     /// Number of running operators that count towards the limit.
-    slots_taken: usize,
-    /// Number of incoming replicas per Store.
-    arriving: StoreCounts,
-    ended: VecDeque<Operator>,
+    automatic: usize,
+    /// The sum of all their influence.
+    influence: Tallies,
+    /// Operators that have ended during the current step.
+    ended: Vec<Operator>,
 }
 
 impl Operators {
@@ -207,12 +239,6 @@ impl Operators {
     #[must_use]
     pub fn is_busy(&self, region: RegionId) -> bool {
         self.running.contains_key(&region) || self.targets.contains_key(&region)
-    }
-
-    /// Returns whether PD may start another leader transfer by itself.
-    #[must_use]
-    pub fn has_room_for_transfer(&self) -> bool {
-        self.running.len() < MAX_FOLLOWED
     }
 
     /// Returns the running operator of `region`.
@@ -231,11 +257,11 @@ impl Operators {
     /// Returns the running splits and merges that no user asked for.
     pub fn automatic_range_changes(&self) -> impl Iterator<Item = &Operator> {
         let operators = self.range_changes.iter().map(|region| &self.running[region]);
-        operators.filter(|operator| operator.origin != Origin::Manual)
+        operators.filter(|operator| !operator.is_requested)
     }
 
-    /// Returns the running operator of `region` if it matches `request`. An automatic merge becomes
-    /// a manual one, which goes on even if the Regions grow.
+    /// Returns the running operator of `region` if it matches `request`. Nothing replaces it from
+    /// then on, and a merge goes on even if the Regions grow.
     fn adopt(
         &mut self,
         region: RegionId,
@@ -243,8 +269,9 @@ impl Operators {
         now: Moment,
     ) -> Option<OperatorView> {
         let operator = self.running.get_mut(&region).filter(|it| it.request == *request)?;
+        let is_automatic_split = matches!(request, OperatorRequest::Split { cause, .. } if *cause != SplitCause::Requested);
+        operator.is_requested |= !is_automatic_split;
         if operator.source().is_some() {
-            operator.origin = Origin::Manual;
             operator.merge_cause = Some(MergeCause::Requested);
         }
         Some(operator.view(now))
@@ -273,25 +300,29 @@ impl Operators {
         self.end(region, OperatorState::Succeeded, None);
     }
 
-    /// Returns the number of running automatic operators, excluding leader transfers.
+    /// Returns the number of operators that count towards `schedule.max-operators`.
     #[must_use]
-    pub fn slots_taken(&self) -> usize {
-        self.slots_taken
+    pub fn automatic(&self) -> usize {
+        self.automatic
     }
 
-    /// Returns the number of replicas that operators are adding to `store`.
+    /// Returns what the running operators have yet to do to `store`.
     #[must_use]
-    pub fn arriving(&self, store: StoreId) -> usize {
-        self.arriving.get(store)
+    pub fn influence(&self, store: StoreId) -> Tally {
+        self.influence.get(store)
     }
 
-    /// Advances the operator of the reported Region, if it has one.
-    pub fn on_report(&mut self, report: &RegionReport) {
+    /// Advances the operator of the reported Region, if it has one. Returns whether a step is done.
+    pub fn on_report(&mut self, report: &RegionReport) -> bool {
         let region = report.region.id;
-        let ended = self.running.get_mut(&region).and_then(|operator| operator.advance(report));
+        let Some(operator) = self.running.get_mut(&region) else { return false };
+        let (before, ended) = (operator.done, operator.advance(report));
+        let has_advanced = operator.done > before;
+        operator.update_influence(Some(report.leader.store), &mut self.influence);
         if let Some((state, reason)) = ended {
             self.end(region, state, reason);
         }
+        has_advanced
     }
 
     /// Returns the next command for the reporting leader. Returns `None` while a new replica that
@@ -311,22 +342,7 @@ impl Operators {
         left.first()?.command(report, burden)
     }
 
-    /// Returns the replica an automatic operator is adding to `region`, and the Store it moves from.
-    #[must_use]
-    pub fn new_replica(&self, region: RegionId) -> Option<(Peer, Option<StoreId>)> {
-        let operator = self.running.get(&region)?;
-        let from = match operator.request {
-            OperatorRequest::MovePeer { from, .. } => Some(from),
-            _ => None,
-        };
-        let new = operator.steps.iter().find_map(|step| match step {
-            Step::CatchUp(peer) => Some((*peer, from)),
-            _ => None,
-        });
-        new.filter(|_| operator.origin != Origin::Manual)
-    }
-
-    /// Frees `regions` for a new operator. A manual one pre-empts automatic ones where that is safe.
+    /// Frees `regions` for a new operator. It replaces less urgent ones where that is safe.
     ///
     /// # Errors
     /// `OPERATOR_RUNNING`, in which case nothing is cancelled.
@@ -334,7 +350,11 @@ impl Operators {
         self.check_way(regions, origin)?;
         for region in regions {
             for owner in self.owners(*region).collect::<Vec<_>>() {
-                self.cancel(owner, "superseded by a manual operator".to_owned());
+                let by = match origin {
+                    Origin::Scheduler(scheduler) => format!("an operator of {}", scheduler.name()),
+                    Origin::Manual | Origin::Store => "a manual operator".to_owned(),
+                };
+                self.cancel(owner, format!("superseded by {by}"));
             }
         }
         Ok(())
@@ -342,12 +362,17 @@ impl Operators {
 
     /// Checks that [`Operators::make_way`] would succeed.
     pub fn check_way(&self, regions: &[RegionId], origin: Origin) -> Result<(), PdError> {
-        let yields = |owner| origin == Origin::Manual && self.running[&owner].is_preemptible();
-        let Some(region) = regions.iter().find(|it| !self.owners(**it).all(yields)) else {
-            return Ok(());
-        };
-        let detail = format!("Region {region} is already being changed by another operator");
+        let blocked = regions.iter().find_map(|it| Some((it, self.blocker(*it, origin)?)));
+        let Some((region, id)) = blocked else { return Ok(()) };
+        let detail = format!("Region {region} is already being changed by operator {id}");
         refuse(Code::OperatorRunning, detail)
+    }
+
+    /// Returns the id of an operator that keeps one of this `origin` from starting on `region`.
+    #[must_use]
+    pub fn blocker(&self, region: RegionId, origin: Origin) -> Option<u64> {
+        let mut owners = self.owners(region).map(|owner| &self.running[&owner]);
+        owners.find(|operator| !operator.yields_to(origin.priority())).map(|operator| operator.id)
     }
 
     /// Returns the Regions whose operators keep `region` busy.
@@ -370,7 +395,7 @@ impl Operators {
         self.end(region, state, Some(reason));
     }
 
-    /// Times out overdue operators. Returns the Region and Store of each replica that placement was
+    /// Times out overdue operators. Returns the Region and Store of each replica that a repair was
     /// adding and that did not catch up.
     pub fn tick(&mut self, now: Moment) -> Vec<(RegionId, StoreId)> {
         let mut late = Vec::new();
@@ -382,7 +407,7 @@ impl Operators {
             let operator = &self.running[&region];
             let step = operator.steps.get(operator.done);
             if let Some(Step::AddLearner(peer) | Step::CatchUp(peer)) = step
-                && operator.origin == Origin::Placement
+                && matches!(operator.origin.priority(), Priority::Normal | Priority::High)
             {
                 late.push((region, peer.store));
             }
@@ -392,13 +417,10 @@ impl Operators {
         late
     }
 
-    fn add(&mut self, operator: Operator, now: Moment) -> OperatorView {
-        let view = operator.view(now);
+    fn add(&mut self, mut operator: Operator) {
         self.by_deadline.insert((operator.deadline, operator.id), operator.region);
-        self.slots_taken += usize::from(operator.takes_slot());
-        if let Some(store) = operator.target() {
-            self.arriving.add(store);
-        }
+        self.automatic += usize::from(operator.is_limited());
+        operator.update_influence(Some(operator.first_leader), &mut self.influence);
         if operator.changes_range() {
             self.range_changes.insert(operator.region);
         }
@@ -406,40 +428,17 @@ impl Operators {
             self.targets.insert(source, operator.region);
         }
         self.running.insert(operator.region, operator);
-        view
     }
 
-    /// Moves the operator of `region` to the history.
     fn end(&mut self, region: RegionId, state: OperatorState, reason: Option<String>) {
-        let Some(operator) = self.running.remove(&region) else { return };
+        let Some(mut operator) = self.running.remove(&region) else { return };
         self.by_deadline.remove(&(operator.deadline, operator.id));
-        self.slots_taken -= usize::from(operator.takes_slot());
-        if let Some(store) = operator.target() {
-            self.arriving.remove(store);
-        }
+        self.automatic -= usize::from(operator.is_limited());
+        operator.update_influence(None, &mut self.influence);
         self.range_changes.remove(&region);
         if let Some(source) = operator.source() {
             self.targets.remove(&source);
         }
-        if self.ended.len() == HISTORY {
-            self.ended.pop_front();
-        }
-        self.ended.push_back(Operator { state, reason, ..operator });
-    }
-
-    /// Returns the running or finished operator with this id.
-    #[must_use]
-    pub fn view(&self, id: u64, now: Moment) -> Option<OperatorView> {
-        let mut all = self.running.values().chain(&self.ended);
-        all.find(|operator| operator.id == id).map(|operator| operator.view(now))
-    }
-
-    /// Returns running and finished operators, newest first.
-    #[must_use]
-    pub fn views(&self, now: Moment) -> Vec<OperatorView> {
-        let all = self.running.values().chain(&self.ended);
-        let mut views: Vec<OperatorView> = all.map(|operator| operator.view(now)).collect();
-        views.sort_by_key(|view| std::cmp::Reverse(view.id));
-        views
+        self.ended.push(Operator { state, reason, ..operator });
     }
 }

@@ -1,17 +1,23 @@
-//! Asks for the reports that sleeping leaders do not send by themselves.
+//! Looks at the Regions that do not report by themselves.
 //!
-//! PD acts only in reply to reports, and an idle Region sends none. So each tick looks at a fixed
-//! number of routes, in turn, and asks for a report where PD would have something to say.
-use super::operators::as_report;
+//! An idle Region sends no reports. So each tick takes a fixed number of routes, in turn, passes the
+//! suspect ones to the checkers, and asks for a report where PD's knowledge is out of date.
 use super::serving::Serving;
+use super::view::View;
 use super::{Output, Turn};
-use std::collections::BTreeSet;
-use troupe_types::pd::{OperatorRequest, RegionRoute, StoreState};
-use troupe_types::{Moment, Peer, PeerRole, RegionId, SYSTEM_REGION, StoreId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
+use troupe_types::pd::{RegionRoute, StoreState};
+use troupe_types::{Moment, Peer, RegionId, StoreId};
 
-/// The number of routes that a tick looks at: normally, and while a Store is down or leaving.
+/// The number of routes that a tick looks at: normally, and after a change to rules or Stores.
 const ROUTES_PER_TICK: usize = 256;
 const URGENT_ROUTES_PER_TICK: usize = 4096;
+/// The number of further routes on Stores that are silent or leaving.
+const LOST_ROUTES_PER_TICK: usize = 1024;
+/// A hot Region is asked for its load this often. By itself, it reports only large changes.
+const LOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// The most reports that a tick asks for.
 const REQUESTS_PER_TICK: usize = 256;
 /// A Region that has reported within this many ticks is not asked.
@@ -22,6 +28,12 @@ const FRESH_TICKS: u32 = 5;
 pub(super) struct Patrol {
     /// The last Region looked at.
     cursor: RegionId,
+    /// The number of routes that are still to be looked at in a hurry.
+    urgent: usize,
+    /// The last Region looked at on each Store that is silent or leaving.
+    lost: BTreeMap<StoreId, RegionId>,
+    /// The last hot Region looked at, with its load.
+    hot: (i64, RegionId),
     /// The Stores that have agreed to send the reports of all their leaders.
     reporting: BTreeSet<StoreId>,
     /// When this leader first asked for them.
@@ -30,76 +42,106 @@ pub(super) struct Patrol {
     ticks: u64,
 }
 
+impl View<'_> {
+    pub(super) fn has_fresh_report(self, region: RegionId) -> bool {
+        let reported = self.routes.reported(region);
+        reported.is_some_and(|at| self.now.since(at) < self.options.tick * FRESH_TICKS)
+    }
+
+    fn wants_report(self, route: &RegionRoute) -> bool {
+        let (region, id) = (&route.region, route.region.id);
+        let Some(reported) = self.routes.reported(id) else { return true };
+        let has_changed = |peer: &Peer| match self.is_silent(peer.store) {
+            true => !route.down.contains(&peer.id),
+            false => self.troubles.may_be_down(id, peer.id) || route.pending.contains(&peer.id),
+        };
+        // A busy Region that has been silent for so long may have fallen asleep.
+        let may_have_calmed = self.options.auto_merge.is_some_and(|limits| {
+            limits.is_busy(route.load) && self.now.since(reported) > limits.after
+        });
+        let is_untimed = |learner: &Peer| self.troubles.idle_since(id, learner.id).is_none();
+        !self.has_fresh_report(id)
+            && (may_have_calmed
+                || region.is_joint()
+                || region.peers.iter().any(has_changed)
+                || self.spare_learners(region).iter().any(is_untimed))
+    }
+}
+
 impl Serving {
     pub(super) fn patrol(&mut self, turn: &mut Turn<'_>) {
         self.gather_routes(turn);
-        let size =
-            if self.is_losing_store(turn.now) { URGENT_ROUTES_PER_TICK } else { ROUTES_PER_TICK };
-        let page: Vec<_> = self.routes.after(self.patrol.cursor).take(size).collect();
-        let mut requests = 0;
-        let mut slots =
-            self.options.max_concurrent_operators.saturating_sub(self.operators.slots_taken());
-        for &id in &page {
-            self.patrol.cursor = id;
-            let Some(route) = self.routes.get(id) else { continue };
-            if self.wants_report(route, &mut slots, turn.now) {
+        self.refresh_loads(turn);
+        let mut requests = REQUESTS_PER_TICK;
+        let lost = self.lost_stores(turn.now);
+        self.patrol.lost.retain(|store, _| lost.contains(store));
+        for &store in &lost {
+            let cursor = self.patrol.lost.get(&store).copied().unwrap_or_default();
+            let size = LOST_ROUTES_PER_TICK.div_ceil(lost.len());
+            let regions =
+                self.routes.on(store).into_iter().flat_map(|it| it.replicas.range(cursor.next()..));
+            let page: Vec<RegionId> = regions.take(size).copied().collect();
+            let mut share = REQUESTS_PER_TICK.div_ceil(lost.len()).min(requests);
+            requests -= share;
+            let cursor = self.visit((&page, size), &mut share, turn).unwrap_or(cursor);
+            requests += share;
+            self.patrol.lost.insert(store, cursor);
+        }
+        let size = if self.patrol.urgent > 0 { URGENT_ROUTES_PER_TICK } else { ROUTES_PER_TICK };
+        let page: Vec<RegionId> = self.routes.after(self.patrol.cursor).take(size).collect();
+        self.patrol.urgent = self.patrol.urgent.saturating_sub(size);
+        self.patrol.cursor =
+            self.visit((&page, size), &mut requests, turn).unwrap_or(self.patrol.cursor);
+    }
+
+    /// Makes the patrol look at all Regions soon.
+    pub(super) fn hurry_patrol(&mut self) {
+        // The current pass may end with a short page.
+        self.patrol.urgent = self.routes.len() + URGENT_ROUTES_PER_TICK;
+    }
+
+    /// Visits a page that was meant to have `size` Regions, until `requests` for reports are used up.
+    /// Returns the new cursor, if it has moved.
+    fn visit(
+        &mut self,
+        (page, size): (&[RegionId], usize),
+        requests: &mut usize,
+        turn: &mut Turn<'_>,
+    ) -> Option<RegionId> {
+        let mut cursor = None;
+        for &id in page {
+            if self.routes.get(id).is_some_and(|route| self.view(turn.now).wants_report(route)) {
+                let Some(left) = requests.checked_sub(1) else { return cursor };
+                *requests = left;
                 self.request_report(id, turn);
-                requests += 1;
-                if requests == REQUESTS_PER_TICK {
-                    return;
-                }
-            } else if self.routes.is_surveyed(id) && !self.was_busy(route) {
-                self.consider_merge(&route.region.clone(), turn);
+            }
+            self.examine(id, turn.now);
+            cursor = Some(id);
+        }
+        if page.len() < size { Some(RegionId(0)) } else { cursor }
+    }
+
+    /// Returns the silent and leaving Stores that still have replicas.
+    fn lost_stores(&self, now: Moment) -> BTreeSet<StoreId> {
+        let view = self.view(now);
+        let stores = self
+            .state
+            .stores
+            .keys()
+            .copied()
+            .filter(|it| view.is_leaving(*it) || view.is_silent(*it));
+        stores.filter(|store| self.routes.tally(*store).replicas > 0).collect()
+    }
+
+    fn refresh_loads(&mut self, turn: &mut Turn<'_>) {
+        let next = self.routes.hot().range((Excluded(self.patrol.hot), Unbounded));
+        let page: Vec<_> = next.take(REQUESTS_PER_TICK).copied().collect();
+        self.patrol.hot = page.get(REQUESTS_PER_TICK - 1).copied().unwrap_or_default();
+        for (_, region) in page {
+            if self.routes.reported(region).is_some_and(|at| turn.now.since(at) >= LOAD_INTERVAL) {
+                self.request_report(region, turn);
             }
         }
-        if page.len() < size {
-            self.patrol.cursor = RegionId(0);
-        }
-    }
-
-    fn is_losing_store(&self, now: Moment) -> bool {
-        let mut stores = self.state.stores.values().filter(|it| it.state != StoreState::Removed);
-        stores.any(|store| store.state != StoreState::Up || self.is_silent(store.id, now))
-    }
-
-    pub(super) fn is_silent(&self, store: StoreId, now: Moment) -> bool {
-        !self.heard.is_alive(store, now, self.options.silent_after)
-    }
-
-    pub(super) fn has_fresh_report(&self, region: RegionId, now: Moment) -> bool {
-        let reported = self.routes.reported(region);
-        reported.is_some_and(|at| now.since(at) < self.options.tick * FRESH_TICKS)
-    }
-
-    /// A repair takes one of the free `slots`, so that no leader wakes only to wait for one.
-    fn wants_report(&self, route: &RegionRoute, slots: &mut usize, now: Moment) -> bool {
-        let id = route.region.id;
-        if self.has_fresh_report(id, now) {
-            return false;
-        }
-        let has_changed = |peer: &Peer| {
-            let is_troubled = self.placement.may_be_down(id, peer.id)
-                || route.pending.contains(&peer.id)
-                || peer.role != PeerRole::Voter;
-            if self.is_silent(peer.store, now) {
-                !route.down.contains(&peer.id)
-            } else {
-                is_troubled
-            }
-        };
-        if self.routes.reported(id).is_none()
-            || self.may_have_calmed(route, now)
-            || route.region.peers.iter().any(has_changed)
-        {
-            return true;
-        }
-        let Some((repair, _)) = as_report(route).and_then(|it| self.needed_repair(&it, now)) else {
-            return false;
-        };
-        let is_transfer = matches!(repair, OperatorRequest::TransferLeader { .. });
-        let may_start = is_transfer || *slots > 0 || id == SYSTEM_REGION;
-        *slots = slots.saturating_sub(usize::from(!is_transfer));
-        may_start
     }
 
     /// Routes are not stored, so a new leader asks every Store for all reports, at growing intervals

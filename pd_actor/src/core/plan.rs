@@ -1,4 +1,5 @@
 //! Plans the steps of an operator, and defines what each step does and when it is complete.
+use super::tally::{Figures, Tally};
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{Merge, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
@@ -21,6 +22,9 @@ pub enum Step {
     /// Turn a voter into a learner.
     Demote(Peer),
     Remove(Peer),
+    /// Wait until the joint configuration is over. A new leader proposes its end again, so this
+    /// leader makes way.
+    LeaveJoint(Peer),
     /// Split off this many children. Carried out by [`super::splits`].
     Split(usize),
     /// Move the replicas of a source to the target's Stores. Carried out by [`super::merges`], like
@@ -59,6 +63,7 @@ impl Step {
                 role(region, *peer) == Some(PeerRole::Learner) && !region.is_joint()
             }
             Self::Remove(peer) => role(region, *peer).is_none() && !region.is_joint(),
+            Self::LeaveJoint(_) => !region.is_joint(),
             Self::Split(_) | Self::Gather(_) | Self::Absorb(_) => false,
         }
     }
@@ -71,7 +76,7 @@ impl Step {
         report: &RegionReport,
         burden: &dyn Fn(StoreId) -> LeaderCost,
     ) -> Option<AdminCommand> {
-        if check_settled(&report.region).is_err() {
+        if check_settled(&report.region).is_err() && !matches!(self, Self::LeaveJoint(_)) {
             return None;
         }
         let change = |changes: Vec<PeerChange>| Some(AdminCommand::ChangePeers { changes });
@@ -84,7 +89,7 @@ impl Step {
             Self::AddLearner(peer) => change(vec![PeerChange::AddLearner(*peer)]),
             Self::CatchUp(_) | Self::Split(_) | Self::Gather(_) | Self::Absorb(_) => None,
             Self::Promote(peer) => change(vec![PeerChange::AddVoter(voter(*peer))]),
-            Self::LeaveLead(peer) => away(peer),
+            Self::LeaveLead(peer) | Self::LeaveJoint(peer) => away(peer),
             Self::Lead(peer) => Some(AdminCommand::TransferLeader { to: *peer }),
             Self::Swap(new, old) => away(old).or_else(|| {
                 let out = PeerChange::AddLearner(learner(*old));
@@ -116,6 +121,7 @@ impl Step {
             ),
             Self::Demote(p) => format!("make {} on Store {} a learner", p.id, p.store),
             Self::Remove(p) => format!("remove {} from Store {}", p.id, p.store),
+            Self::LeaveJoint(_) => "leave the joint configuration".to_owned(),
             Self::Split(children) => format!("split into {} Regions", children + 1),
             Self::Gather(source) => format!("move Region {source} to the same Stores"),
             Self::Absorb(source) => format!("absorb Region {source}"),
@@ -140,14 +146,16 @@ pub(super) fn healthy(report: &RegionReport) -> impl Iterator<Item = Peer> {
 /// The cost of placing a Region's leader on a Store. Fields are compared in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderCost {
-    /// The Store is being drained.
-    pub is_leaving: bool,
+    /// The Store should lead nothing.
+    pub is_shunned: bool,
     /// The disk is full or nearly full.
     pub is_full: bool,
     /// There is no space to create a snapshot of the Region.
     pub lacks_room: bool,
-    /// Number of Regions the Store leads.
-    pub leaders: usize,
+    /// The Region's rule wants its leader elsewhere.
+    pub is_second_choice: bool,
+    /// How many Regions the Store leads.
+    pub leaders: i64,
 }
 
 /// Returns the successor to `old`: the healthy voter whose Store has the lowest burden.
@@ -186,15 +194,33 @@ pub enum PlanError {
     },
 }
 
-/// Returns the steps for `request`. `new_peer` is the id to use if a replica is added.
+/// Returns the steps for `request`. `new_peer` is the id to use if a replica is added, and `voters`
+/// is the number that the Region's rule asks for.
 pub fn plan(
     request: &OperatorRequest,
     report: &RegionReport,
     new_peer: PeerId,
+    voters: usize,
 ) -> Result<Vec<Step>, PlanError> {
     let region = &report.region;
-    check_settled(region)?;
+    if *request != OperatorRequest::FinishJoint {
+        check_settled(region)?;
+    }
+    let demote = |old: Peer| {
+        // With fewer than three voters, a rule accepts that a failure stops the Region.
+        let all = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
+        if all <= voters || healthy_without(report, old) + 1 < all {
+            check_quorum(report, old)?;
+        }
+        Ok(vec![Step::LeaveLead(old), Step::Demote(old)])
+    };
     match request {
+        OperatorRequest::FinishJoint => Ok(vec![Step::LeaveJoint(report.leader)]),
+        OperatorRequest::AddLearner { store } => match region.peer_on(*store) {
+            Some(old) if old.role == PeerRole::Voter => demote(old),
+            Some(_) => Err(PlanError::HasReplica(*store)),
+            None => plan_add(region, *store, new_peer).map(|(steps, _)| steps),
+        },
         OperatorRequest::AddPeer { store } => {
             let (mut steps, new) = plan_add(region, *store, new_peer)?;
             steps.push(Step::Promote(new));
@@ -205,8 +231,7 @@ pub fn plan(
             if old.role == PeerRole::Learner {
                 return Ok(vec![Step::Remove(old)]);
             }
-            check_quorum(report, old)?;
-            Ok(vec![Step::LeaveLead(old), Step::Demote(old), Step::Remove(old)])
+            Ok([demote(old)?, vec![Step::Remove(old)]].concat())
         }
         OperatorRequest::MovePeer { from, to } => plan_move(report, *from, (*to, new_peer)),
         OperatorRequest::TransferLeader { store } => {
@@ -218,6 +243,42 @@ pub fn plan(
         OperatorRequest::Split { keys, .. } => Ok(vec![Step::Split(keys.len())]),
         OperatorRequest::Merge { source } => Ok(vec![Step::Gather(*source), Step::Absorb(*source)]),
     }
+}
+
+/// What an operator has yet to add to, or take from, each Store.
+pub type Influence = Vec<(StoreId, Tally)>;
+
+/// Returns the influence of `steps` after the first `done`, on a Region with `figures` that is led
+/// from `leader`. Only an operator that `is_limited` counts towards the Stores' limits.
+#[must_use]
+pub fn influence(
+    (steps, done): (&[Step], usize),
+    leader: StoreId,
+    figures: Figures,
+    is_limited: bool,
+) -> Influence {
+    let (none, one) = (Tally::default(), i64::from(is_limited));
+    let arrival = steps.iter().find_map(|step| match step {
+        Step::CatchUp(peer) => Some((peer.store, Tally { arriving: 1, ..none })),
+        _ => None,
+    });
+    let change = Tally { changes: if arrival.is_some() { 0 } else { one }, ..none };
+    let of_step = |step: &Step| match *step {
+        Step::AddLearner(new) => vec![(new.store, figures.replica())],
+        Step::CatchUp(new) => {
+            vec![
+                (new.store, Tally { receiving: one, ..none }),
+                (leader, Tally { sending: one, ..none }),
+            ]
+        }
+        Step::Lead(next) if next.store != leader => {
+            vec![(next.store, figures.leader() + change), (leader, -figures.leader() + change)]
+        }
+        Step::LeaveLead(old) if old.store == leader => vec![(leader, -figures.leader())],
+        Step::Remove(old) => vec![(old.store, -figures.replica() + change)],
+        _ => Vec::new(),
+    };
+    steps[done..].iter().flat_map(of_step).chain(arrival).collect()
 }
 
 /// Checks that no change is under way that would make the leader refuse another.

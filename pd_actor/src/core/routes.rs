@@ -1,10 +1,19 @@
 //! Maps keys to Regions and their leaders. Rebuilt from reports and never persisted.
-use super::store_counts::StoreCounts;
+mod index;
+
+pub use index::{HotSet, StoreRegions};
+
+use super::tally::{Figures, Tally};
+use index::{Index, fingerprint};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{RegionReport, RegionRoute};
 use troupe_types::range_change::RegionLoad;
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionId, StoreId, Term};
+
+/// A leader averages its load over a few seconds, starting from zero.
+const LOAD_SETTLES_AFTER: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Debug)]
 struct Entry {
@@ -13,6 +22,10 @@ struct Entry {
     /// `None` if PD only inferred the route, from the bootstrap plan or from a split.
     times: Option<Times>,
     is_surveyed: bool,
+    /// Unlike the route's own figures, these do not collapse when the leader changes.
+    figures: Figures,
+    /// Reports before this may understate the load, or show only a burst.
+    load_settles: Moment,
 }
 
 /// When PD's current leader saw things happen to a Region.
@@ -39,19 +52,38 @@ impl Entry {
             approximate_keys: 0,
             load: RegionLoad::default(),
         };
-        Self { route, term: Term(0), times: None, is_surveyed: false }
+        let (figures, load_settles) = (Figures::default(), Moment(0));
+        Self { route, term: Term(0), times: None, is_surveyed: false, figures, load_settles }
+    }
+
+    /// Keeps the figures of `before`, for the same range, while the leader's own are unreliable.
+    fn carry_on(&mut self, before: &Self, now: Moment) {
+        let is_new =
+            before.times.is_none() || before.term != self.term || before.figures.load() == 0;
+        self.load_settles = if is_new { self.load_settles } else { before.load_settles };
+        if !self.is_surveyed {
+            self.figures.bytes = self.figures.bytes.max(before.figures.bytes);
+        }
+        if now < self.load_settles && self.figures.load() < before.figures.load() {
+            self.figures = Figures { bytes: self.figures.bytes, ..before.figures };
+        }
+    }
+
+    /// Returns whether the index would be the same with `other` in this entry's place.
+    fn is_indexed_like(&self, other: &Self) -> bool {
+        (&self.route.region.peers, self.route.leader, self.figures, self.times.is_some())
+            == (&other.route.region.peers, other.route.leader, other.figures, other.times.is_some())
     }
 }
 
 /// The routing table. Invariant: no two Regions overlap, `by_start` lists each Region once, and the
-/// counts match the routes.
+/// index matches the routes.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     /// Boxed, because the nodes of a map are half empty when ids arrive in order.
     regions: BTreeMap<RegionId, Box<Entry>>,
     by_start: BTreeMap<Key, RegionId>,
-    replicas: StoreCounts,
-    leaders: StoreCounts,
+    index: Index,
 }
 
 impl Routes {
@@ -75,6 +107,13 @@ impl Routes {
         let count = parts.len() as u64;
         let parent = parts.first().and_then(|parent| self.get(parent.id));
         let (bytes, keys) = parent.map_or((0, 0), |it| (it.approximate_bytes, it.approximate_keys));
+        let whole = parts.first().map(|parent| self.figures(parent.id)).unwrap_or_default();
+        let share = |figure: i64| figure / count.max(1).cast_signed();
+        let figures = Figures {
+            bytes: share(whole.bytes),
+            reads: share(whole.reads),
+            writes: share(whole.writes),
+        };
         for part in parts {
             let is_known = |it: &Entry| it.route.region.epoch.version >= part.epoch.version;
             if self.in_order(&part.range).any(is_known) {
@@ -83,20 +122,39 @@ impl Routes {
             let mut entry = Entry::inferred(part.clone(), part.peer_on(store));
             entry.route.approximate_bytes = bytes / count;
             entry.route.approximate_keys = keys / count;
+            entry.figures = figures;
             self.insert(entry);
         }
     }
 
     /// Records a leader's report. Returns the id and start key of each Region that it shows to have
-    /// been absorbed, or `None` if the report is stale or comes from a deposed leader.
-    pub fn report(&mut self, report: &RegionReport, now: Moment) -> Option<Vec<(RegionId, Key)>> {
-        if self.is_stale(report) {
+    /// been absorbed, or `None` if the report is stale or comes from a deposed leader. The Region is
+    /// hot from a load of `hot`.
+    pub fn report(
+        &mut self,
+        report: &RegionReport,
+        hot: u64,
+        now: Moment,
+    ) -> Option<Vec<(RegionId, Key)>> {
+        let region = &report.region;
+        let known = self.entry(region.id);
+        if known
+            .is_some_and(|it| region.epoch.is_stale(it.route.region.epoch) || report.term < it.term)
+        {
             return None;
         }
-        let region = &report.region;
-        let absorbed = self.absorbed_by(region);
+        let in_place = known.filter(|it| it.route.region.range == region.range);
+        let overlapped =
+            if in_place.is_some() { Vec::new() } else { self.overlapping_ids(&region.range) };
+        if overlapped
+            .iter()
+            .any(|id| self.regions[id].route.region.epoch.version > region.epoch.version)
+        {
+            return None;
+        }
+        let absorbed = self.absorbed_by(region, &overlapped);
         let mut times = Times { reported: now, changed: now, calm_since: now, merge_tried: None };
-        if let Some(Entry { route, times: Some(before), .. }) = self.entry(region.id)
+        if let Some(Entry { route, times: Some(before), .. }) = known
             && region.range.covers(&route.region.range)
         {
             let is_same = route.region.epoch.version == region.epoch.version;
@@ -114,7 +172,15 @@ impl Routes {
             load: report.load,
         };
         let (term, is_surveyed) = (report.term, report.is_surveyed);
-        self.insert(Entry { route, term, times: Some(times), is_surveyed });
+        let (figures, load_settles) = (Figures::of(report, hot), now.after(LOAD_SETTLES_AFTER));
+        let mut entry =
+            Entry { route, term, times: Some(times), is_surveyed, figures, load_settles };
+        if let Some(before) = in_place {
+            entry.carry_on(before, now);
+            self.replace(entry);
+        } else {
+            self.insert_over(entry, overlapped);
+        }
         Some(absorbed)
     }
 
@@ -127,19 +193,11 @@ impl Routes {
         self.regions.get(&id).map(Box::as_ref)
     }
 
-    fn is_stale(&self, report: &RegionReport) -> bool {
-        let epoch = report.region.epoch;
-        let is_behind =
-            |known: &Entry| epoch.is_stale(known.route.region.epoch) || report.term < known.term;
-        let is_newer = |other: &Entry| other.route.region.epoch.version > epoch.version;
-        self.entry(report.region.id).is_some_and(is_behind)
-            || self.in_order(&report.region.range).any(is_newer)
-    }
-
-    /// Returns the older Regions whose start keys now belong to `region`.
-    fn absorbed_by(&self, region: &Region) -> Vec<(RegionId, Key)> {
+    /// Returns those of the `overlapped` Regions whose start keys now belong to `region`.
+    fn absorbed_by(&self, region: &Region, overlapped: &[RegionId]) -> Vec<(RegionId, Key)> {
         // An initial Region that never reported may have been merged long before this term.
-        let known = self.in_order(&region.range).filter(|it| it.route.leader.is_some());
+        let known =
+            overlapped.iter().map(|id| &self.regions[id]).filter(|it| it.route.leader.is_some());
         known
             .map(|entry| &entry.route.region)
             .filter(|other| other.id != region.id && other.epoch.version < region.epoch.version)
@@ -148,32 +206,47 @@ impl Routes {
             .collect()
     }
 
-    /// Inserts `entry` in place of whatever it overlaps. A Region that starts further left has
-    /// split, and keeps the keys before the entry.
+    /// Replaces the entry with the same id and range.
+    fn replace(&mut self, entry: Entry) {
+        let Some(known) = self.regions.get_mut(&entry.route.region.id) else { return };
+        if !known.is_indexed_like(&entry) {
+            self.index.update(known, false);
+            self.index.update(&entry, true);
+        }
+        **known = entry;
+    }
+
     fn insert(&mut self, entry: Entry) {
+        let overlapped = self.overlapping_ids(&entry.route.region.range);
+        self.insert_over(entry, overlapped);
+    }
+
+    /// Inserts `entry` in place of the Regions that it overlaps. A Region that starts further left has
+    /// split, and keeps the keys before the entry.
+    fn insert_over(&mut self, entry: Entry, overlapped: Vec<RegionId>) {
         let (id, range) = (entry.route.region.id, &entry.route.region.range);
         self.remove(id);
-        for other in self.overlapping_ids(range) {
+        for other in overlapped {
             match self.regions.get_mut(&other) {
                 Some(parent) if parent.route.region.range.start < range.start => {
+                    self.index.update(parent, false);
                     parent.route.region.range.end = range.start.clone();
                     parent.times = None;
+                    self.index.update(parent, true);
                 }
                 _ => self.remove(other),
             }
         }
         self.by_start.insert(range.start.clone(), id);
-        entry.route.region.peers.iter().for_each(|peer| self.replicas.add(peer.store));
-        entry.route.leader.iter().for_each(|leader| self.leaders.add(leader.store));
+        self.index.update(&entry, true);
         self.regions.insert(id, Box::new(entry));
         debug_assert_eq!(self.regions.len(), self.by_start.len(), "indexes are out of sync");
     }
 
     fn remove(&mut self, id: RegionId) {
-        let Some(Entry { route, .. }) = self.regions.remove(&id).map(|it| *it) else { return };
-        self.by_start.remove(&route.region.range.start);
-        route.region.peers.iter().for_each(|peer| self.replicas.remove(peer.store));
-        route.leader.iter().for_each(|leader| self.leaders.remove(leader.store));
+        let Some(entry) = self.regions.remove(&id) else { return };
+        self.by_start.remove(&entry.route.region.range.start);
+        self.index.update(&entry, false);
     }
 
     fn overlapping_ids(&self, range: &KeyRange) -> Vec<RegionId> {
@@ -245,10 +318,9 @@ impl Routes {
         self.get(*id).filter(|right| are_neighbours(region, &right.region))
     }
 
-    /// Returns up to `limit` Regions that overlap `range`, in key order.
-    #[must_use]
-    pub fn overlapping(&self, range: &KeyRange, limit: usize) -> Vec<RegionRoute> {
-        self.in_order(range).take(limit).map(|entry| entry.route.clone()).collect()
+    /// Returns the Regions that overlap `range`, in key order.
+    pub fn within<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a RegionRoute> {
+        self.in_order(range).map(|entry| &entry.route)
     }
 
     /// Returns the ids of the Regions after `id`, in order.
@@ -268,40 +340,46 @@ impl Routes {
         self.regions.is_empty()
     }
 
-    /// Returns the number of replicas on `store`.
+    /// Returns the Regions on `store`, if it has ever had any.
     #[must_use]
-    pub fn replicas_on(&self, store: StoreId) -> usize {
-        self.replicas.get(store)
+    pub fn on(&self, store: StoreId) -> Option<&StoreRegions> {
+        self.index.stores.get(&store)
     }
 
-    /// Returns the number of Regions led by `store`.
+    /// Returns the sums over the Regions on `store`.
     #[must_use]
-    pub fn leaders_on(&self, store: StoreId) -> usize {
-        self.leaders.get(store)
+    pub fn tally(&self, store: StoreId) -> Tally {
+        self.on(store).map(|regions| regions.tally).unwrap_or_default()
+    }
+
+    /// Returns all hot Regions.
+    #[must_use]
+    pub fn hot(&self) -> &HotSet {
+        &self.index.hot
+    }
+
+    /// Returns the size and load that `region` counts with.
+    #[must_use]
+    pub fn figures(&self, region: RegionId) -> Figures {
+        self.entry(region).map(|entry| entry.figures).unwrap_or_default()
+    }
+
+    /// Returns whether the Region's current leader has reported its load over a few seconds.
+    #[must_use]
+    pub fn is_load_known(&self, region: RegionId) -> bool {
+        self.entry(region)
+            .is_some_and(|it| it.times.is_some_and(|times| times.reported >= it.load_settles))
     }
 
     /// Returns whether this term's reports cover the system Region and the whole raw and
     /// transactional spaces. Before bootstrap, only the system Region is required.
     #[must_use]
     pub fn are_complete(&self, is_bootstrapped: bool) -> bool {
-        if self.reported(SYSTEM_REGION).is_none() {
-            return false;
-        }
-        let spaces = [KeyRange::raw_space(), KeyRange::txn_space()];
-        (!is_bootstrapped && self.regions.len() == 1)
-            || spaces.iter().all(|space| self.is_reported(space))
-    }
-
-    fn is_reported(&self, space: &KeyRange) -> bool {
-        let mut covered = space.start.clone();
-        for entry in self.in_order(space) {
-            let range = &entry.route.region.range;
-            if entry.times.is_none() || range.start > covered {
-                return false;
-            }
-            covered = range.end.clone();
-        }
-        covered.is_empty() || covered >= space.end
+        let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
+        let everything = spaces.iter().fold(0, |sum, space| sum ^ fingerprint(space));
+        let is_covered =
+            self.index.coverage == everything || (!is_bootstrapped && self.regions.len() == 1);
+        is_covered && self.index.inferred == 0 && self.reported(SYSTEM_REGION).is_some()
     }
 }
 

@@ -14,6 +14,13 @@
 //! s/pin/<key>         a pinned boundary; no value
 //! s/together/<prefix> KeepTogether
 //! s/event/<number>    RangeEvent
+//! s/rule/<name>       PlacementRule
+//! s/tuning/<id>       a Store's id and StoreTuning
+//! s/switch/<name>     a Scheduler and its Switch
+//! s/scatter/<key>     the end of a range that is being scattered, by its start
+//! s/operator/<id>     OperatorRecord
+//! s/settings          Settings
+//! s/change/<number>   SettingChange
 //! ```
 use super::merges::MergeOrder;
 use super::splits::SplitOrder;
@@ -21,6 +28,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::codec::{self, CodecError};
+use troupe_types::pd::rules::{PlacementRule, RuleName};
+use troupe_types::pd::schedule::{OperatorRecord, Scheduler, StoreTuning, Switch};
+use troupe_types::pd::settings::{SettingChange, Settings};
 use troupe_types::pd::{KeepTogether, NodeInfo, RangeEvent, StoreInfo};
 use troupe_types::txn::gc::GcState;
 use troupe_types::{ClusterId, Key, KeyRange, NodeId, Region, RegionId, StoreId};
@@ -35,6 +45,8 @@ pub const IDS: &[u8] = b"s/ids";
 pub const TSO: &[u8] = b"s/tso";
 /// Key of the safe points and barriers.
 pub const GC: &[u8] = b"s/gc";
+/// Key of the cluster's settings.
+pub const SETTINGS: &[u8] = b"s/settings";
 const NODE: &[u8] = b"s/node/";
 const STORE: &[u8] = b"s/store/";
 const INITIAL: &[u8] = b"s/initial/";
@@ -43,6 +55,12 @@ const MERGE: &[u8] = b"s/merge/";
 const PIN: &[u8] = b"s/pin/";
 const TOGETHER: &[u8] = b"s/together/";
 const EVENT: &[u8] = b"s/event/";
+const RULE: &[u8] = b"s/rule/";
+const TUNING: &[u8] = b"s/tuning/";
+const SWITCH: &[u8] = b"s/switch/";
+const SCATTER: &[u8] = b"s/scatter/";
+const OPERATOR: &[u8] = b"s/operator/";
+const CHANGE: &[u8] = b"s/change/";
 
 /// Identifies the PD leader. Every write is conditional on it, so a deposed leader's writes fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +70,7 @@ pub struct Claim {
     pub number: u64,
 }
 
-/// Settings fixed when the cluster is created.
+/// Settings that are fixed when the cluster is created, and the default numbers of replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRow {
     pub cluster: ClusterId,
@@ -122,6 +140,42 @@ pub fn event_key(number: u64) -> Key {
     id_key(EVENT, number)
 }
 
+/// Returns the key of a placement rule's row.
+#[must_use]
+pub fn placement_key(name: &RuleName) -> Key {
+    [RULE, name.to_string().as_bytes()].concat().into()
+}
+
+/// Returns the key of the row with a Store's weights.
+#[must_use]
+pub fn tuning_key(id: StoreId) -> Key {
+    id_key(TUNING, id.get())
+}
+
+/// Returns the key of the row that switches a scheduler.
+#[must_use]
+pub fn switch_key(scheduler: Scheduler) -> Key {
+    [SWITCH, scheduler.name().as_bytes()].concat().into()
+}
+
+/// Returns the key of the row that orders the range from `start` to be scattered.
+#[must_use]
+pub fn scatter_key(start: &[u8]) -> Key {
+    [SCATTER, start].concat().into()
+}
+
+/// Returns the key of an operator's record.
+#[must_use]
+pub fn operator_key(id: u64) -> Key {
+    id_key(OPERATOR, id)
+}
+
+/// Returns the key of a row in the history of settings.
+#[must_use]
+pub fn change_key(number: u64) -> Key {
+    id_key(CHANGE, number)
+}
+
 fn id_key(prefix: &[u8], id: u64) -> Key {
     [prefix, &id.to_be_bytes()].concat().into()
 }
@@ -173,6 +227,16 @@ pub struct State {
     pub rules: BTreeMap<Key, KeepTogether>,
     /// By number.
     pub history: BTreeMap<u64, RangeEvent>,
+    pub placement: BTreeMap<RuleName, PlacementRule>,
+    pub tunings: BTreeMap<StoreId, StoreTuning>,
+    pub switches: BTreeMap<Scheduler, Switch>,
+    /// The ends of the ranges that are being scattered, by start.
+    pub scatters: BTreeMap<Key, Key>,
+    /// By id. The leader moves these to its history as it starts.
+    pub operators: BTreeMap<u64, OperatorRecord>,
+    pub settings: Settings,
+    /// By number.
+    pub setting_changes: BTreeMap<u64, SettingChange>,
 }
 
 impl State {
@@ -218,6 +282,31 @@ impl State {
         } else if key.starts_with(EVENT) {
             let event: RangeEvent = codec::decode(value)?;
             self.history.insert(event.number, event);
+        } else {
+            self.load_schedule_row(key, value)?;
+        }
+        Ok(())
+    }
+
+    fn load_schedule_row(&mut self, key: &Key, value: &Bytes) -> Result<(), CodecError> {
+        if key == SETTINGS {
+            self.settings = codec::decode(value)?;
+        } else if key.starts_with(CHANGE) {
+            let change: SettingChange = codec::decode(value)?;
+            self.setting_changes.insert(change.number, change);
+        } else if key.starts_with(RULE) {
+            let rule: PlacementRule = codec::decode(value)?;
+            self.placement.insert(rule.name.clone(), rule);
+        } else if key.starts_with(TUNING) {
+            self.tunings.extend([codec::decode::<(StoreId, StoreTuning)>(value)?]);
+        } else if key.starts_with(SCATTER) {
+            self.scatters.insert(key.slice(SCATTER.len()..), codec::decode(value)?);
+        } else if key.starts_with(SWITCH) {
+            // A newer build may know more schedulers. That must not keep this one from leading.
+            self.switches.extend(codec::decode::<(Scheduler, Switch)>(value));
+        } else if key.starts_with(OPERATOR) {
+            let record = codec::decode::<OperatorRecord>(value);
+            self.operators.extend(record.map(|record| (record.operator.id, record)));
         }
         Ok(())
     }

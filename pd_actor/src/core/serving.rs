@@ -1,12 +1,16 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
-use super::heartbeats::StoreReports;
+use super::heartbeats::Orphans;
 use super::ids::{Ids, MAX_IDS};
-use super::operators::Operators;
+use super::operators::{History, Operators};
 use super::patrol::Patrol;
-use super::placement::Placement;
 use super::routes::Routes;
 use super::rows::{ClusterRow, State};
+use super::rules::Rules;
+use super::rules::layout::Layout;
+use super::schedule::Controller;
+use super::stores::StoreReports;
+use super::troubles::Troubles;
 use super::tso::Tso;
 use super::writer::Writer;
 use super::{EffectId, Output, PdOptions, RequestId, Turn};
@@ -17,7 +21,7 @@ use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
 use troupe_types::txn::gc::GcRound;
-use troupe_types::{Code, Moment, NodeId, RegionId, StoreId};
+use troupe_types::{Code, Moment, NodeId, StoreId};
 
 /// Maximum number of Regions or pins per reply.
 pub(super) const MAX_PAGE: usize = 1000;
@@ -32,12 +36,19 @@ pub struct Serving {
     pub(super) ids: Ids,
     pub(super) tso: Tso,
     pub(super) heard: StoreReports,
+    /// Stores that have been sent their initial Regions.
+    pub(super) told_to_create: BTreeSet<StoreId>,
+    pub(super) orphans: Orphans,
     pub(super) routes: Routes,
+    pub(super) rules: Rules,
+    pub(super) layout: Layout,
+    pub(super) troubles: Troubles,
     pub(super) operators: Operators,
-    pub(super) placement: Placement,
+    pub(super) history: History,
+    pub(super) controller: Controller,
     pub(super) patrol: Patrol,
-    /// Targets of automatic merges that could not start yet.
-    pub(super) waiting_to_merge: BTreeSet<RegionId>,
+    /// When this leader took over.
+    pub(super) began: Moment,
     /// The latest round reported by this node's garbage collector.
     gc_round: Option<GcRound>,
     /// Version of the directory as last written.
@@ -72,15 +83,21 @@ impl Serving {
         let tso = Tso::new(oracle.clone(), state.tso_ms, &options);
         Self {
             node: node.id,
+            layout: Layout::new(&state.stores, &options.schedule.location_labels),
             options,
             ids: Ids::new(state.ids),
             tso,
             heard: StoreReports::default(),
             routes: Routes::seeded(state.initial.values()),
             operators: Operators::default(),
-            placement: Placement::default(),
+            told_to_create: BTreeSet::new(),
+            orphans: Orphans::new(),
+            rules: Rules::new(state.cluster.as_ref(), state.placement.values()),
+            troubles: Troubles::default(),
+            history: History::default(),
+            controller: Controller::default(),
             patrol: Patrol::default(),
-            waiting_to_merge: BTreeSet::new(),
+            began: Moment(0),
             gc_round: None,
             directory_version: 0,
             state,
@@ -91,7 +108,9 @@ impl Serving {
 
     /// Starts serving. No timestamps are issued before `opens_at`.
     pub fn start(&mut self, opens_at: Moment, plan: Option<&BootstrapPlan>, turn: &mut Turn<'_>) {
+        self.began = turn.now;
         self.tso.open_at(opens_at);
+        self.load_history(turn);
         if self.state.cluster.is_none() {
             match plan {
                 Some(plan) => self.write_initial_rows(plan),
@@ -99,6 +118,13 @@ impl Serving {
             }
         }
         self.update_directory(turn);
+    }
+
+    /// Applies changed settings.
+    pub fn configure(&mut self, options: PdOptions) {
+        self.options = options;
+        self.locate_stores();
+        self.hurry_patrol();
     }
 
     pub(super) fn update_directory(&mut self, turn: &mut Turn<'_>) {
@@ -135,20 +161,26 @@ impl Serving {
         self.tso.confirm(asked.after(self.options.lease), now);
     }
 
-    /// Runs periodic work: the timestamp bound, operator timeouts and bootstrap.
+    /// Runs periodic work: the timestamp bound, operator timeouts, the patrol and bootstrap.
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
+        self.save_history();
         self.tso.tick(&mut self.writer, turn);
         for (region, store) in self.operators.tick(turn.now) {
             self.note_late_replica(region, store, turn.now);
         }
         self.patrol(turn);
         self.request_reports(turn);
-        self.resume_merges(turn);
+        self.on_schedule_tick(turn.now);
         self.bootstrap_regions(turn);
     }
 
-    /// Runs after each input. Serves queued timestamp requests and sends staged rows in one write.
+    /// Runs after each input. Starts a round if one is due, serves queued timestamp requests and sends
+    /// staged rows in one write.
     pub fn finish(&mut self, turn: &mut Turn<'_>) {
+        self.settle_operators(turn);
+        if self.tso.is_confirmed(turn.now) {
+            self.start_round(turn);
+        }
         self.tso.serve(&mut self.writer, turn);
         let before = turn.out.len();
         self.writer.pump(turn);
@@ -181,15 +213,19 @@ impl Serving {
             PdRequest::RegionById { region } => {
                 Ok(PdReply::Routes(self.routes.get(region).cloned().into_iter().collect()))
             }
-            PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
-                .map(|limit| PdReply::Routes(self.routes.overlapping(&range, limit))),
+            PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE).map(|limit| {
+                PdReply::Routes(self.routes.within(&range).take(limit).cloned().collect())
+            }),
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
                 self.on_add_operator(region, request, turn)
             }
-            PdRequest::Operators => Ok(PdReply::Operators(self.operators.views(turn.now))),
+            PdRequest::Operators => self.operator_views(None, turn).map(PdReply::Operators),
             PdRequest::Operator { id } => {
-                Ok(PdReply::Operators(self.operators.view(id, turn.now).into_iter().collect()))
+                self.operator_views(Some(id), turn).map(PdReply::Operators)
+            }
+            PdRequest::Schedule(request) => {
+                self.on_schedule_request(*request, turn).map(PdReply::Schedule)
             }
             PdRequest::DrainStore { store } => self.on_drain_store(store),
             PdRequest::UndrainStore { store } => self.on_undrain_store(store),
@@ -212,7 +248,7 @@ impl Serving {
                 self.unpin(&key);
                 Ok(PdReply::Done)
             }
-            PdRequest::KeepTogetherRules => Ok(self.rules()),
+            PdRequest::KeepTogetherRules => Ok(self.keep_together_rules()),
             PdRequest::SetKeepTogether(rule) => self.on_set_rule(rule),
             PdRequest::RemoveKeepTogether { prefix } => Ok(self.on_remove_rule(&prefix)),
         };

@@ -5,13 +5,15 @@
 use super::Turn;
 use super::boundaries::is_data_key;
 use super::history::abridged;
-use super::operators::Origin;
+use super::operators::{Intent, REQUESTED};
 use super::plan::check_settled;
 use super::rows::{put, split_key};
+use super::schedule::{Draft, Finding, first_finding};
 use super::serving::{Serving, refuse};
 use serde::{Deserialize, Serialize};
 use troupe_actors::replica::ranges::change;
 use troupe_types::ids::SYSTEM_REGION;
+use troupe_types::pd::schedule::{Origin, Scheduler};
 use troupe_types::pd::{OperatorRequest, OperatorView, PdError, RangeEventKind, RegionReport};
 use troupe_types::range_change::{Child, MAX_SPLIT_KEYS, RangeChange, SplitCause};
 use troupe_types::request::AdminCommand;
@@ -97,17 +99,26 @@ impl Serving {
         turn: &mut Turn<'_>,
     ) -> Result<OperatorView, PdError> {
         let region = &report.region;
-        let origin = if cause == SplitCause::Requested { Origin::Manual } else { Origin::Ranges };
+        let (origin, purpose) = match cause {
+            SplitCause::Requested => (Origin::Manual, REQUESTED),
+            SplitCause::Size { .. } | SplitCause::Keys { .. } => (Origin::Store, "it is too large"),
+            SplitCause::Load(_) => (Origin::Store, "it is too busy"),
+            SplitCause::Rule => (
+                Origin::Scheduler(Scheduler::RuleBoundaries),
+                "another placement rule takes over inside it",
+            ),
+        };
         check_keys(region, &keys)?;
         self.operators.check_way(&[region.id], origin)?;
         check_settled(region)?;
         self.check_range_changes(origin)?;
-        if origin == Origin::Manual {
-            self.check_pins(&keys)?;
-        } else {
-            keys = self.automatic_keys(region, &keys)?;
-            // A Store that keeps asking for a split must not starve a repair.
-            self.repair(report, turn);
+        match origin {
+            Origin::Manual => self.check_pins(&keys)?,
+            Origin::Scheduler(_) => self.check_automatic_splits()?,
+            Origin::Store => {
+                keys = self.automatic_keys(region, &keys)?;
+                self.check_no_repair_is_due(report, turn)?;
+            }
         }
         self.operators.make_way(&[region.id], origin)?;
         let order = self.order_split(region, keys, cause);
@@ -115,16 +126,49 @@ impl Serving {
         self.writer.stage(put(split_key(region.id), &order));
         self.state.splits.insert(region.range.start.clone(), order);
         self.request_report(region.id, turn);
-        let deadline = turn.now.after(self.options.range_timeout());
-        self.make_operator_until(deadline, report, request, origin, turn.now)
+        let intent = Intent { request, origin, purpose: purpose.to_owned() };
+        self.make_operator(report, intent, self.options.range_timeout(), turn)
     }
 
-    /// Applies the limits and rules for automatic splits to `keys`.
-    fn automatic_keys(&self, region: &Region, keys: &[Key]) -> Result<Vec<Key>, PdError> {
+    /// A Store that keeps asking for a split must not starve a repair.
+    fn check_no_repair_is_due(
+        &mut self,
+        report: &RegionReport,
+        turn: &Turn<'_>,
+    ) -> Result<(), PdError> {
+        let (view, id) = (self.view(turn.now), report.region.id);
+        if !self.routes.get(id).is_some_and(|route| view.is_suspect(route)) {
+            return Ok(());
+        }
+        let mut checkers = vec![Scheduler::MissingReplicas, Scheduler::MisplacedReplicas];
+        checkers.retain(|checker| self.is_on(*checker, turn.unix));
+        let Some(Finding::Change(request, purpose)) =
+            first_finding(&Draft::new(view, Scheduler::MissingReplicas), report, &checkers)
+        else {
+            return Ok(());
+        };
+        // A repair that has to wait for its turn must not let the Region grow without bound.
+        if self
+            .check_limits(report, &request, Scheduler::MissingReplicas.priority(), turn.now)
+            .is_err()
+        {
+            return Ok(());
+        }
+        self.examine(id, turn.now);
+        refuse(Code::OperatorRunning, format!("Region {id} is repaired first: {purpose}"))
+    }
+
+    fn check_automatic_splits(&self) -> Result<(), PdError> {
         let running = self.operators.automatic_range_changes();
         if running.filter(|operator| operator.source().is_none()).count() >= MAX_AUTOMATIC {
             return refuse(Code::ServerBusy, "too many splits are under way; try again");
         }
+        Ok(())
+    }
+
+    /// Applies the limits and rules for automatic splits to `keys`.
+    fn automatic_keys(&self, region: &Region, keys: &[Key]) -> Result<Vec<Key>, PdError> {
+        self.check_automatic_splits()?;
         let mut keys = self.keep_together(keys, &region.range.start);
         let mut bytes = 0;
         keys.retain(|key| {

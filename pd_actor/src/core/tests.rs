@@ -13,12 +13,17 @@ mod placement;
 mod random;
 mod random_ranges;
 mod routes;
+mod schedule;
+mod settings;
 mod splits;
 mod timestamps;
 mod world;
 
 use super::rows::RowChange;
-use super::{BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, WriteOutcome};
+use super::{
+    BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, Planner, Task,
+    WriteOutcome,
+};
 use crate::oracle::TsoOracle;
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -26,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{
     NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
 };
@@ -70,6 +76,7 @@ type HeldWrite = (EffectId, Vec<RowChange>, Vec<RowChange>);
 
 struct Bench {
     core: Core,
+    planners: BTreeMap<Scheduler, Planner>,
     oracle: Arc<TsoOracle>,
     rows: Rows,
     store: StoreId,
@@ -118,9 +125,11 @@ impl Bench {
 
     fn with_options(id: u64, rows: &Rows, plan: Option<BootstrapPlan>, options: PdOptions) -> Self {
         let oracle = Arc::new(TsoOracle::default());
+        let options = PdOptions { round_gap: Duration::ZERO, ..options };
         let core = Core::new(node(id), options, plan, oracle.clone());
         Self {
             core,
+            planners: Scheduler::ALL.map(|it| (it, Planner::new(it))).into(),
             oracle,
             rows: rows.clone(),
             store: StoreId(id),
@@ -169,6 +178,16 @@ impl Bench {
                         self.woken.insert(target.region);
                     }
                     Output::RequestAllReports(store) => self.polled.push(store),
+                    Output::Plan(tasks) => {
+                        let plan = |Task { scheduler, regions }| {
+                            let planner = self.planners.get_mut(&scheduler).unwrap();
+                            (
+                                scheduler,
+                                self.core.view(self.now).map(|view| planner.plan(view, &regions)),
+                            )
+                        };
+                        inputs.push_back(Input::Planned(tasks.into_iter().map(plan).collect()));
+                    }
                     Output::UpdateDirectory(_) | Output::Note(_) => {}
                 }
             }
@@ -219,6 +238,13 @@ impl Bench {
     fn ask(&mut self, request: PdRequest) -> PdResult {
         let id = self.send(request);
         self.replies.remove(&id).expect("an immediate reply")
+    }
+
+    fn schedule(&mut self, request: ScheduleRequest) -> ScheduleReply {
+        match self.ask(request.into()) {
+            Ok(PdReply::Schedule(reply)) => reply,
+            other => panic!("unexpected {other:?}"),
+        }
     }
 
     fn code(&mut self, request: PdRequest) -> &'static str {

@@ -65,6 +65,12 @@ impl Writer {
         self.open.rows.push(row);
     }
 
+    /// Returns whether rows are waiting for the next write.
+    #[must_use]
+    pub fn has_staged_rows(&self) -> bool {
+        !self.open.rows.is_empty()
+    }
+
     /// Adds a node or Store row to the next write.
     pub fn stage_member(&mut self, row: RowChange) {
         self.open.has_members = true;

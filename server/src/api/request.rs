@@ -122,8 +122,14 @@ impl ApiRequest {
     /// Returns whether the request can change anything.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        const READS: [&str; 5] =
-            ["/v1/raw/get", "/v1/raw/scan", "/v1/raw/checksum", "/v1/kv/get", "/v1/kv/scan"];
+        const READS: [&str; 6] = [
+            "/v1/placement/check",
+            "/v1/raw/get",
+            "/v1/raw/scan",
+            "/v1/raw/checksum",
+            "/v1/kv/get",
+            "/v1/kv/scan",
+        ];
         let reads = self.method == Method::GET || self.method == Method::HEAD;
         !reads && !READS.contains(&self.path.as_str())
     }

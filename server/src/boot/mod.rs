@@ -11,6 +11,7 @@
 //! | `identity.rs` | creating and joining a cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
+//! | `settings.rs` | the cluster's settings |
 //! | `options.rs` | each component's options |
 mod disks;
 mod health;
@@ -18,8 +19,10 @@ mod identity;
 mod late;
 mod options;
 mod server;
+mod settings;
 
 pub use server::{Listeners, Server};
+pub use settings::BootConfig;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -122,16 +125,17 @@ pub enum BootError {
     },
 }
 
-/// Runs a node until it receives a stop signal. `config` must be valid and logging set up.
+/// Runs a node until it receives a stop signal. Logging must be set up.
 #[must_use]
-pub fn run(config: Config) -> ExitCode {
+pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
     let result = actix_rt::System::new().block_on(async move {
+        let config = boot.config.clone();
         let env = environment(&config);
         let listeners = listen(&config)?;
         let http = config.node.reachable_http().to_owned();
         let marks = config.node.data.first().cloned();
-        let server = Server::start(env.clone(), Arc::new(config), listeners).await?;
+        let server = Server::start(env.clone(), boot, listeners).await?;
         tracing::info!(url = %format!("http://{http}"), "listening");
         let forget = clear_marks_when_healthy(marks, env);
         actix_rt::spawn(forget);

@@ -127,14 +127,18 @@ fn store(config: &Config) -> StoreOptions {
             rest: Duration::from_secs(1),
             again_after: config.gc.compact_interval,
         },
-        split: SplitOptions {
-            bytes: config.regions.split_size.bytes(),
-            keys: config.regions.split_keys,
-            requests: config.regions.split_requests,
-            traffic: config.regions.split_traffic.bytes(),
-            load_for: config.regions.split_load_for,
-            tick: Duration::from_millis(500),
-        },
+        split: split(config),
+    }
+}
+
+pub(super) fn split(config: &Config) -> SplitOptions {
+    SplitOptions {
+        bytes: config.regions.split_size.bytes(),
+        keys: config.regions.split_keys,
+        requests: config.regions.split_requests,
+        traffic: config.regions.split_traffic.bytes(),
+        load_for: config.regions.split_load_for,
+        tick: Duration::from_millis(500),
     }
 }
 
@@ -173,12 +177,14 @@ pub(super) fn server(config: &Config) -> ServerOptions {
     }
 }
 
-fn pd(config: &Config) -> PdOptions {
+pub(super) fn pd(config: &Config) -> PdOptions {
     PdOptions {
         tso_window: config.pd.tso_window,
         silent_after: config.pd.store_silent_after,
         operator_timeout: config.pd.operator_timeout,
         auto_merge: MergeLimits::from_config(&config.regions),
+        replica_bytes: config.regions.split_size.bytes() / 4,
+        schedule: config.schedule.clone(),
         ..PdOptions::for_tick(config.raft.tick)
     }
 }

@@ -2,7 +2,7 @@
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
-use super::{BootError, health, options};
+use super::{BootConfig, BootError, health, options, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_actors::node::SharedDirectory;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_actors::transport::{
     GrpcTransport, Identity, LinkParts, NetCounters, NetRuntime, ServerHandle, ServerParts, serve,
 };
@@ -33,6 +34,7 @@ pub struct Server {
     progress: Arc<health::Progress>,
     http: HttpServer,
     grpc: ServerHandle,
+    settings: ChildHandle,
 }
 
 impl Server {
@@ -40,9 +42,10 @@ impl Server {
     /// when it is ready.
     pub async fn start(
         env: Env,
-        config: Arc<Config>,
+        boot: BootConfig,
         listeners: Listeners,
     ) -> Result<Self, BootError> {
+        let BootConfig { config, layers } = boot.clone();
         let disks = disks::open(&config, &env)?;
         let network = Network::start(&env, &config)?;
         let membership = match identity::from_disks(&disks)? {
@@ -68,18 +71,20 @@ impl Server {
             env,
             service: node.service.clone(),
             config,
+            layers,
             node: parts.info,
             cluster: membership.cluster,
             ready: health::checks(stores.clone(), progress.clone()),
             extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
-        Ok(Self { node, progress, http, grpc })
+        Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc })
     }
 
     /// Stops accepting requests, transfers leadership away, then stops the node's actors.
     pub async fn stop(self, timeout: Duration) {
         self.progress.stopping.store(true, Ordering::Relaxed);
+        self.settings.stop();
         let env = self.node.env.clone();
         self.node.stop(timeout, self.http.stop(true), self.grpc.stop(&env, GRPC_GRACE)).await;
     }

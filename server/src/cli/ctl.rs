@@ -1,7 +1,7 @@
 //! Arguments of `troupe ctl`.
 use super::kv::{RangeArgs, SpaceName};
+use super::placement::{ConfigCommand, RuleCommand, SchedulerCommand};
 use clap::{Args, Subcommand};
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// Inspect and manage a cluster.
@@ -19,7 +19,7 @@ pub enum CtlCommand {
     Cluster,
     /// List all Stores
     Stores,
-    /// Show, drain or remove a Store
+    /// Show, drain, weight or remove a Store
     #[command(subcommand)]
     Store(StoreCommand),
     /// List Regions in key order
@@ -33,6 +33,29 @@ pub enum CtlCommand {
     /// Keep automatic splits from separating related keys
     #[command(subcommand)]
     KeepTogether(KeepTogetherCommand),
+    /// List the Regions that get the most requests
+    Hot {
+        /// Maximum number of Regions
+        #[arg(long)]
+        limit: Option<u64>,
+    },
+    /// List schedulers and checkers, and why they did or did not act
+    Schedulers,
+    /// Show, switch or pause a scheduler
+    #[command(subcommand)]
+    Scheduler(SchedulerCommand),
+    /// Manage the rules that say where replicas and leaders belong
+    #[command(subcommand)]
+    Rule(RuleCommand),
+    /// Spread the Regions of a range evenly over all Stores
+    Scatter {
+        /// The keys to scatter.
+        #[command(flatten)]
+        range: RangeArgs,
+        /// How to interpret the keys.
+        #[command(flatten)]
+        keys: SpaceArgs,
+    },
     /// List the actors on the node at --url
     Actors {
         /// Only actors of this kind, e.g. region_peer
@@ -66,14 +89,8 @@ pub enum CtlCommand {
         #[arg(long, requires = "id")]
         all: bool,
     },
-    /// List running and recent operators (changes to Regions), or show one
-    Operators {
-        /// Operator id
-        id: Option<u64>,
-        /// Only operators for this Region
-        #[arg(long, conflicts_with = "id")]
-        region: Option<u64>,
-    },
+    /// List running and recent operators (changes to Regions), or show or cancel one
+    Operators(OperatorsArgs),
     /// List locks, or resolve locks left by finished transactions
     Locks(LocksArgs),
     /// List transactions that are waiting for locks, and recent deadlocks
@@ -84,9 +101,32 @@ pub enum CtlCommand {
         #[command(subcommand)]
         command: Option<GcCommand>,
     },
-    /// Check or explain configuration files
+    /// Show or change the cluster's settings, or check configuration files
     #[command(subcommand)]
     Config(ConfigCommand),
+}
+
+/// Which operators to list, or which one to show.
+#[derive(Debug, Args)]
+pub struct OperatorsArgs {
+    /// Operator id
+    #[arg(conflicts_with_all = ["region", "state", "since", "limit"])]
+    pub id: Option<u64>,
+    /// Cancel the operator; its completed steps stay in effect
+    #[arg(long, requires = "id")]
+    pub cancel: bool,
+    /// Only operators for this Region
+    #[arg(long)]
+    pub region: Option<u64>,
+    /// Only operators in this state: running, succeeded, timed_out, cancelled or unknown
+    #[arg(long)]
+    pub state: Option<String>,
+    /// Only operators that started after this one
+    #[arg(long, value_name = "ID")]
+    pub since: Option<u64>,
+    /// Maximum number of operators
+    #[arg(long)]
+    pub limit: Option<u64>,
 }
 
 /// List or resolve transaction locks.
@@ -180,7 +220,7 @@ pub enum BarrierCommand {
     },
 }
 
-/// Show, drain or remove a Store.
+/// Show, drain, weight or remove a Store.
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Show a Store
@@ -197,6 +237,21 @@ pub enum StoreCommand {
     Undrain {
         /// Store id
         id: u64,
+    },
+    /// Change a Store's share of the data or the leaders, or its snapshot limit
+    #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+    Set {
+        /// Store id
+        id: u64,
+        /// Share of the data, from 0.01 to 100; new Stores have 1
+        #[arg(long, group = "changes", value_name = "WEIGHT")]
+        region_weight: Option<f64>,
+        /// Share of the leaders, from 0 to 100; 0 moves all leaders away
+        #[arg(long, group = "changes", value_name = "WEIGHT")]
+        leader_weight: Option<f64>,
+        /// Snapshots to receive, and to send, at a time; 0 uses schedule.snapshots-per-store
+        #[arg(long, group = "changes", value_name = "COUNT")]
+        snapshot_limit: Option<u32>,
     },
     /// Remove a drained, empty Store from the cluster
     Remove {
@@ -236,6 +291,17 @@ pub struct RegionTarget {
     /// How long to wait for the change to finish; without it, return once it has started
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
+}
+
+/// A Region whose replicas or leader are to change.
+#[derive(Debug, Args)]
+pub struct PeerTarget {
+    /// The Region, and how long to wait.
+    #[command(flatten)]
+    pub region: RegionTarget,
+    /// Only check the change and show its steps
+    #[arg(long, conflicts_with = "wait")]
+    pub dry_run: bool,
 }
 
 /// Show, split or merge a Region, or change its replicas.
@@ -279,16 +345,19 @@ pub enum RegionCommand {
     AddPeer {
         /// The Region to change.
         #[command(flatten)]
-        target: RegionTarget,
+        target: PeerTarget,
         /// Store to add the replica to
         #[arg(long)]
         store: u64,
+        /// Add a learner, which does not vote
+        #[arg(long)]
+        learner: bool,
     },
     /// Remove the replica on a Store
     RemovePeer {
         /// The Region to change.
         #[command(flatten)]
-        target: RegionTarget,
+        target: PeerTarget,
         /// Store to remove the replica from
         #[arg(long)]
         store: u64,
@@ -297,7 +366,7 @@ pub enum RegionCommand {
     MovePeer {
         /// The Region to change.
         #[command(flatten)]
-        target: RegionTarget,
+        target: PeerTarget,
         /// Source Store
         #[arg(long)]
         from: u64,
@@ -309,7 +378,7 @@ pub enum RegionCommand {
     TransferLeader {
         /// The Region to change.
         #[command(flatten)]
-        target: RegionTarget,
+        target: PeerTarget,
         /// Store of the new leader
         #[arg(long)]
         store: u64,
@@ -392,23 +461,5 @@ pub enum KeepTogetherCommand {
         /// How to interpret the prefix.
         #[command(flatten)]
         keys: SpaceArgs,
-    },
-}
-
-/// Check or explain configuration files without contacting a server.
-#[derive(Debug, Subcommand)]
-pub enum ConfigCommand {
-    /// Validate a file, including overrides from environment variables
-    Check {
-        /// Configuration file
-        file: PathBuf,
-    },
-    /// Print the effective value of each key, and where it comes from
-    Explain {
-        /// Only keys with this prefix, e.g. raft or raft.tick
-        key: Option<String>,
-        /// Configuration file
-        #[arg(long, env = "TROUPE_CONFIG")]
-        config: Option<PathBuf>,
     },
 }

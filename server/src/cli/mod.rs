@@ -5,13 +5,14 @@ mod ctl;
 mod kv;
 mod lease;
 mod node;
+mod placement;
 mod scenario;
 mod txn;
 
 pub use client::{ClientArgs, OutputFormat};
 pub use ctl::{
-    BarrierCommand, BoundaryCommand, ConfigCommand, CtlArgs, CtlCommand, GcCommand,
-    KeepTogetherCommand, KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, RegionCommand,
+    BarrierCommand, BoundaryCommand, CtlArgs, CtlCommand, GcCommand, KeepTogetherCommand,
+    KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, OperatorsArgs, PeerTarget, RegionCommand,
     RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
 pub use kv::{
@@ -20,6 +21,7 @@ pub use kv::{
 };
 pub use lease::{LeaseArgs, LeaseCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
+pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use scenario::{ScenarioArgs, ScenarioCommand, ScenarioRunArgs};
 pub use txn::{TxnArgs, TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
 

@@ -1,5 +1,5 @@
-//! `troupe ctl config`: checks and explains configuration files.
-use crate::cli::{ConfigCommand, OutputFormat};
+//! `troupe ctl config check` and `explain`, which work on configuration files.
+use crate::cli::OutputFormat;
 use crate::error::CliError;
 use crate::output::{Cell, column, print_list};
 use crate::start::file_and_environment;
@@ -7,17 +7,10 @@ use serde_json::json;
 use std::path::Path;
 use troupe_config::{Layers, Loaded};
 
-pub(super) fn run(format: OutputFormat, command: &ConfigCommand) -> Result<(), CliError> {
-    match command {
-        ConfigCommand::Check { file } => {
-            load(Some(file))?.config.validate()?;
-            eprintln!("troupe: {} is valid", file.display());
-            Ok(())
-        }
-        ConfigCommand::Explain { key, config } => {
-            explain(format, &load(config.as_deref())?, key.as_deref().unwrap_or_default())
-        }
-    }
+pub(super) fn check(file: &Path) -> Result<(), CliError> {
+    load(Some(file))?.config.validate()?;
+    eprintln!("troupe: {} is valid", file.display());
+    Ok(())
 }
 
 fn load(file: Option<&Path>) -> Result<Loaded, CliError> {
@@ -26,10 +19,14 @@ fn load(file: Option<&Path>) -> Result<Loaded, CliError> {
     Ok(layers.load()?)
 }
 
-fn explain(format: OutputFormat, loaded: &Loaded, prefix: &str) -> Result<(), CliError> {
-    let keys = loaded.explain().into_iter().filter(|key| key.key.starts_with(prefix));
+pub(super) fn explain(
+    format: OutputFormat,
+    file: Option<&Path>,
+    prefix: &str,
+) -> Result<(), CliError> {
+    let keys = load(file)?.explain().into_iter().filter(|key| key.key.starts_with(prefix));
     let items: Vec<_> = keys
-        .map(|key| json!({ "key": key.key, "value": key.value, "from": key.origin.to_string() }))
+        .map(|key| json!({ "key": key.key, "value": key.value.map(|it| it.to_string()).unwrap_or_default(), "from": key.origin.to_string() }))
         .collect();
     if items.is_empty() {
         return Err(CliError::NotFound(format!("no key begins with `{prefix}`")));

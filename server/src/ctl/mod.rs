@@ -1,7 +1,8 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
-//! except `config`, which does not contact a server.
+//! except `config check` and `config explain`, which do not contact a server.
 mod check;
 mod config;
+mod placement;
 mod request;
 mod tables;
 
@@ -9,7 +10,8 @@ pub use request::request;
 
 use crate::api::{ApiRequest, Client, curl_line};
 use crate::cli::{
-    ClientArgs, CtlArgs, CtlCommand, GcCommand, OutputFormat, RegionCommand, StoreCommand,
+    ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, OutputFormat, PeerTarget,
+    RegionCommand, StoreCommand,
 };
 use crate::error::CliError;
 use crate::kv::{fetch, require_confirmation};
@@ -20,8 +22,15 @@ use std::cmp::Ordering;
 
 /// Runs a `troupe ctl` command.
 pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
-    if let CtlCommand::Config(command) = &args.command {
-        return config::run(client.output, command);
+    if let CtlCommand::Config(ConfigCommand::Check { file }) = &args.command {
+        return config::check(file);
+    }
+    if let CtlCommand::Config(ConfigCommand::Explain { key, config }) = &args.command {
+        return config::explain(
+            client.output,
+            config.as_deref(),
+            key.as_deref().unwrap_or_default(),
+        );
     }
     let Some(request) = request(&args.command) else {
         return Err(CliError::Usage("this command does not contact a server".to_owned()));
@@ -63,7 +72,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         CtlCommand::Store(StoreCommand::Remove { .. }) => {
             Some("permanently remove this Store from the cluster?".into())
         }
-        CtlCommand::Region(RegionCommand::RemovePeer { .. }) => Some("delete this replica?".into()),
+        CtlCommand::Region(RegionCommand::RemovePeer { target: PeerTarget { dry_run: false, .. }, .. }) => Some("delete this replica?".into()),
         CtlCommand::Region(RegionCommand::Release { force: true, .. }) => Some(
             "release this replica even if its data is wrong? It may serve that data and copy it to \
              new replicas."
@@ -77,7 +86,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             .into(),
         ),
         CtlCommand::Store(
-            StoreCommand::Show { .. } | StoreCommand::Drain { .. } | StoreCommand::Undrain { .. },
+            StoreCommand::Show { .. } | StoreCommand::Drain { .. } | StoreCommand::Undrain { .. } | StoreCommand::Set { .. },
         )
         | CtlCommand::Region(
             RegionCommand::Show { .. }
@@ -85,6 +94,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
             | RegionCommand::Merge { .. }
             | RegionCommand::History { .. }
             | RegionCommand::AddPeer { .. }
+            | RegionCommand::RemovePeer { .. }
             | RegionCommand::MovePeer { .. }
             | RegionCommand::TransferLeader { .. }
             | RegionCommand::Release { force: false, .. }
@@ -99,7 +109,12 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Actor { .. }
         | CtlCommand::Restarts
         | CtlCommand::Traces { .. }
-        | CtlCommand::Operators { .. }
+        | CtlCommand::Operators(_)
+        | CtlCommand::Hot { .. }
+        | CtlCommand::Schedulers
+        | CtlCommand::Scheduler(_)
+        | CtlCommand::Rule(_)
+        | CtlCommand::Scatter { .. }
         | CtlCommand::Locks(_)
         | CtlCommand::Deadlocks
         | CtlCommand::Gc { command: None | Some(GcCommand::Status | GcCommand::Barrier(_)) }
@@ -116,6 +131,11 @@ fn print(format: OutputFormat, command: &CtlCommand, answer: &Value) -> Result<(
         return Ok(());
     }
     match (command, format) {
+        (CtlCommand::Rule(_), OutputFormat::Table) if answer.get("examined").is_some() => {
+            write_stdout(tables::misfits(answer).as_bytes())?;
+            print_cursor(answer);
+            Ok(())
+        }
         (CtlCommand::Deadlocks, OutputFormat::Table) => {
             write_stdout(tables::deadlocks(answer)?.as_bytes())
         }

@@ -1,9 +1,10 @@
 //! Maps each `troupe ctl` command to its API request.
+use super::placement;
 use crate::api::{ApiRequest, Body, path_segment};
 use crate::cli::{
     BarrierCommand, BoundaryCommand, CtlCommand, GcCommand, KeepTogetherCommand, KeyRangeArgs,
-    LockListArgs, LocksArgs, LocksCommand, RangeArgs, RegionCommand, RegionTarget, SpaceArgs,
-    SpaceName, StoreCommand,
+    LockListArgs, LocksArgs, LocksCommand, OperatorsArgs, PeerTarget, RangeArgs, RegionCommand,
+    RegionTarget, SpaceArgs, SpaceName, StoreCommand,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -39,11 +40,19 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
                 .with_optional("format", mermaid.then_some("mermaid"))
                 .with_optional("all", all.then_some("true"))
         }
-        CtlCommand::Operators { id: Some(id), .. } => {
-            ApiRequest::get(format!("/v1/operators/{id}"))
+        CtlCommand::Operators(args) => operators(args),
+        CtlCommand::Hot { limit } => {
+            ApiRequest::get("/v1/regions/hot").with_optional("limit", *limit)
         }
-        CtlCommand::Operators { id: None, region } => {
-            ApiRequest::get("/v1/operators").with_optional("region", *region)
+        CtlCommand::Schedulers => ApiRequest::get("/v1/schedulers"),
+        CtlCommand::Scheduler(command) => placement::scheduler(command),
+        CtlCommand::Rule(command) => placement::rule(command),
+        CtlCommand::Scatter { range, keys } => {
+            let space = ("space", Some(json!(keys.space.as_str())));
+            ApiRequest::post(
+                "/v1/placement/scatter",
+                given(range_json(range, keys.hex).into_iter().chain([space])),
+            )
         }
         CtlCommand::Locks(LocksArgs { command: None, list })
         | CtlCommand::Locks(LocksArgs { command: Some(LocksCommand::List(list)), .. }) => {
@@ -54,8 +63,20 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
         }
         CtlCommand::Deadlocks => ApiRequest::get("/v1/deadlocks"),
         CtlCommand::Gc { command } => gc(command.as_ref().unwrap_or(&GcCommand::Status)),
-        CtlCommand::Config(_) => return None,
+        CtlCommand::Config(command) => placement::config(command)?,
     })
+}
+
+fn operators(args: &OperatorsArgs) -> ApiRequest {
+    match args.id {
+        Some(id) if args.cancel => ApiRequest::new(Method::DELETE, format!("/v1/operators/{id}")),
+        Some(id) => ApiRequest::get(format!("/v1/operators/{id}")),
+        None => ApiRequest::get("/v1/operators")
+            .with_optional("region", args.region)
+            .with_optional("state", args.state.as_deref())
+            .with_optional("since", args.since)
+            .with_optional("limit", args.limit),
+    }
 }
 
 fn locks(list: &LockListArgs) -> ApiRequest {
@@ -74,16 +95,22 @@ fn key_json(text: &str, hex: bool) -> Value {
     if hex { json!({ "hex": text }) } else { json!(text) }
 }
 
+/// A field of a request body, unless it is `None`.
+type Field = (&'static str, Option<Value>);
+
+pub(super) fn range_json(RangeArgs { prefix, start, end }: &RangeArgs, hex: bool) -> [Field; 3] {
+    let bounds = [("prefix", prefix), ("start", start), ("end", end)];
+    bounds.map(|(name, key)| (name, key.as_ref().map(|text| key_json(text, hex))))
+}
+
+pub(super) fn given(fields: impl IntoIterator<Item = Field>) -> Value {
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
 fn resolve(range: &KeyRangeArgs) -> ApiRequest {
-    let bytes = |text: &String| key_json(text, range.hex);
-    let fields = [
-        ("prefix", range.keys.prefix.as_ref().map(bytes)),
-        ("start", range.keys.start.as_ref().map(bytes)),
-        ("end", range.keys.end.as_ref().map(bytes)),
-        ("began_by", range.began_by.as_ref().map(|text| json!(text))),
-    ];
-    let given = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    ApiRequest::post("/v1/locks/resolve", Value::Object(given.collect()))
+    let began_by = ("began_by", range.began_by.as_deref().map(Value::from));
+    let fields = range_json(&range.keys, range.hex).into_iter().chain([began_by]);
+    ApiRequest::post("/v1/locks/resolve", given(fields))
 }
 
 fn gc(command: &GcCommand) -> ApiRequest {
@@ -108,13 +135,20 @@ fn gc(command: &GcCommand) -> ApiRequest {
 
 fn store(command: &StoreCommand) -> ApiRequest {
     let path = |id: &u64| format!("/v1/stores/{id}");
-    let patch = |id: &u64, state: &str| {
-        ApiRequest::new(Method::PATCH, path(id)).with_body(Body::Json(json!({ "state": state })))
-    };
+    let patch =
+        |id: &u64, body| ApiRequest::new(Method::PATCH, path(id)).with_body(Body::Json(body));
     match command {
         StoreCommand::Show { id } => ApiRequest::get(path(id)),
-        StoreCommand::Drain { id } => patch(id, "leaving"),
-        StoreCommand::Undrain { id } => patch(id, "up"),
+        StoreCommand::Drain { id } => patch(id, json!({ "state": "leaving" })),
+        StoreCommand::Undrain { id } => patch(id, json!({ "state": "up" })),
+        StoreCommand::Set { id, region_weight, leader_weight, snapshot_limit } => {
+            let fields = [
+                ("region_weight", region_weight.map(Value::from)),
+                ("leader_weight", leader_weight.map(Value::from)),
+                ("snapshot_limit", snapshot_limit.map(Value::from)),
+            ];
+            patch(id, given(fields))
+        }
         StoreCommand::Remove { id } => ApiRequest::new(Method::DELETE, path(id)),
     }
 }
@@ -135,17 +169,18 @@ fn region(command: &RegionCommand) -> ApiRequest {
         RegionCommand::History { id, limit } => ApiRequest::get("/v1/regions/history")
             .with_optional("region", *id)
             .with_optional("limit", *limit),
-        RegionCommand::AddPeer { target, store } => {
-            change(target, "add-peer", json!({ "store": store }))
+        RegionCommand::AddPeer { target, store, learner } => {
+            let learner = ("learner", learner.then_some(json!(true)));
+            place(target, "add-peer", given([("store", Some(json!(store))), learner]))
         }
         RegionCommand::RemovePeer { target, store } => {
-            change(target, "remove-peer", json!({ "store": store }))
+            place(target, "remove-peer", json!({ "store": store }))
         }
         RegionCommand::MovePeer { target, from, to } => {
-            change(target, "move-peer", json!({ "from": from, "to": to }))
+            place(target, "move-peer", json!({ "from": from, "to": to }))
         }
         RegionCommand::TransferLeader { target, store } => {
-            change(target, "transfer-leader", json!({ "store": store }))
+            place(target, "transfer-leader", json!({ "store": store }))
         }
         RegionCommand::Release { id, store, force } => {
             let path = format!("/v1/regions/{id}/quarantine/release");
@@ -160,6 +195,10 @@ fn region(command: &RegionCommand) -> ApiRequest {
 fn change(target: &RegionTarget, what: &str, body: Value) -> ApiRequest {
     ApiRequest::post(format!("/v1/regions/{}/{what}", target.id), body)
         .with_optional("wait", target.wait.map(to_text))
+}
+
+fn place(target: &PeerTarget, what: &str, body: Value) -> ApiRequest {
+    change(&target.region, what, body).with_optional("dry_run", target.dry_run.then_some("true"))
 }
 
 fn boundary(command: &BoundaryCommand) -> ApiRequest {

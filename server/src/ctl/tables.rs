@@ -1,14 +1,16 @@
 //! The table columns for each list.
-use crate::cli::{BoundaryCommand, CtlCommand, LocksArgs, LocksCommand, RegionCommand};
+use crate::cli::{
+    BoundaryCommand, ConfigCommand, CtlCommand, LocksArgs, LocksCommand, OperatorsArgs,
+    RegionCommand, RuleCommand,
+};
 use crate::error::CliError;
-use crate::output::{Cell, Column, cell, column, table};
-use serde_json::Value;
+use crate::output::{Cell, Column, cell, column, size, table};
+use serde_json::{Value, json};
 
 const STORES: &[Column] = &[
     column("ID", "/id", Cell::Plain),
     column("NODE", "/node", Cell::Plain),
     column("STATE", "/state", Cell::Plain),
-    column("ALIVE", "/alive", Cell::Plain),
     column("SILENT MS", "/silent_ms", Cell::Plain),
     column("REGIONS", "/regions", Cell::Plain),
     column("LEADERS", "/leaders", Cell::Plain),
@@ -17,6 +19,9 @@ const STORES: &[Column] = &[
     column("FREE", "/available_bytes", Cell::Bytes),
     column("WRITES", "/writes", Cell::Plain),
     column("READS", "/reads", Cell::Plain),
+    column("SCORE", "/schedule/region_score", Cell::Plain),
+    column("TROUBLES", "/schedule/troubles", Cell::Plain),
+    column("LABELS", "/labels", Cell::Pairs),
 ];
 
 const REGIONS: &[Column] = &[
@@ -90,8 +95,54 @@ const OPERATORS: &[Column] = &[
     column("REGION", "/region", Cell::Plain),
     column("STATE", "/state", Cell::Plain),
     column("AGE MS", "/age_ms", Cell::Plain),
-    column("REQUEST", "/request", Cell::Plain),
+    column("REQUEST", "/request", Cell::Pairs),
+    column("ORIGIN", "/origin", Cell::Plain),
+    column("PURPOSE", "/purpose", Cell::Plain),
     column("REASON", "/reason", Cell::Plain),
+];
+
+const SCHEDULERS: &[Column] = &[
+    column("NAME", "/name", Cell::Plain),
+    column("STATE", "/state", Cell::Plain),
+    column("RUNNING", "/running", Cell::Plain),
+    column("SUCCEEDED", "/succeeded", Cell::Plain),
+    column("FAILED", "/failed", Cell::Plain),
+    column("COPIED", "/copied_bytes", Cell::Bytes),
+    column("VERDICT", "/verdict", Cell::Plain),
+];
+
+const PLACEMENT_RULES: &[Column] = &[
+    column("NAME", "/name", Cell::Plain),
+    column("SPACE", "/range/space", Cell::Plain),
+    column("START", "/range/start", Cell::Plain),
+    column("END", "/range/end", Cell::Plain),
+    column("PRIORITY", "/priority", Cell::Plain),
+    column("REPLICAS", "/replicas", Cell::Replicas),
+    column("ISOLATION", "/isolation", Cell::Plain),
+    column("LEADERS", "/leaders", Cell::Plain),
+];
+
+const MISFITS: &[Column] = &[
+    column("REGION", "/region", Cell::Plain),
+    column("RULE", "/rule", Cell::Plain),
+    column("CHANGE", "/request", Cell::Pairs),
+    column("WHY", "/purpose", Cell::Plain),
+];
+
+const SETTINGS: &[Column] = &[
+    column("KEY", "/key", Cell::Plain),
+    column("VALUE", "/value", Cell::Plain),
+    column("FROM", "/source", Cell::Plain),
+    column("SCOPE", "/scope", Cell::Plain),
+    column("NEEDS RESTART", "/needs_restart", Cell::Plain),
+    column("CLUSTER VALUE IGNORED", "/ignored", Cell::Plain),
+];
+
+const SETTING_CHANGES: &[Column] = &[
+    column("AT", "/at", Cell::Plain),
+    column("KEY", "/key", Cell::Plain),
+    column("FROM", "/from", Cell::Plain),
+    column("TO", "/to", Cell::Plain),
 ];
 
 const LOCKS: &[Column] = &[
@@ -149,18 +200,43 @@ fn with_cycle(record: &Value) -> Value {
     shown
 }
 
+/// Renders a check of placement rules, with a line for each change and each obstacle.
+pub(super) fn misfits(answer: &Value) -> String {
+    let items = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
+    let mut rows = Vec::new();
+    for item in items {
+        let obstacle = item["obstacle"]
+            .as_str()
+            .map(|why| json!({ "request": "none possible", "purpose": why }));
+        for mut row in item["changes"].as_array().into_iter().flatten().cloned().chain(obstacle) {
+            (row["region"], row["rule"]) = (item["region"].clone(), item["rule"].clone());
+            rows.push(row);
+        }
+    }
+    let examined = &answer["examined"];
+    if rows.is_empty() {
+        return format!("all {examined} Regions examined meet their rule\n");
+    }
+    let bytes = size(items.iter().filter_map(|item| item["copied_bytes"].as_u64()).sum());
+    format!("{}{examined} Regions examined; about {bytes} to copy\n", table(MISFITS, &rows))
+}
+
 /// Returns the columns for `command`, or `None` if its response is not a list.
 pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
     match command {
         CtlCommand::Stores => Some(STORES),
-        CtlCommand::Regions(_) => Some(REGIONS),
+        CtlCommand::Regions(_) | CtlCommand::Hot { .. } => Some(REGIONS),
         CtlCommand::Region(RegionCommand::History { .. }) => Some(RANGE_HISTORY),
         CtlCommand::Boundary(BoundaryCommand::List { .. }) => Some(BOUNDARIES),
         CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
         CtlCommand::Traces { id: None, .. } => Some(TRACES),
-        CtlCommand::Operators { id: None, .. } => Some(OPERATORS),
+        CtlCommand::Operators(OperatorsArgs { id: None, .. }) => Some(OPERATORS),
+        CtlCommand::Schedulers => Some(SCHEDULERS),
+        CtlCommand::Rule(RuleCommand::List) => Some(PLACEMENT_RULES),
+        CtlCommand::Config(ConfigCommand::History { .. }) => Some(SETTING_CHANGES),
+        CtlCommand::Config(_) => Some(SETTINGS),
         CtlCommand::Locks(LocksArgs { command: None | Some(LocksCommand::List(_)), .. }) => {
             Some(LOCKS)
         }
@@ -170,10 +246,12 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         | CtlCommand::Boundary(BoundaryCommand::Unpin { .. })
         | CtlCommand::Actor { .. }
         | CtlCommand::Traces { id: Some(_), .. }
-        | CtlCommand::Operators { id: Some(_), .. }
+        | CtlCommand::Operators(_)
+        | CtlCommand::Scheduler(_)
+        | CtlCommand::Rule(_)
+        | CtlCommand::Scatter { .. }
         | CtlCommand::Locks(LocksArgs { command: Some(LocksCommand::Resolve { .. }), .. })
         | CtlCommand::Deadlocks
-        | CtlCommand::Gc { .. }
-        | CtlCommand::Config(_) => None,
+        | CtlCommand::Gc { .. } => None,
     }
 }

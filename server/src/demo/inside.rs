@@ -1,10 +1,10 @@
 //! Runs nodes as threads of this process, with one arbiter each and real sockets between them.
 use super::plan::NodePlan;
 use super::{DemoError, banner};
-use crate::boot::{self, Listeners, STOP_TIMEOUT, Server, shutdown_signal};
-use std::sync::Arc;
+use crate::boot::{self, BootConfig, Listeners, STOP_TIMEOUT, Server, shutdown_signal};
 use std::thread::JoinHandle;
 use tokio::sync::{oneshot, watch};
+use troupe_config::Layers;
 use troupe_storage::failure;
 
 struct Running {
@@ -59,12 +59,16 @@ pub(super) fn run(plans: Vec<NodePlan>) -> Result<(), DemoError> {
 
 fn start(plan: NodePlan, mut stopped: watch::Receiver<bool>) -> Result<Running, DemoError> {
     let number = plan.number;
+    let mut layers = Layers::new();
+    layers.profile("demo", &plan.config);
+    let config = BootConfig::load(layers)
+        .map_err(|error| DemoError::Node { node: number, why: error.to_string() })?;
     let (started_tx, started) = oneshot::channel();
     let thread = std::thread::Builder::new().name(format!("node-{number}")).spawn(move || {
         actix_rt::System::new().block_on(async move {
-            let env = boot::environment(&plan.config);
+            let env = boot::environment(&config.config);
             let listeners = Listeners { http: plan.http, grpc: plan.grpc };
-            let server = match Server::start(env, Arc::new(plan.config), listeners).await {
+            let server = match Server::start(env, config, listeners).await {
                 Ok(server) => server,
                 Err(error) => {
                     let _ = started_tx.send(Err(error.to_string()));

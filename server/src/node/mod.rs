@@ -199,7 +199,7 @@ fn start_pd(parts: &NodeParts, stores: &LocalStores) -> PdHandle {
         regions: Arc::new(stores.clone()),
         transport: parts.transport.clone(),
         directory: parts.directory.clone(),
-        options: parts.options.pd,
+        options: parts.options.pd.clone(),
         bootstrap: bootstrap_plan(parts),
     };
     troupe_pd_actor::start(pd, ROOT)

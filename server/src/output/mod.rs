@@ -3,8 +3,8 @@ mod progress;
 mod table;
 
 pub use progress::Progress;
-pub(crate) use table::cell;
 pub use table::{Cell, Column, column, table};
+pub(crate) use table::{cell, size};
 
 use crate::cli::OutputFormat;
 use crate::error::CliError;

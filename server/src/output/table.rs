@@ -12,6 +12,10 @@ pub enum Cell {
     Bytes,
     /// A Region's replicas as `peer@store`, with `?` marking learners.
     Peers,
+    /// An object as `name=value` pairs, after its `kind`.
+    Pairs,
+    /// The replicas of a placement rule, as in `2 voters (zone=a), 1 learner`.
+    Replicas,
 }
 
 /// A column of a table.
@@ -101,6 +105,21 @@ fn text(value: &Value, cell: Cell) -> String {
         },
         (Cell::Peers, Value::Array(peers)) => peers.iter().map(peer).collect::<Vec<_>>().join(" "),
         (Cell::Peers, Value::Object(_)) => peer(value),
+        (Cell::Pairs, Value::Object(object)) if !object.is_empty() => {
+            let others = object.iter().filter(|(name, _)| *name != "kind");
+            let pairs =
+                others.map(|(name, value)| format!("{}={}", visible(name), self::cell(value)));
+            object
+                .get("kind")
+                .map(self::cell)
+                .into_iter()
+                .chain(pairs)
+                .collect::<Vec<_>>()
+                .join(" ")
+        }
+        (Cell::Replicas, Value::Array(sets)) => {
+            sets.iter().map(replicas).collect::<Vec<_>>().join(", ")
+        }
         (_, Value::Null) => "-".to_owned(),
         (_, Value::String(text)) => visible(text),
         (_, Value::Array(items)) if items.is_empty() => "-".to_owned(),
@@ -135,8 +154,16 @@ fn peer(peer: &Value) -> String {
     format!("{}@{}{}", number("id"), number("store"), if learner { "?" } else { "" })
 }
 
+fn replicas(set: &Value) -> String {
+    let plural = if set["count"] == 1 { "" } else { "s" };
+    let is_free = set["constraints"].as_array().is_none_or(Vec::is_empty);
+    let constraints =
+        if is_free { String::new() } else { format!(" ({})", cell(&set["constraints"])) };
+    format!("{} {}{plural}{constraints}", set["count"], cell(&set["role"]))
+}
+
 /// Formats a size with at most one decimal, which is enough to compare sizes at a glance.
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     let (unit, name) = match bytes {
         0..1024 => return ByteSize(bytes).to_string(),
         1024..0x10_0000 => (1_u64 << 10, "KiB"),

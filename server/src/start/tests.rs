@@ -1,5 +1,4 @@
 //! Tests for building a configuration from the `troupe start` command line.
-use super::load;
 use crate::cli::{Cli, Command, StartArgs};
 use crate::exit::Exit;
 use clap::Parser;
@@ -11,6 +10,13 @@ fn args(line: &str) -> StartArgs {
         panic!("not `start`");
     };
     args
+}
+
+fn load(
+    args: &StartArgs,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<troupe_config::Loaded, crate::CliError> {
+    Ok(super::layers(args, environment)?.load()?)
 }
 
 fn variables(name: &str, value: &str) -> Vec<(String, String)> {

@@ -26,6 +26,7 @@
 //! | [`hand_over`] | forced leader changes |
 //! | [`rage`] | injecting, recording and healing faults |
 //! | [`admin`], [`reshape`] | splits and merges: on request; at random, with faults aimed at them |
+//! | `schedule` | random rules and weights; checking that the schedulers come to rest |
 //! | [`rows`], [`settled`] | observing replica rows; the state in which a run must end |
 //! | [`planted`] | injecting panics into a node's actors |
 //! | [`run`] | one seed from start to verdict |
@@ -54,6 +55,7 @@ pub mod rage;
 pub mod reshape;
 pub mod rows;
 pub mod run;
+mod schedule;
 pub mod settled;
 pub mod space;
 pub mod summary;

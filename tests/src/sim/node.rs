@@ -237,7 +237,7 @@ impl SimNode {
             transport: self.transport(&env),
             directory: self.directory.clone(),
             seeds: self.seeds(),
-            options: self.plan.node(self.is_outdated),
+            options: self.plan.node(self.id, self.is_outdated),
         };
         let node = Node::start(&parts).expect("the replicas and snapshots can be listed");
         let end = Endpoint {

@@ -33,6 +33,8 @@ pub const SUPPORT: Duration = Duration::from_secs(1);
 
 /// Downtime after which PD replaces a replica, in worlds that can lose replicas permanently.
 const REPLACE_DOWN_AFTER: Duration = Duration::from_secs(10);
+/// So short that it cannot hide schedulers that undo each other's work.
+const COOLDOWN: Duration = Duration::from_secs(3);
 /// How long a Store trusts the last safe point it received: a few heartbeat intervals.
 const TRUST: Duration = Duration::from_secs(4);
 
@@ -133,6 +135,8 @@ pub struct Plan {
     pub apply_threads: usize,
     /// The nodes that run a build without support between Stores.
     pub outdated: Vec<NodeId>,
+    /// Whether PD balances, and its rules and weights change at random.
+    pub balances: bool,
 }
 
 impl Plan {
@@ -175,6 +179,7 @@ impl Plan {
             max_waking: MAX_WAKING,
             apply_threads: 1,
             outdated: Vec::new(),
+            balances: false,
         }
     }
 
@@ -265,7 +270,7 @@ impl Plan {
         }
     }
 
-    pub(super) fn node(&self, is_outdated: bool) -> NodeOptions {
+    pub(super) fn node(&self, id: NodeId, is_outdated: bool) -> NodeOptions {
         NodeOptions {
             store: StoreOptions {
                 support: if is_outdated { Duration::ZERO } else { SUPPORT },
@@ -283,7 +288,11 @@ impl Plan {
             read_bytes: READ_BYTES,
             in_flight_bytes: self.memory_bytes,
             register_retry: millis(500),
-            labels: Vec::new(),
+            labels: self
+                .balances
+                .then(|| ("zone".to_owned(), format!("z{}", id.get() % 3)))
+                .into_iter()
+                .collect(),
             new_cluster: NewCluster {
                 name: "simulated".to_owned(),
                 replicas: self.replicas,
@@ -365,13 +374,16 @@ impl Plan {
     }
 
     pub(super) fn pd(&self) -> PdOptions {
-        let options = PdOptions::for_tick(TICK);
-        let replace_down_after = match self.ailing.is_some() || self.has_full_disks {
-            true => REPLACE_DOWN_AFTER,
-            false => options.replace_down_after,
-        };
-        let auto_merge = self.reshaping.is_automatic.then_some(EAGER_MERGES);
-        PdOptions { replace_down_after, auto_merge, ..options }
+        let mut options = PdOptions::for_tick(TICK);
+        if self.ailing.is_some() || self.has_full_disks {
+            options.schedule.replace_down_after = REPLACE_DOWN_AFTER;
+        }
+        if self.balances {
+            let schedule = &mut options.schedule;
+            (schedule.balance, schedule.hot_requests) = (true, 10);
+            (schedule.cooldown, schedule.slow_recovery) = (COOLDOWN, COOLDOWN);
+        }
+        PdOptions { auto_merge: self.reshaping.is_automatic.then_some(EAGER_MERGES), ..options }
     }
 
     fn gc(&self) -> GcOptions {

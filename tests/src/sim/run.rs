@@ -12,6 +12,7 @@ use super::net::millis;
 use super::plan::Plan;
 use super::rage::FaultInjector;
 use super::reshape::{Reshaper, Reshaping};
+use super::schedule;
 use super::txn::TxnClients;
 use super::world::{World, simulate};
 use crate::workload::{Op, Outcome};
@@ -41,6 +42,8 @@ pub struct RunOptions {
     pub reshaping: Option<Reshaping>,
     /// Whether the load is light enough for Regions to sleep most of the time.
     pub is_mostly_idle: bool,
+    /// See [`Plan::balances`].
+    pub balances: bool,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -56,6 +59,7 @@ impl RunOptions {
             likes: &[],
             reshaping: None,
             is_mostly_idle: false,
+            balances: true,
             is_printing: false,
         }
     }
@@ -81,6 +85,8 @@ pub struct Report {
     pub operations: (usize, usize, usize),
     pub transactions: Transactions,
     pub changes: Changes,
+    /// Number of successful operators that served only balance.
+    pub balancing: usize,
     /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
@@ -205,6 +211,7 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
         OWN_PANIC.set(None);
         let mut plan = Plan::wild(options.seed);
+        plan.balances = options.balances;
         plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
         let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
         let world = Rc::new(World::new(plan, options.is_printing));
@@ -251,10 +258,18 @@ async fn under_load(
     let clients = Clients::start(world, options.clients);
     clients.start_crowd(world.plan.crowd);
     let reshaper = Reshaper::start(world, rage);
-    tokio::time::sleep(world.plan.reshaping.prelude).await;
-    rage.run(options.rage, options.likes).await;
+    let faults_and_heal = async {
+        tokio::time::sleep(world.plan.reshaping.prelude).await;
+        rage.run(options.rage, options.likes).await;
+    };
+    tokio::select! {
+        biased;
+        () = faults_and_heal => {}
+        () = schedule::meddle(world) => unreachable!("it never returns"),
+    }
     let percent_asleep = watch.borrow().percent_asleep();
     check_liveness(world, rage, &clients).await;
+    schedule::restore(world).await;
     reshaper.stop();
     clients.stop();
     txns.stop().await;
@@ -263,6 +278,7 @@ async fn under_load(
     tokio::time::sleep(Duration::from_secs(7)).await;
     check_claims(world, &clients);
     let verdict = txns.finish().await;
+    let balancing = schedule::check_rest(world, PLACEMENT).await;
     check_replicas(world).await;
     watch.borrow_mut().check_logs(world);
     watch.borrow().check(world);
@@ -276,6 +292,7 @@ async fn under_load(
         operations: clients.counts(),
         transactions: Transactions::of(&txns, &verdict),
         changes: world.rows.watch().changes(),
+        balancing,
         timestamps: clients.given().len(),
         terms,
         percent_asleep,

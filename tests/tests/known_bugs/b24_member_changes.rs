@@ -459,7 +459,7 @@ fn no_pd_plan_allows_disjoint_majorities() {
                 .chain(moves)
         });
         for request in requests {
-            let Ok(steps) = planner::plan(&request, &report, PeerId(999)) else { continue };
+            let Ok(steps) = planner::plan(&request, &report, PeerId(999), 3) else { continue };
             planned += 1;
             let shapes = follow(&steps, report.clone());
             for pair in shapes.windows(2) {

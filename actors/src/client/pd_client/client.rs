@@ -123,9 +123,11 @@ impl Inner {
     ) -> Step {
         let until = deadline.min(self.parts.env.now().after(ATTEMPT_TIMEOUT));
         let answer = self.ask(&target, request.clone(), until).await;
-        // An older build rejects audits. That is no reason to look for another leader.
-        if let (PdRequest::AuditReplicas { .. }, Err(TransportError::Refused { why })) =
-            (request, &answer)
+        // An older build rejects these requests. That is no reason to look for another leader.
+        if let (
+            PdRequest::AuditReplicas { .. } | PdRequest::Schedule(_),
+            Err(TransportError::Refused { why }),
+        ) = (request, &answer)
         {
             return Step::Answer(Err(PdError::Unavailable { why: why.clone() }));
         }

@@ -3,6 +3,7 @@ use super::LogMessage;
 use super::core::{Input, LogWriterCore, Output, Work};
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::router::Router;
+use crate::replica::store::slow_disk::SlowDisk;
 use crate::replica::store::space::DiskSpace;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
@@ -23,6 +24,7 @@ pub struct LogWriter {
     thread: Arc<dyn Worker>,
     router: Arc<Router>,
     space: Arc<DiskSpace>,
+    slow_disk: Arc<SlowDisk>,
     me: Mailbox<Self>,
 }
 
@@ -34,9 +36,17 @@ impl LogWriter {
         log: Arc<dyn RaftLog>,
         thread: Arc<dyn Worker>,
         router: Arc<Router>,
-        space: Arc<DiskSpace>,
+        (space, slow_disk): (Arc<DiskSpace>, Arc<SlowDisk>),
     ) -> Self {
-        Self { core: LogWriterCore::default(), log, thread, router, space, me: me.clone() }
+        Self {
+            core: LogWriterCore::default(),
+            log,
+            thread,
+            router,
+            space,
+            slow_disk,
+            me: me.clone(),
+        }
     }
 
     fn step(&mut self, input: LogMessage, cx: &mut Cx<'_, Self>) {
@@ -64,13 +74,16 @@ impl LogWriter {
     }
 
     fn submit(&self, work: Work) {
-        let (log, me) = (self.log.clone(), self.me.clone());
+        let (log, slow_disk, me) = (self.log.clone(), self.slow_disk.clone(), self.me.clone());
         let (traces, queued) = (self.core.traces_in_flight(), me.env().now());
         self.thread.run(essential("the log thread", move || {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
                 .map(|sync| sync.queued_at(queued));
+            let entries = work.batch.regions.iter().flat_map(|(_, write)| &write.entries);
+            slow_disk.begin(entries.map(|entry| entry.data.len() as u64).sum(), me.env().now());
             let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
+            slow_disk.end(me.env().now());
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
             let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());

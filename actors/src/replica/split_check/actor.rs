@@ -16,6 +16,7 @@ use crate::runtime::trace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use troupe_storage::engine::{KvEngine, Survey};
 use troupe_storage::failure;
 use troupe_types::pd::{OperatorRequest, PdError, PdRequest, RegionReport};
@@ -82,6 +83,7 @@ struct Shared {
     used: Used,
     router: Arc<Router>,
     engine: Arc<dyn KvEngine>,
+    options: watch::Sender<SplitOptions>,
     _child: ChildHandle,
 }
 
@@ -95,14 +97,20 @@ pub fn start(parts: SplitCheckParts, parent: ActorId) -> SplitCheckHandle {
     let (slot, used) = (MailboxSlot::empty(), Used::default());
     let SplitCheckParts { env, router, engine, .. } = parts.clone();
     let (name, shared) = (format!("store-{}/split-check", parts.store), used.clone());
+    let (options, mut latest) = watch::channel(parts.options);
     let child = start_service(&env, (parent, name), slot.clone(), move |_| {
-        let core = SplitCore::new(parts.options, parts.env.now());
-        SplitChecker { core, parts: parts.clone(), used: shared.clone() }
+        let core = SplitCore::new(*latest.borrow_and_update(), parts.env.now());
+        SplitChecker { core, parts: parts.clone(), used: shared.clone(), options: latest.clone() }
     });
-    SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, _child: child }))
+    SplitCheckHandle(Arc::new(Shared { slot, used, router, engine, options, _child: child }))
 }
 
 impl SplitCheckHandle {
+    /// Applies changed limits from the next tick on.
+    pub fn configure(&self, options: SplitOptions) {
+        self.0.options.send_replace(options);
+    }
+
     /// Records a read that is about to be served.
     pub fn record_read(&self, region: RegionId, meter: &Meter, command: &ReadCommand) {
         meter.read(command);
@@ -181,6 +189,7 @@ pub struct SplitChecker {
     core: SplitCore,
     parts: SplitCheckParts,
     used: Used,
+    options: watch::Receiver<SplitOptions>,
 }
 
 impl SplitChecker {
@@ -309,6 +318,10 @@ impl ActorBehavior for SplitChecker {
     fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
         if token == RESTED {
             return self.step(Input::Wake, cx);
+        }
+        if self.options.has_changed().unwrap_or_default() {
+            let options = *self.options.borrow_and_update();
+            self.step(Input::Configure(options), cx);
         }
         self.step(Input::Tick(self.read_meters()), cx);
         cx.wake_after(self.parts.options.tick, TICK);

@@ -31,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use troupe_types::pd::RegionReport;
+use troupe_types::pd::schedule::StoreHealth;
 use troupe_types::{Key, LogIndex, Moment, Peer, PeerId, RegionEpoch, RegionId, SYSTEM_REGION};
 
 /// PD handles a call in one piece, on the thread that also renews support.
@@ -91,6 +92,9 @@ pub struct Store {
     bootstrapping: bool,
     reports: BTreeMap<RegionId, RegionReport>,
     heartbeat_in_flight: bool,
+    /// The health that PD has acknowledged.
+    reported_health: StoreHealth,
+    health_in_flight: bool,
     reporting: bool,
     /// Whether `reports` should go out without waiting for the next tick.
     has_new_reports: bool,
@@ -142,6 +146,8 @@ impl Store {
             bootstrapping: false,
             reports: BTreeMap::new(),
             heartbeat_in_flight: false,
+            reported_health: StoreHealth::default(),
+            health_in_flight: false,
             reporting: false,
             has_new_reports: false,
             truncating: false,
@@ -171,7 +177,10 @@ impl Store {
             Chore::Heartbeat => self.measure(),
             Chore::CutLogs => self.cut_logs(),
             Chore::PurgeLog => self.purge_log(),
-            Chore::CheckHealth => self.check_health(),
+            Chore::CheckHealth => {
+                self.check_health();
+                self.report_health(cx);
+            }
             Chore::Collect => {
                 self.collect(cx.now());
                 self.remove_expired(cx);
@@ -371,6 +380,8 @@ impl Store {
 
     fn stop(&mut self, within: Duration, reply: ReplyTo<()>, cx: &mut Cx<'_, Self>) {
         self.stopping = Some(Stopping::new(cx.now().after(within), reply));
+        // PD would otherwise move leaders back here.
+        self.report_health(cx);
         self.hand_over(cx);
     }
 

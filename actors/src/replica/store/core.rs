@@ -17,7 +17,7 @@ pub enum Chore {
     CutLogs,
     /// Free obsolete Raft log files.
     PurgeLog,
-    /// Check the engine for background errors.
+    /// Check the engine for background errors, and tell PD about any trouble with the disk.
     CheckHealth,
     /// Garbage-collect old versions and remove expired raw values, if due.
     Collect,

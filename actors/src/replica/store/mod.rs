@@ -21,6 +21,7 @@
 //! | [`collector`] | schedules garbage collection |
 //! | [`safe_point`] | which versions the Store still serves |
 //! | [`space`] | handles a full disk |
+//! | [`slow_disk`] | scores how slow the disk is |
 //! | [`oracle_time`] | rejects timestamps that PD cannot have issued |
 //! | [`serve`] | serves region-scoped requests on this Store |
 //! | [`inbox`] | routes incoming messages to the replicas |
@@ -34,6 +35,7 @@ pub mod oracle_time;
 pub mod recovery;
 pub mod safe_point;
 pub mod serve;
+pub mod slow_disk;
 pub mod space;
 pub mod start;
 pub mod wake;

@@ -4,6 +4,7 @@ use super::core::ChoreTimes;
 use super::inbox::WeakStores;
 use super::oracle_time::OracleTime;
 use super::safe_point::TxnSafePoint;
+use super::slow_disk::SlowDisk;
 use super::space::{DiskSpace, SpaceOf};
 use super::{Store, chores, recovery};
 use crate::node::{PdCaller, SharedDirectory};
@@ -137,6 +138,7 @@ pub struct StoreParts {
     pub(super) engine: Arc<dyn KvEngine>,
     pub(super) log: Arc<dyn RaftLog>,
     pub(super) space: Arc<DiskSpace>,
+    pub(super) slow_disk: Arc<SlowDisk>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: SharedDirectory,
     pub(super) pd: Arc<dyn PdCaller>,
@@ -278,9 +280,15 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     let figures = Arc::new(ApplyStats::default());
     let (log, engine) = (disks.log.clone(), disks.engine.clone());
     chores::or_fatal(upgrade_layout(&*engine, ident));
-    let log_thread = thread("log", 1);
+    let (log_thread, slow_disk) = (thread("log", 1), Arc::<SlowDisk>::default());
     let log_writer = start_essential(env, entry.id, name("log-writer"), |me| {
-        LogWriter::new(me, log, log_thread.clone(), router.clone(), space.clone())
+        LogWriter::new(
+            me,
+            log,
+            log_thread.clone(),
+            router.clone(),
+            (space.clone(), slow_disk.clone()),
+        )
     });
     // Sent before any replica starts, so that it cannot remove the log of a new one.
     for region in
@@ -370,6 +378,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         engine: disks.engine.clone(),
         log: disks.log.clone(),
         space: space.clone(),
+        slow_disk,
         transport: setup.transport.clone(),
         directory: setup.directory.clone(),
         pd: setup.pd.clone(),

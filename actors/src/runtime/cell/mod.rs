@@ -19,7 +19,7 @@
 pub mod mailbox;
 pub mod recorder;
 pub mod shell;
-pub(crate) mod slot;
+pub mod slot;
 
 pub use mailbox::{Mailbox, Port, Refused};
 pub use shell::{Cell, Cx};

@@ -5,7 +5,7 @@ use tokio::sync::watch;
 use troupe_types::Moment;
 
 /// Holds the current incarnation's mailbox, if any. Cheap to clone.
-pub(crate) struct MailboxSlot<A: ActorBehavior>(watch::Sender<Option<Mailbox<A>>>);
+pub struct MailboxSlot<A: ActorBehavior>(watch::Sender<Option<Mailbox<A>>>);
 
 impl<A: ActorBehavior> Clone for MailboxSlot<A> {
     fn clone(&self) -> Self {
@@ -14,7 +14,9 @@ impl<A: ActorBehavior> Clone for MailboxSlot<A> {
 }
 
 impl<A: ActorBehavior> MailboxSlot<A> {
-    pub(crate) fn empty() -> Self {
+    /// Creates a slot without a mailbox.
+    #[must_use]
+    pub fn empty() -> Self {
         Self(watch::Sender::new(None))
     }
 
@@ -43,7 +45,8 @@ impl<A: ActorBehavior> MailboxSlot<A> {
     }
 
     /// Returns a port that sends to the current incarnation, and so remains valid across restarts.
-    pub(crate) fn port(&self) -> Port<A::Message> {
+    #[must_use]
+    pub fn port(&self) -> Port<A::Message> {
         let slot = self.clone();
         Port::from_fn(move |message, deadline| slot.tell_by(message, deadline))
     }

@@ -30,7 +30,7 @@ mod service;
 pub mod supervisor;
 
 pub use core::{CrashRateMeter, Policy, RestartPolicy};
-pub(crate) use service::start_service;
+pub use service::start_service;
 pub use supervisor::{
     ChildHandle, ChildSpec, StartFailure, Verdict, start_essential, start_essential_as, supervise,
     supervise_on,

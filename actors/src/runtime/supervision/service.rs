@@ -7,7 +7,7 @@ use crate::runtime::registry::ActorId;
 use troupe_types::Generation;
 
 /// Starts the actor that `build` returns under `parent`, and keeps its mailbox in `slot`.
-pub(crate) fn start_service<A: ActorBehavior>(
+pub fn start_service<A: ActorBehavior>(
     env: &Env,
     (parent, name): (ActorId, String),
     slot: MailboxSlot<A>,

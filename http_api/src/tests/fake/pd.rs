@@ -1,5 +1,7 @@
 //! The in-memory cluster's Placement Driver.
 use super::*;
+use troupe_types::pd::schedule::{OperatorRecord, Origin, ScheduleReply, ScheduleRequest};
+use troupe_types::pd::settings::Settings;
 
 impl Fake {
     pub(super) fn ask_pd(&self, request: PdRequest) -> PdResult {
@@ -40,7 +42,7 @@ impl Fake {
                 operators.push(view.clone());
                 Ok(PdReply::Operator(view))
             }
-            PdRequest::Operators => Ok(PdReply::Operators(self.operators.lock().unwrap().clone())),
+            PdRequest::Schedule(request) => Ok(PdReply::Schedule(self.schedule(*request))),
             PdRequest::Operator { id } => {
                 let mut operators = self.operators.lock().unwrap();
                 let views = operators.iter().filter(|view| view.id == id).cloned().collect();
@@ -63,6 +65,7 @@ impl Fake {
                 Err(refused(Code::StoreNotEmpty))
             }
             PdRequest::Join { .. }
+            | PdRequest::Operators
             | PdRequest::Register { .. }
             | PdRequest::AllocateIds { .. }
             | PdRequest::StoreHeartbeat { .. }
@@ -116,6 +119,37 @@ impl Fake {
                 gc.barriers.retain(|known| known.service != service);
                 Ok(PdReply::Gc(gc.clone()))
             }
+        }
+    }
+
+    /// Only records most requests. The scenario `placement` sends them to a real PD.
+    fn schedule(&self, request: ScheduleRequest) -> ScheduleReply {
+        self.scheduled.lock().unwrap().push(request.clone());
+        let mut settings = self.settings.lock().unwrap();
+        match request {
+            ScheduleRequest::Operators(filter) => {
+                let all = self.operators.lock().unwrap().clone().into_iter();
+                let wanted = all.filter(|it| {
+                    filter.id.is_none_or(|id| id == it.id)
+                        && filter.region.is_none_or(|id| id == it.region)
+                });
+                let record = |operator| OperatorRecord {
+                    operator,
+                    origin: Origin::Manual,
+                    purpose: "testing".to_owned(),
+                    started: troupe_types::UnixMillis(0),
+                    ended: None,
+                };
+                ScheduleReply::Operators(wanted.map(record).collect())
+            }
+            ScheduleRequest::Settings => ScheduleReply::Settings(settings.clone()),
+            ScheduleRequest::ChangeSettings { version, changes } => {
+                let values =
+                    changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+                *settings = Settings { version: version + 1, values };
+                ScheduleReply::Settings(settings.clone())
+            }
+            _ => ScheduleReply::Done,
         }
     }
 

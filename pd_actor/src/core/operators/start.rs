@@ -1,18 +1,25 @@
 //! Checks requests for operators and starts them.
-use super::{MAX_FOLLOWED, Operator, Origin, members, time_to_copy};
+use super::{Intent, Operator, REQUESTED, members, time_to_copy};
 use crate::core::plan::{PlanError, Step, plan};
 use crate::core::serving::{Serving, refuse};
+use crate::core::view::View;
 use crate::core::{Output, Turn};
 use std::time::Duration;
+use troupe_types::pd::schedule::{OperatorRecord, Origin};
 use troupe_types::pd::{
     OperatorRequest, OperatorState, OperatorView, PdError, PdReply, PdResult, RegionReport,
     RegionRoute, StoreState,
 };
 use troupe_types::request::RegionTarget;
-use troupe_types::{Code, Moment, PeerId, RegionId, StoreId, Term};
+use troupe_types::{Code, PeerId, PeerRole, RegionId, StoreId, Term};
 
 /// Maximum number of requested splits and merges under way. Automatic ones have their own limits.
 const MAX_REQUESTED: usize = 32;
+
+/// The number of operators for which PD asks for reports. Leaders report each change anyway.
+const MAX_FOLLOWED: usize = 256;
+/// An automatic leader transfer is given up after this many ticks. Each attempt interrupts writes.
+const TRANSFER_TICKS: u32 = 20;
 
 /// Converts a route to a report, if its leader is known.
 pub(in crate::core) fn as_report(route: &RegionRoute) -> Option<RegionReport> {
@@ -44,29 +51,53 @@ impl Serving {
             return Ok(PdReply::Operator(running));
         }
         let report = self.last_report(region)?;
-        match request {
-            OperatorRequest::AddPeer { store } => self.check_target(&report, store, None, now)?,
-            // Only placement may rebuild a replica in place, because it checks the free space first.
-            OperatorRequest::MovePeer { from, to } if from == to => {
-                let error = PlanError::HasReplica(to);
-                return refuse(Code::OperatorConflict, error.to_string());
-            }
-            OperatorRequest::MovePeer { from, to } => {
-                self.check_target(&report, to, Some(from), now)?;
-            }
-            OperatorRequest::RemovePeer { .. } | OperatorRequest::TransferLeader { .. } => {}
-            OperatorRequest::Split { keys, cause } => {
-                return self.start_split(&report, keys, cause, turn).map(PdReply::Operator);
-            }
+        let started = match request {
+            OperatorRequest::Split { keys, cause } => self.start_split(&report, keys, cause, turn),
             OperatorRequest::Merge { source } => {
-                let started = self.start_merge(region, source, Origin::Manual, turn);
-                return started.map(PdReply::Operator);
+                self.start_merge(region, source, Origin::Manual, turn)
             }
-        }
-        self.operators.make_way(&[region], Origin::Manual)?;
-        let started = self.make_operator(&report, request, Origin::Manual, now)?;
-        self.request_report(region, turn);
-        Ok(PdReply::Operator(started))
+            request => {
+                self.view(now).check_request(&report, &request)?;
+                self.start_change(&report, Intent::manual(request), turn)
+            }
+        };
+        started.map(PdReply::Operator)
+    }
+
+    /// Returns the operator that a request to change replicas or the leader would start.
+    pub(in crate::core) fn on_plan_operator(
+        &self,
+        region: RegionId,
+        request: OperatorRequest,
+        turn: &Turn<'_>,
+    ) -> Result<OperatorRecord, PdError> {
+        let report = self.last_report(region)?;
+        self.view(turn.now).check_request(&report, &request)?;
+        self.operators.check_way(&[region], Origin::Manual)?;
+        let (_, record) =
+            self.plan_operator(&report, Intent::manual(request), (0, Duration::ZERO), turn)?;
+        Ok(record)
+    }
+
+    /// Starts a change to the replicas or the leader of the reported Region.
+    pub(in crate::core) fn start_change(
+        &mut self,
+        report: &RegionReport,
+        intent: Intent,
+        turn: &mut Turn<'_>,
+    ) -> Result<OperatorView, PdError> {
+        let is_brief = matches!(
+            intent.request,
+            OperatorRequest::TransferLeader { .. } | OperatorRequest::FinishJoint
+        );
+        let timeout = match is_brief && intent.origin != Origin::Manual {
+            true => self.options.operator_timeout.min(self.options.tick * TRANSFER_TICKS),
+            false => self.options.operator_timeout,
+        };
+        self.operators.make_way(&[report.region.id], intent.origin)?;
+        let started = self.make_operator(report, intent, timeout, turn)?;
+        self.request_report(report.region.id, turn);
+        Ok(started)
     }
 
     /// Returns what PD knows about `region`, in the form of a report.
@@ -92,9 +123,9 @@ impl Serving {
     /// Keeps operators going, even if a command is lost or refused. Splits and merges block writes,
     /// so they cannot wait.
     pub(in crate::core) fn request_reports(&self, turn: &mut Turn<'_>) {
-        let (operators, now) = (&self.operators, turn.now);
+        let (operators, view) = (&self.operators, self.view(turn.now));
         let others = operators.by_deadline.values().take(MAX_FOLLOWED).filter(|region| {
-            !operators.range_changes.contains(region) && !self.has_fresh_report(**region, now)
+            !operators.range_changes.contains(region) && !view.has_fresh_report(**region)
         });
         for region in operators.range_changes.iter().chain(operators.targets.keys()).chain(others) {
             self.request_report(*region, turn);
@@ -114,17 +145,105 @@ impl Serving {
         refuse(Code::ServerBusy, detail)
     }
 
+    /// Plans and starts an operator for the reported Region, which has none. The time to copy the
+    /// Region, if needed, is added to `timeout`.
+    ///
+    /// # Errors
+    /// `OPERATOR_CONFLICT` with the reason.
+    pub(in crate::core) fn make_operator(
+        &mut self,
+        report: &RegionReport,
+        intent: Intent,
+        timeout: Duration,
+        turn: &Turn<'_>,
+    ) -> Result<OperatorView, PdError> {
+        let region = report.region.id;
+        debug_assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
+        let id = self.take_ids(2);
+        let (operator, record) = self.plan_operator(report, intent, (id, timeout), turn)?;
+        let view = record.operator.clone();
+        self.operators.add(operator);
+        self.record_start(record);
+        Ok(view)
+    }
+
+    /// Any new replica gets the id after the operator's.
+    fn plan_operator(
+        &self,
+        report: &RegionReport,
+        Intent { request, origin, purpose }: Intent,
+        (id, timeout): (u64, Duration),
+        turn: &Turn<'_>,
+    ) -> Result<(Operator, OperatorRecord), PdError> {
+        let voters = self.view(turn.now).rule(&report.region).count(PeerRole::Voter);
+        let steps = plan(&request, report, PeerId(if id == 0 { 0 } else { id + 1 }), voters)?;
+        let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
+        let copying =
+            if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
+        let operator = Operator {
+            id,
+            region: report.region.id,
+            origin,
+            is_requested: origin == Origin::Manual,
+            request,
+            epoch: report.region.epoch,
+            is_sent: false,
+            merge_cause: None,
+            steps,
+            done: 0,
+            members: members(&report.region),
+            made: turn.now,
+            deadline: turn.now.after(timeout).after(copying),
+            first_leader: report.leader.store,
+            figures: self.routes.figures(report.region.id),
+            influence: Vec::new(),
+            state: OperatorState::Running,
+            reason: None,
+        };
+        let view = operator.view(turn.now);
+        Ok((
+            operator,
+            OperatorRecord { operator: view, origin, purpose, started: turn.unix, ended: None },
+        ))
+    }
+}
+
+impl Intent {
+    fn manual(request: OperatorRequest) -> Self {
+        Self { request, origin: Origin::Manual, purpose: REQUESTED.to_owned() }
+    }
+}
+
+impl View<'_> {
+    /// Checks the Stores that a manual request names.
+    fn check_request(
+        self,
+        report: &RegionReport,
+        request: &OperatorRequest,
+    ) -> Result<(), PdError> {
+        match *request {
+            OperatorRequest::AddPeer { store } | OperatorRequest::AddLearner { store } => {
+                self.check_target(report, store, None)
+            }
+            // Only a checker may rebuild a replica in place, because it checks the free space first.
+            OperatorRequest::MovePeer { from, to } if from == to => {
+                Err(PlanError::HasReplica(to).into())
+            }
+            OperatorRequest::MovePeer { from, to } => self.check_target(report, to, Some(from)),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that `to` can take a replica of the Region, replacing the one on `from` if given.
     pub(in crate::core) fn check_target(
-        &self,
+        self,
         report: &RegionReport,
         to: StoreId,
         from: Option<StoreId>,
-        now: Moment,
     ) -> Result<(), PdError> {
         let region = &report.region;
-        let target = self.live_store(to)?;
-        if !self.heard.is_alive(to, now, self.options.silent_after) {
+        let target = self.state.live_store(to)?;
+        if self.is_silent(to) {
             return refuse(Code::OperatorConflict, format!("Store {to} is down"));
         }
         if !self.fits(report, to) {
@@ -141,57 +260,6 @@ impl Serving {
             return refuse(Code::OperatorConflict, detail);
         }
         Ok(())
-    }
-
-    /// Plans and starts a change to the replicas of the reported Region, which has no operator.
-    ///
-    /// # Errors
-    /// `OPERATOR_CONFLICT` with the reason.
-    pub(in crate::core) fn make_operator(
-        &mut self,
-        report: &RegionReport,
-        request: OperatorRequest,
-        origin: Origin,
-        now: Moment,
-    ) -> Result<OperatorView, PdError> {
-        let deadline = now.after(self.options.operator_timeout);
-        self.make_operator_until(deadline, report, request, origin, now)
-    }
-
-    /// Like [`Serving::make_operator`], for any request. The time to copy the Region, if needed, is
-    /// added to `deadline`.
-    pub(in crate::core) fn make_operator_until(
-        &mut self,
-        deadline: Moment,
-        report: &RegionReport,
-        request: OperatorRequest,
-        origin: Origin,
-        now: Moment,
-    ) -> Result<OperatorView, PdError> {
-        let region = report.region.id;
-        debug_assert!(self.operators.get(region).is_none(), "Region {region} has an operator");
-        let ids = self.take_ids(2);
-        let steps = plan(&request, report, PeerId(ids + 1))?;
-        let is_copied = steps.iter().any(|step| matches!(step, Step::CatchUp(_)));
-        let copying =
-            if is_copied { time_to_copy(report.approximate_bytes) } else { Duration::ZERO };
-        let operator = Operator {
-            id: ids,
-            region,
-            origin,
-            request,
-            epoch: report.region.epoch,
-            is_sent: false,
-            merge_cause: None,
-            steps,
-            done: 0,
-            members: members(&report.region),
-            made: now,
-            deadline: deadline.after(copying),
-            state: OperatorState::Running,
-            reason: None,
-        };
-        Ok(self.operators.add(operator, now))
     }
 }
 

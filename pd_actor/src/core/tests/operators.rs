@@ -94,8 +94,16 @@ impl Group {
     }
 }
 
-/// Sends `report` and returns the command in the reply.
+/// Sends `report` and returns the command in the reply. If a checker starts an operator instead, PD
+/// asks for another report, and the command is in the reply to that.
 pub(super) fn send(report: RegionReport, pd: &mut Bench) -> Option<AdminCommand> {
+    let region = report.region.id;
+    pd.woken.remove(&region);
+    let command = send_once(report.clone(), pd);
+    command.or_else(|| pd.woken.remove(&region).then(|| send_once(report, pd))?)
+}
+
+fn send_once(report: RegionReport, pd: &mut Bench) -> Option<AdminCommand> {
     let reply = pd.ask(PdRequest::RegionHeartbeat { reports: vec![report] });
     let Ok(PdReply::RegionHeartbeat(told)) = reply else { panic!("unexpected {reply:?}") };
     told.into_iter().next().map(|(_, RegionInstruction::Do(command))| command)

@@ -47,7 +47,7 @@ fn an_operator_wakes_its_region_at_once_and_until_it_ends() {
 fn a_replica_counts_as_down_from_the_time_its_store_fell_silent() {
     let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
     let region = world.at("a");
-    let ticks = ticks_in(options.silent_after + options.replace_down_after) + 2;
+    let ticks = ticks_in(options.silent_after + options.schedule.replace_down_after) + 2;
     assert_eq!(wait(&mut world, ticks, &[3]), [region]);
     let mut late = world.group(region).to_report();
     late.down = vec![late.region.peer_on(StoreId(3)).unwrap().id];
@@ -59,7 +59,11 @@ fn a_replica_counts_as_down_from_the_time_its_store_fell_silent() {
 fn a_region_without_a_majority_is_not_repaired() {
     let (mut world, options) = (asleep(1), PdOptions::for_tick(TICK));
     let region = world.at("a");
-    wait(&mut world, ticks_in(options.silent_after + options.replace_down_after) + 2, &[2, 3]);
+    wait(
+        &mut world,
+        ticks_in(options.silent_after + options.schedule.replace_down_after) + 2,
+        &[2, 3],
+    );
     let mut report = world.group(region).to_report();
     report.down = [2, 3].map(|store| report.region.peer_on(StoreId(store)).unwrap().id).into();
     assert_eq!(super::operators::send(report, &mut world.pd), None);

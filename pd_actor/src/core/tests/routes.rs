@@ -21,15 +21,15 @@ fn per_store_counts_match_the_routes() {
         let first = 1 + roll(6);
         let mut region = region(10 + roll(20), range, &[first, first + 1, first + 2]);
         region.epoch = RegionEpoch { conf_ver: 1, version };
-        routes.report(&report(&region, first + roll(3)), Moment(version));
+        routes.report(&report(&region, first + roll(3)), 200, Moment(version));
 
-        let known = routes.overlapping(&everything, usize::MAX);
+        let known: Vec<_> = routes.within(&everything).collect();
         most = most.max(known.len());
         for store in (1..10).map(StoreId) {
             let holds = known.iter().filter(|route| route.region.peer_on(store).is_some());
-            assert_eq!(routes.replicas_on(store), holds.count());
+            assert_eq!(routes.tally(store).replicas, i64::try_from(holds.count()).unwrap());
             let leads = known.iter().filter(|route| route.leader.unwrap().store == store);
-            assert_eq!(routes.leaders_on(store), leads.count());
+            assert_eq!(routes.tally(store).leaders, i64::try_from(leads.count()).unwrap());
         }
     }
     assert!(most > 3, "{most} Regions at once");

@@ -48,7 +48,7 @@ impl World {
 
     pub fn with(options: PdOptions, regions: u32) -> Self {
         let plan = Some(bootstrap_plan(3, regions));
-        let mut pd = Bench::with_options(1, &Rows::default(), plan, options);
+        let mut pd = Bench::with_options(1, &Rows::default(), plan, options.clone());
         pd.lead();
         for id in 2..=STORES {
             pd.join(id);
@@ -65,7 +65,7 @@ impl World {
 
     /// Replaces PD's leader. The new one has not heard from any Region.
     pub fn fail_over(&mut self) {
-        let mut pd = Bench::with_options(2, &self.pd.rows, None, self.options);
+        let mut pd = Bench::with_options(2, &self.pd.rows, None, self.options.clone());
         (pd.now, pd.unix) = (self.pd.now, self.pd.unix);
         pd.lead();
         self.pd = pd;

@@ -49,7 +49,7 @@ pub const SAMPLES_PER_TICK: u64 = 48;
 pub const REGIONS_PER_STEP: usize = 512;
 
 /// The limits above which a Region is split.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitOptions {
     pub bytes: u64,
     pub keys: u64,
@@ -162,6 +162,8 @@ pub enum Input {
     /// This Store does not lead the Region. May be repeated.
     NotLed(RegionId),
     GarbageCollected,
+    /// The limits have changed.
+    Configure(SplitOptions),
     /// The activity of the Regions that had any since the last tick.
     Tick(BTreeMap<RegionId, Activity>),
     /// The result of [`Output::Survey`].
@@ -292,6 +294,7 @@ impl SplitCore {
                     self.survey_by(region, Priority::Low, now);
                 }
             }
+            Input::Configure(options) => self.configure(options, now),
             Input::Tick(activities) => self.on_tick(now, activities, out),
             Input::Surveyed { survey, took, missed_writes } => {
                 let rest = took * REST_FACTOR;
@@ -309,6 +312,19 @@ impl SplitCore {
             Input::Wake => self.handle_activity(now, REGIONS_PER_STEP, out),
         }
         self.start_survey(now, out);
+    }
+
+    /// An idle Region is not surveyed again by itself, so a lower limit must look for those over it.
+    fn configure(&mut self, options: SplitOptions, now: Moment) {
+        let before = std::mem::replace(&mut self.options, options);
+        if options.bytes >= before.bytes && options.keys >= before.keys {
+            return;
+        }
+        let is_over = |size: RangeSize| size.bytes > options.bytes || size.keys > options.keys;
+        let over = self.regions.iter().filter(|(_, led)| led.figures.size.is_some_and(is_over));
+        for region in over.map(|(region, _)| *region).collect::<Vec<_>>() {
+            self.survey_by(region, Priority::Normal, now);
+        }
     }
 
     fn on_led(&mut self, now: Moment, region: RegionId, range: KeyRange, out: &mut Vec<Output>) {

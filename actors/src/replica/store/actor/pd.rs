@@ -4,10 +4,12 @@ use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
 use crate::replica::region_peer::PeerMessage;
 use crate::replica::store::core::{Chore, one_call};
+use crate::replica::store::space::Room;
 use crate::runtime::cell::{Cx, ReplyTo};
 use crate::runtime::trace;
 use std::time::Duration;
 use troupe_storage::region_state::{StoreIdent, ident_row};
+use troupe_types::pd::schedule::{ScheduleRequest, StoreHealth};
 use troupe_types::pd::{
     Expulsion, Orphan, PdReply, PdRequest, PdResult, RegionInstruction, RegionReport,
     StoreInstructions, StoreStats,
@@ -105,6 +107,28 @@ impl Store {
             store.on_instructions(result, cx);
         });
         self.audit_sleepers(cx);
+    }
+
+    /// Sends nothing while all is well. PD forgets bad news unless it is repeated.
+    pub(super) fn report_health(&mut self, cx: &mut Cx<'_, Self>) {
+        let health = StoreHealth {
+            slow_score: self.parts.slow_disk.sample(cx.now()),
+            is_stalled: self.parts.support_view.load().is_stalled,
+            is_full: self.parts.space.room() != Room::Enough,
+            is_stopping: self.stopping.is_some(),
+        };
+        let is_old_news = [health, self.reported_health] == [StoreHealth::default(); 2];
+        if is_old_news || (self.health_in_flight && !health.is_stopping) {
+            return;
+        }
+        self.health_in_flight = true;
+        let request = ScheduleRequest::ReportHealth { store: self.parts.ident.store, health };
+        self.ask_pd(request.into(), cx, move |store, result, _| {
+            store.health_in_flight = false;
+            if result.is_ok() {
+                store.reported_health = health;
+            }
+        });
     }
 
     fn on_instructions(&mut self, result: PdResult, cx: &mut Cx<'_, Self>) {

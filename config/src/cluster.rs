@@ -1,0 +1,135 @@
+//! Settings for the whole cluster: which keys allow them, and how they combine with a node's own.
+use crate::error::ConfigError;
+use crate::file::{is_known, unknown_key};
+use crate::layers::{Layers, Loaded, Origin};
+use crate::sections::Config;
+use std::collections::BTreeMap;
+
+/// What changing a key for the whole cluster does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// It takes effect on running nodes.
+    Online,
+    /// It takes effect on each node when that node restarts.
+    Restart,
+    /// The key cannot be set for the cluster.
+    Node,
+}
+
+impl Scope {
+    /// Returns the scope of the known key `section.key`.
+    #[must_use]
+    pub fn of(key: &str) -> Self {
+        match key.split_once('.').unwrap_or_default() {
+            ("schedule", _)
+            | ("cluster", "replicas" | "pd-replicas")
+            | ("pd", "operator-timeout")
+            | ("log", "level") => Self::Online,
+            ("regions", name) if name != "check-interval" => Self::Online,
+            // Leases are safe only if all nodes agree on these, which a rolling restart would break.
+            ("raft", "tick" | "election-ticks" | "lease" | "support")
+            | ("gc", "safe-point-trust")
+            | ("node" | "cluster", _) => Self::Node,
+            _ => Self::Restart,
+        }
+    }
+}
+
+impl Config {
+    /// Returns this configuration with the [`Scope::Online`] values of `new`.
+    #[must_use]
+    pub fn with_online_values(&self, new: &Self) -> Self {
+        let mut config = self.clone();
+        config.schedule = new.schedule.clone();
+        config.regions = new.regions.clone();
+        config.regions.check_interval = self.regions.check_interval;
+        config.cluster.replicas = new.cluster.replicas;
+        config.cluster.pd_replicas = new.cluster.pd_replicas;
+        config.pd.operator_timeout = new.pd.operator_timeout;
+        config.log.level.clone_from(&new.log.level);
+        config
+    }
+}
+
+/// A node's configuration, including the cluster's settings.
+#[derive(Clone, Debug)]
+pub struct Combined {
+    pub loaded: Loaded,
+    /// The settings that this node cannot use, each with the reason.
+    pub ignored: BTreeMap<String, String>,
+}
+
+impl Layers {
+    /// Checks that `settings` would give a valid configuration on a node like this one, even if its
+    /// flags did not override them.
+    ///
+    /// # Errors
+    /// The first invalid setting, or all violated rules.
+    pub fn check_settings(&self, settings: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+        self.overridable().with_settings(settings.iter()).map(drop)
+    }
+
+    /// Adds the cluster's `settings`. A node must run whatever they are, so it leaves out those that it
+    /// does not know or that conflict with its own values.
+    ///
+    /// # Errors
+    /// Fails if the node's own configuration is invalid.
+    pub fn combine(&self, settings: &BTreeMap<String, String>) -> Result<Combined, ConfigError> {
+        let mut ignored = BTreeMap::new();
+        if let Ok(loaded) = self.with_settings(settings.iter()) {
+            return Ok(Combined { loaded, ignored });
+        }
+        let (mut loaded, mut usable) = (self.with_settings([])?, Vec::new());
+        for setting in settings {
+            match self.with_settings(usable.iter().copied().chain([setting])) {
+                Ok(with_it) => {
+                    loaded = with_it;
+                    usable.push(setting);
+                }
+                Err(error) => _ = ignored.insert(setting.0.clone(), error.to_string()),
+            }
+        }
+        Ok(Combined { loaded, ignored })
+    }
+
+    fn with_settings<'a>(
+        &self,
+        settings: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Result<Loaded, ConfigError> {
+        let mut layers = self.clone();
+        settings.into_iter().try_for_each(|(key, text)| layers.cluster(key, text))?;
+        let loaded = layers.load()?;
+        loaded.config.validate()?;
+        Ok(loaded)
+    }
+}
+
+/// Checks that `key` exists.
+///
+/// # Errors
+/// [`ConfigError::UnknownKeys`], with a suggestion.
+pub fn check_key(key: &str) -> Result<(), ConfigError> {
+    let unknown = || ConfigError::UnknownKeys(vec![unknown_key(Origin::Cluster.to_string(), key)]);
+    is_known(key).then_some(()).ok_or_else(unknown)
+}
+
+/// Returns why `text` cannot be the cluster's value for `key`, apart from its type and range.
+pub(crate) fn objection(key: &str, text: &str) -> Option<&'static str> {
+    // A filter would take a misspelt level for a module, and silence every node.
+    let has_level = |part: &str| {
+        let level = part.rsplit_once('=').map_or(part, |(_, level)| level);
+        ["off", "error", "warn", "info", "debug", "trace"].contains(&level)
+            && part.chars().all(|c| c.is_ascii_alphanumeric() || "_:=".contains(c))
+            && part.matches('=').count() <= 1
+    };
+    if Scope::of(key) == Scope::Node {
+        Some("cannot be set for the whole cluster; set it on each node")
+    } else if key == "log.level" && !text.split(',').all(has_level) {
+        Some("must be a level such as `info`, or a list such as `info,troupe_actors=debug`")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! Tests for settings that apply to the whole cluster.
+use super::Scope;
+use crate::layers::as_table;
+use crate::{Config, Layers, Origin};
+use std::collections::BTreeMap;
+
+fn settings(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned())).collect()
+}
+
+#[test]
+fn a_setting_overrides_the_file_but_not_a_flag() {
+    let mut layers = Layers::new();
+    layers.file("f", "[schedule]\nmax-operators = 1\nhot-requests = 1").unwrap();
+    layers.flag("--set", "schedule.hot-requests", "2").unwrap();
+    let both = settings(&[("schedule.max-operators", "3"), ("schedule.hot-requests", "3")]);
+    let loaded = layers.combine(&both).unwrap().loaded;
+    assert_eq!((loaded.config.schedule.max_operators, loaded.config.schedule.hot_requests), (3, 2));
+    assert_eq!(loaded.origin("schedule.max-operators"), Origin::Cluster);
+    assert!(layers.check_settings(&settings(&[("schedule.hot-requests", "0")])).is_err());
+}
+
+#[test]
+fn a_node_leaves_out_only_the_settings_that_it_cannot_use() {
+    let all = settings(&[("a.b", "1"), ("limits.value", "1GiB"), ("schedule.balance", "false")]);
+    let combined = Layers::new().combine(&all).unwrap();
+    assert_eq!(combined.ignored.keys().collect::<Vec<_>>(), ["a.b", "limits.value"]);
+    assert!(!combined.loaded.config.schedule.balance);
+}
+
+#[test]
+fn dangerous_settings_are_refused() {
+    let check = |key, text| Layers::new().check_settings(&settings(&[(key, text)]));
+    for (key, text) in [
+        ("raft.lease", "1s"),
+        ("node.insecure", "true"),
+        ("log.level", "inof"),
+        ("log.level", ""),
+        ("cluster.replicas", "2"),
+        ("schedule.cooldown", "400d"),
+    ] {
+        assert!(check(key, text).is_err(), "{key} = {text}");
+    }
+    check("log.level", "warn,troupe_actors::replica=debug").unwrap();
+}
+
+#[test]
+fn exactly_the_online_keys_change_while_running() {
+    fn other(value: &toml::Value) -> Vec<String> {
+        let number = value.as_integer().map(|it| (it + 2).to_string());
+        let switch = value.as_bool().map(|it| (!it).to_string());
+        number.into_iter().chain(switch).chain(["77s", "77MiB"].map(str::to_owned)).collect()
+    }
+    let old = Config::default();
+    for key in Layers::new().load().unwrap().explain() {
+        let mut layers = Layers::new();
+        let texts = key.value.as_ref().map(other).unwrap_or_default();
+        if texts.iter().any(|text| layers.flag("", &key.key, text).is_ok()) {
+            let running = old.with_online_values(&layers.load().unwrap().config);
+            let has_changed = as_table(&running) != as_table(&old);
+            assert_eq!(has_changed, Scope::of(&key.key) == Scope::Online, "{}", key.key);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds the Regions of a Store, and the hot ones, without looking at any others.
+use super::Entry;
+use crate::core::tally::Tally;
+use std::collections::{BTreeMap, BTreeSet};
+use troupe_types::raw_value::value_hash;
+use troupe_types::{KeyRange, RegionId, StoreId};
+
+/// Hot Regions by load.
+pub type HotSet = BTreeSet<(i64, RegionId)>;
+
+/// The Regions that have a replica on one Store.
+#[derive(Clone, Debug, Default)]
+pub struct StoreRegions {
+    pub tally: Tally,
+    pub replicas: BTreeSet<RegionId>,
+    pub leaders: BTreeSet<RegionId>,
+    pub hot: HotSet,
+}
+
+/// Sums over all routes, updated with each change to one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Index {
+    pub stores: BTreeMap<StoreId, StoreRegions>,
+    pub hot: HotSet,
+    /// The number of routes that no leader has reported.
+    pub inferred: usize,
+    /// The XOR of [`fingerprint`] over all routes.
+    pub coverage: u64,
+}
+
+/// Returns a hash in which the shared boundary of two neighbours cancels out.
+pub(super) fn fingerprint(range: &KeyRange) -> u64 {
+    value_hash(&range.start) ^ value_hash(&range.end)
+}
+
+fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
+    let has_changed = if is_member { set.insert(item) } else { set.remove(&item) };
+    debug_assert!(has_changed, "the index matches the routes");
+}
+
+impl Index {
+    /// Adds `entry`, or takes it out again.
+    pub fn update(&mut self, entry: &Entry, is_added: bool) {
+        let (region, figures) = (&entry.route.region, entry.figures);
+        let hot = (figures.load() > 0).then_some((figures.load(), region.id));
+        self.coverage ^= fingerprint(&region.range);
+        if entry.times.is_none() {
+            self.inferred = if is_added { self.inferred + 1 } else { self.inferred - 1 };
+        }
+        hot.into_iter().for_each(|hot| set(&mut self.hot, hot, is_added));
+        for peer in &region.peers {
+            let store = self.stores.entry(peer.store).or_default();
+            let mut tally = figures.replica();
+            set(&mut store.replicas, region.id, is_added);
+            hot.into_iter().for_each(|hot| set(&mut store.hot, hot, is_added));
+            if entry.route.leader.is_some_and(|leader| leader.store == peer.store) {
+                tally = tally + figures.leader();
+                set(&mut store.leaders, region.id, is_added);
+            }
+            store.tally = store.tally + if is_added { tally } else { -tally };
+        }
+    }
+}

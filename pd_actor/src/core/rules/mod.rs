@@ -1,0 +1,189 @@
+//! Placement rules: which one applies to a key, and the requests that change them.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`layout`] | where Stores are, and how close two of them are |
+//! | [`fit`] | how well a Region's replicas meet its rule |
+//! | `what_if.rs` | what the checkers would do under other rules |
+pub mod fit;
+pub mod layout;
+mod what_if;
+
+use super::boundaries::is_data_key;
+use super::rows::{ClusterRow, placement_key, put};
+use super::serving::{Serving, refuse};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use troupe_types::pd::PdError;
+use troupe_types::pd::rules::{
+    MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, PlacementRule, ReplicaSet,
+    RuleName,
+};
+use troupe_types::{Code, Key, KeyRange, PeerRole, codec};
+
+/// The group of the rules that `cluster.replicas` and `cluster.pd-replicas` stand for.
+const DEFAULT_GROUP: &str = "default";
+
+/// The rule in effect for each key.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    data: PlacementRule,
+    system: PlacementRule,
+    /// Each key at which another rule takes over; `None` for the default rules.
+    segments: BTreeMap<Key, Option<Arc<PlacementRule>>>,
+}
+
+fn default_rule(id: &str, range: KeyRange, count: u32) -> PlacementRule {
+    PlacementRule {
+        name: RuleName { group: DEFAULT_GROUP.to_owned(), id: id.to_owned() },
+        range,
+        priority: 0,
+        replicas: vec![ReplicaSet { role: PeerRole::Voter, count, constraints: Vec::new() }],
+        isolation: None,
+        leaders: Vec::new(),
+    }
+}
+
+impl Rules {
+    /// Resolves the overlaps among `rules`.
+    pub fn new<'a>(
+        cluster: Option<&ClusterRow>,
+        rules: impl Iterator<Item = &'a PlacementRule>,
+    ) -> Self {
+        let mut ranked: Vec<_> = rules.cloned().map(Arc::new).collect();
+        ranked.sort_by_cached_key(|it| {
+            let KeyRange { start, end } = it.range.clone();
+            (Reverse(it.priority), Reverse(start), end.is_empty(), end, it.name.clone())
+        });
+        let ends = ranked.iter().map(|it| &it.range.end).filter(|end| !end.is_empty());
+        let edges: BTreeSet<&Key> = ranked.iter().map(|it| &it.range.start).chain(ends).collect();
+        let (mut segments, mut current) = (BTreeMap::new(), None);
+        for edge in edges {
+            let winner = ranked.iter().position(|rule| rule.range.contains(edge));
+            if std::mem::replace(&mut current, winner) != winner {
+                segments.insert(edge.clone(), winner.map(|at| ranked[at].clone()));
+            }
+        }
+        let (replicas, pd_replicas) = cluster.map_or((1, 1), |it| (it.replicas, it.pd_replicas));
+        Self {
+            data: default_rule("data", KeyRange::default(), replicas),
+            system: default_rule("pd", KeyRange::system(), pd_replicas),
+            segments,
+        }
+    }
+
+    /// Returns the rule for `key`. A Region follows the rule for its first key.
+    #[must_use]
+    pub fn at(&self, key: &Key) -> &PlacementRule {
+        match self.segments.range::<Key, _>(..=key).next_back() {
+            Some((_, Some(rule))) => rule,
+            _ if self.system.range.contains(key) => &self.system,
+            _ => &self.data,
+        }
+    }
+
+    /// Returns whether another rule takes over at `key`.
+    #[must_use]
+    pub fn is_boundary(&self, key: &Key) -> bool {
+        self.segments.contains_key(key)
+    }
+
+    /// Returns the keys inside `range` at which another rule takes over.
+    pub fn boundaries_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
+        let later = self.segments.range::<Key, _>((Excluded(&range.start), Unbounded));
+        later.map(|(key, _)| key).take_while(|key| range.contains(key))
+    }
+
+    /// Returns the largest number of replicas that any Region should have.
+    #[must_use]
+    pub fn most_replicas(&self) -> usize {
+        let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
+        let keys = spaces.iter().flat_map(|it| self.boundaries_in(it).chain([&it.start]));
+        let count =
+            |rule: &PlacementRule| rule.count(PeerRole::Voter) + rule.count(PeerRole::Learner);
+        keys.map(|key| count(self.at(key))).max().unwrap_or_default()
+    }
+}
+
+fn check_name(name: &RuleName) -> Result<(), PdError> {
+    if name.group != DEFAULT_GROUP {
+        return Ok(());
+    }
+    let detail =
+        "the group `default` is reserved; set cluster.replicas or cluster.pd-replicas instead";
+    refuse(Code::BadParameter, detail)
+}
+
+/// Returns whether a Region can start or end at `key`.
+pub(super) fn is_edge(key: &Key) -> bool {
+    let (system, txn) = (KeyRange::system(), KeyRange::txn_space());
+    key.is_empty() || is_data_key(key) || [system.start, system.end, txn.end].contains(key)
+}
+
+impl Serving {
+    /// Returns the default rules and all others.
+    pub(super) fn placement_rules(&self) -> Vec<PlacementRule> {
+        let defaults = [&self.rules.data, &self.rules.system];
+        defaults.into_iter().chain(self.state.placement.values()).cloned().collect()
+    }
+
+    fn check_rule(&self, rule: &PlacementRule) -> Result<(), PdError> {
+        check_name(&rule.name)?;
+        let all = &self.state.placement;
+        if all.len() >= MAX_PLACEMENT_RULES && !all.contains_key(&rule.name) {
+            let detail =
+                format!("there can be at most {MAX_PLACEMENT_RULES} rules; remove one first");
+            return refuse(Code::TooLarge, detail);
+        }
+        if codec::encoded_bytes(rule) > MAX_PLACEMENT_RULE_BYTES {
+            let detail = format!("a rule may have at most {MAX_PLACEMENT_RULE_BYTES} bytes");
+            return refuse(Code::TooLarge, detail);
+        }
+        let (most, levels) = (MAX_RULE_REPLICAS as usize, &self.options.schedule.location_labels);
+        let is_set = |set: &ReplicaSet| {
+            set.count > 0 && matches!(set.role, PeerRole::Voter | PeerRole::Learner)
+        };
+        let detail = if rule.range.is_empty()
+            || !is_edge(&rule.range.start)
+            || !is_edge(&rule.range.end)
+        {
+            "the rule's range does not belong to a key space".to_owned()
+        } else if !rule.replicas.iter().all(is_set) {
+            "each entry in `replicas` needs at least one voter or learner".to_owned()
+        } else if !(1..=most).contains(&rule.count(PeerRole::Voter)) {
+            format!("a rule needs 1 to {most} voters")
+        } else if rule.count(PeerRole::Learner) > most {
+            format!("a rule may have at most {most} learners")
+        } else if rule.isolation.as_ref().is_some_and(|label| !levels.contains(label)) {
+            format!("`isolation` must be one of schedule.location-labels: {}", levels.join(", "))
+        } else {
+            return Ok(());
+        };
+        refuse(Code::BadParameter, detail)
+    }
+
+    pub(super) fn on_set_placement_rule(&mut self, rule: PlacementRule) -> Result<(), PdError> {
+        self.check_rule(&rule)?;
+        self.writer.stage(put(placement_key(&rule.name), &rule));
+        self.state.placement.insert(rule.name.clone(), rule);
+        self.resolve_rules();
+        Ok(())
+    }
+
+    pub(super) fn on_remove_placement_rule(&mut self, name: &RuleName) -> Result<(), PdError> {
+        check_name(name)?;
+        if self.state.placement.remove(name).is_some() {
+            self.writer.stage((placement_key(name), None));
+            self.resolve_rules();
+        }
+        Ok(())
+    }
+
+    /// Applies a change to the rules or to the default numbers of replicas.
+    pub(super) fn resolve_rules(&mut self) {
+        self.rules = Rules::new(self.state.cluster.as_ref(), self.state.placement.values());
+        self.hurry_patrol();
+    }
+}

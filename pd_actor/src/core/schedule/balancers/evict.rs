@@ -1,0 +1,55 @@
+//! `evict-leaders`: moves all leaders off a Store that is slow, leaving or has a leader weight of 0.
+use super::Cursors;
+use crate::core::operators::as_report;
+use crate::core::plan::{LeaderCost, next_leader};
+use crate::core::schedule::Draft;
+use troupe_types::pd::OperatorRequest;
+use troupe_types::{RegionId, SYSTEM_REGION, StoreId};
+
+/// The number of hot Regions, and of others, that a round considers on one Store.
+const REGIONS_PER_STORE: usize = 64;
+
+pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Cursors) {
+    let view = draft.view;
+    let is_evicted = |store: &StoreId| view.eviction(*store).is_some() && !view.is_silent(*store);
+    let stores = draft.stores().filter(|store| store.tally.leaders > 0).map(|store| store.id);
+    let stores: Vec<StoreId> = stores.filter(is_evicted).collect();
+    for &from in cursors.sources(&stores) {
+        let Some(on_store) = view.routes.on(from) else { continue };
+        let hot = on_store.hot.iter().rev().take(REGIONS_PER_STORE).map(|(_, region)| *region);
+        let hot = hot.filter(|region| on_store.leaders.contains(region));
+        for region in hot.chain(cursors.page(from, &on_store.leaders, REGIONS_PER_STORE)) {
+            evict(draft, region, from);
+        }
+    }
+    draft.explain(|| match stores.first() {
+        Some(store) => format!("the remaining leaders on Store {store} are busy or have to stay"),
+        None => "no slow or leaving Store has leaders".to_owned(),
+    });
+}
+
+fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
+    let view = draft.view;
+    // PD writes little, and a new leader serves no timestamps for seconds.
+    let is_only_slow = !view.is_leaving(from) && view.tuning(from).leader_weight > 0;
+    let may_move = draft.is_free(region) && !(region == SYSTEM_REGION && is_only_slow);
+    let Some(report) = view.routes.get(region).filter(|_| may_move).and_then(as_report) else {
+        return;
+    };
+    let purpose = format!("Store {from} {}", view.eviction(from).unwrap_or_default());
+    let burden = |store| {
+        let cost = draft.burden(&report, store);
+        LeaderCost { is_shunned: cost.is_shunned || view.is_silent(store), ..cost }
+    };
+    let next = next_leader(&report, report.leader, &burden).map(|peer| peer.store);
+    match next
+        .filter(|store| !(burden(*store).is_shunned || (is_only_slow && burden(*store).is_full)))
+    {
+        Some(store) => {
+            _ = draft.propose(&report, OperatorRequest::TransferLeader { store }, purpose)
+        }
+        None => {
+            draft.explain(|| format!("{purpose}, but no other voter of Region {region} can lead"))
+        }
+    }
+}

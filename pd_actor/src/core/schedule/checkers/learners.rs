@@ -1,0 +1,57 @@
+//! `learners`: removes learners that are dead or left over, and adds those that a rule asks for.
+use super::{Finding, with_target};
+use crate::core::schedule::Draft;
+use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::{Peer, PeerRole, StoreId};
+
+pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    if let Some(dead) = draft.view.overdue(report, PeerRole::Learner).next() {
+        let purpose = format!("the learner on Store {} is down", dead.store);
+        return Some(Finding::Change(OperatorRequest::RemovePeer { store: dead.store }, purpose));
+    }
+    super::most_useful(add_missing(draft, report).into_iter().chain(remove_idle(draft, report)))
+}
+
+fn add_missing(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    let learners = draft.view.members(&report.region, PeerRole::Learner);
+    if learners.places.len() >= learners.wanted() {
+        return None;
+    }
+    let purpose = format!("it has {} of {} learners", learners.places.len(), learners.wanted());
+    let store = demotable(draft, report).or_else(|| draft.target(report, PeerRole::Learner, None));
+    Some(with_target(draft, report, store, purpose, |store| OperatorRequest::AddLearner { store }))
+}
+
+/// Returns a surplus voter that could be the missing learner, which saves a snapshot.
+fn demotable(draft: &Draft<'_>, report: &RegionReport) -> Option<StoreId> {
+    let voters = draft.view.members(&report.region, PeerRole::Voter);
+    if voters.matched() < voters.wanted() || !report.down.is_empty() || !report.pending.is_empty() {
+        return None;
+    }
+    let vacancy = draft.vacancy(report, PeerRole::Learner, None);
+    let is_allowed = |store: &StoreId| {
+        draft.store(*store).is_some_and(|it| it.is_usable && vacancy.crowding(it).is_some())
+    };
+    voters.spares().into_iter().filter(is_allowed).min_by_key(|store| *store == report.leader.store)
+}
+
+/// A learner that has had no operator for a while has lost it. While a voter is down the learner may
+/// replace it, so it is removed only if its Store is out of space.
+fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    let (view, region) = (draft.view, &report.region);
+    let mut voters = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+    let lacks_voter = voters.any(|peer| view.troubles.may_be_down(region.id, peer.id));
+    let is_overdue = |peer: &Peer| {
+        let since = view.troubles.idle_since(region.id, peer.id);
+        let is_idle = since.is_some_and(|at| view.now.since(at) > view.options.learner_grace);
+        (is_idle || draft.scheduler.is_none()) && !(lacks_voter && view.fits(report, peer.store))
+    };
+    let overdue = view.spare_learners(region).into_iter().filter(is_overdue);
+    let peer = overdue.min_by_key(|peer| !report.pending.contains(&peer.id))?;
+    let purpose = format!(
+        "rule {} does not need the learner on Store {}",
+        view.rule(region).name,
+        peer.store
+    );
+    Some(Finding::Change(OperatorRequest::RemovePeer { store: peer.store }, purpose))
+}

@@ -1,0 +1,86 @@
+//! `misplaced-replicas`: moves replicas off leaving Stores, to Stores that their rule allows, and
+//! further apart, in that order.
+use super::{Finding, with_target};
+use crate::core::rules::fit::Members;
+use crate::core::schedule::{Candidate, Draft};
+use crate::core::view::ROLES;
+use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::{Peer, PeerRole};
+
+pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    let (view, region) = (draft.view, &report.region);
+    let members = ROLES.map(|role| view.members(region, role));
+    let peers = std::iter::once(&report.leader).chain(&region.peers);
+    let leaving =
+        peers.filter(|peer| view.is_leaving(peer.store)).map(|peer| drain(draft, report, *peer));
+    let unmatched = members.iter().filter_map(|members| meet_constraints(draft, report, members));
+    let is_whole = members.iter().all(Members::is_exact)
+        && report.down.is_empty()
+        && report.pending.is_empty();
+    let crowded = members.iter().filter(|_| is_whole && !draft.is_held(region.id));
+    let crowded = crowded.filter_map(|members| spread(draft, report, members));
+    super::most_useful(leaving.chain(unmatched).chain(crowded))
+}
+
+fn drain(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> Finding {
+    let (from, purpose) = (peer.store, format!("Store {} is being drained", peer.store));
+    let members = draft.view.members(&report.region, peer.role);
+    let has_surplus = members.places.len() > members.wanted() && report.down.is_empty();
+    if members.spares().contains(&from) && (peer.role == PeerRole::Learner || has_surplus) {
+        return Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
+    }
+    let to = draft.target(report, peer.role, Some(from));
+    with_target(draft, report, to, purpose, |to| OperatorRequest::MovePeer { from, to })
+}
+
+/// Moves a replica that counts towards no set to a Store where it does.
+fn meet_constraints(
+    draft: &Draft<'_>,
+    report: &RegionReport,
+    members: &Members<'_>,
+) -> Option<Finding> {
+    // Missing replicas are added first.
+    if members.places.len() < members.wanted() || members.matched() == members.wanted() {
+        return None;
+    }
+    let mut spares = members.spares();
+    spares.sort_by_key(|store| *store == report.leader.store);
+    let route = spares
+        .iter()
+        .find_map(|from| Some((*from, draft.target(report, members.role, Some(*from))?)));
+    let from = route.map(|(from, _)| from).or(spares.first().copied())?;
+    let purpose = format!("the replica on Store {from} does not meet rule {}", members.rule.name);
+    Some(with_target(draft, report, route, purpose, |(from, to)| OperatorRequest::MovePeer {
+        from,
+        to,
+    }))
+}
+
+/// Moves a replica to a Store that is less likely to fail together with the others.
+fn spread(draft: &Draft<'_>, report: &RegionReport, members: &Members<'_>) -> Option<Finding> {
+    let is_breach = members.breaks_isolation();
+    if !is_breach && draft.view.layout.is_spread(&members.places) {
+        return None;
+    }
+    let mut stores: Vec<_> = members.places.iter().map(|place| place.store).collect();
+    stores.sort_by_key(|store| *store == report.leader.store);
+    let route = stores.into_iter().find_map(|from| {
+        let vacancy = draft.vacancy(report, members.role, Some(from));
+        let now = vacancy.crowding_now(draft);
+        let is_better = |store: &Candidate<'_>, crowding| {
+            crowding < now
+                && store.is_steady
+                && report.region.peer_on(store.id).is_none()
+                && (is_breach || draft.keeps_preferred(report, from, store.id))
+        };
+        Some((from, draft.best(report, &vacancy, is_better)?))
+    });
+    let purpose = match &members.rule.isolation {
+        Some(level) if is_breach => format!("two of its replicas share a {level}"),
+        _ => route.map(|_| "its replicas can be further apart".to_owned())?,
+    };
+    Some(with_target(draft, report, route, purpose, |(from, to)| OperatorRequest::MovePeer {
+        from,
+        to,
+    }))
+}

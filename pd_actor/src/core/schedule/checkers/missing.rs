@@ -1,0 +1,81 @@
+//! `missing-replicas`: replaces voters that stay down, and adds voters to Regions with too few.
+//!
+//! A voter without disk space for the snapshot it needs also counts as down.
+use super::{Finding, with_target};
+use crate::core::plan::healthy;
+use crate::core::schedule::Draft;
+use troupe_config::units::duration::to_text;
+use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::{Peer, PeerRole};
+
+pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    let view = draft.view;
+    let voters = view.members(&report.region, PeerRole::Voter);
+    let replacements = view.overdue(report, PeerRole::Voter).map(|peer| {
+        let purpose = format!("the replica on Store {} is down", peer.store);
+        if voters.places.len() > voters.wanted() && voters.spares().contains(&peer.store) {
+            return Finding::Change(OperatorRequest::RemovePeer { store: peer.store }, purpose);
+        }
+        let to = draft.target(report, PeerRole::Voter, Some(peer.store));
+        let to = to.or_else(|| can_rebuild_in_place(draft, report, peer).then_some(peer.store));
+        with_target(draft, report, to, purpose, |to| OperatorRequest::MovePeer {
+            from: peer.store,
+            to,
+        })
+    });
+    let addition = (voters.places.len() < voters.wanted()).then(|| {
+        let purpose = format!("it has {} of {} voters", voters.places.len(), voters.wanted());
+        let store = draft.target(report, PeerRole::Voter, None);
+        with_target(draft, report, store, purpose, |store| OperatorRequest::AddPeer { store })
+    });
+    super::most_useful(replacements.chain(addition)).or_else(|| {
+        let down = report.region.peers.iter().find(|peer| report.down.contains(&peer.id))?;
+        let after = to_text(view.options.schedule.replace_down_after);
+        Some(Finding::Obstacle(format!(
+            "the replica on Store {} is down, and is replaced after {after}",
+            down.store
+        )))
+    })
+}
+
+/// Returns whether `peer`, which is down, can be rebuilt on its own Store. It is removed first, so
+/// the new replica must be certain to fit and the Region must cope without it meanwhile.
+fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> bool {
+    let (view, store, bytes) = (draft.view, peer.store, report.approximate_bytes);
+    let Some(candidate) = draft.store(store).filter(|it| it.is_usable) else { return false };
+    if has_successor(draft, report, peer) {
+        return false;
+    }
+    if !report.pending.contains(&peer.id) {
+        // The replica is halted. Its replacement needs no more space than it frees.
+        return candidate.has_room(0);
+    }
+    // If a copy already fits, the disk lacks space for writes, which a rebuild does not fix.
+    // If the replica was rebuilt here recently, the disk has simply filled up again.
+    if report.without_room.contains(&peer.id)
+        && (candidate.has_room(bytes)
+            || view.troubles.has_failed(report.region.id, store, view.now))
+    {
+        return false;
+    }
+    let behind = &view.troubles.behind;
+    // Files shared with other Regions are not freed immediately.
+    let freed = behind.held(report.region.id, peer.id) / 2;
+    let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count();
+    healthy(report).count() + 1 == voters
+        && healthy(report).any(|other| view.heard.has_room(other.store, bytes))
+        && candidate.has_room(bytes.saturating_sub(freed))
+        // Other lagging replicas on the Store compete for the space as soon as it is freed.
+        && candidate.has_room(behind.lacking(store))
+        && candidate.tally.arriving == 0
+}
+
+/// A rebuild temporarily costs a voter, so it is avoided while a learner could take over.
+fn has_successor(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> bool {
+    let vacancy = draft.vacancy(report, PeerRole::Voter, Some(peer.store));
+    report.region.peers.iter().any(|other| {
+        other.role == PeerRole::Learner
+            && draft.view.fits(report, other.store)
+            && draft.store(other.store).is_some_and(|store| vacancy.crowding(store).is_some())
+    })
+}

@@ -1,0 +1,47 @@
+//! `surplus-replicas`: removes voters once the others meet the rule without them.
+use super::Finding;
+use crate::core::schedule::Draft;
+use troupe_types::pd::{OperatorRequest, RegionReport};
+use troupe_types::{PeerRole, StoreId};
+
+pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
+    let (view, region) = (draft.view, &report.region);
+    let voters = view.members(region, PeerRole::Voter);
+    if voters.places.len() <= voters.wanted() {
+        return None;
+    }
+    let purpose = format!(
+        "it has {} voters, and rule {} wants {}",
+        voters.places.len(),
+        voters.rule.name,
+        voters.wanted()
+    );
+    if draft.is_held(region.id) {
+        return Some(Finding::Obstacle(format!(
+            "{purpose}, but it was changed by hand a short while ago"
+        )));
+    }
+    let is_unwell = |store: StoreId| {
+        let is_behind = |id| report.down.contains(&id) || report.pending.contains(&id);
+        view.is_silent(store) || region.peer_on(store).is_some_and(|peer| is_behind(peer.id))
+    };
+    let uselessness = |id: &StoreId| {
+        let store = draft.store(*id);
+        let crowding = store.map(|it| voters.without(Some(*id)).crowding_at(&it.place));
+        let score = store.map(|it| it.region_score(it.tally));
+        (
+            is_unwell(*id),
+            crowding,
+            !view.is_preferred(region, *id),
+            *id != report.leader.store,
+            score,
+        )
+    };
+    let store = voters.spares().into_iter().max_by_key(uselessness)?;
+    if !is_unwell(store) && voters.places.iter().any(|place| is_unwell(place.store)) {
+        return Some(Finding::Obstacle(format!(
+            "{purpose}, but a voter that must stay is down or lagging"
+        )));
+    }
+    Some(Finding::Change(OperatorRequest::RemovePeer { store }, purpose))
+}

@@ -1,0 +1,391 @@
+//! Starts rounds, admits the operators that come out of them, and keeps each scheduler's state.
+use super::cooldowns::{Bar, Cooldowns};
+use super::{Candidate, Plan, Proposal};
+use crate::core::operators::{Intent, Operator};
+use crate::core::rows::{put, scatter_key, switch_key};
+use crate::core::rules::is_edge;
+use crate::core::serving::{Serving, refuse};
+use crate::core::{Output, Turn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use troupe_types::pd::schedule::{
+    Origin, Priority, Scheduler, SchedulerTotals, SchedulerView, Switch,
+};
+use troupe_types::pd::{MAX_PIN_BYTES, OperatorRequest, OperatorState, PdError, RegionReport};
+use troupe_types::{Code, Key, KeyRange, Moment, RegionId, SYSTEM_REGION, StoreId, UnixMillis};
+
+/// The number of Regions that the checkers examine in one round.
+const REGIONS_PER_ROUND: usize = 256;
+/// The most Regions that wait for a checker. The patrol finds any others again.
+const MAX_QUEUED: usize = 4096;
+/// Stores are compared every so many ticks, and whenever something has happened.
+const COMPARE_TICKS: u32 = 5;
+/// A checker's finding stays on display for this many ticks, even if later rounds find nothing.
+const VERDICT_TICKS: u32 = 60;
+/// The most ranges that wait to be scattered.
+const MAX_SCATTERS: usize = 64;
+
+/// A scheduler's part in a round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Task {
+    pub scheduler: Scheduler,
+    /// The Regions to examine, if it is a checker.
+    pub regions: Arc<[RegionId]>,
+}
+
+/// Regions that take turns by id.
+#[derive(Debug, Default)]
+struct Queue {
+    regions: BTreeSet<RegionId>,
+    cursor: RegionId,
+}
+
+impl Queue {
+    fn push(&mut self, region: RegionId) {
+        if self.regions.len() < MAX_QUEUED || region == SYSTEM_REGION {
+            self.regions.insert(region);
+        }
+    }
+
+    fn pop(&mut self) -> Option<RegionId> {
+        let first = self.regions.first().copied()?;
+        if first != SYSTEM_REGION {
+            self.cursor = self.regions.range(self.cursor.next()..).next().copied().unwrap_or(first);
+            return self.regions.take(&self.cursor);
+        }
+        self.regions.pop_first()
+    }
+}
+
+/// The Regions for one kind of checker.
+#[derive(Debug, Default)]
+struct Backlog {
+    new: Queue,
+    /// Examined, but held up by a limit.
+    waiting: Queue,
+}
+
+impl Backlog {
+    /// Takes the Regions for a round. Waiting ones get a share only `with_waiting`.
+    fn take(&mut self, with_waiting: bool) -> Arc<[RegionId]> {
+        let waiting = std::iter::from_fn(|| self.waiting.pop());
+        let mut regions: BTreeSet<_> =
+            waiting.take(usize::from(with_waiting) * REGIONS_PER_ROUND / 2).collect();
+        let room = REGIONS_PER_ROUND - regions.len();
+        regions.extend(std::iter::from_fn(|| self.new.pop()).take(room));
+        regions.into_iter().collect()
+    }
+}
+
+#[derive(Debug, Default)]
+struct Status {
+    verdict: Option<(String, Moment)>,
+    totals: SchedulerTotals,
+}
+
+/// The state of scheduling during one leadership term.
+#[derive(Debug, Default)]
+pub struct Controller {
+    suspects: Backlog,
+    mergeable: Backlog,
+    is_planning: bool,
+    next_round: Moment,
+    next_comparison: Moment,
+    /// Whether a limit may have eased since the last round.
+    has_progress: bool,
+    /// A repair was held up by a limit, and balancing copies nothing until then.
+    repairs_first_until: Moment,
+    pub(super) cooldowns: Cooldowns,
+    statuses: BTreeMap<Scheduler, Status>,
+}
+
+impl Controller {
+    /// Makes the schedulers compare the Stores in the next round.
+    pub fn compare_stores_soon(&mut self) {
+        self.next_comparison = Moment(0);
+    }
+
+    /// Lets waiting work try again if an operator `has_advanced`, which may have freed a Store.
+    pub fn note_progress(&mut self, has_advanced: bool) {
+        if has_advanced {
+            self.has_progress = true;
+            self.compare_stores_soon();
+        }
+    }
+
+    pub(super) fn repairs_wait(&self, now: Moment) -> bool {
+        now < self.repairs_first_until
+    }
+
+    fn backlog(&mut self, scheduler: Scheduler) -> &mut Backlog {
+        if scheduler == Scheduler::MergeRegions { &mut self.mergeable } else { &mut self.suspects }
+    }
+
+    fn totals(&mut self, origin: Origin) -> Option<&mut SchedulerTotals> {
+        let Origin::Scheduler(scheduler) = origin else { return None };
+        Some(&mut self.statuses.entry(scheduler).or_default().totals)
+    }
+}
+
+impl Serving {
+    /// Queues `region` for the checkers that may have something to say about it.
+    pub(in crate::core) fn examine(&mut self, region: RegionId, now: Moment) {
+        let (view, Some(route)) = (self.view(now), self.routes.get(region)) else { return };
+        let (is_suspect, may_merge) = (view.is_suspect(route), view.may_merge(route));
+        if is_suspect {
+            self.controller.suspects.new.push(region);
+        }
+        if may_merge {
+            self.controller.mergeable.new.push(region);
+        }
+    }
+
+    pub(in crate::core) fn on_schedule_tick(&mut self, now: Moment) {
+        self.controller.has_progress = true;
+        self.controller.cooldowns.expire(now, self.options.schedule.cooldown);
+    }
+
+    /// Starts a round if there is work, the last one has ended, and enough time has passed.
+    pub(in crate::core) fn start_round(&mut self, turn: &mut Turn<'_>) {
+        let (controller, now) = (&mut self.controller, turn.now);
+        if controller.is_planning || now < controller.next_round || self.state.cluster.is_none() {
+            return;
+        }
+        let has_progress = std::mem::take(&mut controller.has_progress);
+        let compares = now >= controller.next_comparison;
+        let is_idle = |it: &Backlog| it.new.regions.is_empty() && !has_progress;
+        if !compares && is_idle(&controller.suspects) && is_idle(&controller.mergeable) {
+            return;
+        }
+        if compares {
+            controller.next_comparison = now.after(self.options.tick * COMPARE_TICKS);
+        }
+        let suspects = controller.suspects.take(has_progress);
+        let mergeable = controller.mergeable.take(has_progress);
+        let task = |scheduler: Scheduler| {
+            let regions = if scheduler == Scheduler::MergeRegions { &mergeable } else { &suspects };
+            let has_work = match scheduler {
+                Scheduler::ScatterRange => compares && !self.state.scatters.is_empty(),
+                _ if scheduler.is_checker() => !regions.is_empty(),
+                _ => compares,
+            };
+            (has_work && self.is_on(scheduler, turn.unix))
+                .then(|| Task { scheduler, regions: regions.clone() })
+        };
+        let tasks: Vec<Task> = Scheduler::ALL.into_iter().filter_map(task).collect();
+        if !tasks.is_empty() {
+            self.controller.is_planning = true;
+            self.controller.next_round = now.after(self.options.round_gap);
+            turn.out.push(Output::Plan(tasks));
+        }
+    }
+
+    /// Admits the proposals of a round, most urgent first. A scheduler that has crashed has no plan.
+    pub(in crate::core) fn on_planned(
+        &mut self,
+        plans: Vec<(Scheduler, Option<Plan>)>,
+        turn: &mut Turn<'_>,
+    ) {
+        self.controller.is_planning = false;
+        for (scheduler, plan) in plans {
+            let failed =
+                || Plan { verdict: Some("its actor is restarting".to_owned()), ..Plan::default() };
+            let Plan { proposals, mut waiting, scattered, verdict } = plan.unwrap_or_else(failed);
+            if let Some(verdict) = verdict {
+                self.controller.statuses.entry(scheduler).or_default().verdict =
+                    Some((verdict, turn.now));
+            }
+            if !self.is_on(scheduler, turn.unix) {
+                continue;
+            }
+            for proposal in proposals {
+                let region = proposal.region;
+                if let Err(PdError::Refused { code: Code::ServerBusy, .. }) =
+                    self.admit(scheduler, proposal, turn)
+                {
+                    waiting.push(region);
+                }
+            }
+            if scheduler.is_checker() && !waiting.is_empty() {
+                self.keep_waiting(scheduler, &waiting, turn.now);
+            }
+            scattered.into_iter().for_each(|(start, reached)| self.on_scattered(&start, reached));
+        }
+    }
+
+    fn keep_waiting(&mut self, scheduler: Scheduler, regions: &[RegionId], now: Moment) {
+        regions.iter().for_each(|region| self.controller.backlog(scheduler).waiting.push(*region));
+        if matches!(scheduler, Scheduler::MissingReplicas | Scheduler::MisplacedReplicas) {
+            self.controller.repairs_first_until = now.after(self.options.tick * 2);
+        }
+        self.hurry_patrol();
+    }
+
+    /// Starts a proposed operator. Fails with `SERVER_BUSY` if only a limit stands in the way.
+    fn admit(
+        &mut self,
+        scheduler: Scheduler,
+        proposal: Proposal,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), PdError> {
+        let Proposal { region, epoch, request, purpose } = proposal;
+        let (report, origin) = (self.last_report(region)?, Origin::Scheduler(scheduler));
+        if report.region.epoch != epoch {
+            return refuse(Code::OperatorConflict, "the Region has changed");
+        }
+        let note = format!("for Region {region} by {}: {purpose}", scheduler.name());
+        let started = match request {
+            OperatorRequest::Merge { source } => self.start_merge(region, source, origin, turn)?,
+            OperatorRequest::Split { keys, cause } => {
+                self.start_split(&report, keys, cause, turn)?
+            }
+            request => {
+                self.check_limits(&report, &request, scheduler.priority(), turn.now)?;
+                self.start_change(&report, Intent { request, origin, purpose }, turn)?
+            }
+        };
+        self.note_rebuild(&report, &started.request, turn.now);
+        turn.note(format!("operator {} {note}", started.id));
+        Ok(())
+    }
+
+    /// The schedulers of a round do not see each other's proposals.
+    pub(in crate::core) fn check_limits(
+        &self,
+        report: &RegionReport,
+        request: &OperatorRequest,
+        priority: Priority,
+        now: Moment,
+    ) -> Result<(), PdError> {
+        let view = self.view(now);
+        let on_store = |(store, work): (StoreId, _)| {
+            Candidate::new(view, self.state.stores.get(&store)?).limit_for(work, priority)
+        };
+        let limit = view.influence_of(report, request)?.into_iter().find_map(on_store);
+        match limit.or_else(|| view.operator_limit(0, priority)) {
+            Some(limit) if report.region.id != SYSTEM_REGION => refuse(Code::ServerBusy, limit),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(in crate::core) fn on_operator_started(&mut self, origin: Origin) {
+        self.controller.totals(origin).into_iter().for_each(|totals| totals.running += 1);
+    }
+
+    pub(in crate::core) fn on_operator_ended(&mut self, operator: &Operator, now: Moment) {
+        let (region, has_succeeded) = (operator.region, operator.state == OperatorState::Succeeded);
+        if let Some(totals) = self.controller.totals(operator.origin) {
+            totals.running -= 1;
+            totals.succeeded += u64::from(has_succeeded);
+            totals.failed += u64::from(!has_succeeded);
+            totals.copied_bytes += u64::from(has_succeeded) * operator.copied_bytes();
+        }
+        let cooldowns = &mut self.controller.cooldowns;
+        if let Some(bar) = Bar::after(&operator.request, operator.origin, operator.first_leader) {
+            cooldowns.add(region, bar, now);
+        }
+        match operator.request {
+            _ if has_succeeded => {}
+            OperatorRequest::TransferLeader { store } => {
+                cooldowns.add(region, Bar::LeaderOn(store), now)
+            }
+            OperatorRequest::MovePeer { to, .. } => cooldowns.add(region, Bar::ReplicaOn(to), now),
+            _ => {}
+        }
+        self.controller.note_progress(true);
+        self.examine(region, now);
+    }
+
+    /// Keeps balancing, and the removal of surplus replicas, away from `region` for a while.
+    pub(in crate::core) fn hold(&mut self, region: RegionId, now: Moment) {
+        self.controller.cooldowns.add(region, Bar::Everything, now);
+    }
+
+    /// Returns the scheduler's own switch. A pause ends by itself.
+    fn switch(&self, scheduler: Scheduler, unix: UnixMillis) -> Switch {
+        match self.state.switches.get(&scheduler).copied().unwrap_or_default() {
+            Switch::PausedUntil(end) if end <= unix => Switch::On,
+            switch => switch,
+        }
+    }
+
+    /// Returns the setting that keeps `scheduler` from running, if any.
+    fn disabled_by(&self, scheduler: Scheduler) -> Option<&'static str> {
+        match scheduler {
+            Scheduler::MergeRegions if self.options.auto_merge.is_none() => Some("regions.merge"),
+            _ if scheduler.is_balancer() && !self.options.schedule.balance => {
+                Some("schedule.balance")
+            }
+            _ => None,
+        }
+    }
+
+    pub(in crate::core) fn is_on(&self, scheduler: Scheduler, unix: UnixMillis) -> bool {
+        self.switch(scheduler, unix) == Switch::On && self.disabled_by(scheduler).is_none()
+    }
+
+    pub(super) fn set_switch(&mut self, scheduler: Scheduler, switch: Switch) {
+        self.writer.stage(put(switch_key(scheduler), &(scheduler, switch)));
+        self.state.switches.insert(scheduler, switch);
+        self.controller.compare_stores_soon();
+        self.hurry_patrol();
+    }
+
+    pub(super) fn schedulers(&self, turn: &Turn<'_>) -> Vec<SchedulerView> {
+        let view = |scheduler: Scheduler| {
+            let status = self.controller.statuses.get(&scheduler);
+            let is_recent = |at: Moment| turn.now.since(at) < self.options.tick * VERDICT_TICKS;
+            let last = status.and_then(|it| it.verdict.clone()).filter(|(_, at)| is_recent(*at));
+            let (switch, verdict) =
+                match (self.switch(scheduler, turn.unix), self.disabled_by(scheduler)) {
+                    (Switch::Off, _) => (Switch::Off, "it is switched off".to_owned()),
+                    (_, Some(key)) => (Switch::Off, format!("{key} is false")),
+                    (Switch::On, None) => {
+                        (Switch::On, last.map_or_else(|| "nothing to do".to_owned(), |it| it.0))
+                    }
+                    (paused, None) => (paused, "it is paused".to_owned()),
+                };
+            SchedulerView {
+                scheduler,
+                switch,
+                verdict,
+                totals: status.map(|it| it.totals).unwrap_or_default(),
+            }
+        };
+        Scheduler::ALL.map(view).into()
+    }
+
+    pub(super) fn on_scatter(&mut self, range: KeyRange) -> Result<(), PdError> {
+        if range.is_empty() || range.end.is_empty() || !is_edge(&range.start) {
+            return refuse(Code::BadParameter, "the range does not belong to a key space");
+        }
+        if range.start.len().max(range.end.len()) > MAX_PIN_BYTES {
+            return refuse(Code::TooLarge, format!("a key may have at most {MAX_PIN_BYTES} bytes"));
+        }
+        if self.state.scatters.len() >= MAX_SCATTERS
+            && !self.state.scatters.contains_key(&range.start)
+        {
+            return refuse(
+                Code::ServerBusy,
+                format!("{MAX_SCATTERS} ranges are being scattered; try again"),
+            );
+        }
+        self.put_scatter(range);
+        Ok(())
+    }
+
+    fn put_scatter(&mut self, KeyRange { start, end }: KeyRange) {
+        let end = self.state.scatters.get(&start).map_or(&end, |other| other.max(&end)).clone();
+        self.writer.stage(put(scatter_key(&start), &end));
+        self.state.scatters.insert(start, end);
+        self.controller.compare_stores_soon();
+    }
+
+    fn on_scattered(&mut self, start: &Key, reached: Key) {
+        let Some(end) = self.state.scatters.remove(start) else { return };
+        self.writer.stage((scatter_key(start), None));
+        if reached < end {
+            self.put_scatter(KeyRange::new(reached, end));
+        }
+    }
+}

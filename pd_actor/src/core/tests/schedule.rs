@@ -1,0 +1,180 @@
+//! Tests the control of schedulers and operators. The placement model in `tests/` tests their decisions.
+use super::world::{World, key};
+use super::*;
+use troupe_types::PeerRole;
+use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
+use troupe_types::pd::schedule::{OperatorFilter, OperatorRecord, Origin, SchedulerView, Switch};
+use troupe_types::pd::{OperatorRequest, OperatorState};
+
+fn rule(name: &str, (start, end): (&str, &str), count: u32) -> PlacementRule {
+    PlacementRule {
+        name: name.parse().unwrap(),
+        range: KeyRange::new(key(start), key(end)),
+        priority: 0,
+        replicas: vec![ReplicaSet { role: PeerRole::Voter, count, constraints: Vec::new() }],
+        isolation: None,
+        leaders: Vec::new(),
+    }
+}
+
+fn records(world: &mut World) -> Vec<OperatorRecord> {
+    let filter = OperatorFilter { limit: 1000, ..OperatorFilter::default() };
+    let ScheduleReply::Operators(records) = world.pd.schedule(ScheduleRequest::Operators(filter))
+    else {
+        panic!()
+    };
+    records
+}
+
+fn status(world: &mut World, scheduler: Scheduler) -> SchedulerView {
+    let ScheduleReply::Schedulers(all) = world.pd.schedule(ScheduleRequest::Schedulers) else {
+        panic!()
+    };
+    all.into_iter().find(|it| it.scheduler == scheduler).unwrap()
+}
+
+fn replicas_at(world: &mut World, text: &str) -> usize {
+    world.group(world.at(text)).stores().len()
+}
+
+fn request(world: &mut World, request: OperatorRequest) -> u64 {
+    let region = world.at("a");
+    let Ok(PdReply::Operator(view)) = world.pd.ask(PdRequest::AddOperator { region, request })
+    else {
+        panic!()
+    };
+    view.id
+}
+
+#[test]
+fn the_innermost_rule_applies_unless_another_has_a_higher_priority() {
+    let mut world = World::new();
+    world.pd.schedule(ScheduleRequest::SetRule(rule("t/outer", ("b", "y"), 5)));
+    world.pd.schedule(ScheduleRequest::SetRule(rule("t/inner", ("m", "n"), 1)));
+    world.run(40);
+    assert_eq!(world.boundaries(), ["b", "m", "n", "y"]);
+    assert_eq!(["a", "b", "m", "n", "y"].map(|key| replicas_at(&mut world, key)), [3, 5, 1, 5, 3]);
+    world.fail_over();
+    world.report_all();
+    world.pd.schedule(ScheduleRequest::SetRule(PlacementRule {
+        priority: 1,
+        ..rule("t/top", ("b", "n"), 4)
+    }));
+    world.run(40);
+    assert_eq!(["b", "m", "n"].map(|key| replicas_at(&mut world, key)), [4, 4, 5]);
+}
+
+#[test]
+fn a_what_if_lists_the_changes_and_makes_none() {
+    let mut world = World::new();
+    let set = Some(rule("t/r", ("b", "c"), 7));
+    let request = ScheduleRequest::CheckRules { range: KeyRange::raw_space(), set, remove: None };
+    let ScheduleReply::RuleCheck(check) = world.pd.schedule(request) else { panic!() };
+    let [split, grown] = &check.misfits[..] else { panic!("{check:?}") };
+    assert!(matches!(split.changes[..], [(OperatorRequest::Split { .. }, _)]));
+    assert_eq!(grown.changes.len(), 2, "there are five Stores");
+    assert!(grown.obstacle.as_ref().unwrap().contains("5 of 7 voters"));
+    world.run(5);
+    assert_eq!(records(&mut world), []);
+}
+
+#[test]
+fn invalid_rules_are_refused() {
+    let mut world = World::new();
+    let good = rule("t/r", ("b", "c"), 3);
+    for bad in [
+        rule("default/data", ("b", "c"), 3),
+        rule("t/r", ("c", "b"), 3),
+        rule("t/r", ("b", "c"), 0),
+        rule("t/r", ("b", "c"), u32::MAX),
+        PlacementRule { isolation: Some("shelf".to_owned()), ..good },
+    ] {
+        assert_eq!(
+            world.pd.code(ScheduleRequest::SetRule(bad.clone()).into()),
+            "BAD_PARAMETER",
+            "{bad:?}"
+        );
+    }
+}
+
+#[test]
+fn a_switch_outlasts_the_leader_and_a_pause_ends_by_itself() {
+    let (mut world, scheduler) = (World::new(), Scheduler::MissingReplicas);
+    world.pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: false });
+    world.pd.schedule(ScheduleRequest::SetRule(rule("t/r", ("b", "c"), 4)));
+    world.fail_over();
+    world.report_all();
+    world.pd.schedule(ScheduleRequest::PauseScheduler { scheduler, length: TICK });
+    world.run(10);
+    assert_eq!(
+        (status(&mut world, scheduler).switch, replicas_at(&mut world, "b")),
+        (Switch::Off, 3)
+    );
+    world.pd.schedule(ScheduleRequest::SwitchScheduler { scheduler, is_on: true });
+    world.pd.schedule(ScheduleRequest::PauseScheduler { scheduler, length: TICK * 10 });
+    world.run(9);
+    assert_eq!(replicas_at(&mut world, "b"), 3);
+    world.run(10);
+    let status = status(&mut world, scheduler);
+    assert_eq!(
+        (status.switch, status.totals.succeeded, replicas_at(&mut world, "b")),
+        (Switch::On, 1, 4)
+    );
+    assert!(status.verdict.contains("3 of 4 voters"), "{}", status.verdict);
+}
+
+#[test]
+fn the_history_outlasts_the_leader() {
+    let mut world = World::new();
+    request(&mut world, OperatorRequest::TransferLeader { store: StoreId(2) });
+    world.run(4);
+    request(&mut world, OperatorRequest::AddPeer { store: StoreId(4) });
+    world.fail_over();
+    let states: Vec<_> =
+        records(&mut world).iter().map(|it| (it.origin, it.operator.state)).collect();
+    assert_eq!(
+        states,
+        [(Origin::Manual, OperatorState::Unknown), (Origin::Manual, OperatorState::Succeeded)]
+    );
+}
+
+#[test]
+fn a_cancelled_operator_sends_no_more_commands() {
+    let mut world = World::new();
+    let id = request(&mut world, OperatorRequest::MovePeer { from: StoreId(3), to: StoreId(4) });
+    world.run(1);
+    world.pd.schedule(ScheduleRequest::CancelOperator { id });
+    world.run(10);
+    assert_eq!(world.latest().state, OperatorState::Cancelled);
+    let region = world.at("a");
+    assert_eq!(world.group(region).region.peer_on(StoreId(4)).unwrap().role, PeerRole::Learner);
+    assert_eq!(world.pd.code(ScheduleRequest::CancelOperator { id: id + 99 }.into()), "NOT_FOUND");
+}
+
+#[test]
+fn a_replica_that_was_added_by_hand_stays_for_the_cooldown_even_under_a_new_leader() {
+    let mut options = PdOptions::for_tick(TICK);
+    options.schedule.cooldown = TICK * 60;
+    let mut world = World::with(options, 1);
+    request(&mut world, OperatorRequest::AddPeer { store: StoreId(4) });
+    world.run(20);
+    world.fail_over();
+    world.report_all();
+    world.run(20);
+    assert_eq!(replicas_at(&mut world, "a"), 4);
+    world.run(60);
+    assert_eq!(replicas_at(&mut world, "a"), 3);
+}
+
+#[test]
+fn a_leader_that_stays_in_a_joint_configuration_has_to_make_way() {
+    let mut world = World::new();
+    let region = world.at("a");
+    world.group(region).region.peers[2].role = PeerRole::IncomingVoter;
+    world.report(region);
+    world.run(10);
+    assert_eq!(records(&mut world), []);
+    world.run(20);
+    assert_eq!(world.latest().request, OperatorRequest::FinishJoint);
+    assert_ne!(world.group(region).leader, StoreId(1));
+}

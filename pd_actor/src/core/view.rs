@@ -1,0 +1,196 @@
+//! The read-only view of the cluster that schedulers and checkers work on.
+use super::PdOptions;
+use super::operators::Operators;
+use super::plan::LeaderCost;
+use super::routes::Routes;
+use super::rows::State;
+use super::rules::Rules;
+use super::rules::fit::Members;
+use super::rules::layout::Layout;
+use super::schedule::Controller;
+use super::serving::Serving;
+use super::stores::StoreReports;
+use super::troubles::Troubles;
+use troupe_types::pd::rules::{Constraint, PlacementRule};
+use troupe_types::pd::schedule::{StoreHealth, StoreTuning};
+use troupe_types::pd::{RegionReport, RegionRoute, StoreInfo, StoreState};
+use troupe_types::{Moment, Peer, PeerRole, Region, StoreId};
+
+/// The roles that rules know.
+pub(super) const ROLES: [PeerRole; 2] = [PeerRole::Voter, PeerRole::Learner];
+
+/// Everything that PD's leader knows at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    pub(super) now: Moment,
+    /// When this leader took over.
+    pub(super) began: Moment,
+    pub(super) options: &'a PdOptions,
+    pub(super) state: &'a State,
+    pub(super) rules: &'a Rules,
+    pub(super) layout: &'a Layout,
+    pub(super) heard: &'a StoreReports,
+    pub(super) routes: &'a Routes,
+    pub(super) troubles: &'a Troubles,
+    pub(super) operators: &'a Operators,
+    pub(super) controller: &'a Controller,
+}
+
+impl Serving {
+    /// Returns the cluster as of `now`.
+    #[must_use]
+    pub fn view(&self, now: Moment) -> View<'_> {
+        let Self {
+            options,
+            state,
+            rules,
+            layout,
+            heard,
+            routes,
+            troubles,
+            operators,
+            controller,
+            ..
+        } = self;
+        let began = self.began;
+        View {
+            now,
+            began,
+            options,
+            state,
+            rules,
+            layout,
+            heard,
+            routes,
+            troubles,
+            operators,
+            controller,
+        }
+    }
+}
+
+impl<'a> View<'a> {
+    pub(super) fn is_leaving(self, store: StoreId) -> bool {
+        self.state.stores.get(&store).is_some_and(|store| store.state != StoreState::Up)
+    }
+
+    pub(super) fn is_silent(self, store: StoreId) -> bool {
+        !self.heard.is_alive(store, self.now, self.options.silent_after)
+    }
+
+    pub(super) fn health(self, store: StoreId) -> StoreHealth {
+        let report = self.heard.get(store);
+        report.map(|it| it.health(self.now, self.options.silent_after)).unwrap_or_default()
+    }
+
+    pub(super) fn is_slow(self, store: StoreId) -> bool {
+        // A Store repeats its score every second.
+        let lasts = self.options.schedule.slow_recovery.max(self.options.late_after());
+        self.heard.get(store).and_then(|it| it.slow).is_some_and(|at| self.now.since(at) < lasts)
+    }
+
+    pub(super) fn tuning(self, store: StoreId) -> StoreTuning {
+        self.state.tunings.get(&store).copied().unwrap_or_default()
+    }
+
+    /// Returns why `store` should lead nothing, if that is so.
+    pub(super) fn eviction(self, store: StoreId) -> Option<&'static str> {
+        if self.is_leaving(store) {
+            Some("is being drained")
+        } else if self.tuning(store).leader_weight == 0 {
+            Some("has a leader weight of 0")
+        } else {
+            self.is_slow(store).then_some("has a slow disk")
+        }
+    }
+
+    /// Returns the cost of placing the Region's leader on `store`.
+    pub(super) fn burden(self, report: &RegionReport, store: StoreId) -> LeaderCost {
+        let health = self.health(store);
+        let leaders = self.routes.tally(store).leaders + self.operators.influence(store).leaders;
+        LeaderCost {
+            is_shunned: self.eviction(store).is_some() || health.is_stalled || health.is_stopping,
+            is_full: health.is_full || !self.heard.has_room(store, 0),
+            lacks_room: !self.heard.has_room(store, report.approximate_bytes),
+            is_second_choice: !self.is_preferred(&report.region, store),
+            leaders,
+        }
+    }
+
+    pub(super) fn rule(self, region: &Region) -> &'a PlacementRule {
+        self.rules.at(&region.range.start)
+    }
+
+    /// Returns whether the Region's rule has no objection to a leader on `store`.
+    pub(super) fn is_preferred(self, region: &Region, store: StoreId) -> bool {
+        let wanted = &self.rule(region).leaders;
+        let matches = |store: &StoreInfo| Constraint::all_hold(wanted, &store.labels);
+        wanted.is_empty() || self.state.stores.get(&store).is_some_and(matches)
+    }
+
+    pub(super) fn members(self, region: &Region, role: PeerRole) -> Members<'a> {
+        let peers = region.peers.iter().filter(|peer| peer.role == role);
+        let stores = peers.filter_map(|peer| self.state.stores.get(&peer.store));
+        let places = stores.map(|store| self.layout.place(store)).collect();
+        Members { rule: self.rule(region), role, layout: self.layout, places }
+    }
+
+    /// Returns the learners that the Region's rule could do without.
+    pub(super) fn spare_learners(self, region: &Region) -> Vec<Peer> {
+        let spares = self.members(region, PeerRole::Learner).spares().into_iter();
+        spares.filter_map(|store| region.peer_on(store)).collect()
+    }
+
+    /// Returns whether a Region that is led from `leader` differs from what its rule demands.
+    pub(super) fn breaks_rule(self, region: &Region, leader: StoreId) -> bool {
+        let is_met = |it: Members<'_>| it.is_exact() && !it.breaks_isolation();
+        !ROLES.into_iter().all(|role| is_met(self.members(region, role)))
+            || !self.is_preferred(region, leader)
+            || self.rules.boundaries_in(&region.range).next().is_some()
+    }
+
+    /// Returns whether any checker of replicas or leaders could have something to say about `route`.
+    pub(super) fn is_suspect(self, route: &RegionRoute) -> bool {
+        let region = &route.region;
+        let is_crowded = |role| !self.layout.is_spread(&self.members(region, role).places);
+        route.leader.is_some_and(|leader| {
+            !route.down.is_empty()
+                || region.is_joint()
+                || region.peers.iter().any(|peer| self.is_leaving(peer.store))
+                || self.breaks_rule(region, leader.store)
+                || ROLES.into_iter().any(is_crowded)
+        })
+    }
+
+    /// Returns whether too many voters are dead or cannot write for the Region to commit anything.
+    pub(super) fn lacks_majority(self, report: &RegionReport) -> bool {
+        let voters = report.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+        let is_out = |peer: &&Peer| {
+            (report.down.contains(&peer.id) && self.is_silent(peer.store))
+                || self.health(peer.store).is_stalled
+        };
+        voters.clone().filter(is_out).count() * 2 >= voters.count()
+    }
+
+    /// Returns whether `store` has all of the Region's data or space for it. An incoming snapshot has
+    /// already claimed its space. (A rejected one has not, but then the learner is reported as down.)
+    pub(super) fn fits(self, report: &RegionReport, store: StoreId) -> bool {
+        match report.region.peer_on(store) {
+            Some(peer) if !report.pending.contains(&peer.id) => true,
+            Some(_) => self.heard.has_room(store, 0),
+            None => self.heard.has_room(store, report.approximate_bytes),
+        }
+    }
+
+    /// Returns another Store on the node of `store` that holds a replica, ignoring `from`.
+    pub(super) fn other_on_node(
+        self,
+        region: &Region,
+        store: &StoreInfo,
+        from: Option<StoreId>,
+    ) -> Option<StoreId> {
+        let others = region.peers.iter().map(|peer| peer.store);
+        let mut others = others.filter(|other| Some(*other) != from && *other != store.id);
+        others.find(|other| self.state.stores.get(other).is_some_and(|it| it.node == store.node))
+    }
+}

@@ -1,0 +1,57 @@
+#!/usr/bin/env bash
+# title: Two nodes join under load and get their share by themselves, then two leave; no request fails
+# nodes: 3
+# regions: 16
+# timeout: 6m
+source "$(dirname "$0")/lib.sh"
+
+# COUNT: succeeds if this many Stores are up, with replicas and leaders within 10% of the mean.
+is_balanced() {
+    is_placed
+    ctl stores
+    BODY=$(jq -c '[.items[] | select(.state == "up") | {id, regions, leaders}]' <<<"$BODY")
+    expect "length == $1"
+    expect 'def even: (add / length) as $mean | all((. - $mean | fabs) <= $mean / 10);
+        (map(.regions) | even) and (map(.leaders) | even)'
+    jq -r '"replicas \(map(.regions)), leaders \(map(.leaders))"' <<<"$BODY" >"$TROUPE_SCRATCH/shares"
+}
+wait_for_balance() {
+    local began=$SECONDS
+    wait_until 150 "$1 Stores are balanced" is_balanced "$1"
+    step "$(cat "$TROUPE_SCRATCH/shares") after $((SECONDS - began)) s"
+}
+# FIRST: prints the 99th percentile in milliseconds, from write number FIRST on.
+p99_since() {
+    tail -n "+$1" "$TROUPE_SCRATCH/latencies" | sort -n | awk '{ all[NR] = $1 } END { print all[int(NR * 0.99)] }'
+}
+
+step "import 16 MB, and let the leaders even out"
+import_rows 16000 1000
+wait_for_balance 3
+
+step "start eight writers on nodes 1 to 3"
+LOAD_PAUSE=0.02 start_load
+wait_for_writes 2000
+normal=$(p99_since 100)
+first=$(acknowledged)
+
+step "two nodes join"
+join_node
+join_node
+wait_for_balance 5
+growing=$(p99_since "$first")
+first=$(acknowledged)
+
+step "drain Stores 4 and 5"
+ctl store drain 4
+ctl store drain 5
+wait_for_balance 3
+shrinking=$(p99_since "$first")
+for store in 4 5; do
+    wait_until 30 "Store $store is removed" ctl store remove "$store" --yes
+done
+
+step "p99 of a write: $normal ms normally, $growing ms while growing, $shrinking ms while shrinking"
+stop_load
+[ ! -s "$TROUPE_SCRATCH/unknown" ] || fail "$(wc -l <"$TROUPE_SCRATCH/unknown") requests failed"
+step "no request failed"

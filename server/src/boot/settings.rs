@@ -1,0 +1,76 @@
+//! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
+use super::options;
+use crate::logs;
+use crate::node::{Node, ROOT};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_actors::jobs::settings::{self, WatcherParts};
+use troupe_actors::runtime::supervision::ChildHandle;
+use troupe_config::{Combined, Config, ConfigError, Layers};
+use troupe_types::pd::settings::Settings;
+
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The configuration that a node starts with.
+#[derive(Clone)]
+pub struct BootConfig {
+    /// Includes the cluster's settings, as the node last saw them.
+    pub config: Arc<Config>,
+    pub(super) layers: Arc<Layers>,
+}
+
+impl BootConfig {
+    /// Combines the node's own `layers` with the settings in its data directory.
+    ///
+    /// # Errors
+    /// Fails if the node's own configuration is invalid.
+    pub fn load(layers: Layers) -> Result<Self, ConfigError> {
+        let own = layers.clone().load()?.config;
+        own.validate()?;
+        // The file is only a cache, so a node can start without it.
+        let text = std::fs::read(settings_file(&own)).unwrap_or_default();
+        let saved = serde_json::from_slice(&text).unwrap_or_default();
+        Ok(Self {
+            config: Arc::new(layers.combine(&saved)?.loaded.config),
+            layers: Arc::new(layers),
+        })
+    }
+}
+
+fn settings_file(config: &Config) -> PathBuf {
+    config.node.data.first().map(|folder| folder.join("settings.json")).unwrap_or_default()
+}
+
+/// Starts the actor that keeps `node` up to date.
+pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
+    let interval = (boot.config.raft.tick * 5).min(MAX_POLL_INTERVAL);
+    let (pd, stores, applied) = (node.pd.clone(), node.stores.clone(), RefCell::new(None));
+    let apply = move |Settings { values, .. }| {
+        if applied.replace(Some(values.clone())).as_ref() == Some(&values) {
+            return;
+        }
+        if let Err(error) = save(&settings_file(&boot.config), &values) {
+            tracing::warn!(%error, "cannot save the cluster's settings for the next start");
+        }
+        let Ok(Combined { loaded, ignored }) = boot.layers.combine(&values) else { return };
+        for (key, why) in ignored {
+            tracing::warn!(key, why, "ignoring a setting of the cluster");
+        }
+        let config = boot.config.with_online_values(&loaded.config);
+        pd.configure(options::pd(&config));
+        stores.iter().for_each(|store| store.split_check.configure(options::split(&config)));
+        logs::set_level(&config.log.level);
+    };
+    let (env, pd) = (node.env.clone(), node.pd_client.clone());
+    settings::start(WatcherParts { env, pd, interval, apply: Rc::new(apply) }, ROOT)
+}
+
+fn save(file: &Path, values: &BTreeMap<String, String>) -> std::io::Result<()> {
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, serde_json::to_vec_pretty(values)?)?;
+    std::fs::rename(temporary, file)
+}

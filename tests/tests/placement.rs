@@ -1,0 +1,264 @@
+//! Tests the decisions of PD's schedulers on small modelled clusters.
+#![allow(clippy::unwrap_used, reason = "these are tests: they may panic")]
+use std::collections::BTreeSet;
+use std::time::Duration;
+use troupe_tests::placement::{Cluster, ModelRegion, ModelStore, spread, story};
+use troupe_types::pd::PdRequest;
+use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
+use troupe_types::pd::schedule::{ScheduleRequest, Scheduler};
+use troupe_types::{KeyRange, PeerRole, RegionId, StoreId};
+
+const REGIONS: u64 = 300;
+const MIB: u64 = 1 << 20;
+/// Longer than the patrol and the cooldown together.
+const QUIET: u64 = 60;
+
+/// Returns a cluster whose Regions are all on Stores 1 to 3, and led from Store 1. The cooldown is
+/// short, so that it cannot hide schedulers that undo each other's work.
+fn lopsided(stores: impl IntoIterator<Item = ModelStore>) -> Cluster {
+    let mut options = Cluster::options();
+    options.schedule.cooldown = Duration::from_secs(1);
+    options.schedule.replace_down_after = Duration::from_secs(60);
+    options.schedule.slow_recovery = Duration::from_secs(30);
+    let mut cluster = Cluster::new(options, stores);
+    cluster.fill(REGIONS, |number| ((20 + number * 37 % 200) * MIB, vec![1, 2, 3]));
+    cluster
+}
+
+fn plain(count: usize) -> Vec<ModelStore> {
+    vec![ModelStore::new(&[]); count]
+}
+
+fn zoned(zones: &str) -> Vec<ModelStore> {
+    zones.split(' ').map(|zone| ModelStore::new(&[("zone", zone)])).collect()
+}
+
+fn balanced(stores: Vec<ModelStore>) -> Cluster {
+    let mut cluster = lopsided(stores);
+    cluster.settle(QUIET);
+    cluster
+}
+
+#[track_caller]
+fn assert_even(cluster: &Cluster) {
+    let (bytes, leaders) = (cluster.each(|store| store.bytes), cluster.leaders());
+    assert!(spread(&bytes) < 10 && spread(&leaders) < 10, "{bytes:?}, {leaders:?}");
+}
+
+fn raw_regions(cluster: &Cluster) -> impl Iterator<Item = &ModelRegion> {
+    cluster.regions.range(Cluster::id(0)..).map(|(_, region)| region)
+}
+
+fn zone(cluster: &Cluster, store: StoreId) -> &str {
+    &cluster.stores[&store].labels[0].1
+}
+
+/// Returns the different ways in which Regions place their replicas with `role`, such as `aab`.
+fn layouts(cluster: &Cluster, role: PeerRole) -> BTreeSet<String> {
+    let layout = |it: &ModelRegion| {
+        let peers = it.region.peers.iter().filter(|peer| peer.role == role);
+        let mut zones: Vec<&str> = peers.map(|peer| zone(cluster, peer.store)).collect();
+        zones.sort_unstable();
+        zones.concat()
+    };
+    raw_regions(cluster).map(layout).collect()
+}
+
+fn rule(sets: &[(PeerRole, u32, &str)]) -> PlacementRule {
+    let set = |&(role, count, constraints): &(PeerRole, u32, &str)| ReplicaSet {
+        role,
+        count,
+        constraints: constraints.split_whitespace().map(|it| it.parse().unwrap()).collect(),
+    };
+    let (name, replicas) = ("test/raw".parse().unwrap(), sets.iter().map(set).collect());
+    PlacementRule {
+        name,
+        range: KeyRange::raw_space(),
+        priority: 0,
+        replicas,
+        isolation: None,
+        leaders: Vec::new(),
+    }
+}
+
+fn verdict(cluster: &mut Cluster, scheduler: Scheduler) -> String {
+    cluster.pd.schedulers().into_iter().find(|it| it.scheduler == scheduler).unwrap().verdict
+}
+
+fn tune(cluster: &mut Cluster, store: u64, region_weight: u32, leader_weight: u32) {
+    let (store, region_weight, leader_weight) =
+        (StoreId(store), Some(region_weight), Some(leader_weight));
+    cluster.pd.schedule(ScheduleRequest::TuneStore {
+        store,
+        region_weight,
+        leader_weight,
+        snapshots: None,
+    });
+}
+
+#[test]
+fn new_stores_get_their_share_with_few_moves_and_within_the_limits() {
+    let mut cluster = balanced(plain(6));
+    assert_even(&cluster);
+    let moves = &cluster.moves;
+    assert!(moves.copies <= REGIONS * 3 / 2 * 11 / 10, "{} copies", moves.copies);
+    assert_eq!((moves.returns, moves.most_snapshots), (0, 2));
+    assert!(verdict(&mut cluster, Scheduler::BalanceRegions).contains("within 5%"));
+}
+
+#[test]
+fn a_dead_store_is_replaced_after_the_delay_and_a_drained_one_at_once() {
+    let mut cluster = balanced(plain(6));
+    let copies = cluster.moves.copies;
+    cluster.kill(StoreId(4));
+    cluster.run(80);
+    assert_eq!(cluster.moves.copies, copies, "it may still come back");
+    cluster.settle(QUIET);
+    assert_eq!(cluster.lost_replicas(), 0);
+    assert_even(&cluster);
+    cluster.pd.ask(PdRequest::DrainStore { store: StoreId(1) }).unwrap();
+    cluster.run(15);
+    assert_eq!(cluster.leaders()[0], 0);
+    cluster.settle(QUIET);
+    assert!(cluster.stores[&StoreId(1)].replicas.is_empty());
+    assert!(cluster.regions.values().all(|it| it.region.peers.len() == 3));
+    assert!(cluster.moves.most_snapshots <= 3, "only the system Region may exceed the limit");
+}
+
+#[test]
+fn a_change_of_leader_in_the_middle_leaves_nothing_behind() {
+    let mut cluster = lopsided(plain(6));
+    for _ in 0..3 {
+        cluster.run(45);
+        cluster.pd.fail_over();
+    }
+    cluster.settle(QUIET * 2);
+    assert_even(&cluster);
+    let is_plain =
+        |it: &ModelRegion| it.region.peers.iter().map(|peer| peer.role).eq([PeerRole::Voter; 3]);
+    assert!(cluster.regions.values().all(is_plain));
+}
+
+#[test]
+fn weights_set_the_shares() {
+    let mut cluster = lopsided(plain(9));
+    tune(&mut cluster, 8, 200, 200);
+    tune(&mut cluster, 9, 100, 0);
+    cluster.settle(QUIET);
+    let (mut bytes, mut leaders) = (cluster.each(|store| store.bytes), cluster.leaders());
+    (bytes[7], leaders[7]) = (bytes[7] / 2, leaders[7] / 2);
+    assert_eq!(leaders.pop(), Some(0));
+    assert!(spread(&bytes) < 15 && spread(&leaders) < 10, "{bytes:?}, {leaders:?}");
+}
+
+#[test]
+fn a_small_disk_is_not_filled() {
+    let mut stores = plain(5);
+    stores[4].capacity = 10 << 30;
+    let used = balanced(stores).stores[&StoreId(5)].bytes;
+    assert!((6 << 30..=8 << 30).contains(&used), "{} MiB", used / MIB);
+}
+
+#[test]
+fn a_slow_store_loses_its_leaders_within_seconds_and_gets_some_back_later() {
+    let mut cluster = balanced(plain(4));
+    cluster.store(StoreId(4)).slow_score = 100;
+    cluster.run(3);
+    assert_eq!(cluster.leaders()[3], 0);
+    cluster.run(60);
+    cluster.store(StoreId(4)).slow_score = 0;
+    cluster.run(25);
+    assert_eq!(cluster.leaders()[3], 0);
+    cluster.settle(QUIET);
+    assert_even(&cluster);
+}
+
+#[test]
+fn replicas_spread_over_zones_without_a_rule() {
+    let cluster = balanced(zoned("a a a b b c"));
+    assert_eq!(layouts(&cluster, PeerRole::Voter), ["abc".to_owned()].into());
+    assert!(spread(&cluster.each(|store| store.bytes)[..3]) < 10, "balance within a zone");
+}
+
+#[test]
+fn a_rule_places_voters_learners_and_leaders() {
+    let mut cluster = lopsided(zoned("c c c a a a b b"));
+    let sets = [
+        (PeerRole::Voter, 2, "zone=a"),
+        (PeerRole::Voter, 1, "zone=a|b"),
+        (PeerRole::Learner, 1, "zone!=a zone!=b"),
+    ];
+    let leaders = vec!["zone=a".parse().unwrap()];
+    cluster.pd.schedule(ScheduleRequest::SetRule(PlacementRule { leaders, ..rule(&sets) }));
+    cluster.settle(QUIET);
+    assert_eq!(layouts(&cluster, PeerRole::Voter), ["aab".to_owned()].into());
+    assert_eq!(layouts(&cluster, PeerRole::Learner), ["c".to_owned()].into());
+    assert!(raw_regions(&cluster).all(|it| zone(&cluster, it.leader) == "a"));
+    assert!(spread(&cluster.leaders()[3..6]) < 10, "{:?}", cluster.leaders());
+    cluster.pd.schedule(ScheduleRequest::RemoveRule("test/raw".parse().unwrap()));
+    cluster.settle(QUIET * 2);
+    assert_eq!(layouts(&cluster, PeerRole::Voter), ["abc".to_owned()].into());
+    assert_eq!(layouts(&cluster, PeerRole::Learner), [String::new()].into());
+}
+
+#[test]
+fn a_lost_zone_is_replaced_in_the_others_unless_the_rule_demands_isolation() {
+    for (isolation, is_replaced) in [(None, true), (Some("zone".to_owned()), false)] {
+        let mut cluster = lopsided(zoned("a b c a b"));
+        cluster.pd.schedule(ScheduleRequest::SetRule(PlacementRule {
+            isolation,
+            ..rule(&[(PeerRole::Voter, 3, "")])
+        }));
+        cluster.kill(StoreId(3));
+        cluster.settle(QUIET * 2);
+        assert_eq!(layouts(&cluster, PeerRole::Voter).contains("abc"), !is_replaced);
+        let verdict = verdict(&mut cluster, Scheduler::MissingReplicas);
+        assert_eq!(verdict.contains("meets rule test/raw"), !is_replaced, "{verdict}");
+    }
+}
+
+#[test]
+fn hot_regions_are_spread_and_then_stay() {
+    for (reads, writes) in [(1000, 0), (0, 1000), (500, 510)] {
+        let mut cluster = balanced(plain(6));
+        let hot: Vec<RegionId> =
+            cluster.stores[&StoreId(2)].leaders.iter().rev().take(12).copied().collect();
+        hot.iter().for_each(|id| cluster.set_load(*id, reads, writes));
+        cluster.settle(QUIET);
+        let loads = cluster.loads(&hot);
+        assert!(loads.iter().all(|load| *load <= 3 * (reads + writes)), "{loads:?}");
+        let replicas = cluster
+            .each(|store| hot.iter().filter(|id| store.replicas.contains(id)).count() as u64);
+        assert!(reads > writes || replicas.iter().all(|count| *count <= 7), "{replicas:?}");
+        assert_even(&cluster);
+    }
+}
+
+#[test]
+fn a_range_is_scattered_although_the_stores_are_balanced() {
+    let mut cluster = Cluster::new(Cluster::options(), plain(6));
+    let half = |number| if number < REGIONS / 2 { 1 } else { 4 };
+    cluster
+        .fill(REGIONS, |number| (MIB, (0..3).map(|at| half(number) + (number + at) % 3).collect()));
+    cluster.pd.schedule(ScheduleRequest::Scatter(KeyRange::new(Cluster::key(0), Cluster::key(30))));
+    cluster.settle(QUIET);
+    let inside =
+        |ids: &BTreeSet<RegionId>| ids.range(Cluster::id(0)..Cluster::id(30)).count() as u64;
+    assert_eq!(cluster.each(|store| inside(&store.replicas)), [15; 6]);
+    assert!(
+        cluster.each(|store| inside(&store.leaders)).iter().all(|count| (4..=6).contains(count))
+    );
+}
+
+/// `make placement` runs this at full size.
+#[test]
+fn a_cluster_recovers_from_everything_in_the_story() {
+    let size =
+        |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
+    let outcome = story::run(size("MODEL_STORES", 100), size("MODEL_REGIONS", 5000));
+    println!("{}", outcome.figures);
+    if let Ok(path) = std::env::var("MODEL_PICTURE") {
+        std::fs::write(path, outcome.svg).unwrap();
+    }
+    assert!(outcome.has_recovered);
+}
