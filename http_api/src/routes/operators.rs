@@ -62,8 +62,8 @@ pub const OPERATIONS: &[Operation] = &[
         name: "operator_cancel",
         tag: "regions",
         summary: "Cancel an operator",
-        about: "Completed steps stay in effect, and the checkers remove any learner that is left over. \
-                Balancing leaves the Region alone for `schedule.cooldown`. Does nothing if the operator has ended.",
+        about: "Completed steps stay in effect. Balancing leaves the Region alone for `schedule.cooldown`, \
+                and then any learner that is left over is removed. Does nothing if the operator has ended.",
         params: &[OPERATOR],
         replies: &[Reply::json::<OperatorOut>(200, "The operator, which has ended.")],
         errors: &[Code::PdUnavailable, Code::NotFound],

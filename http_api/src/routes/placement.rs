@@ -155,12 +155,9 @@ fn rule_range(call: &Call, space: Option<&str>, bounds: &Bounds) -> Result<KeyRa
         "system" => Ok(KeyRange::system()),
         "all" => Ok(KeyRange::default()),
         "raw" => bounds.stored(call, Space::Raw),
-        "kv" => {
-            // The database's own rows follow the last key, and should not need a Region of their own.
-            let KeyRange { start, end } = bounds.stored(call, Space::Txn)?;
-            let is_open = end == Space::Txn.range(b"", b"").end;
-            Ok(KeyRange::new(start, if is_open { KeyRange::txn_space().end } else { end }))
-        }
+        "kv" if has_keys => bounds.stored(call, Space::Txn),
+        // Transactions need the database's own rows, which follow the last key.
+        "kv" => Ok(KeyRange::txn_space()),
         other => Err(not_one_of("space", other, &["kv", "raw", "system", "all"])),
     }
 }

@@ -99,6 +99,21 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "boundary_unpin" => (vec![], ("DELETE", "/v1/boundaries?key=m", "")),
         "keep_together_put" => (vec![], rule),
         "keep_together_delete" => (vec![rule], ("DELETE", "/v1/keep-together?prefix=user/", "")),
+        "config_put" => {
+            (vec![], ("PUT", "/v1/config", r#"{"settings":{"schedule.balance":false}}"#))
+        }
+        "operator_cancel" => (
+            vec![("POST", "/v1/regions/2/add-peer", r#"{"store":2}"#)],
+            ("DELETE", "/v1/operators/1", ""),
+        ),
+        "scheduler_put" => (vec![], ("PUT", "/v1/schedulers/learners", r#"{"enabled":false}"#)),
+        "scheduler_delete" => (vec![], ("DELETE", "/v1/schedulers/learners", "")),
+        "scheduler_pause" => (vec![], ("POST", "/v1/schedulers/learners/pause?for=1m", "")),
+        "placement_rule_put" => {
+            (vec![], ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#))
+        }
+        "placement_rule_delete" => (vec![], ("DELETE", "/v1/placement/rules/a/b", "")),
+        "placement_scatter" => (vec![], ("POST", "/v1/placement/scatter", "{}")),
         other => panic!("the new operation {other} needs a sample here"),
     }
 }
@@ -146,6 +161,7 @@ macro_rules! state_of {
             "safe_point": gc.txn_safe_point.get(),
             "barriers": barriers,
             "pins": $fake.pins.lock().unwrap().len(),
+            "scheduled": $fake.scheduled.lock().unwrap().len(),
             "rules": rules["items"],
         })
     }};

@@ -25,7 +25,7 @@ async fn a_rule_is_shown_as_it_was_given() {
     let Some(ScheduleRequest::SetRule(rule)) = fake.scheduled.lock().unwrap().pop() else {
         panic!()
     };
-    assert_eq!(rule.range.end, KeyRange::txn_space().end, "the last Region need not split");
+    assert!(rule.range.end < KeyRange::txn_space().end, "leases and sessions keep their rule");
 }
 
 #[actix_web::test]
@@ -70,7 +70,7 @@ async fn bad_requests_change_nothing() {
         send!(app, request("POST", "/v1/schedulers/hot-reads/pause")).code(),
         "BAD_PARAMETER"
     );
-    assert!(!fake.scheduled.lock().unwrap().iter().any(ScheduleRequest::is_change));
+    assert_eq!(*fake.scheduled.lock().unwrap(), []);
 }
 
 #[actix_web::test]

@@ -12,6 +12,7 @@ use super::rows::{merge_key, put};
 use super::serving::{Serving, refuse};
 use super::view::View;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use troupe_types::pd::schedule::{Origin, Scheduler};
 use troupe_types::pd::{
     MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RangeEventKind,
@@ -89,9 +90,17 @@ impl View<'_> {
         right: &RegionReport,
     ) -> Result<Option<OperatorRequest>, PdError> {
         let (target, source) = (&left.region, &right.region);
-        let Some((to, spare)) = only_in(target, source).zip(only_in(source, target)).next() else {
-            return Ok(None);
+        let Some(to) = only_in(target, source).next() else { return Ok(None) };
+        // The new replica replaces the one closest to it, so that no two share a zone in between.
+        let place = |store| self.state.stores.get(&store).map(|it| self.layout.place(it));
+        let distance = |from: &StoreId| {
+            Reverse(
+                place(*from)
+                    .zip(place(to))
+                    .map(|(a, b)| self.layout.closeness(self.rule(source), &a, &b)),
+            )
         };
+        let Some(spare) = only_in(source, target).min_by_key(distance) else { return Ok(None) };
         // A node may hold only one replica of a Region.
         let from = self.other_on_node(source, self.state.live_store(to)?, None).unwrap_or(spare);
         self.check_target(right, to, Some(from))?;

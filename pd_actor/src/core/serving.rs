@@ -21,7 +21,7 @@ use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
 use troupe_types::txn::gc::GcRound;
-use troupe_types::{Code, Moment, NodeId, StoreId};
+use troupe_types::{Code, KeyRange, Moment, NodeId, PeerRole, StoreId};
 
 /// Maximum number of Regions or pins per reply.
 pub(super) const MAX_PAGE: usize = 1000;
@@ -287,6 +287,7 @@ impl Serving {
         let stores = stores.filter(|store| store.state != StoreState::Removed);
         let mut nodes: Vec<NodeInfo> = self.directory().into_iter().map(|(node, _)| node).collect();
         nodes.sort_by_key(|node| node.id);
+        let pd_voters = self.rules.at(&KeyRange::system().start).count(PeerRole::Voter);
         Ok(PdReply::Cluster(Box::new(ClusterView {
             cluster: cluster.cluster,
             name: cluster.name.clone(),
@@ -296,7 +297,8 @@ impl Serving {
             nodes,
             stores: stores.map(|store| self.heard.view(store, now)).collect(),
             regions: self.routes.len() as u64,
-            pd_replicas: cluster.pd_replicas,
+            // Nodes wait for this many before they are ready.
+            pd_replicas: cluster.pd_replicas.min(u32::try_from(pd_voters).unwrap_or(u32::MAX)),
         })))
     }
 

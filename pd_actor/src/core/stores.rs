@@ -18,6 +18,8 @@ pub struct StoreReport {
     /// The time of last contact.
     pub heard: Moment,
     pub stats: Option<StoreStats>,
+    /// When it last started or came back.
+    pub returned: Moment,
     /// When it last started, came back or reported trouble.
     pub troubled: Moment,
     /// When it last reported a high slow score.
@@ -47,10 +49,11 @@ impl StoreReports {
 
     /// Records contact with `store`. After more than `gap` without any, it counts as having come back.
     pub fn touch(&mut self, store: StoreId, now: Moment, gap: Duration) -> &mut StoreReport {
-        let new = || StoreReport { heard: now, troubled: now, ..StoreReport::default() };
+        let new =
+            || StoreReport { heard: now, returned: now, troubled: now, ..StoreReport::default() };
         let report = self.0.entry(store).or_insert_with(new);
         if now.since(report.heard) > gap {
-            report.troubled = now;
+            (report.returned, report.troubled) = (now, now);
         }
         report.heard = now;
         report
@@ -59,7 +62,7 @@ impl StoreReports {
     /// Records that `store` has just started.
     pub fn restart(&mut self, store: StoreId, now: Moment) {
         let report = self.touch(store, now, Duration::ZERO);
-        (report.troubled, report.health) = (now, Default::default());
+        (report.returned, report.troubled, report.health) = (now, now, Default::default());
     }
 
     /// Returns the time of last contact with `store`.

@@ -146,7 +146,21 @@ impl<'a> View<'a> {
         let is_met = |it: Members<'_>| it.is_exact() && !it.breaks_isolation();
         !ROLES.into_iter().all(|role| is_met(self.members(region, role)))
             || !self.is_preferred(region, leader)
-            || self.rules.boundaries_in(&region.range).next().is_some()
+            || self.spans_rules(region)
+    }
+
+    /// Returns whether some of the Region's keys have another rule. Until it has split, it must not
+    /// lose replicas or move for the sake of its first key.
+    pub(super) fn spans_rules(self, region: &Region) -> bool {
+        self.rules.boundaries_in(&region.range).next().is_some()
+    }
+
+    /// Returns whether the Region has more voters than it needs, and could do without the one on `store`.
+    pub(super) fn is_surplus(self, region: &Region, store: StoreId) -> bool {
+        let voters = self.members(region, PeerRole::Voter);
+        voters.places.len() > voters.wanted()
+            && voters.spares().contains(&store)
+            && !self.spans_rules(region)
     }
 
     /// Returns whether any checker of replicas or leaders could have something to say about `route`.

@@ -235,8 +235,12 @@ impl Cluster {
             self.pd.tick();
             self.elect();
         }
-        self.send_heartbeats();
         self.finish_snapshots();
+        // A new leader waits out the lease of the old one, and Stores retry meanwhile.
+        if self.pd.ask(PdRequest::GcRound).is_err() {
+            return self.pd.polled.clear();
+        }
+        self.send_heartbeats();
         for store in std::mem::take(&mut self.pd.polled) {
             if self.is_alive(store) {
                 self.due.extend(&self.stores[&store].leaders);

@@ -180,7 +180,7 @@ impl Story {
         let (busy, began) = (cluster.pd.busy, cluster.elapsed());
         cluster.pd.fail_over();
         self.figures.push(format!(
-            "a new leader answers requests after {:.1?} of CPU",
+            "a new leader has loaded its rows after {:.1?} of CPU",
             cluster.pd.busy - busy
         ));
         let known = |cluster: &mut Cluster| match cluster.pd.ask(PdRequest::Cluster) {

@@ -375,6 +375,7 @@ impl Plan {
 
     pub(super) fn pd(&self) -> PdOptions {
         let mut options = PdOptions::for_tick(TICK);
+        options.schedule.cooldown = options.learner_grace;
         if self.ailing.is_some() || self.has_full_disks {
             options.schedule.replace_down_after = REPLACE_DOWN_AFTER;
         }

@@ -123,11 +123,13 @@ impl Inner {
     ) -> Step {
         let until = deadline.min(self.parts.env.now().after(ATTEMPT_TIMEOUT));
         let answer = self.ask(&target, request.clone(), until).await;
-        // An older build rejects these requests. That is no reason to look for another leader.
+        // An older build rejects these requests. That is no reason to look for another leader, unless
+        // an earlier attempt may have changed something.
         if let (
             PdRequest::AuditReplicas { .. } | PdRequest::Schedule(_),
             Err(TransportError::Refused { why }),
         ) = (request, &answer)
+            && !request.is_change()
         {
             return Step::Answer(Err(PdError::Unavailable { why: why.clone() }));
         }

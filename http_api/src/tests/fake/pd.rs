@@ -1,6 +1,9 @@
 //! The in-memory cluster's Placement Driver.
 use super::*;
-use troupe_types::pd::schedule::{OperatorRecord, Origin, ScheduleReply, ScheduleRequest};
+use troupe_types::pd::schedule::{
+    OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
+    SchedulerTotals, SchedulerView, Switch,
+};
 use troupe_types::pd::settings::Settings;
 
 impl Fake {
@@ -122,10 +125,12 @@ impl Fake {
         }
     }
 
-    /// Only records most requests. The scenario `placement` sends them to a real PD.
+    /// Only records most changes. The scenario `placement` sends them to a real PD.
     fn schedule(&self, request: ScheduleRequest) -> ScheduleReply {
-        self.scheduled.lock().unwrap().push(request.clone());
-        let mut settings = self.settings.lock().unwrap();
+        if request.is_change() {
+            self.scheduled.lock().unwrap().push(request.clone());
+        }
+        let settings = || self.settings.lock().unwrap();
         match request {
             ScheduleRequest::Operators(filter) => {
                 let all = self.operators.lock().unwrap().clone().into_iter();
@@ -142,12 +147,29 @@ impl Fake {
                 };
                 ScheduleReply::Operators(wanted.map(record).collect())
             }
-            ScheduleRequest::Settings => ScheduleReply::Settings(settings.clone()),
+            ScheduleRequest::CancelOperator { id } => {
+                self.schedule(ScheduleRequest::Operators(OperatorFilter {
+                    id: Some(id),
+                    ..OperatorFilter::default()
+                }))
+            }
+            ScheduleRequest::Schedulers
+            | ScheduleRequest::SwitchScheduler { .. }
+            | ScheduleRequest::PauseScheduler { .. } => {
+                let view = |scheduler| SchedulerView {
+                    scheduler,
+                    switch: Switch::On,
+                    verdict: String::new(),
+                    totals: SchedulerTotals::default(),
+                };
+                ScheduleReply::Schedulers(Scheduler::ALL.map(view).into())
+            }
+            ScheduleRequest::Settings => ScheduleReply::Settings(settings().clone()),
             ScheduleRequest::ChangeSettings { version, changes } => {
                 let values =
                     changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-                *settings = Settings { version: version + 1, values };
-                ScheduleReply::Settings(settings.clone())
+                *settings() = Settings { version: version + 1, values };
+                ScheduleReply::Settings(settings().clone())
             }
             _ => ScheduleReply::Done,
         }

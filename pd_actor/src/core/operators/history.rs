@@ -42,7 +42,11 @@ impl Serving {
             let age = turn.unix.0.saturating_sub(record.ended.unwrap_or(record.started).0);
             let is_move =
                 !matches!(request, OperatorRequest::Split { .. } | OperatorRequest::Merge { .. });
-            if record.origin == Origin::Manual && is_move && u128::from(age) < cooldown {
+            if record.origin == Origin::Manual
+                && is_move
+                && *state == OperatorState::Succeeded
+                && u128::from(age) < cooldown
+            {
                 self.hold(*region, turn.now);
             }
             self.history.stored.insert(id);

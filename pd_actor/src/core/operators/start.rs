@@ -94,6 +94,9 @@ impl Serving {
             true => self.options.operator_timeout.min(self.options.tick * TRANSFER_TICKS),
             false => self.options.operator_timeout,
         };
+        // A request that is refused must not cancel another operator.
+        self.operators.check_way(&[report.region.id], intent.origin)?;
+        self.view(turn.now).influence_of(report, &intent.request)?;
         self.operators.make_way(&[report.region.id], intent.origin)?;
         let started = self.make_operator(report, intent, timeout, turn)?;
         self.request_report(report.region.id, turn);

@@ -281,11 +281,12 @@ impl Serving {
             totals.copied_bytes += u64::from(has_succeeded) * operator.copied_bytes();
         }
         let cooldowns = &mut self.controller.cooldowns;
-        if let Some(bar) = Bar::after(&operator.request, operator.origin, operator.first_leader) {
-            cooldowns.add(region, bar, now);
-        }
         match operator.request {
-            _ if has_succeeded => {}
+            ref request if has_succeeded => {
+                Bar::after(request, operator.origin, operator.first_leader)
+                    .into_iter()
+                    .for_each(|bar| cooldowns.add(region, bar, now));
+            }
             OperatorRequest::TransferLeader { store } => {
                 cooldowns.add(region, Bar::LeaderOn(store), now)
             }

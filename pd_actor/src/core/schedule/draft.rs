@@ -23,7 +23,7 @@ pub struct Draft<'a> {
 
 impl View<'_> {
     /// Returns what an automatic operator for `request` would add to each Store.
-    pub(super) fn influence_of(
+    pub(in crate::core) fn influence_of(
         self,
         report: &RegionReport,
         request: &OperatorRequest,

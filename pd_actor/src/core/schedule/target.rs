@@ -11,7 +11,7 @@ use troupe_types::{NodeId, Peer, PeerRole, SYSTEM_REGION, StoreId};
 pub(super) struct Vacancy<'a> {
     /// The other replicas with the same role.
     others: Members<'a>,
-    /// The new replica must count towards one of these.
+    /// The new replica must count towards one of these, unless there are none.
     sets: Vec<&'a ReplicaSet>,
     /// The Stores and nodes of all other replicas.
     occupied: Vec<(StoreId, NodeId)>,
@@ -27,7 +27,11 @@ impl Vacancy<'_> {
             |(other, node): &(StoreId, NodeId)| *node == place.node && *other != store.id;
         let is_allowed = Some(store.id) != self.from
             && !self.occupied.iter().any(is_beside)
-            && self.sets.iter().any(|set| Constraint::all_hold(&set.constraints, place.labels));
+            && (self.sets.is_empty()
+                || self
+                    .sets
+                    .iter()
+                    .any(|set| Constraint::all_hold(&set.constraints, place.labels)));
         is_allowed.then(|| self.others.crowding_at(place)).filter(|crowding| *crowding < BREACH)
     }
 
@@ -64,6 +68,22 @@ impl<'a> Draft<'a> {
         from: Option<StoreId>,
     ) -> Option<StoreId> {
         self.best(report, &self.vacancy(report, role, from), |_, _| true)
+    }
+
+    /// Returns the best Store to take over from `peer`, which has to go. If `peer` does not meet the
+    /// constraints either, any Store is better than none: a mistyped rule must not stop repairs.
+    pub(in crate::core) fn replacement(
+        &self,
+        report: &RegionReport,
+        peer: Peer,
+    ) -> Option<StoreId> {
+        let vacancy = self.vacancy(report, peer.role, Some(peer.store));
+        self.best(report, &vacancy, |_, _| true).or_else(|| {
+            let meets_none =
+                self.view.members(&report.region, peer.role).spares().contains(&peer.store);
+            meets_none
+                .then(|| self.best(report, &Vacancy { sets: Vec::new(), ..vacancy }, |_, _| true))?
+        })
     }
 
     /// Returns the best Store for `vacancy` among those that pass `accept`, which also gets their

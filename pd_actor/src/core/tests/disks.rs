@@ -287,6 +287,8 @@ fn a_replica_is_rebuilt_in_place_only_if_it_is_certain_to_fit() {
                 group.region.peers.push(Peer::voter(peer, store));
             }
             group.pending.push(PeerId(999));
+            let changes = [("cluster.replicas".to_owned(), Some("5".to_owned()))].into();
+            pd.schedule(ScheduleRequest::ChangeSettings { version: 0, changes });
         }),
         ("the Store is draining", false, |pd, _| {
             let full = pd.join(4);

@@ -119,6 +119,16 @@ pub(super) fn cluster(nodes: u64) -> Bench {
     pd
 }
 
+/// Like [`cluster`], but a Region may have more voters than its rule wants.
+fn with_surplus(nodes: u64) -> Bench {
+    let mut pd = cluster(nodes);
+    pd.schedule(ScheduleRequest::SwitchScheduler {
+        scheduler: Scheduler::SurplusReplicas,
+        is_on: false,
+    });
+    pd
+}
+
 pub(super) fn views(pd: &mut Bench) -> Vec<OperatorView> {
     match pd.ask(PdRequest::Operators) {
         Ok(PdReply::Operators(views)) => views,
@@ -198,7 +208,7 @@ fn an_operator_pauses_while_its_new_replica_is_down() {
 /// blocked all writes.
 #[test]
 fn a_voter_keeps_its_vote_if_others_have_died_since() {
-    let mut pd = cluster(4);
+    let mut pd = with_surplus(4);
     let mut group = Group::new(&[1, 2, 3, 4], 1);
     group.report(&mut pd);
     pd.ask(add(50, OperatorRequest::RemovePeer { store: StoreId(4) })).unwrap();
@@ -267,7 +277,7 @@ fn removal_below_quorum_is_refused() {
         (&[1, 2, 3], &[], 5, "OPERATOR_CONFLICT"),
     ];
     for (voters, down, store, expected) in cases {
-        let mut pd = cluster(5);
+        let mut pd = with_surplus(5);
         let mut group = Group::new(voters, 1);
         group.down = down.iter().map(|s| group.region.peer_on(StoreId(*s)).unwrap().id).collect();
         group.report(&mut pd);
@@ -344,10 +354,13 @@ fn an_operator_ends_on_an_unexpected_change_or_a_timeout() {
     assert_eq!(view.state, OperatorState::Cancelled);
     assert!(view.reason.is_some());
 
-    pd.ask(add(50, move_peer(3, 4))).unwrap();
+    let Ok(PdReply::Operator(second)) = pd.ask(add(50, move_peer(3, 4))) else { panic!("refused") };
     pd.pass(Duration::from_secs(601));
     pd.tick(true);
-    assert_eq!(views(&mut pd).remove(0).state, OperatorState::TimedOut);
+    assert_eq!(
+        views(&mut pd).into_iter().find(|it| it.id == second.id).unwrap().state,
+        OperatorState::TimedOut
+    );
 }
 
 /// Regression: every attempt to move a large Region timed out after ten minutes, and the learner

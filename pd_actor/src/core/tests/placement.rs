@@ -37,6 +37,10 @@ pub(super) fn settle_after(seconds: u64, pd: &mut Bench, groups: &mut [Group]) {
     pd.pass(Duration::from_secs(seconds));
     pd.tick(true);
     settle(pd, groups);
+    // The Stores were silent meanwhile, so they have to warm up again.
+    pd.pass(PdOptions::for_tick(TICK).warm_up);
+    pd.tick(true);
+    settle(pd, groups);
 }
 
 /// Starts draining Store 3 and returns the learner added to replace its replica.
@@ -94,8 +98,9 @@ fn a_drained_store_loses_all_replicas_a_few_at_a_time() {
     for _ in 0..400 {
         let _ = groups.iter_mut().map(|group| group.report(&mut pd)).collect::<Vec<_>>();
         let running = |view: &troupe_types::pd::OperatorView| {
-            let moves = matches!(view.request, OperatorRequest::MovePeer { .. });
-            moves && view.state == OperatorState::Running && view.region != SYSTEM_REGION
+            let copies =
+                view.steps.iter().any(|(what, is_done)| what.contains("caught up") && !is_done);
+            copies && view.state == OperatorState::Running && view.region != SYSTEM_REGION
         };
         most = most.max(views(&mut pd).iter().filter(|view| running(view)).count());
     }

@@ -1,5 +1,7 @@
 //! Tests the control of schedulers and operators. The placement model in `tests/` tests their decisions.
-use super::world::{World, key};
+use super::operators::{cluster, views};
+use super::placement::{data, send_heartbeats};
+use super::world::{BY_SIZE, World, key, merge};
 use super::*;
 use troupe_types::PeerRole;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
@@ -153,17 +155,20 @@ fn a_cancelled_operator_sends_no_more_commands() {
 
 #[test]
 fn a_replica_that_was_added_by_hand_stays_for_the_cooldown_even_under_a_new_leader() {
-    let mut options = PdOptions::for_tick(TICK);
-    options.schedule.cooldown = TICK * 60;
-    let mut world = World::with(options, 1);
-    request(&mut world, OperatorRequest::AddPeer { store: StoreId(4) });
-    world.run(20);
-    world.fail_over();
-    world.report_all();
-    world.run(20);
-    assert_eq!(replicas_at(&mut world, "a"), 4);
-    world.run(60);
-    assert_eq!(replicas_at(&mut world, "a"), 3);
+    let store = StoreId(4);
+    for addition in [OperatorRequest::AddPeer { store }, OperatorRequest::AddLearner { store }] {
+        let mut options = PdOptions { learner_grace: TICK, ..PdOptions::for_tick(TICK) };
+        options.schedule.cooldown = TICK * 60;
+        let mut world = World::with(options, 1);
+        request(&mut world, addition);
+        world.run(20);
+        world.fail_over();
+        world.report_all();
+        world.run(20);
+        assert_eq!(replicas_at(&mut world, "a"), 4);
+        world.run(60);
+        assert_eq!(replicas_at(&mut world, "a"), 3);
+    }
 }
 
 #[test]
@@ -177,4 +182,103 @@ fn a_leader_that_stays_in_a_joint_configuration_has_to_make_way() {
     world.run(20);
     assert_eq!(world.latest().request, OperatorRequest::FinishJoint);
     assert_ne!(world.group(region).leader, StoreId(1));
+}
+
+/// Regression: the whole Region shrank to the rule of its first key, and then grew back in part.
+#[test]
+fn a_region_splits_before_it_loses_replicas() {
+    let mut world = World::new();
+    world.split_at(&["b"], BY_SIZE);
+    world.pd.schedule(ScheduleRequest::SetRule(rule("t/r", ("b", "c"), 1)));
+    for _ in 0..30 {
+        world.run(1);
+        assert_eq!(replicas_at(&mut world, "x"), 3);
+    }
+    assert_eq!(replicas_at(&mut world, "b"), 1);
+}
+
+#[test]
+fn a_rule_that_no_store_meets_does_not_stop_a_drain() {
+    let mut world = World::new();
+    let mut typo = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), 3) };
+    typo.replicas[0].constraints = vec!["zone=nowhere".parse().unwrap()];
+    world.pd.schedule(ScheduleRequest::SetRule(typo));
+    world.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
+    world.run(20);
+    let stores = world.group(world.at("a")).stores();
+    assert!(stores.len() == 3 && !stores.contains(&3), "{stores:?}");
+}
+
+/// Regression: nodes waited for `cluster.pd-replicas` voters, and never became ready.
+#[test]
+fn a_rule_for_the_system_region_lowers_the_number_that_nodes_wait_for() {
+    let mut world = World::new();
+    let single = PlacementRule { range: KeyRange::default(), ..rule("t/r", ("a", "b"), 1) };
+    world.pd.schedule(ScheduleRequest::SetRule(single));
+    assert!(
+        matches!(world.pd.ask(PdRequest::Cluster), Ok(PdReply::Cluster(it)) if it.pd_replicas == 1)
+    );
+}
+
+/// Regression: PD acted on the last report from before the Store returned.
+#[test]
+fn a_replica_whose_store_has_just_returned_is_not_rebuilt() {
+    let (mut pd, mut group) = (cluster(3), data(10, &[1, 2, 3], 1));
+    group.down = vec![group.region.peers[2].id];
+    for _ in 0..2 {
+        pd.pass(Duration::from_secs(1801));
+        pd.tick(true);
+        send_heartbeats(&mut pd, 1..=2);
+        group.report(&mut pd);
+    }
+    send_heartbeats(&mut pd, 3..=3);
+    pd.tick(true);
+    assert_eq!(views(&mut pd), []);
+}
+
+#[test]
+fn of_a_dead_voter_and_a_lagging_one_the_dead_one_is_surplus() {
+    for (dead, lagging) in [(2, 3), (3, 2)] {
+        let (mut pd, mut group) = (cluster(4), data(10, &[1, 2, 3, 4], 1));
+        send_heartbeats(&mut pd, 1..=4);
+        let id = |store| vec![group.region.peer_on(StoreId(store)).unwrap().id];
+        (group.down, group.pending) = (id(dead), id(lagging));
+        group.report(&mut pd);
+        assert_eq!(views(&mut pd)[0].request, OperatorRequest::RemovePeer { store: StoreId(dead) });
+    }
+}
+
+#[test]
+fn a_merge_replaces_each_replica_within_its_zone() {
+    let mut pd = cluster(6);
+    for (id, zone) in (1..).zip(["a", "b", "c", "b", "c", "a"]) {
+        let stores = vec![(StoreId(id), 1000 + id, vec![("zone".to_owned(), zone.to_owned())])];
+        pd.ask(PdRequest::Register { node: node(id), stores }).unwrap();
+    }
+    send_heartbeats(&mut pd, 1..=6);
+    let mut groups = [data(10, &[4, 5, 6], 4), data(11, &[1, 2, 3], 1)];
+    groups.iter_mut().for_each(|group| drop(group.report(&mut pd)));
+    pd.ask(merge(RegionId(10), RegionId(11))).unwrap();
+    for _ in 0..4 {
+        groups.iter_mut().for_each(|group| drop(group.report(&mut pd)));
+    }
+    let voters = groups[1].region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
+    assert_eq!(voters.map(|peer| peer.store.get()).collect::<BTreeSet<_>>(), [1, 3, 4].into());
+}
+
+#[test]
+fn a_refused_request_cancels_nothing() {
+    let mut world = World::new();
+    let (region, store) = (world.at("a"), StoreId(1));
+    let leader_weight = Some(0);
+    world.pd.schedule(ScheduleRequest::TuneStore {
+        store,
+        region_weight: None,
+        leader_weight,
+        snapshots: None,
+    });
+    let request = OperatorRequest::TransferLeader { store: StoreId(5) };
+    assert_eq!(world.pd.code(PdRequest::AddOperator { region, request }), "OPERATOR_CONFLICT");
+    let eviction = views(&mut world.pd).into_iter().rfind(|it| it.region == region).unwrap();
+    assert_eq!(eviction.state, OperatorState::Running);
 }

@@ -127,6 +127,7 @@ impl<'a> Draft<'a> {
             && route.down.is_empty()
             && route.pending.is_empty()
             && check_settled(region).is_ok()
+            && !view.spans_rules(region)
             && region
                 .peers
                 .iter()

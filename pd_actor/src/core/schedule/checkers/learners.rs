@@ -43,7 +43,8 @@ fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let lacks_voter = voters.any(|peer| view.troubles.may_be_down(region.id, peer.id));
     let is_overdue = |peer: &Peer| {
         let since = view.troubles.idle_since(region.id, peer.id);
-        let is_idle = since.is_some_and(|at| view.now.since(at) > view.options.learner_grace);
+        let is_idle = since.is_some_and(|at| view.now.since(at) > view.options.learner_grace)
+            && !draft.is_held(region.id);
         (is_idle || draft.scheduler.is_none()) && !(lacks_voter && view.fits(report, peer.store))
     };
     let overdue = view.spare_learners(region).into_iter().filter(is_overdue);

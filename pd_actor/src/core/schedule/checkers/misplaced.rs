@@ -5,7 +5,7 @@ use crate::core::rules::fit::Members;
 use crate::core::schedule::{Candidate, Draft};
 use crate::core::view::ROLES;
 use troupe_types::pd::{OperatorRequest, RegionReport};
-use troupe_types::{Peer, PeerRole};
+use troupe_types::Peer;
 
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
@@ -13,6 +13,9 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     let peers = std::iter::once(&report.leader).chain(&region.peers);
     let leaving =
         peers.filter(|peer| view.is_leaving(peer.store)).map(|peer| drain(draft, report, *peer));
+    if view.spans_rules(region) {
+        return super::most_useful(leaving);
+    }
     let unmatched = members.iter().filter_map(|members| meet_constraints(draft, report, members));
     let is_whole = members.iter().all(Members::is_exact)
         && report.down.is_empty()
@@ -24,12 +27,13 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
 
 fn drain(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> Finding {
     let (from, purpose) = (peer.store, format!("Store {} is being drained", peer.store));
-    let members = draft.view.members(&report.region, peer.role);
-    let has_surplus = members.places.len() > members.wanted() && report.down.is_empty();
-    if members.spares().contains(&from) && (peer.role == PeerRole::Learner || has_surplus) {
+    let (view, region) = (draft.view, &report.region);
+    if view.spare_learners(region).contains(&peer)
+        || (view.is_surplus(region, from) && report.down.is_empty())
+    {
         return Finding::Change(OperatorRequest::RemovePeer { store: from }, purpose);
     }
-    let to = draft.target(report, peer.role, Some(from));
+    let to = draft.replacement(report, peer);
     with_target(draft, report, to, purpose, |to| OperatorRequest::MovePeer { from, to })
 }
 

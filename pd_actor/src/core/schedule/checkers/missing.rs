@@ -13,10 +13,10 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     let voters = view.members(&report.region, PeerRole::Voter);
     let replacements = view.overdue(report, PeerRole::Voter).map(|peer| {
         let purpose = format!("the replica on Store {} is down", peer.store);
-        if voters.places.len() > voters.wanted() && voters.spares().contains(&peer.store) {
+        if view.is_surplus(&report.region, peer.store) {
             return Finding::Change(OperatorRequest::RemovePeer { store: peer.store }, purpose);
         }
-        let to = draft.target(report, PeerRole::Voter, Some(peer.store));
+        let to = draft.replacement(report, peer);
         let to = to.or_else(|| can_rebuild_in_place(draft, report, peer).then_some(peer.store));
         with_target(draft, report, to, purpose, |to| OperatorRequest::MovePeer {
             from: peer.store,
@@ -43,7 +43,9 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
 fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) -> bool {
     let (view, store, bytes) = (draft.view, peer.store, report.approximate_bytes);
     let Some(candidate) = draft.store(store).filter(|it| it.is_usable) else { return false };
-    if has_successor(draft, report, peer) {
+    // A Store that has just returned may hold a good replica, which its leader has not heard from yet.
+    let known_from = view.heard.get(store).map(|it| it.returned.after(view.options.warm_up));
+    if view.routes.reported(report.region.id) < known_from || has_successor(draft, report, peer) {
         return false;
     }
     if !report.pending.contains(&peer.id) {

@@ -77,9 +77,10 @@ fn check(checker: Scheduler, draft: &Draft<'_>, report: &RegionReport) -> Option
         _ if check_settled(&report.region).is_err() => None,
         Scheduler::MissingReplicas => missing::check(draft, report),
         Scheduler::MisplacedReplicas => misplaced::check(draft, report),
+        Scheduler::RuleBoundaries => rule_boundaries(draft, report),
+        _ if draft.view.spans_rules(&report.region) => None,
         Scheduler::Learners => learners::check(draft, report),
         Scheduler::SurplusReplicas => surplus::check(draft, report),
-        Scheduler::RuleBoundaries => rule_boundaries(draft, report),
         Scheduler::LeaderPreference => leader_preference(draft, report),
         Scheduler::EvictLeaders
         | Scheduler::ScatterRange

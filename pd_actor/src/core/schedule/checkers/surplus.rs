@@ -2,7 +2,7 @@
 use super::Finding;
 use crate::core::schedule::Draft;
 use troupe_types::pd::{OperatorRequest, RegionReport};
-use troupe_types::{PeerRole, StoreId};
+use troupe_types::{PeerId, PeerRole, StoreId};
 
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
@@ -21,24 +21,27 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
             "{purpose}, but it was changed by hand a short while ago"
         )));
     }
-    let is_unwell = |store: StoreId| {
-        let is_behind = |id| report.down.contains(&id) || report.pending.contains(&id);
-        view.is_silent(store) || region.peer_on(store).is_some_and(|peer| is_behind(peer.id))
+    let is_in =
+        |list: &[PeerId], store| region.peer_on(store).is_some_and(|peer| list.contains(&peer.id));
+    let is_unwell = |store| {
+        view.is_silent(store) || is_in(&report.down, store) || is_in(&report.pending, store)
     };
     let uselessness = |id: &StoreId| {
         let store = draft.store(*id);
         let crowding = store.map(|it| voters.without(Some(*id)).crowding_at(&it.place));
         let score = store.map(|it| it.region_score(it.tally));
         (
-            is_unwell(*id),
+            is_in(&report.down, *id),
             crowding,
+            is_unwell(*id),
             !view.is_preferred(region, *id),
             *id != report.leader.store,
             score,
         )
     };
     let store = voters.spares().into_iter().max_by_key(uselessness)?;
-    if !is_unwell(store) && voters.places.iter().any(|place| is_unwell(place.store)) {
+    let mut others = voters.places.iter().filter(|place| place.store != store);
+    if !is_in(&report.down, store) && others.any(|place| is_unwell(place.store)) {
         return Some(Finding::Obstacle(format!(
             "{purpose}, but a voter that must stay is down or lagging"
         )));
