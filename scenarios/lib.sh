@@ -162,16 +162,18 @@ free_port() {
     python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
 }
 
-# [ARGS]: starts a node with further arguments for `troupe start`, and waits until it is ready.
-join_node() {
+# [ARGS]: starts a node with further arguments for `troupe start`. It gets the next number.
+start_node() {
     local number=$((${#NODE_URLS[@]} + 1)) http
     http=127.0.0.1:$(free_port)
-    "$TROUPE_BIN" start --fast-clock --http "$http" --grpc "127.0.0.1:$(free_port)" \
-        --data "$TROUPE_SCRATCH/node-$number" --join "${BASE#http://}" "$@" \
+    "$TROUPE_BIN" start --fast-clock --http "$http" --data "$TROUPE_SCRATCH/node-$number" "$@" \
         >"$TROUPE_SCRATCH/node-$number.log" 2>&1 &
     disown
     NODE_URLS+=("http://$http")
-    wait_ready 60 "$number"
+}
+join_node() {
+    start_node --grpc "127.0.0.1:$(free_port)" --join "${BASE#http://}" "$@"
+    wait_ready 60 "${#NODE_URLS[@]}"
 }
 
 ctl() {

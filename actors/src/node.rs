@@ -10,7 +10,7 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
-use troupe_types::{NodeId, RegionError, StoreId, Timestamp};
+use troupe_types::{Key, NodeId, Region, RegionError, StoreId, Timestamp};
 
 /// The cluster's nodes and their Stores, as last reported by PD.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +100,11 @@ pub trait PdCaller: Send + Sync + 'static {
 pub trait RegionService: Send + Sync + 'static {
     /// Returns whether `store` is on this node.
     fn has_store(&self, store: StoreId) -> bool;
+
+    /// Returns a Store on this node with a replica that holds `key`, and that replica's descriptor.
+    fn region_of(&self, _key: &Key) -> Option<(StoreId, Arc<Region>)> {
+        None
+    }
 
     /// Serves `request` as part of the caller's current traces.
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult>;

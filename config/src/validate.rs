@@ -188,6 +188,11 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
         raft.support,
         Duration::from_millis(500)..=Duration::from_secs(60),
     );
+    findings.within(
+        "raft.resolve-interval",
+        raft.resolve_interval,
+        Duration::from_millis(100)..=Duration::from_secs(60),
+    );
     let entry = ByteSize::kib(64)..=ByteSize::mib(64);
     findings.size("raft.max-entry-bytes", raft.max_entry_bytes, entry);
     let problem = "must be at least raft.max-entry-bytes, or the largest entry could never be sent";

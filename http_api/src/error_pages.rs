@@ -43,8 +43,8 @@ const fn advice_on(code: Code) -> Advice {
              again without a cursor.",
         ),
         Code::BadConsistency => advice(
-            "`consistency` or Kv-Consistency names an unknown level.",
-            "Use leader (the default), linearizable or follower.",
+            "`consistency` or Kv-Consistency names an unknown level, or one that does not fit the request.",
+            "Use leader (the default), linearizable or follower. Gets and scans also take stale, with `max_staleness` or `at`.",
         ),
         Code::BadParameter => advice(
             "A value in the path, query, headers or body has the wrong type or is out of range, or \
@@ -249,9 +249,9 @@ const fn advice_on(code: Code) -> Advice {
             "Write the value as a decimal number of at most 64 characters, or use another operation.",
         ),
         Code::DataNotReady => advice(
-            "No replica is as up to date as the read requires. None of the documented operations returns this \
-             code: reads wait for a replica until the deadline.",
-            "Retry, or read from the leader.",
+            "No replica within reach is known to be as recent as a stale read requires. Replicas are normally one \
+             to two seconds behind, and fall further behind while they are cut off from their leader.",
+            "Allow a longer `max_staleness` or an earlier `at`, or read from the leader.",
         ),
         Code::TxnOutcomeUnknown => advice(
             "A commit is still in progress or its reply was lost, so it may have taken effect or may still do so. \

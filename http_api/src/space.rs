@@ -24,7 +24,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use troupe_actors::client::kv_service::{CallOptions, ScanOptions, ServedBy, StoppedBy};
+use troupe_actors::client::kv_service::{
+    CallOptions, ScanOptions, ServedBy, ServiceError, StoppedBy,
+};
 use troupe_types::command::RawRow;
 use troupe_types::key::{raw_key, raw_range, txn_key, txn_range};
 use troupe_types::raw_value::value_hash;
@@ -145,7 +147,7 @@ impl Space {
         user_key: &[u8],
         at: Option<Timestamp>,
         options: &CallOptions,
-    ) -> Result<(Option<Row>, ServedBy), Problem> {
+    ) -> Result<(Option<Row>, ServedBy), ServiceError> {
         let key = self.key(user_key);
         match self {
             Self::Raw => {
@@ -166,17 +168,19 @@ impl Space {
         place: &Place,
         scan: ScanOptions,
     ) -> Result<Page, Problem> {
-        let (range, options) = (place.rest.clone(), call.options());
+        let (service, range) = (call.service(), || place.rest.clone());
         let (rows, rest, stopped_by, read_ts) = match self {
             Self::Raw => {
-                let page = call.service().raw_scan(range, scan, &options).await?;
+                let read = async |_, options| service.raw_scan(range(), scan, &options).await;
+                let (page, _) = call.read_at(None, read).await?;
                 page.memory.keep();
                 let rows = page.rows.into_iter().map(Row::from).collect();
                 (rows, page.rest, page.stopped_by, Timestamp::ZERO)
             }
             Self::Txn => {
                 let at = Some(place.read_ts).filter(|at| *at != Timestamp::ZERO);
-                let page = call.service().txn_scan(range, scan, at, &options).await?;
+                let read = async |at, options| service.txn_scan(range(), scan, at, &options).await;
+                let (page, _) = call.read_at(at, read).await?;
                 page.memory.keep();
                 let rows = page.rows.into_iter().map(Row::from).collect();
                 (rows, page.rest, page.stopped_by, page.read_ts)

@@ -35,6 +35,7 @@ pub mod range_change;
 pub mod raw_value;
 pub mod region;
 pub mod request;
+pub mod resolved;
 pub mod support;
 pub mod trace;
 pub mod txn;

@@ -6,6 +6,7 @@ use crate::ids::{LogIndex, RegionId, StoreId, Term, Timestamp};
 use crate::key::{Key, KeyRange};
 use crate::range_change::Child;
 use crate::region::{Peer, Region, RegionEpoch};
+use crate::resolved::{ResolvedRequest, ResolvedUpdate};
 use crate::txn::command::BoxedTxnResult;
 use crate::txn::deadlock::{DetectReply, DetectRequest};
 use crate::txn::session::{SessionRequest, SessionResult};
@@ -24,6 +25,12 @@ pub enum Consistency {
     Linearizable,
     /// Reads at any replica, using an index confirmed by the leader. Linearizable.
     Follower,
+    /// Reads at the nearest replica that has everything committed up to `at`, without asking the leader.
+    Stale {
+        at: Timestamp,
+        /// The caller would also accept this timestamp, or any later one.
+        oldest: Timestamp,
+    },
 }
 
 /// A Region and the epoch that the sender used to route the request.
@@ -109,6 +116,8 @@ pub enum RegionBody {
         /// A transaction safe point from PD.
         safe_point: Timestamp,
     },
+    /// Fetches the Store's resolved timestamps, ignoring the Region. Returns [`RegionReply::Resolved`].
+    Resolved(ResolvedRequest),
 }
 
 /// A change to a Raft group.
@@ -215,6 +224,10 @@ pub enum RegionReply {
         /// Ranges that hold no such lock, and never will again.
         clear: crate::txn::gc::Coverage,
     },
+    /// Reply to [`RegionBody::Resolved`].
+    Resolved(Box<ResolvedUpdate>),
+    /// Reply to a stale read: the replica is known to be complete only up to this timestamp.
+    Unresolved(Timestamp),
 }
 
 /// The result of a [`RegionRequest`].

@@ -12,6 +12,7 @@
 //! | [`ranges`] | which replica holds which keys; the steps of splits and merges |
 //! | [`region_peer`] | one replica of one Region: Raft, leases, membership |
 //! | [`support`] | support between Stores, on which leases rest |
+//! | [`resolved`] | resolved timestamps, on which stale reads rest |
 //! | [`log_writer`] | persists the entries of all Regions with one sync |
 //! | [`apply`] | applies committed entries and installs snapshots |
 //! | [`snapshot`] | creates, sends and cleans up Region snapshots |
@@ -25,6 +26,7 @@ pub mod deadlock;
 pub mod log_writer;
 pub mod ranges;
 pub mod region_peer;
+pub mod resolved;
 pub mod router;
 pub mod snapshot;
 pub mod split_check;

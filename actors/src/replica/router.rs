@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::pd::RegionReport;
+use troupe_types::resolved::LeaseGroup;
 use troupe_types::{Generation, Moment, Peer, Region, RegionId};
 
 mod tenures;
@@ -213,6 +214,8 @@ struct Index {
     sleeping_leaders: SleepingLeaders,
     /// The replicas that have fallen asleep since the last [`Router::take_newly_asleep`].
     newly_asleep: BTreeSet<RegionId>,
+    /// The leaders that have fallen asleep or woken since the last [`Router::survey_leaders`].
+    changed_leaders: BTreeSet<RegionId>,
 }
 
 impl Router {
@@ -259,6 +262,7 @@ impl Router {
         let mut index = self.index.lock();
         if matches!(slot.role, Sleeper::Leader { .. }) {
             index.sleeping_leaders.add(view);
+            index.changed_leaders.insert(region);
         }
         *view.slot.lock() = Some(slot);
         index.awake.remove(&region);
@@ -272,6 +276,7 @@ impl Router {
         index.awake.insert(region);
         if matches!(slot.role, Sleeper::Leader { .. }) {
             index.sleeping_leaders.remove(view);
+            index.changed_leaders.insert(region);
         }
         Some(slot)
     }
@@ -305,6 +310,15 @@ impl Router {
             }
         }
         sum
+    }
+
+    /// Returns the replicas that have been awake since the last call and may lead, and the groups of
+    /// sleeping leaders that have a lease at `now`.
+    pub fn survey_leaders(&self, now: Moment) -> (BTreeSet<RegionId>, BTreeSet<LeaseGroup>) {
+        let mut index = self.index.lock();
+        let mut changed = std::mem::take(&mut index.changed_leaders);
+        changed.extend(&index.awake);
+        (changed, index.sleeping_leaders.upheld(now))
     }
 
     /// Records whether the Store is working through replicas that must wake.

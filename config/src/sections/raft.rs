@@ -22,6 +22,10 @@ section! {
         /// How long a replica must be idle before it is put to sleep.
         #[serde(with = "crate::units::duration")]
         sleep_after: Duration = Duration::from_secs(10),
+        /// How often Stores advance and exchange their resolved timestamps. Stale reads are one to two
+        /// intervals old. At least 100ms.
+        #[serde(with = "crate::units::duration")]
+        resolve_interval: Duration = Duration::from_secs(1),
         /// How long a leader without support may serve reads after a majority has confirmed it. At most 90% of
         /// `tick` times `election-ticks`, because clock rates may differ by up to 10%.
         #[serde(with = "crate::units::duration")]

@@ -19,20 +19,23 @@ use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::time::Duration;
-use troupe_actors::client::kv_service::{CallOptions, KvService};
+use troupe_actors::client::kv_service::{CallOptions, KvService, ServiceError, Staleness};
 use troupe_actors::runtime::trace::{self, OpenSpan, SpanKind};
 use troupe_config::units::duration;
 use troupe_types::request::Consistency;
-use troupe_types::{Code, Key, Moment, TraceTags};
+use troupe_types::{Code, Key, Moment, Timestamp, TraceTags};
 
 /// Names of [`Consistency`].
-pub const CONSISTENCIES: &[&str] = &["leader", "linearizable", "follower"];
+pub const CONSISTENCIES: &[&str] = &["leader", "linearizable", "follower", "stale"];
 /// The `Kv-…` headers allowed in a request.
 const HEADERS: &[&str] = &["kv-consistency", "kv-timeout", "kv-trace"];
 /// Parameters that every operation takes.
 const COMMON: &[&str] = &["timeout", "trace"];
 /// An additional parameter accepted by data operations.
 const CONSISTENCY: &str = "consistency";
+
+/// The parameter of the operations that allow `consistency=stale`.
+pub const MAX_STALENESS: &str = "max_staleness";
 
 /// Returns the state shared by all handlers.
 pub(crate) fn state_of(request: &HttpRequest) -> web::Data<HttpState> {
@@ -54,7 +57,8 @@ pub struct Call {
     /// Whether the request may change something, in which case its response must not be dropped.
     pub writes: bool,
     timeout: Duration,
-    consistency: Consistency,
+    /// `None` stands for `stale`.
+    consistency: Option<Consistency>,
 }
 
 impl Call {
@@ -69,7 +73,7 @@ impl Call {
         check_conditions(request.headers(), placed.operation)?;
         let given = OptionSources { query: &query, headers: request.headers() };
         let timeout = given.timeout(&state)?;
-        let consistency = given.consistency()?;
+        let consistency = given.consistency(placed.operation)?;
         let trace = given.trace(&state, context.id)?;
         context.trace.replace(trace.and_then(|id| {
             let (env, name) = (&state.parts.env, placed.operation.name);
@@ -101,10 +105,48 @@ impl Call {
         let tags = trace::tags_of(trace.as_ref().map(|(_, span)| span));
         CallOptions {
             deadline: self.deadline(),
-            consistency: self.consistency,
+            consistency: self.consistency.unwrap_or_default(),
             tags,
             memory: self.context.memory.clone(),
         }
+    }
+
+    /// Returns whether the request asks for `consistency=stale`.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.consistency.is_none()
+    }
+
+    /// Runs `read` as of `at`, at the requested consistency. Also returns the time that it was given,
+    /// which for a stale read is the one that was chosen.
+    ///
+    /// # Errors
+    /// `BAD_CONSISTENCY` if a stale read has no bound, or an error from the service layer.
+    pub async fn read_at<T>(
+        &self,
+        at: Option<Timestamp>,
+        read: impl AsyncFn(Option<Timestamp>, CallOptions) -> Result<T, ServiceError>,
+    ) -> Result<(T, Option<Timestamp>), Problem> {
+        if !self.is_stale() {
+            return Ok((read(at, self.options()).await?, at));
+        }
+        let bound = self
+            .query
+            .get(MAX_STALENESS)
+            .map(|text| read_duration(MAX_STALENESS, text))
+            .transpose()?;
+        let Some(staleness) = at.map(Staleness::Exactly).or(bound.map(Staleness::AtMost)) else {
+            return Err(Problem::new(
+                Code::BadConsistency,
+                "`consistency=stale` needs `max_staleness` or `at`",
+            ));
+        };
+        let read = async |at, options| read(Some(at), options).await;
+        // Boxed, so that other reads do not carry its state.
+        let (value, at) =
+            Box::pin(self.service().read_stale(staleness, &self.options(), read)).await?;
+        self.context.staleness.set(Some(self.service().age_of(at)));
+        Ok((value, Some(at)))
     }
 
     /// Decodes a JSON body, enforcing the limits on keys and steps. A large body is decoded on
@@ -313,17 +355,30 @@ impl OptionSources<'_> {
         Ok(self.read("timeout", "kv-timeout", parse)?.unwrap_or(limits.deadline_default))
     }
 
-    fn consistency(&self) -> Result<Consistency, Problem> {
+    fn consistency(&self, operation: &Operation) -> Result<Option<Consistency>, Problem> {
         let parse = |text: &str| match text {
-            "leader" => Ok(Consistency::Leader),
-            "linearizable" => Ok(Consistency::Linearizable),
-            "follower" => Ok(Consistency::Follower),
+            "leader" => Ok(Some(Consistency::Leader)),
+            "linearizable" => Ok(Some(Consistency::Linearizable)),
+            "follower" => Ok(Some(Consistency::Follower)),
+            "stale" if operation.params.iter().any(|param| param.name == MAX_STALENESS) => Ok(None),
+            "stale" => Err(Problem::new(
+                Code::BadConsistency,
+                "only gets and scans outside transactions can be stale",
+            )),
             other => {
                 let problem = not_one_of(CONSISTENCY, other, CONSISTENCIES);
                 Err(Problem { code: Code::BadConsistency, ..problem })
             }
         };
-        Ok(self.read(CONSISTENCY, "kv-consistency", parse)?.unwrap_or_default())
+        let consistency =
+            self.read(CONSISTENCY, "kv-consistency", parse)?.unwrap_or(Some(Consistency::Leader));
+        if consistency.is_some() && self.query.get(MAX_STALENESS).is_some() {
+            return Err(Problem::new(
+                Code::BadConsistency,
+                "`max_staleness` needs `consistency=stale`",
+            ));
+        }
+        Ok(consistency)
     }
 
     fn trace(&self, state: &HttpState, id: u64) -> Result<Option<u64>, Problem> {

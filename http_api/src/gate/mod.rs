@@ -63,6 +63,8 @@ pub struct RequestContext {
     pub admitted: Cell<Moment>,
     /// The trace id and the request's span, if it is traced. Set by [`call::Call`].
     pub trace: RefCell<Option<(u64, OpenSpan)>>,
+    /// The age of the data that a stale read has returned.
+    pub staleness: Cell<Option<std::time::Duration>>,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
 }
@@ -95,7 +97,14 @@ pub async fn gate<B: MessageBody + 'static>(
         }
     };
     let (admitted, trace) = (Cell::new(started), RefCell::default());
-    let context = Rc::new(RequestContext { id, started, admitted, trace, memory });
+    let context = Rc::new(RequestContext {
+        id,
+        started,
+        admitted,
+        trace,
+        staleness: Cell::default(),
+        memory,
+    });
     request.extensions_mut().insert(context.clone());
     let outcome = AssertUnwindSafe(next.call(request)).catch_unwind().await;
     let Ok(response) = outcome else {
@@ -188,6 +197,12 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
     set_hex(headers, &REQUEST_ID, context.id);
     if let Ok(timing) = HeaderValue::from_maybe_shared(server_timing(admit, total)) {
         headers.insert(SERVER_TIMING.clone(), timing);
+    }
+    if let Some(age) = context.staleness.get() {
+        headers.insert(
+            HeaderName::from_static("kv-staleness-ms"),
+            u64::try_from(age.as_millis()).unwrap_or(u64::MAX).into(),
+        );
     }
     if let Some((trace, span)) = context.trace.take() {
         drop(span);

@@ -3,7 +3,7 @@
 //! A transactional batch is one transaction. A raw batch is split by Region and can fail in part,
 //! in which case the response lists the keys that failed.
 use super::operation::{Content, Operation, READ, Reply, Verb, schema};
-use super::params::{ENC, IDEMPOTENCY};
+use super::params::{ENC, IDEMPOTENCY, MAX_STALENESS};
 use super::txn::TXN_ERRORS;
 use super::{HandlerResult, VERSION, decimal, json, json_rows, json_with};
 use crate::error::{Problem, worst};
@@ -32,7 +32,7 @@ use troupe_types::{Code, Key, Timestamp};
 const GET: Operation = Operation {
     verb: Verb::Post,
     summary: "Read several keys",
-    params: &[ENC],
+    params: &[ENC, MAX_STALENESS],
     body: BodyKind::Json,
     data: true,
     route: || web::to(get),
@@ -188,14 +188,18 @@ async fn get(space: Space, call: Call, body: Body) -> HandlerResult {
     let style = || RowStyle { enc, keys_only: false, now: space.now(&call) };
     match space {
         Space::Raw => {
-            let rows = call.service().raw_batch_get(keys.clone(), &options).await?;
+            let read =
+                async |_, options| call.service().raw_batch_get(keys.clone(), &options).await;
+            let (rows, _) = call.read_at(None, read).await?;
             let style = style();
             let show = move |(keys, rows): (Vec<Key>, _)| ItemsOut::new(&keys, rows, style);
             json_rows(&call, HttpResponse::Ok(), (keys, rows), show).await
         }
         Space::Txn => {
             let at = moment::optional(&call, "at", body.at.as_deref(), &options).await?;
-            let (rows, read_ts) = call.service().txn_batch_get(keys.clone(), at, &options).await?;
+            let read =
+                async |at, options| call.service().txn_batch_get(keys.clone(), at, &options).await;
+            let ((rows, read_ts), _) = call.read_at(at, read).await?;
             let style = style();
             let show = move |(keys, rows): (Vec<Key>, _)| KvItems::new(&keys, rows, read_ts, style);
             json_rows(&call, HttpResponse::Ok(), (keys, rows), show).await

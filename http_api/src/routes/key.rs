@@ -5,7 +5,7 @@
 use super::operation::{
     Content, Operation, Param, ParamType, READ, Reply, Verb, header_like, path, query, schema,
 };
-use super::params::{ENC, IDEMPOTENCY, KENC};
+use super::params::{ENC, IDEMPOTENCY, KENC, MAX_STALENESS};
 use super::{HandlerResult, READ_TS, VERSION, accepts, decimal, json_rows, json_with, served_by};
 use crate::error::Problem;
 use crate::gate::body::{Body, BodyKind};
@@ -119,6 +119,7 @@ pub const OPERATIONS: &[Operation] = &[
                 `Accept: application/octet-stream` selects the bare value. HEAD returns only the headers. \
                 `ETag` is the version.",
         params: &[
+            MAX_STALENESS,
             KEY,
             KENC,
             query(
@@ -165,6 +166,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Returns JSON unless `raw` or `Accept: application/octet-stream` selects the bare value. HEAD \
                 returns only the headers.",
         params: &[
+            MAX_STALENESS,
             KEY,
             KENC,
             BARE,
@@ -307,8 +309,9 @@ async fn get(request: HttpRequest, space: Space, call: Call) -> HandlerResult {
     let precondition = Precondition::of_read(space, &request)?;
     let options = call.options();
     let at = moment::optional(&call, "at", call.query.get("at"), &options).await?;
-    let (row, by) = space.get(&call, &key, at, &options).await?;
-    let row = row.ok_or_else(|| not_found(&key))?;
+    let read = async |at, options| space.get(&call, &key, at, &options).await;
+    let ((row, by), at) = call.read_at(at, read).await?;
+    let (row, at) = (row.ok_or_else(|| not_found(&key))?, at.filter(|_| space == Space::Txn));
     let etag = space.etag(&row);
     let is_modified = precondition.is_none_or(|precondition| precondition.holds_for(etag));
     let mut reply = if is_modified { HttpResponse::Ok() } else { HttpResponse::NotModified() };

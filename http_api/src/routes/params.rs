@@ -17,6 +17,12 @@ pub(super) const KENC: Param = query(
 pub(super) const QUERY_KENC: Param =
     query("kenc", ParamType::Choice(KEY_ENCODINGS), "Encoding of the keys, if not UTF-8.");
 
+pub(super) const MAX_STALENESS: Param = query(
+    crate::gate::call::MAX_STALENESS,
+    ParamType::Duration,
+    "With `consistency=stale`: how old the data may be, e.g. `5s`. The header Kv-Staleness-Ms gives its age.",
+);
+
 pub(super) const PREFIX: Param = query("prefix", ParamType::Text, "Only keys with this prefix.");
 pub(super) const START: Param = query("start", ParamType::Text, "Start of the range, inclusive.");
 pub(super) const END: Param = query("end", ParamType::Text, "End of the range, exclusive.");

@@ -1,7 +1,7 @@
 //! `/v1/{kv,raw}/scan`: reads a range in pages or, with `Accept: application/x-ndjson`, as a single
 //! stream (an export).
 use super::operation::{Content, Operation, Param, ParamType, READ, Reply, Verb, query, schema};
-use super::params::{ENC, END, PREFIX, QUERY_KENC, START};
+use super::params::{ENC, END, MAX_STALENESS, PREFIX, QUERY_KENC, START};
 use super::{HandlerResult, READ_TS, accepts, decimal, json_rows};
 use crate::export::{self, NDJSON};
 use crate::gate::body::{Body, BodyKind};
@@ -89,6 +89,7 @@ const GET: Operation =
 const POST: Operation = Operation {
     verb: Verb::Post,
     summary: "Read a range",
+    params: &[MAX_STALENESS],
     body: BodyKind::Json,
     data: true,
     route: || web::to(by_body),
@@ -101,7 +102,19 @@ pub const OPERATIONS: &[Operation] = &[
         name: "kv_scan_get",
         tag: "kv",
         about: KV_ABOUT,
-        params: &[PREFIX, START, END, QUERY_KENC, LIMIT, REVERSE, KEYS_ONLY, AT, CURSOR, ENC],
+        params: &[
+            PREFIX,
+            START,
+            END,
+            QUERY_KENC,
+            LIMIT,
+            REVERSE,
+            KEYS_ONLY,
+            AT,
+            CURSOR,
+            ENC,
+            MAX_STALENESS,
+        ],
         replies: KV_REPLIES,
         errors: KV_ERRORS,
         curl: "curl 'localhost:20180/v1/kv/scan?prefix=user/&limit=2'",
@@ -112,7 +125,18 @@ pub const OPERATIONS: &[Operation] = &[
         name: "raw_scan_get",
         tag: "raw",
         about: RAW_ABOUT,
-        params: &[PREFIX, START, END, QUERY_KENC, LIMIT, REVERSE, KEYS_ONLY, CURSOR, ENC],
+        params: &[
+            PREFIX,
+            START,
+            END,
+            QUERY_KENC,
+            LIMIT,
+            REVERSE,
+            KEYS_ONLY,
+            CURSOR,
+            ENC,
+            MAX_STALENESS,
+        ],
         replies: RAW_REPLIES,
         errors: RAW_ERRORS,
         curl: "curl 'localhost:20180/v1/raw/scan?prefix=user/&limit=10'",

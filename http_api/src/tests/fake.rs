@@ -23,7 +23,9 @@ use troupe_types::pd::{
     ClusterView, KeepTogether, NodeInfo, OperatorState, OperatorView, PdError, PdReply, PdRequest,
     PdResult, RangeEvent, RegionRoute, StoreInfo, StoreState, StoreStats, StoreView,
 };
-use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
+use troupe_types::request::{
+    Consistency, PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult,
+};
 use troupe_types::txn::deadlock::{DetectReply, DetectRequest};
 use troupe_types::txn::gc::{GcRound, GcState};
 use troupe_types::txn::session::SessionReply;
@@ -178,7 +180,14 @@ impl Fake {
     fn serve_now(&self, request: &RegionRequest) -> RegionResult {
         assert!(!self.panics.load(Ordering::Relaxed), "injected panic");
         let right = request.target.region == RegionId(3);
+        // Replicas are three seconds behind.
+        let resolved = Timestamp::compose(Timestamp(1 << 60).physical_ms() - 3000, 0);
         match &request.body {
+            RegionBody::Read { consistency: Consistency::Stale { at, .. }, .. }
+                if *at > resolved =>
+            {
+                Ok(RegionReply::Unresolved(resolved))
+            }
             RegionBody::Read { command, .. } | RegionBody::ReadAt { command, .. } => {
                 if let Some(gone) = self.gone(command) {
                     return Ok(RegionReply::ReadRefused(Box::new(gone)));
@@ -225,6 +234,7 @@ impl Fake {
             }
             RegionBody::SnapshotReadIndex { .. }
             | RegionBody::LastLocks { .. }
+            | RegionBody::Resolved(_)
             | RegionBody::StoreLocks { .. }
             | RegionBody::Detect(_)
             | RegionBody::Session(_) => panic!("the fake does not support this request"),

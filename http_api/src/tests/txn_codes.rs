@@ -270,10 +270,30 @@ async fn snapshot_gone_rejects_reads_below_the_safe_point() {
 async fn bad_consistency_rejects_an_unknown_level() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
-    let paths = ["/v1/kv/keys/a?consistency=snapshot", "/v1/kv/scan?consistency=snapshot"];
+    let paths = [
+        "/v1/kv/keys/a?consistency=snapshot",
+        "/v1/kv/scan?consistency=snapshot",
+        "/v1/kv/keys/a?consistency=stale",
+        "/v1/kv/keys/a?max_staleness=5s",
+        "/v1/kv/history/a?consistency=stale",
+    ];
     for path in paths {
         let seen: TestResponse = send!(app, request("GET", path));
         assert_eq!(seen.code(), "BAD_CONSISTENCY", "{path}");
+    }
+}
+
+#[actix_web::test]
+async fn data_not_ready_says_that_no_replica_meets_the_bound() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    for path in ["/v1/kv/scan", "/v1/raw/scan"] {
+        let stale = |bound| {
+            request("GET", &format!("{path}?consistency=stale&max_staleness={bound}&timeout=300ms"))
+        };
+        assert_eq!(send!(app, stale("2s")).code(), "DATA_NOT_READY");
+        let age: u64 = send!(app, stale("1h")).header("kv-staleness-ms").parse().unwrap();
+        assert!((3000..60_000).contains(&age), "the newest data, not the oldest allowed: {age}");
     }
 }
 

@@ -26,11 +26,16 @@ pub async fn resolve(
     when: When,
     options: &CallOptions,
 ) -> Result<Timestamp, Problem> {
+    // A stale read has to work without PD.
+    let now = async || match call.is_stale() {
+        true => Ok(Timestamp::compose(call.service().cluster_time().get(), 0)),
+        false => call.service().timestamp(options).await,
+    };
     let ts = match when {
         When::At(ts) => Some(ts),
-        When::Wall(at) => at_time(at, call.service().timestamp(options).await?),
+        When::Wall(at) => at_time(at, now().await?),
         When::Ago(ago) => {
-            let now = call.service().timestamp(options).await?.physical_ms();
+            let now = now().await?.physical_ms();
             let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
             Some(Timestamp::compose(now.saturating_sub(ago), 0))
         }

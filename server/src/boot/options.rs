@@ -41,6 +41,7 @@ pub(super) fn node(config: &Config) -> NodeOptions {
         pd: pd(config),
         sessions: sessions(config),
         gc: gc(config),
+        resolve_interval: Some(config.raft.resolve_interval),
         read_bytes: config.limits.read_bytes.bytes(),
         in_flight_bytes: config.limits.in_flight_bytes.bytes(),
         register_retry: Duration::from_millis(100),

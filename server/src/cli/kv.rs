@@ -84,9 +84,12 @@ pub struct GetArgs {
     /// Read as of a version, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub at: Option<String>,
-    /// Read consistency: leader, linearizable or follower [server default: leader]
+    /// Read consistency: leader, linearizable, follower or stale [server default: leader]
     #[arg(long)]
     pub consistency: Option<String>,
+    /// With --consistency stale: how old the data may be, e.g. 5s
+    #[arg(long, value_name = "TIME", requires = "consistency")]
+    pub max_staleness: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
     #[arg(long)]
     pub enc: Option<String>,
@@ -183,9 +186,12 @@ pub struct ScanArgs {
     /// Read as of a version, an RFC 3339 time, or an age such as -5s
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     pub at: Option<String>,
-    /// Read consistency: leader, linearizable or follower [server default: leader]
+    /// Read consistency: leader, linearizable, follower or stale [server default: leader]
     #[arg(long)]
     pub consistency: Option<String>,
+    /// With --consistency stale: how old the data may be, e.g. 5s
+    #[arg(long, value_name = "TIME", requires = "consistency")]
+    pub max_staleness: Option<String>,
     /// Encoding of keys and values in the output: auto, utf8, b64, hex or json
     #[arg(long)]
     pub enc: Option<String>,

@@ -134,7 +134,9 @@ impl Encoding {
             request
         };
         let request = request.with_optional("enc", args.enc.as_deref());
-        Ok(request.with_optional("consistency", args.consistency.as_deref()))
+        Ok(request
+            .with_optional("consistency", args.consistency.as_deref())
+            .with_optional("max_staleness", args.max_staleness.as_deref()))
     }
 
     fn put(self, args: &PutArgs) -> Result<ApiRequest, CliError> {
@@ -184,7 +186,9 @@ impl Encoding {
         insert(&mut body, "reverse", args.reverse.then_some(true));
         insert(&mut body, "keys_only", args.keys_only.then_some(true));
         insert(&mut body, "at", args.at.as_deref());
-        self.post("scan", body).with_optional("consistency", args.consistency.as_deref())
+        self.post("scan", body)
+            .with_optional("consistency", args.consistency.as_deref())
+            .with_optional("max_staleness", args.max_staleness.as_deref())
     }
 
     fn export(self, args: &ExportArgs) -> ApiRequest {

@@ -22,6 +22,7 @@ use troupe_actors::client::pd_client::{PdClient, PdClientParts};
 use troupe_actors::client::txn_session::{self, SessionsParts};
 use troupe_actors::jobs::gc::{self, GcHandle, GcParts};
 use troupe_actors::jobs::lease_expirer::{self, ExpirerParts};
+use troupe_actors::jobs::resolved::{self, ResolvedParts};
 use troupe_actors::node::{PdCaller, SessionService};
 use troupe_actors::replica::snapshot::{self, SnapshotParts};
 use troupe_actors::replica::store::inbox::LocalStores;
@@ -58,6 +59,7 @@ pub struct Node {
     /// The Stores hold only a weak reference.
     _sessions: Arc<dyn SessionService>,
     leases: ChildHandle,
+    resolved: Option<ChildHandle>,
 }
 
 impl Node {
@@ -103,6 +105,12 @@ impl Node {
         let gc = gc::start(gc, ROOT);
         let leases = ExpirerParts { env: env.clone(), pd: local_pd, service: service.clone() };
         let leases = lease_expirer::start(leases, ROOT);
+        let resolved = options.resolve_interval.map(|interval| {
+            resolved::start(
+                ResolvedParts { service: service.clone(), stores: stores.clone(), interval },
+                ROOT,
+            )
+        });
         Ok(Self {
             env: env.clone(),
             stores,
@@ -114,6 +122,7 @@ impl Node {
             snapshots,
             _sessions: sessions,
             leases,
+            resolved,
         })
     }
 
@@ -142,6 +151,7 @@ impl Node {
         }
         self.gc.stop();
         self.leases.stop();
+        self.resolved.iter().for_each(ChildHandle::stop);
         self.pd.stop();
         close_peers.await;
         self.snapshots.iter().for_each(ChildHandle::stop);

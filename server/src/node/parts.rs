@@ -41,6 +41,8 @@ pub struct NodeOptions {
     pub pd: PdOptions,
     pub sessions: SessionOptions,
     pub gc: GcOptions,
+    /// How often timestamps are resolved; `None` for never.
+    pub resolve_interval: Option<Duration>,
     /// Maximum bytes that one request may read.
     pub read_bytes: u64,
     /// Memory budget shared by all requests.

@@ -71,6 +71,7 @@ fn to_json(report: &Report) -> Value {
         "txn_write_skews": report.transactions.write_skews,
         "splits": report.changes.splits,
         "merges": report.changes.merges,
+        "stale_reads": report.stale_reads,
         "balancing": report.balancing,
         "cancelled_merges": report.changes.cancelled,
         "timestamps": report.timestamps,

@@ -135,7 +135,7 @@ pub struct Plan {
     pub apply_threads: usize,
     /// The nodes that run a build without support between Stores.
     pub outdated: Vec<NodeId>,
-    /// Whether PD balances, and its rules and weights change at random.
+    /// Whether PD balances, its rules and weights change at random, and Stores resolve timestamps.
     pub balances: bool,
 }
 
@@ -285,6 +285,7 @@ impl Plan {
                 open_bytes: OPEN_TXNS << 20,
             },
             gc: self.gc(),
+            resolve_interval: self.balances.then_some(millis(400)),
             read_bytes: READ_BYTES,
             in_flight_bytes: self.memory_bytes,
             register_retry: millis(500),

@@ -87,6 +87,8 @@ pub struct Report {
     pub changes: Changes,
     /// Number of successful operators that served only balance.
     pub balancing: usize,
+    /// Number of stale reads that were compared with the leaders.
+    pub stale_reads: usize,
     /// Number of successful timestamp requests.
     pub timestamps: usize,
     /// Terms with a leader.
@@ -293,6 +295,7 @@ async fn under_load(
         transactions: Transactions::of(&txns, &verdict),
         changes: world.rows.watch().changes(),
         balancing,
+        stale_reads: txns.stale_reads.get(),
         timestamps: clients.given().len(),
         terms,
         percent_asleep,

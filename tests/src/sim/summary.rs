@@ -24,7 +24,7 @@ pub struct Summary {
 }
 
 /// Report fields that are summed over all seeds.
-const SUMMED: [&str; 16] = [
+const SUMMED: [&str; 17] = [
     "events",
     "answered",
     "failed",
@@ -37,6 +37,7 @@ const SUMMED: [&str; 16] = [
     "merges",
     "cancelled_merges",
     "balancing",
+    "stale_reads",
     "timestamps",
     "terms",
     "percent_asleep",
@@ -128,6 +129,7 @@ impl fmt::Display for Summary {
         let (splits, merges, cancelled) = (sum("splits"), sum("merges"), sum("cancelled_merges"));
         writeln!(f, "Regions: {splits} splits, {merges} merges, {cancelled} cancelled merges")?;
         writeln!(f, "PD moved {} replicas and leaders for balance", sum("balancing"))?;
+        writeln!(f, "{} stale reads agreed with the leaders", sum("stale_reads"))?;
         writeln!(f, "replicas were asleep {}% of the time", self.percent_asleep())?;
         let broken: Vec<_> = self.violations.iter().map(|(seed, _)| seed.to_string()).collect();
         write!(

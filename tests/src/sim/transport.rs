@@ -423,6 +423,7 @@ fn request_line(request: &RegionRequest) -> String {
         RegionBody::ReportAll => "report-all",
         RegionBody::MiddleKey => "middle-key",
         RegionBody::StoreLocks { .. } => "store-locks",
+        RegionBody::Resolved(_) => "resolved",
     };
     let crc = crc32c::crc32c(&codec::encode(request));
     let (region, store) = (request.target.region, request.store);

@@ -62,7 +62,8 @@ pub const fn provoked(code: Code) -> Provoked {
         Code::LeaseNotFound => By(LEASES, "a_missing_lease_accepts_no_keys"),
         Code::TxnCommitted => By(TXNS, "an_interactive_transaction_commits_exactly_once"),
         Code::TxnExpired => By(SESSIONS, "an_open_transaction_expires_when_its_owner_crashes"),
-        Code::DataNotReady | Code::NotSupported => Nowhere,
+        Code::DataNotReady => By(CODES, "data_not_ready_says_that_no_replica_meets_the_bound"),
+        Code::NotSupported => Nowhere,
         Code::BadHost
         | Code::RegionNotFound
         | Code::StoreNotFound

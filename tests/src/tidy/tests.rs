@@ -225,8 +225,8 @@ fn a_code_without_its_test_is_found() {
 #[test]
 fn raising_a_reserved_code_is_reported() {
     let found = |path: &str| {
-        let source = Source::new(path, "fn f() -> Code { Code::DataNotReady }");
-        codes::problems_of(Code::DataNotReady, codes::Provoked::Nowhere, &[source]).len()
+        let source = Source::new(path, "fn f() -> Code { Code::NotSupported }");
+        codes::problems_of(Code::NotSupported, codes::Provoked::Nowhere, &[source]).len()
     };
     assert_eq!((found("actors/src/a.rs"), found("types/src/error.rs")), (1, 0));
 }

@@ -2,7 +2,7 @@
 use super::region_client::Causes;
 use troupe_types::txn::TxnError;
 use troupe_types::txn::session::SessionError;
-use troupe_types::{Class, Code, RegionId};
+use troupe_types::{Class, Code, RegionId, Timestamp};
 
 /// The error of a failed request. If the class of `code` is [`Class::Unknown`], a write may have
 /// taken effect; every other class guarantees that it did not.
@@ -20,6 +20,8 @@ pub struct ServiceError {
     pub region: Option<RegionId>,
     /// The underlying transaction error, if a Region returned one.
     pub txn: Option<Box<TxnError>>,
+    /// With `DATA_NOT_READY`: an earlier timestamp at which the stale read may succeed.
+    pub resolved: Option<Timestamp>,
 }
 
 impl From<TxnError> for ServiceError {
@@ -32,7 +34,15 @@ impl ServiceError {
     /// Creates an error that originates on this node.
     pub(super) fn new(code: Code, detail: impl Into<String>) -> Self {
         let detail = detail.into();
-        Self { code, detail, causes: Vec::new(), retry_after_ms: None, region: None, txn: None }
+        Self {
+            code,
+            detail,
+            causes: Vec::new(),
+            retry_after_ms: None,
+            region: None,
+            txn: None,
+            resolved: None,
+        }
     }
 
     /// Creates an error that carries the history in `causes`.
@@ -48,6 +58,7 @@ impl ServiceError {
             retry_after_ms,
             region: causes.region(),
             txn: None,
+            resolved: None,
         }
     }
 

@@ -24,8 +24,8 @@ mod session_gateway;
 mod throttle;
 mod types;
 
-pub use commands::KvService;
 pub(crate) use commands::ROWS_PER_SCAN;
+pub use commands::{KvService, Staleness};
 pub use error::ServiceError;
 pub use leases::{Lease, LeaseList, LeaseRounds, Revoked};
 pub use types::{

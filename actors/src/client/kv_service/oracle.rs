@@ -5,6 +5,7 @@ use crate::runtime::trace;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use troupe_types::pd::{PdReply, PdRequest};
+use troupe_types::request::Consistency;
 use troupe_types::{Code, Moment, Timestamp, UnixMillis};
 
 /// Timeout for querying the oracle to decide whether a value has expired.
@@ -48,7 +49,9 @@ impl Oracle {
     ) -> Result<Timestamp, ServiceError> {
         let Some(at) = at else { return self.timestamp(options).await };
         // A read at a future timestamp would not be repeatable.
-        let is_past = self.newest().is_some_and(|newest| at <= newest.ts);
+        // No replica has resolved one, so a stale read need not ask.
+        let is_past = matches!(options.consistency, Consistency::Stale { .. })
+            || self.newest().is_some_and(|newest| at <= newest.ts);
         if is_past || at <= self.timestamp(options).await? {
             return Ok(at);
         }
@@ -66,6 +69,14 @@ impl Oracle {
             }
             None => env.clock.unix(),
         }
+    }
+
+    /// Like [`Oracle::cluster_time`], but errs on the late side. Returns `None` before the first timestamp.
+    pub(super) fn latest_time(&self) -> Option<UnixMillis> {
+        let since = |newest: Newest| {
+            newest.ts.physical_ms() + ms_between(newest.requested_at, self.client.now())
+        };
+        self.newest().map(since).map(UnixMillis)
     }
 
     /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.

@@ -2,9 +2,10 @@
 use super::RegionView;
 use crate::replica::region_peer::core::Delegate;
 use crate::replica::support::{Backing, SharedSupport};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use troupe_types::resolved::LeaseGroup;
 use troupe_types::support::SupportEpoch;
 use troupe_types::txn::gc::Coverage;
 use troupe_types::{Moment, StoreId};
@@ -63,6 +64,20 @@ fn group_of(view: &RegionView) -> Option<(Standing, Group)> {
     Some((standing, group))
 }
 
+fn name(standing: &Standing) -> LeaseGroup {
+    let mut hasher = DefaultHasher::new();
+    standing.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl RegionView {
+    /// Returns the replica's group, if it is a sleeping leader.
+    #[must_use]
+    pub fn lease_group(&self) -> Option<LeaseGroup> {
+        self.with_slot(|_| group_of(self))?.map(|(standing, _)| name(&standing))
+    }
+}
+
 impl SleepingLeaders {
     /// Adds the leader that publishes `view`, as it falls asleep.
     pub fn add(&mut self, view: &RegionView) {
@@ -78,6 +93,12 @@ impl SleepingLeaders {
         if group.tenures.count == 0 {
             self.0.remove(&standing);
         }
+    }
+
+    /// Returns the groups that have a lease at `now`.
+    pub fn upheld(&self, now: Moment) -> BTreeSet<LeaseGroup> {
+        let groups = self.0.iter().filter(|(_, it)| it.support.load().upholds(&it.backing, now));
+        groups.map(|(standing, _)| name(standing)).collect()
     }
 
     /// Sums up the leaders that have a lease at `now`.

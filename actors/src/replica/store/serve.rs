@@ -27,13 +27,14 @@ use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
 use troupe_types::{
-    LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
+    Key, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
 };
 
 mod check;
 mod last_locks;
 mod locks;
 mod middle;
+mod stale;
 mod txn;
 
 #[cfg(test)]
@@ -49,6 +50,12 @@ const MAX_SIBLINGS: usize = 16;
 impl RegionService for LocalStores {
     fn has_store(&self, store: StoreId) -> bool {
         self.get(store).is_some()
+    }
+
+    fn region_of(&self, key: &Key) -> Option<(StoreId, Arc<Region>)> {
+        self.iter()
+            .find_map(|store| Some((store.id, store.ranges.lock().holder_of(key)?.region.clone())))
+            .filter(|(_, region)| region.range.contains(key))
     }
 
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {
@@ -78,6 +85,10 @@ impl LocalStores {
                 command: ReadCommand::ScanLocks { range, max_ts, limit },
                 consistency: Consistency::Leader,
             } => store.all_locks(target, (range, max_ts, limit), deadline).await,
+            RegionBody::Read { command, consistency: Consistency::Stale { at, .. } } => {
+                store.read_stale(target, command, at, deadline).await
+            }
+            RegionBody::Resolved(request) => store.answer_resolved(request),
             RegionBody::Read { command, consistency } => {
                 store.read(target, command, consistency, deadline).await
             }
@@ -287,7 +298,7 @@ impl StoreHandle {
         let asked = (!blocking_locks.is_empty()).then(|| command.clone());
         let by_lease = match consistency {
             Consistency::Leader => handle.view.lease_snapshot(&*self.engine, &*self.env.clock),
-            Consistency::Linearizable | Consistency::Follower => None,
+            Consistency::Linearizable | Consistency::Follower | Consistency::Stale { .. } => None,
         };
         let snapshot = match by_lease {
             Some(snapshot) => snapshot,
@@ -347,17 +358,24 @@ impl StoreHandle {
         let handle = self.peer(target)?;
         let ts = command.view().map(|view| view.ts);
         self.wait_until_applied(&handle, index, deadline).await?;
-        let region = target.region;
         let snapshot = self.consistent_view(target)?;
-        let applied = match apply_state_in(&*snapshot, region) {
-            Ok(Some(state)) => state.applied,
-            Ok(None) => return Err(RegionError::RegionNotFound { region, store: self.id }),
-            Err(error) => failure::fatal(&error),
-        };
+        let applied = self.applied_in(&*snapshot, target.region)?;
         let read = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         match self.check_read(target, ts, read)? {
             RegionReply::Read(reply) => Ok(RegionReply::ReadAt { reply, applied }),
             other => Ok(other),
+        }
+    }
+
+    fn applied_in(
+        &self,
+        snapshot: &dyn KvSnapshot,
+        region: RegionId,
+    ) -> Result<LogIndex, RegionError> {
+        match apply_state_in(snapshot, region) {
+            Ok(Some(state)) => Ok(state.applied),
+            Ok(None) => Err(RegionError::RegionNotFound { region, store: self.id }),
+            Err(error) => failure::fatal(&error),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::replica::deadlock::{DetectorClient, DetectorHost};
 use crate::replica::log_writer::{LogMessage, LogWriter};
 use crate::replica::ranges::{Holder, Phase, RangeMap, Ranges};
 use crate::replica::region_peer::core::CoreOptions;
+use crate::replica::resolved::Resolved;
 use crate::replica::router::Router;
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::snapshot::folders::FoldersInUse;
@@ -201,6 +202,7 @@ pub struct StoreHandle {
     pub support: Port<SupportMessage>,
     pub support_view: SharedSupport,
     pub checker: CheckerHandle,
+    pub resolved: Arc<Resolved>,
     /// Coordinates readers with committing transactions.
     pub concurrency: Arc<ConcurrencyManager>,
     /// The wait-for graph, used while this Store leads the system Region.
@@ -437,6 +439,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         support: support_port.expect("invariant: the Store has been built"),
         support_view,
         checker,
+        resolved: Arc::new(Resolved::new(env.rngs.rng(&name("resolved")).next_u64())),
         concurrency,
         deadlocks: Arc::default(),
         siblings,

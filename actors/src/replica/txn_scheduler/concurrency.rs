@@ -113,6 +113,13 @@ impl ConcurrencyManager {
         found.map(|(_, lock)| lock.clone())
     }
 
+    /// Returns the keys whose published locks block a read at `ts`.
+    #[must_use]
+    pub fn keys_blocking(&self, ts: Timestamp) -> Vec<Key> {
+        let is_blocking = |lock: &&LockInfo| lock.start_ts <= ts && lock.min_commit_ts <= ts;
+        self.lock().values().filter(is_blocking).map(|lock| lock.key.clone()).collect()
+    }
+
     /// Returns the number of published locks.
     #[must_use]
     pub fn published(&self) -> usize {

@@ -297,6 +297,7 @@ pub(in crate::transport) fn request_bytes(request: &RegionRequest) -> usize {
         | RegionBody::Detect(_)
         | RegionBody::MiddleKey
         | RegionBody::ReportAll
+        | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
         | RegionBody::LockWaits => 0,
     };

@@ -103,6 +103,8 @@ pub struct TxnClients {
     forked: Cell<u32>,
     /// Number of keys attached to leases.
     leased: Cell<u32>,
+    /// Number of stale reads that were compared with the leaders.
+    pub stale_reads: Cell<usize>,
     is_over: Cell<bool>,
     running: Cell<u32>,
     /// Panic messages from clients that got an unexpected result.
@@ -151,6 +153,7 @@ impl TxnClients {
             mode,
             forked: Cell::new(0),
             leased: Cell::new(0),
+            stale_reads: Cell::new(0),
             is_over: Cell::new(false),
             running: Cell::new(0),
             broken: RefCell::default(),

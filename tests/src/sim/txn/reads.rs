@@ -2,9 +2,13 @@
 //! a transaction.
 use super::draw::Draw;
 use super::{CallOutcome, TxnClients};
+use crate::sim::net::millis;
 use crate::workload::txn::Level;
 use std::collections::BTreeMap;
-use troupe_actors::client::kv_service::{CallOptions, KvService, ScanOptions, ServiceError};
+use troupe_actors::client::kv_service::{
+    CallOptions, KvService, ScanOptions, ServiceError, Staleness,
+};
+use troupe_types::request::Consistency;
 use troupe_types::txn::TxnRow;
 use troupe_types::txn::session::{OneShot, TxnOp, TxnOpResult, TxnSettings};
 use troupe_types::{Key, KeyRange, NodeId, Timestamp};
@@ -44,12 +48,52 @@ impl TxnClients {
             }
             _ => ReadMethod::Once,
         };
+        if self.world.plan.balances && draw.percent(20) {
+            let node = self.node(draw);
+            return (node, self.stale_snapshot(node, draw, keys, way).await);
+        }
         let at = match draw.percent(15) {
             true => self.past(draw),
             false => None,
         };
         let node = self.node(draw);
         (node, self.snapshot_by(node, draw, keys, (way, at)).await)
+    }
+
+    /// Reads a stale snapshot, and checks that the leaders show the same at its timestamp.
+    async fn stale_snapshot(
+        &self,
+        node: NodeId,
+        draw: &mut Draw,
+        keys: &[Key],
+        way: ReadMethod,
+    ) -> Option<Seen> {
+        let bound = Staleness::AtMost(draw.ms(500, 5_000));
+        let call = async |service: KvService, options: CallOptions| {
+            let read = async |at, options| match way {
+                ReadMethod::Scan { limit, reverse } => {
+                    by_scan(service.clone(), options, keys.to_vec(), (limit, reverse), Some(at))
+                        .await
+                }
+                ReadMethod::Keys | ReadMethod::Once => {
+                    by_keys(service.clone(), options, keys.to_vec(), Some(at)).await
+                }
+            };
+            service.read_stale(bound, &options, read).await
+        };
+        let ((rows, _), read_ts) = self.through(node, draw, call).await.answer()?;
+        let again = |service, options| by_keys(service, options, keys.to_vec(), Some(read_ts));
+        let patience = (millis(2_000), millis(5_000));
+        if let Some((truth, _)) =
+            self.call(self.node(draw), patience, Consistency::Leader, again).await.answer()
+        {
+            assert_eq!(
+                rows, truth,
+                "a stale read at {read_ts} through node {node} sees every commit up to then"
+            );
+            self.stale_reads.set(self.stale_reads.get() + 1);
+        }
+        Some(Seen { rows, read_ts, level: Level::Past })
     }
 
     /// Returns the timestamp of a random recent read.

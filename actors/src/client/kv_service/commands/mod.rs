@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `raw_get`, `raw_write`, `raw_cas`, `raw_range` | the raw key space |
 //! | `txn` | timestamps, snapshot reads, transactions |
+//! | `stale` | reads of either space that may be somewhat old |
 //! | `leases` | keys that expire together |
 //! | `locks` | locks, versions and lock waits, for operators |
 //! | `gc` | the steps of garbage collection |
@@ -22,10 +23,12 @@ mod raw_cas;
 mod raw_get;
 mod raw_range;
 mod raw_write;
+mod stale;
 mod traces;
 mod txn;
 
 pub(crate) use gc::ROWS_PER_SCAN;
+pub use stale::Staleness;
 
 use super::ServiceParts;
 use super::coordinator::Coordinator;

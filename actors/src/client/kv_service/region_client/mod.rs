@@ -17,6 +17,7 @@
 //! | `send` | sends one request to one Region, retrying until the deadline |
 //! | `txn` | sends transaction commands to one or many Regions |
 //! | `read` | reads from a leader or a follower |
+//! | `stale` | reads from the nearest replica, below its resolved timestamp |
 //! | `paging` | reads of many keys or large values, within the memory limit |
 pub(super) mod core;
 mod paging;
@@ -24,6 +25,7 @@ mod pd;
 mod read;
 mod routes;
 mod send;
+mod stale;
 mod txn;
 
 pub(crate) use self::core::causes::Causes;
@@ -40,10 +42,11 @@ use crate::client::memory::MemoryLimit;
 use crate::node::{PdCaller, RegionService, SharedDirectory};
 use crate::runtime::env::{Env, Rng};
 use crate::transport::Transport;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 use troupe_types::request::Consistency;
-use troupe_types::{Moment, TraceTags};
+use troupe_types::{Moment, StoreId, TraceTags};
 
 /// Timeout for background work.
 pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,6 +65,8 @@ pub(crate) struct RegionClient {
     /// because a crash changes thousands of leaders at the same time.
     pub(super) cache: RwLock<RegionCache>,
     jitter: Mutex<Box<dyn Rng>>,
+    /// How long recent reads from other nodes' replicas took.
+    distances: Mutex<BTreeMap<StoreId, Duration>>,
 }
 
 impl RegionClient {
@@ -69,8 +74,19 @@ impl RegionClient {
         let ServiceParts { env, local, transport, pd, directory, read_bytes, .. } = parts;
         let jitter = Mutex::new(env.rngs.rng("kv_service"));
         let memory = MemoryLimit::new(parts.in_flight_bytes, "limits.in-flight-bytes");
-        let cache = RwLock::default();
-        Arc::new(Self { env, local, transport, pd, directory, read_bytes, memory, cache, jitter })
+        let (cache, distances) = Default::default();
+        Arc::new(Self {
+            env,
+            local,
+            transport,
+            pd,
+            directory,
+            read_bytes,
+            memory,
+            cache,
+            jitter,
+            distances,
+        })
     }
 
     pub(super) fn now(&self) -> Moment {

@@ -48,7 +48,13 @@ impl RegionClient {
         causes: &mut Causes,
     ) -> Result<Read, ServiceError> {
         let consistency = match options.consistency {
+            Consistency::Stale { at, oldest } => {
+                return self.read_stale(anchor, command, (at, oldest), options, causes).await;
+            }
             Consistency::Follower => {
+                if let Some(read) = self.read_if_resolved(anchor, command, options).await {
+                    return Ok(read);
+                }
                 return self.read_follower(anchor, command, options, causes).await;
             }
             consistency @ (Consistency::Leader | Consistency::Linearizable) => consistency,
@@ -177,7 +183,7 @@ impl RegionClient {
         causes: &mut Causes,
     ) -> Result<Option<(Read, LogIndex)>, ServiceError> {
         let body = RegionBody::ReadAt { command: command.clone(), index };
-        let failure = match self.send_to_peer(route, peer, body, options).await {
+        let failure = match self.send_timed(route, peer, body, options).await {
             Ok(RegionReply::ReadAt { reply, applied }) => {
                 let served_by = ServedBy { store: peer.store, region: route.region.id };
                 return Ok(Some((Read::Reply(reply, served_by), applied)));
@@ -201,16 +207,6 @@ impl RegionClient {
             | RetryAction::RefreshRoute
             | RetryAction::BackOff { .. } => Ok(None),
         }
-    }
-
-    /// Returns the replicas in order of preference: local replicas first, the leader last.
-    fn replicas(&self, route: &Route) -> Vec<Peer> {
-        let mut peers = route.region.peers.clone();
-        peers.sort_by_key(|peer| {
-            let is_local = self.local.has_store(peer.store);
-            (!is_local, route.leader.is_some_and(|leader| leader.id == peer.id))
-        });
-        peers
     }
 }
 

@@ -57,6 +57,9 @@ impl RegionClient {
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<Arc<Route>, ServiceError> {
+        if let Some(route) = self.stale_route(key, options) {
+            return Ok(route);
+        }
         let mut backoff = RetryBackoff::default();
         loop {
             let route =
@@ -81,6 +84,10 @@ impl RegionClient {
     ) -> Result<Arc<Route>, ServiceError> {
         if !reverse {
             return self.route_or_wait(&range.start, options, causes).await;
+        }
+        let local = self.stale_route(&key_just_below(&range.end), options);
+        if let Some(route) = local.filter(|it| it.region.range.end >= range.end) {
+            return Ok(route);
         }
         let mut backoff = RetryBackoff::default();
         loop {

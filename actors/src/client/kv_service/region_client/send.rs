@@ -283,6 +283,7 @@ fn is_write(body: &RegionBody) -> bool {
         | RegionBody::LastLocks { .. }
         | RegionBody::MiddleKey
         | RegionBody::ReportAll
+        | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
         | RegionBody::LockWaits => false,
     }
@@ -309,6 +310,7 @@ fn is_inside(body: &RegionBody, route: &Route) -> bool {
         | RegionBody::Session(_)
         | RegionBody::MiddleKey
         | RegionBody::ReportAll
+        | RegionBody::Resolved(_)
         | RegionBody::StoreLocks { .. }
         | RegionBody::LockWaits => true,
     }

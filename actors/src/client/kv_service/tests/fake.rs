@@ -134,6 +134,7 @@ pub(super) fn kind(body: &RegionBody) -> &'static str {
         RegionBody::ReportAll => "report_all",
         RegionBody::MiddleKey => "middle_key",
         RegionBody::StoreLocks { .. } => "store_locks",
+        RegionBody::Resolved(_) => "resolved",
     }
 }
 
@@ -178,6 +179,7 @@ impl World {
             | RegionBody::Session(_)
             | RegionBody::MiddleKey
             | RegionBody::ReportAll
+            | RegionBody::Resolved(_)
             | RegionBody::StoreLocks { .. }
             | RegionBody::LockWaits => {
                 Err(RegionError::Malformed { what: "not part of this test".to_owned() })

@@ -41,11 +41,13 @@ fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
     let mut voters = region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
     let lacks_voter = voters.any(|peer| view.troubles.may_be_down(region.id, peer.id));
+    // A preview does not wait for the grace period, but a running operator may still need the learner.
+    let is_preview = draft.scheduler.is_none() && !view.operators.is_busy(region.id);
     let is_overdue = |peer: &Peer| {
         let since = view.troubles.idle_since(region.id, peer.id);
         let is_idle = since.is_some_and(|at| view.now.since(at) > view.options.learner_grace)
             && !draft.is_held(region.id);
-        (is_idle || draft.scheduler.is_none()) && !(lacks_voter && view.fits(report, peer.store))
+        (is_idle || is_preview) && !(lacks_voter && view.fits(report, peer.store))
     };
     let overdue = view.spare_learners(region).into_iter().filter(is_overdue);
     let peer = overdue.min_by_key(|peer| !report.pending.contains(&peer.id))?;

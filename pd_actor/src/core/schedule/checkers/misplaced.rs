@@ -4,8 +4,8 @@ use super::{Finding, with_target};
 use crate::core::rules::fit::Members;
 use crate::core::schedule::{Candidate, Draft};
 use crate::core::view::ROLES;
-use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::Peer;
+use troupe_types::pd::{OperatorRequest, RegionReport};
 
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);

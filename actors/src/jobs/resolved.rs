@@ -1,0 +1,121 @@
+//! The timer behind resolved timestamps: runs the rounds of a node's Stores, and fetches the results of
+//! their neighbours' rounds. See `replica/resolved/`.
+//!
+//! Place: node → resolved, one per node. Always restarted after a crash: its Stores keep all state.
+use crate::client::kv_service::KvService;
+use crate::replica::store::inbox::LocalStores;
+use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::cell::{ActorBehavior, Cx};
+use crate::runtime::registry::ActorId;
+use crate::runtime::supervision::{ChildHandle, start_service};
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
+use troupe_types::resolved::ResolvedRequest;
+use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, TraceTags};
+
+/// Timeout for a request to PD or to another Store.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timer's dependencies.
+#[derive(Clone)]
+pub struct ResolvedParts {
+    pub service: KvService,
+    pub stores: LocalStores,
+    pub interval: Duration,
+}
+
+/// Starts the node's timer under `parent`, on the caller's arbiter.
+#[must_use]
+pub fn start(parts: ResolvedParts, parent: ActorId) -> ChildHandle {
+    let env = parts.service.env().clone();
+    let build = move |_| ResolvedTimer {
+        parts: parts.clone(),
+        is_resolving: false,
+        fetching: BTreeSet::new(),
+    };
+    start_service(&env, (parent, "resolved".to_owned()), MailboxSlot::empty(), build)
+}
+
+/// The actor that keeps resolved timestamps advancing.
+pub struct ResolvedTimer {
+    parts: ResolvedParts,
+    is_resolving: bool,
+    /// The local and the other Store of each request in flight.
+    fetching: BTreeSet<(StoreId, StoreId)>,
+}
+
+impl ResolvedTimer {
+    fn resolve(&mut self, cx: &mut Cx<'_, Self>) {
+        if std::mem::replace(&mut self.is_resolving, true) {
+            return;
+        }
+        let ResolvedParts { service, stores, .. } = self.parts.clone();
+        let options = service.client.internal_options(cx.now().after(TIMEOUT), TraceTags::NONE);
+        let round = async move {
+            if let Ok(ts) = service.timestamp(&options).await {
+                join_all(stores.iter().map(|store| store.resolve(ts))).await;
+            }
+        };
+        cx.spawn(round, |timer, (), _| timer.is_resolving = false);
+    }
+
+    fn fetch(&mut self, (me, other): (StoreId, StoreId), cx: &mut Cx<'_, Self>) {
+        let Some(store) =
+            self.parts.stores.get(me).filter(|_| self.fetching.insert((me, other))).cloned()
+        else {
+            return;
+        };
+        let body = RegionBody::Resolved(ResolvedRequest {
+            from: me,
+            applied: store.resolved.promises.read().applied(other),
+        });
+        let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
+        let (client, deadline) = (self.parts.service.client.clone(), cx.now().after(TIMEOUT));
+        let asked = async move {
+            let options = client.internal_options(deadline, TraceTags::NONE);
+            client
+                .send_to_store(RegionRequest { store: other, target, body }, false, &options)
+                .await
+        };
+        cx.spawn(asked, move |timer, reply, cx| {
+            timer.fetching.remove(&(me, other));
+            let Ok(RegionReply::Resolved(update)) = reply else { return };
+            let has_more = update.groups.is_none();
+            let is_here = |region| store.ranges.lock().get(region).is_some();
+            store.resolved.promises.write().apply(other, *update, is_here);
+            if has_more {
+                timer.fetch((me, other), cx);
+            }
+        });
+    }
+}
+
+impl ActorBehavior for ResolvedTimer {
+    const KIND: &'static str = "resolved";
+    type Message = Infallible;
+
+    fn on(&mut self, message: Infallible, _cx: &mut Cx<'_, Self>) {
+        match message {}
+    }
+
+    fn started(&mut self, cx: &mut Cx<'_, Self>) {
+        cx.wake_after(self.parts.interval, 0);
+    }
+
+    fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
+        cx.wake_after(self.parts.interval, 0);
+        self.resolve(cx);
+        for store in self.parts.stores.clone().iter() {
+            let neighbours: BTreeSet<StoreId> = store.ranges.lock().stores().collect();
+            store.resolved.ledger.lock().retain(&neighbours);
+            let is_fetching = |other: &StoreId| self.fetching.contains(&(store.id, *other));
+            // An update in flight follows on from the promises, so they must stay until it has arrived.
+            let awaited = self.fetching.iter().map(|(_, other)| *other).filter(is_fetching);
+            store.resolved.promises.write().retain(&awaited.chain(neighbours.clone()).collect());
+            neighbours.into_iter().for_each(|other| self.fetch((store.id, other), cx));
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! One round, which is like a follower read's request to the leader, for all of a Store's leaders at once.
+use super::core::Finding;
+use crate::replica::store::{StoreHandle, chores};
+use crate::runtime::cell::ReplyTo;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use troupe_storage::engine::KvSnapshot;
+use troupe_storage::region_state::apply_state_in;
+use troupe_types::resolved::{LeaseGroup, Resolution, Until};
+use troupe_types::{Region, RegionId, SYSTEM_REGION, Timestamp};
+
+/// How long a round waits for commits in flight. A Region with a slower one sits the round out.
+const PATIENCE: Duration = Duration::from_millis(400);
+
+/// A leader that had a lease.
+type Leader = (Arc<Region>, Until);
+
+impl StoreHandle {
+    /// Resolves `ts`, which PD has issued, for every leader with a lease. Rounds must not overlap.
+    pub(crate) async fn resolve(&self, ts: Timestamp) {
+        self.concurrency.raise(ts);
+        if self.concurrency.published() > 0 {
+            tokio::select! {
+                biased;
+                () = self.scheduler.until_drained(&self.env) => {}
+                () = self.env.spawner.sleep(PATIENCE) => {}
+            }
+        }
+        // Locks come before leases: a leader that loses its term withdraws locks that may yet commit.
+        let mut again = self.locked_regions(ts);
+        let (changed, upheld) = self.router.survey_leaders(self.env.now());
+        let regions = self.resolved.ledger.lock().begin(changed.into_iter().chain(again.clone()));
+        let mut leaders = Vec::new();
+        for region in regions {
+            if region != SYSTEM_REGION && !again.contains(&region) {
+                leaders.extend(self.leader(region, (ts, &upheld), &mut again));
+            }
+        }
+        if let Some(findings) = self.findings(leaders).await {
+            self.resolved.ledger.lock().finish(ts, findings, &upheld, again);
+        }
+    }
+
+    /// Returns the Regions in which a commit at or below `ts` may be on its way to the log.
+    fn locked_regions(&self, ts: Timestamp) -> BTreeSet<RegionId> {
+        let (keys, ranges) = (self.concurrency.keys_blocking(ts), self.ranges.lock());
+        keys.iter().filter_map(|key| Some(ranges.holder_of(key)?.region.id)).collect()
+    }
+
+    /// Adds a sleeping leader to `again` unless it can advance with its group.
+    fn leader(
+        &self,
+        region: RegionId,
+        (ts, upheld): (Timestamp, &BTreeSet<LeaseGroup>),
+        again: &mut BTreeSet<RegionId>,
+    ) -> Option<Leader> {
+        let view = self.router.get(region)?.view;
+        let (delegate, group) = (view.delegate()?, view.lease_group());
+        let has_lease = view.leads(self.env.now());
+        if group.is_some_and(|group| !has_lease || !upheld.contains(&group)) {
+            again.insert(region);
+            return None;
+        }
+        has_lease.then(|| (delegate.region.clone(), group.map_or(Until::Fixed(ts), Until::Group)))
+    }
+
+    /// Reads the leaders' applied indexes, which may need the disk.
+    async fn findings(&self, leaders: Vec<Leader>) -> Option<BTreeMap<RegionId, Finding>> {
+        if leaders.is_empty() {
+            return Some(BTreeMap::new());
+        }
+        let (snapshot, (reply, findings)) = (self.engine.snapshot(), ReplyTo::channel());
+        self.point_reads.run(Box::new(move || {
+            reply.send(leaders.iter().filter_map(|leader| finding(&*snapshot, leader)).collect());
+        }));
+        findings.await.ok()
+    }
+}
+
+fn finding(snapshot: &dyn KvSnapshot, (region, until): &Leader) -> Option<(RegionId, Finding)> {
+    let index = chores::or_fatal(apply_state_in(snapshot, region.id))?.applied;
+    let resolution = Resolution { version: region.epoch.version, index, until: *until };
+    Some((
+        region.id,
+        Finding { resolution, stores: region.peers.iter().map(|peer| peer.store).collect() },
+    ))
+}

@@ -1,0 +1,40 @@
+//! Serves reads below a replica's resolved timestamp. They send no message and wake nothing.
+use super::check_version;
+use crate::replica::store::StoreHandle;
+use troupe_types::error::NotReadyReason;
+use troupe_types::request::{RegionReply, RegionResult, RegionTarget};
+use troupe_types::resolved::ResolvedRequest;
+use troupe_types::{Moment, ReadCommand, RegionError, Timestamp};
+
+impl StoreHandle {
+    /// Reads if the replica has everything committed up to `at`, and up to the command's own timestamp.
+    pub(super) async fn read_stale(
+        &self,
+        target: RegionTarget,
+        command: ReadCommand,
+        at: Timestamp,
+        deadline: Moment,
+    ) -> RegionResult {
+        let (handle, region) = (self.peer(target)?, target.region);
+        let snapshot = self.consistent_view(target)?;
+        let applied = self.applied_in(&*snapshot, region)?;
+        let restarting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
+        let delegate = handle.view.delegate().ok_or(restarting)?;
+        check_version(&delegate.region, target)?;
+        let resolved = self.resolved.promises.read().resolved(&delegate.region, applied);
+        let ts = command.view().map(|view| view.ts);
+        if resolved < at.max(ts.unwrap_or_default()).max(Timestamp(1)) {
+            return Ok(RegionReply::Unresolved(resolved));
+        }
+        let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
+        self.check_read(target, ts, reply)
+    }
+
+    pub(super) fn answer_resolved(&self, request: ResolvedRequest) -> RegionResult {
+        // The ledger keeps a backlog for each Store that asks.
+        if !self.ranges.lock().stores().any(|store| store == request.from) {
+            return Err(RegionError::WrongRecipient);
+        }
+        Ok(RegionReply::Resolved(Box::new(self.resolved.ledger.lock().answer(request))))
+    }
+}
