@@ -3,6 +3,8 @@ use crate::error::ConfigError;
 use crate::file::{is_known, unknown_key};
 use crate::layers::{Layers, Loaded, Origin};
 use crate::sections::Config;
+use crate::units::duration::from_text;
+use crate::validate::YEAR;
 use std::collections::BTreeMap;
 
 /// What changing a key for the whole cluster does.
@@ -27,7 +29,7 @@ impl Scope {
             | ("log", "level") => Self::Online,
             ("regions", name) if name != "check-interval" => Self::Online,
             // Leases are safe only if all nodes agree on these, which a rolling restart would break.
-            ("raft", "tick" | "election-ticks" | "lease" | "support")
+            ("raft", "tick" | "heartbeat-ticks" | "election-ticks" | "lease" | "support")
             | ("gc", "safe-point-trust")
             | ("node" | "cluster", _) => Self::Node,
             _ => Self::Restart,
@@ -121,11 +123,15 @@ pub(crate) fn objection(key: &str, text: &str) -> Option<&'static str> {
         ["off", "error", "warn", "info", "debug", "trace"].contains(&level)
             && part.chars().all(|c| c.is_ascii_alphanumeric() || "_:=".contains(c))
             && part.matches('=').count() <= 1
+            && part.starts_with(|c: char| c.is_ascii_alphabetic())
     };
     if Scope::of(key) == Scope::Node {
         Some("cannot be set for the whole cluster; set it on each node")
     } else if key == "log.level" && !text.split(',').all(has_level) {
         Some("must be a level such as `info`, or a list such as `info,troupe_actors=debug`")
+    } else if from_text(text).is_ok_and(|duration| duration > YEAR) {
+        // A timer could overflow, and a node would then not start to fetch a better value.
+        Some("must be at most 365d")
     } else {
         None
     }

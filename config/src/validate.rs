@@ -21,6 +21,8 @@ const INITIAL_REGION_BYTES: u64 = 256;
 /// long escapes.
 const LINE_OVERHEAD: u64 = 4 << 10;
 
+pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
 struct Findings(Vec<Finding>);
 
 impl Findings {
@@ -52,7 +54,7 @@ impl Findings {
     }
 
     fn at_most_a_year(&mut self, key: &'static str, value: Duration) {
-        self.require(value <= Duration::from_secs(365 * 86_400), key, "must be at most 365d");
+        self.require(value <= YEAR, key, "must be at most 365d");
     }
 
     fn at_least_one(&mut self, key: &'static str, count: usize) {
@@ -223,7 +225,8 @@ fn cluster_and_raft(cluster: &ClusterConfig, raft: &RaftConfig, findings: &mut F
 }
 
 fn raft_and_limits(raft: &RaftConfig, limits: &LimitsConfig, findings: &mut Findings) {
-    let needed = limits.value.bytes().saturating_add(limits.key.bytes()) + ENTRY_OVERHEAD;
+    let needed =
+        limits.value.bytes().saturating_add(limits.key.bytes()).saturating_add(ENTRY_OVERHEAD);
     let problem = format!(
         "a value of {} with its key does not fit into a Raft entry of {} (raft.max-entry-bytes)",
         limits.value, raft.max_entry_bytes
@@ -324,6 +327,8 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
     findings.positive("pd.tso-window", pd.tso_window);
+    let problem = "must be at most 1m: timestamps jump ahead by this much when PD's leader changes";
+    findings.require(pd.tso_window <= Duration::from_secs(60), "pd.tso-window", problem);
 }
 
 fn regions(regions: &RegionsConfig, findings: &mut Findings) {

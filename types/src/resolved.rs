@@ -43,3 +43,15 @@ pub struct ResolvedUpdate {
     /// The timestamp of each group; `None` if more Regions have to be fetched first.
     pub groups: Option<Vec<(LeaseGroup, Timestamp)>>,
 }
+
+impl ResolvedUpdate {
+    /// Returns the highest timestamp in the update.
+    #[must_use]
+    pub fn newest(&self) -> Option<Timestamp> {
+        let fixed = self.regions.iter().filter_map(|(_, promise)| match promise.as_ref()?.until {
+            Until::Fixed(ts) => Some(ts),
+            Until::Group(_) => None,
+        });
+        fixed.chain(self.groups.iter().flatten().map(|(_, ts)| *ts)).max()
+    }
+}

@@ -83,6 +83,7 @@ impl ResolvedTimer {
         cx.spawn(asked, move |timer, reply, cx| {
             timer.fetching.remove(&(me, other));
             let Ok(RegionReply::Resolved(update)) = reply else { return };
+            timer.parts.service.observe(update.newest().unwrap_or_default());
             let has_more = update.groups.is_none();
             let is_here = |region| store.ranges.lock().get(region).is_some();
             store.resolved.promises.write().apply(other, *update, is_here);

@@ -36,6 +36,10 @@ fn dangerous_settings_are_refused() {
         ("node.insecure", "true"),
         ("log.level", "inof"),
         ("log.level", ""),
+        ("log.level", "info,=debug"),
+        ("pd.tso-window", "30d"),
+        ("http.keep-alive", "18446744073709551615s"),
+        ("limits.value", "18446744073709551615"),
         ("cluster.replicas", "2"),
         ("schedule.cooldown", "400d"),
     ] {

@@ -20,7 +20,7 @@ pub(super) const QUERY_KENC: Param =
 pub(super) const MAX_STALENESS: Param = query(
     crate::gate::call::MAX_STALENESS,
     ParamType::Duration,
-    "With `consistency=stale`: how old the data may be, e.g. `5s`. The header Kv-Staleness-Ms gives its age.",
+    "With `consistency=stale`: how old the data may be, e.g. `5s`. `at` and the cursor of a snapshot override it. The header Kv-Staleness-Ms gives the age.",
 );
 
 pub(super) const PREFIX: Param = query("prefix", ParamType::Text, "Only keys with this prefix.");

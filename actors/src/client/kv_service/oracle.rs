@@ -79,6 +79,14 @@ impl Oracle {
         self.newest().map(since).map(UnixMillis)
     }
 
+    /// Takes note of `ts`, which another node has received. It reveals a jump of the oracle's clock.
+    pub(super) fn observe(&self, ts: Timestamp) {
+        let is_ahead = self.latest_time().is_some_and(|now| now.get() < ts.physical_ms());
+        if let Some(newest) = self.newest().as_mut().filter(|it| is_ahead && it.ts < ts) {
+            (newest.ts, newest.received_at) = (ts, self.client.now());
+        }
+    }
+
     /// Returns whether the oracle's clock has reached `end`, or `None` if only the oracle can tell.
     pub(super) fn has_reached(&self, end: UnixMillis) -> Option<bool> {
         self.newest().and_then(|newest| newest.has_reached(end, self.client.now()))

@@ -4,6 +4,7 @@ mod fake;
 mod layout;
 mod range_changes;
 mod raw_cas;
+mod stale;
 mod tables;
 mod txn;
 

@@ -2,6 +2,9 @@
 //! either its response or a timer.
 use crate::client::kv_service::Walked;
 use std::time::Duration;
+use troupe_config::units::duration::from_text;
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest};
+use troupe_types::pd::settings::Settings;
 use troupe_types::pd::{PdError, PdReply, PdRequest, PdResult};
 use troupe_types::txn::gc::{GcPhase, GcRound, GcState};
 use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis};
@@ -24,6 +27,12 @@ impl GcOptions {
     /// Assumes that clock rates differ by at most 10%.
     fn wait(&self) -> Duration {
         self.trust + self.trust / 4
+    }
+
+    /// A node that has not restarted since the cluster's life time was raised must not collect too much.
+    fn life_time_with(&self, settings: &Settings) -> Duration {
+        let set = settings.values.get("gc.life-time").and_then(|text| from_text(text).ok());
+        self.life_time.max(set.unwrap_or_default())
     }
 }
 
@@ -56,8 +65,10 @@ pub enum Output {
 enum State {
     /// Waiting until the next round is due.
     Idle(Moment),
-    /// Fetching a timestamp.
-    Timing,
+    /// Fetching the cluster's settings.
+    Configuring,
+    /// Fetching a timestamp; versions are retained for this long before it.
+    Timing(Duration),
     /// Advancing the transaction safe point.
     Moving,
     /// Waiting until the Stores' cached safe points have expired.
@@ -97,7 +108,8 @@ impl GcCore {
     pub fn next_wake(&self) -> Option<Moment> {
         match self.state {
             State::Idle(until) | State::Waiting(until) => Some(until),
-            State::Timing
+            State::Configuring
+            | State::Timing(_)
             | State::Moving
             | State::Resolving(_)
             | State::Releasing
@@ -116,13 +128,16 @@ impl GcCore {
         let clock = (now, unix);
         match (self.state.clone(), input) {
             (State::Idle(until), Input::Wake) if now >= until => {
-                self.state = State::Timing;
-                out.push(Output::Ask(PdRequest::Timestamps { count: 1 }));
+                self.state = State::Configuring;
+                out.push(Output::Ask(ScheduleRequest::Settings.into()));
             }
             (State::Waiting(until), Input::Wake) if now >= until => {
                 self.resolve(KeyRange::txn_space(), out);
             }
-            (State::Timing | State::Moving | State::Releasing, Input::Answered(answer)) => {
+            (
+                State::Configuring | State::Timing(_) | State::Moving | State::Releasing,
+                Input::Answered(answer),
+            ) => {
                 self.on_answer(clock, answer, out);
             }
             (State::Resolving(_), Input::Walked(Ok(walked))) => {
@@ -159,11 +174,17 @@ impl GcCore {
     fn on_answer(&mut self, clock: (Moment, UnixMillis), answer: PdResult, out: &mut Vec<Output>) {
         match (self.state.clone(), answer) {
             // Another node leads PD and runs GC.
-            (State::Timing, Err(PdError::NotLeader { .. })) => {
+            (State::Configuring | State::Timing(_), Err(PdError::NotLeader { .. })) => {
                 self.state = State::Idle(clock.0.after(self.options.interval));
             }
             (_, Err(error)) => self.fail(clock, error.to_string(), out),
-            (State::Timing, Ok(PdReply::Timestamps { last, .. })) => self.begin(clock, last, out),
+            (State::Configuring, Ok(PdReply::Schedule(ScheduleReply::Settings(settings)))) => {
+                self.state = State::Timing(self.options.life_time_with(&settings));
+                out.push(Output::Ask(PdRequest::Timestamps { count: 1 }));
+            }
+            (State::Timing(life_time), Ok(PdReply::Timestamps { last, .. })) => {
+                self.begin(clock, (last, life_time), out);
+            }
             (State::Moving, Ok(PdReply::Gc(state))) => self.on_moved(clock, &state, out),
             (State::Releasing, Ok(PdReply::Gc(_))) => {
                 self.sweep(self.options.sweep_steps, clock, out);
@@ -174,7 +195,12 @@ impl GcCore {
         }
     }
 
-    fn begin(&mut self, clock: (Moment, UnixMillis), now: Timestamp, out: &mut Vec<Output>) {
+    fn begin(
+        &mut self,
+        clock: (Moment, UnixMillis),
+        (now, life_time): (Timestamp, Duration),
+        out: &mut Vec<Output>,
+    ) {
         self.round = GcRound {
             number: self.round.number + 1,
             safe_point: Timestamp::ZERO,
@@ -183,7 +209,7 @@ impl GcCore {
             began_at: clock.1,
             ..self.round.clone()
         };
-        let life_ms = u64::try_from(self.options.life_time.as_millis()).unwrap_or(u64::MAX);
+        let life_ms = u64::try_from(life_time.as_millis()).unwrap_or(u64::MAX);
         let target = Timestamp::compose(now.physical_ms().saturating_sub(life_ms), 0);
         self.enter(State::Moving, GcPhase::Moving, out);
         out.push(Output::Ask(PdRequest::AdvanceTxnSafePoint { target }));

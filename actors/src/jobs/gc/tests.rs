@@ -3,6 +3,8 @@ use super::core::{GcCore, GcOptions, Input, Output};
 use crate::client::kv_service::Walked;
 use std::time::Duration;
 use troupe_types::key::txn_key;
+use troupe_types::pd::schedule::ScheduleReply;
+use troupe_types::pd::settings::Settings;
 use troupe_types::pd::{PdError, PdReply, PdRequest};
 use troupe_types::txn::gc::{GcPhase, GcState};
 use troupe_types::{KeyRange, Moment, Timestamp, UnixMillis};
@@ -17,6 +19,7 @@ struct World {
     core: GcCore,
     now: Moment,
     pd: GcState,
+    settings: Settings,
     leads: bool,
     /// The lowest barrier.
     barrier: Timestamp,
@@ -31,6 +34,7 @@ impl World {
             core: GcCore::new(options, now),
             now,
             pd: GcState::default(),
+            settings: Settings::default(),
             leads: true,
             barrier: Timestamp::MAX,
         }
@@ -58,6 +62,9 @@ impl World {
     fn answer(&mut self, request: PdRequest) -> Vec<Output> {
         let result = match request {
             _ if !self.leads => Err(PdError::NotLeader { leader: None }),
+            PdRequest::Schedule(_) => {
+                Ok(PdReply::Schedule(ScheduleReply::Settings(self.settings.clone())))
+            }
             PdRequest::Timestamps { count: 1 } => {
                 let last = Timestamp::compose(self.millis(), 3);
                 Ok(PdReply::Timestamps { last, count: 1 })
@@ -232,4 +239,12 @@ fn the_sweep_resumes_where_the_last_round_stopped() {
     assert_eq!(world.step(Input::Walked(Err("busy".to_owned()))), []);
     assert_eq!(world.core.round().last_error.as_deref(), Some("busy"));
     assert_eq!(world.run(60 * SECOND), [Output::Sweep(KeyRange::txn_space())]);
+}
+
+#[test]
+fn a_longer_life_time_for_the_cluster_applies_without_a_restart() {
+    let mut world = World::new(0);
+    world.settings.values.insert("gc.life-time".to_owned(), "15m".to_owned());
+    world.run(60 * SECOND);
+    assert_eq!(world.pd.txn_safe_point, Timestamp::compose(BEGIN_MS + 60_000 - 900_000, 0));
 }

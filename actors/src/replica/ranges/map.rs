@@ -113,6 +113,12 @@ impl RangeMap {
         self.stores.iter().filter(|(_, count)| **count > 0).map(|(store, _)| *store)
     }
 
+    /// Returns whether `store` is among [`Self::stores`].
+    #[must_use]
+    pub fn has_store(&self, store: StoreId) -> bool {
+        self.stores.get(&store).is_some_and(|count| *count > 0)
+    }
+
     /// Replaces a holder's descriptor and range, keeping its phase.
     pub fn update(&mut self, region: &Region) {
         let phase = self.get(region.id).map_or(Phase::Settled, |holder| holder.phase);

@@ -57,11 +57,22 @@ impl Rules {
             let KeyRange { start, end } = it.range.clone();
             (Reverse(it.priority), Reverse(start), end.is_empty(), end, it.name.clone())
         });
-        let ends = ranked.iter().map(|it| &it.range.end).filter(|end| !end.is_empty());
-        let edges: BTreeSet<&Key> = ranked.iter().map(|it| &it.range.start).chain(ends).collect();
-        let (mut segments, mut current) = (BTreeMap::new(), None);
-        for edge in edges {
-            let winner = ranked.iter().position(|rule| rule.range.contains(edge));
+        // The rules that begin or end at each key.
+        let mut edges = BTreeMap::<&Key, Vec<usize>>::new();
+        for (rank, rule) in ranked.iter().enumerate() {
+            let KeyRange { start, end } = &rule.range;
+            for edge in std::iter::once(start).chain(Some(end).filter(|end| !end.is_empty())) {
+                edges.entry(edge).or_default().push(rank);
+            }
+        }
+        let (mut segments, mut active, mut current) = (BTreeMap::new(), BTreeSet::new(), None);
+        for (edge, ranks) in edges {
+            for rank in ranks {
+                if !active.remove(&rank) {
+                    active.insert(rank);
+                }
+            }
+            let winner = active.first().copied();
             if std::mem::replace(&mut current, winner) != winner {
                 segments.insert(edge.clone(), winner.map(|at| ranked[at].clone()));
             }
@@ -166,6 +177,9 @@ impl Serving {
 
     pub(super) fn on_set_placement_rule(&mut self, rule: PlacementRule) -> Result<(), PdError> {
         self.check_rule(&rule)?;
+        if self.state.placement.get(&rule.name) == Some(&rule) {
+            return Ok(());
+        }
         self.writer.stage(put(placement_key(&rule.name), &rule));
         self.state.placement.insert(rule.name.clone(), rule);
         self.resolve_rules();

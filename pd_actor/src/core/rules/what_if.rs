@@ -34,7 +34,10 @@ impl Serving {
         let view = View { rules: proposed.as_ref().unwrap_or(&self.rules), ..self.view(now) };
         let (mut draft, mut check) = (Draft::hypothetical(view), RuleCheck::default());
         for route in self.routes.within(range) {
-            if check.examined == MAX_EXAMINED || check.misfits.len() >= MAX_MISFITS {
+            if check.examined == MAX_EXAMINED
+                || check.misfits.len() >= MAX_MISFITS
+                || draft.is_spent()
+            {
                 check.rest =
                     Some(KeyRange::new(route.region.range.start.clone(), range.end.clone()));
                 break;

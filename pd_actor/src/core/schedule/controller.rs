@@ -175,7 +175,6 @@ impl Serving {
         let tasks: Vec<Task> = Scheduler::ALL.into_iter().filter_map(task).collect();
         if !tasks.is_empty() {
             self.controller.is_planning = true;
-            self.controller.next_round = now.after(self.options.round_gap);
             turn.out.push(Output::Plan(tasks));
         }
     }
@@ -187,10 +186,12 @@ impl Serving {
         turn: &mut Turn<'_>,
     ) {
         self.controller.is_planning = false;
+        self.controller.next_round = turn.now.after(self.options.round_gap);
         for (scheduler, plan) in plans {
             let failed =
                 || Plan { verdict: Some("its actor is restarting".to_owned()), ..Plan::default() };
-            let Plan { proposals, mut waiting, scattered, verdict } = plan.unwrap_or_else(failed);
+            let Plan { proposals, mut waiting, unexamined, scattered, verdict } =
+                plan.unwrap_or_else(failed);
             if let Some(verdict) = verdict {
                 self.controller.statuses.entry(scheduler).or_default().verdict =
                     Some((verdict, turn.now));
@@ -198,6 +199,9 @@ impl Serving {
             if !self.is_on(scheduler, turn.unix) {
                 continue;
             }
+            unexamined
+                .into_iter()
+                .for_each(|region| self.controller.backlog(scheduler).new.push(region));
             for proposal in proposals {
                 let region = proposal.region;
                 if let Err(PdError::Refused { code: Code::ServerBusy, .. }) =

@@ -2,6 +2,7 @@
 use super::{Candidate, Plan, Proposal};
 use crate::core::plan::{Influence, PlanError, influence, plan};
 use crate::core::view::View;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::schedule::{Origin, Priority, Scheduler};
 use troupe_types::pd::{OperatorRequest, RegionReport, StoreState};
@@ -9,6 +10,8 @@ use troupe_types::{Key, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
 
 /// The most operators that one scheduler proposes in a round.
 const MAX_PROPOSALS: usize = 128;
+/// A round ends once it has considered this many Stores as targets, which takes about 10 ms.
+const MAX_EFFORT: usize = 64_000;
 
 /// One scheduler's copy of the Stores, and what it has decided so far.
 #[derive(Debug)]
@@ -18,6 +21,7 @@ pub struct Draft<'a> {
     pub(super) scheduler: Option<Scheduler>,
     stores: BTreeMap<StoreId, Candidate<'a>>,
     taken: BTreeSet<RegionId>,
+    effort: Cell<usize>,
     plan: Plan,
 }
 
@@ -51,7 +55,8 @@ impl<'a> Draft<'a> {
     pub(in crate::core) fn hypothetical(view: View<'a>) -> Self {
         let present = view.state.stores.values().filter(|it| it.state != StoreState::Removed);
         let stores = present.map(|info| (info.id, Candidate::new(view, info))).collect();
-        Self { view, scheduler: None, stores, taken: BTreeSet::new(), plan: Plan::default() }
+        let (taken, effort, plan) = Default::default();
+        Self { view, scheduler: None, stores, taken, effort, plan }
     }
 
     pub(super) fn store(&self, id: StoreId) -> Option<&Candidate<'a>> {
@@ -71,6 +76,21 @@ impl<'a> Draft<'a> {
     /// Returns whether `region` was changed by hand, or scattered, a short while ago.
     pub(super) fn is_held(&self, region: RegionId) -> bool {
         self.scheduler.is_some() && self.view.controller.cooldowns.is_held(region)
+    }
+
+    /// Records that a Store is being considered as a target.
+    pub(super) fn count_effort(&self) {
+        self.effort.set(self.effort.get() + 1);
+    }
+
+    /// Returns whether the round has searched enough. PD's other work waits while it runs.
+    pub(in crate::core) fn is_spent(&self) -> bool {
+        self.effort.get() >= MAX_EFFORT
+    }
+
+    /// Leaves `regions` for a later round.
+    pub(super) fn pass_on(&mut self, regions: &[RegionId]) {
+        self.plan.unexamined.extend(regions);
     }
 
     pub(super) fn is_full(&self) -> bool {

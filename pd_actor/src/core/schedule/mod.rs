@@ -57,6 +57,8 @@ pub struct Plan {
     proposals: Vec<Proposal>,
     /// Regions whose change has to wait for a limit.
     waiting: Vec<RegionId>,
+    /// Regions for which the round had no time.
+    unexamined: Vec<RegionId>,
     /// The start of a range that is being scattered, and the key up to which it is now even.
     scattered: Option<(Key, Key)>,
     /// Why the scheduler did or did not act; `None` if a checker found nothing.

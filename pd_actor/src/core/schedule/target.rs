@@ -102,6 +102,7 @@ impl<'a> Draft<'a> {
         };
         let failures = view.troubles.failures(region.id);
         let rank = |store: &Candidate<'_>| {
+            self.count_effort();
             let learner = region.peer_on(store.id);
             let can_take =
                 learner.map_or_else(|| store.has_room(report.approximate_bytes), can_be_promoted);

@@ -1,5 +1,6 @@
 //! Tests the operator lifecycle against a fake Region.
 use super::*;
+use troupe_types::pd::schedule::MAX_OPERATOR_HISTORY;
 use troupe_types::pd::{OperatorRequest, OperatorState, OperatorView, RegionInstruction};
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{PeerRole, key::raw_key};
@@ -402,13 +403,13 @@ fn the_history_is_bounded() {
     let mut pd = cluster(4);
     let mut group = Group::new(&[1, 2, 3], 1);
     group.report(&mut pd);
-    for i in 0..120 {
+    for i in 0..MAX_OPERATOR_HISTORY + 20 {
         let store = StoreId(if i % 2 == 0 { 2 } else { 1 });
         pd.ask(add(50, OperatorRequest::TransferLeader { store })).unwrap();
         group.report(&mut pd);
         group.report(&mut pd);
     }
     let views = views(&mut pd);
-    assert_eq!(views.len(), 100);
+    assert_eq!(views.len(), MAX_OPERATOR_HISTORY);
     assert!(views.is_sorted_by(|a, b| a.id > b.id), "newest first");
 }

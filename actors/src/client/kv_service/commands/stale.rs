@@ -71,6 +71,11 @@ impl KvService {
         Ok((Timestamp::compose(now, 0), Timestamp::compose(now.saturating_sub(bound).max(1), 0)))
     }
 
+    /// Takes note of a timestamp that PD has issued to another node.
+    pub(crate) fn observe(&self, ts: Timestamp) {
+        self.oracle.observe(ts);
+    }
+
     /// Returns how long ago PD issued `ts`, without asking it.
     #[must_use]
     pub fn age_of(&self, ts: Timestamp) -> Duration {

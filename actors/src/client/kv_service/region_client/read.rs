@@ -49,7 +49,10 @@ impl RegionClient {
     ) -> Result<Read, ServiceError> {
         let consistency = match options.consistency {
             Consistency::Stale { at, oldest } => {
-                return self.read_stale(anchor, command, (at, oldest), options, causes).await;
+                match self.read_stale(anchor, command, (at, oldest), options, causes).await? {
+                    Some(read) => return Ok(read),
+                    None => Consistency::Leader,
+                }
             }
             Consistency::Follower => {
                 if let Some(read) = self.read_if_resolved(anchor, command, options).await {

@@ -21,7 +21,7 @@ const MAX_KEY_BYTES_PER_COMMAND: usize = 1 << 20;
 pub(super) struct NoRoute;
 
 impl RegionClient {
-    fn cache(&self) -> RwLockReadGuard<'_, RegionCache> {
+    pub(super) fn cache(&self) -> RwLockReadGuard<'_, RegionCache> {
         self.cache.read().unwrap_or_else(PoisonError::into_inner)
     }
 

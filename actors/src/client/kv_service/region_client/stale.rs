@@ -7,12 +7,15 @@ use super::read::Read;
 use super::send::Failure;
 use crate::client::kv_service::{CallOptions, ServedBy, ServiceError};
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 use troupe_types::request::{Consistency, RegionBody, RegionReply};
 use troupe_types::txn::{ReadIsolation, TxnValue};
 use troupe_types::{Code, Key, Peer, ReadCommand, ReadReply, Region, StoreId, Timestamp};
 
 /// Replicas whose distances differ by less than this count as equally near.
 const GRAIN_MS: u128 = 10;
+/// The pause before a read is routed again.
+const REROUTE_AFTER: Duration = Duration::from_millis(5);
 
 /// Returns the start of the oldest transaction whose lock is in `reply`.
 fn oldest_lock(reply: &ReadReply) -> Option<Timestamp> {
@@ -27,6 +30,12 @@ fn oldest_lock(reply: &ReadReply) -> Option<Timestamp> {
     }
 }
 
+/// Returns whether `command` ignores locks. A lagging replica may still hold a lock whose transaction has
+/// committed and been garbage-collected, and which therefore passes for rolled back.
+fn bypasses_locks(command: &ReadCommand) -> bool {
+    command.view().is_some_and(|view| !view.bypass.is_empty())
+}
+
 fn not_ready(resolved: Option<Timestamp>, causes: &Causes) -> ServiceError {
     let detail = "no replica within reach is known to be as recent as the read requires";
     ServiceError { resolved, ..ServiceError::with_causes(Code::DataNotReady, detail, causes) }
@@ -39,9 +48,35 @@ impl RegionClient {
     }
 
     /// Returns the route for a stale read if this node has a replica, so that PD need not be reachable.
+    /// If the cache disagrees with the replica, the later version wins.
     pub(super) fn stale_route(&self, key: &Key, options: &CallOptions) -> Option<Arc<Route>> {
         let is_stale = matches!(options.consistency, Consistency::Stale { .. });
-        is_stale.then(|| self.local_route(key))?.map(|(_, route)| Arc::new(route))
+        let (_, local) = is_stale.then(|| self.local_route(key))??;
+        let (cached, version) = (self.cache().lookup(key), local.region.epoch.version);
+        match cached.as_ref().map(|it| &it.region) {
+            Some(cached) if cached.epoch.version > version => return None,
+            Some(cached) if cached.epoch.version < version => {
+                self.forget_route(cached.id, cached.epoch)
+            }
+            Some(_) | None => {}
+        }
+        Some(Arc::new(local))
+    }
+
+    /// Learns the route after `route`, because the caller took both for one Region.
+    async fn reroute(
+        &self,
+        route: &Route,
+        options: &CallOptions,
+        causes: &mut Causes,
+    ) -> Result<Read, ServiceError> {
+        let _ = self.route(&route.region.range.end, options.deadline, causes).await;
+        self.back_off(REROUTE_AFTER, options.deadline).await;
+        if self.now() < options.deadline {
+            Ok(Read::Moved)
+        } else {
+            Err(ServiceError::timed_out(causes))
+        }
     }
 
     /// Returns the replicas in order of preference: local ones, then by distance, then followers.
@@ -73,7 +108,9 @@ impl RegionClient {
             let took = self.now().since(began);
             let mut distances = self.distances.lock().unwrap_or_else(PoisonError::into_inner);
             // The others fade, so that a Store that was slow once is tried again some day.
-            distances.values_mut().for_each(|distance| *distance -= *distance / 1024);
+            for other in &route.region.peers {
+                distances.entry(other.store).and_modify(|it| *it -= *it / 1024);
+            }
             distances.entry(peer.store).and_modify(|it| *it = (*it * 3 + took) / 4).or_insert(took);
         }
         result
@@ -89,11 +126,11 @@ impl RegionClient {
         let view = command
             .view()
             .filter(|it| it.ts != Timestamp::MAX && it.isolation == ReadIsolation::Snapshot)?;
-        let (store, route) = self.local_route(anchor)?;
+        let (store, route) = self.local_route(anchor).filter(|_| !bypasses_locks(command))?;
         let consistency = Consistency::Stale { at: view.ts, oldest: view.ts };
         let body = RegionBody::Read { command: command.clone(), consistency };
         match self.send_to_peer(&route, route.region.peer_on(store)?, body, options).await {
-            Ok(RegionReply::Read(reply)) => {
+            Ok(RegionReply::Read(reply)) if oldest_lock(&reply).is_none() => {
                 Some(Read::Reply(reply, ServedBy { store, region: route.region.id }))
             }
             Ok(_) | Err(_) => None,
@@ -101,7 +138,8 @@ impl RegionClient {
     }
 
     /// Reads at `at`. If the nearest replica could only serve an earlier timestamp, or a lock is in the way,
-    /// the error names that timestamp, provided that it is not before `oldest`.
+    /// the error names that timestamp, provided that it is not before `oldest`. Returns `None` if the read
+    /// cannot avoid a lock, and has to go to the leader.
     pub(super) async fn read_stale(
         &self,
         anchor: &Key,
@@ -109,10 +147,13 @@ impl RegionClient {
         (at, oldest): (Timestamp, Timestamp),
         options: &CallOptions,
         causes: &mut Causes,
-    ) -> Result<Read, ServiceError> {
+    ) -> Result<Option<Read>, ServiceError> {
+        if bypasses_locks(command) {
+            return Ok(None);
+        }
         let route = self.route_or_wait(anchor, options, causes).await?;
         if !command.is_inside(&route.region.range) {
-            return Ok(Read::Moved);
+            return self.reroute(&route, options, causes).await.map(Some);
         }
         let (region, peers) = (route.region.id, self.replicas(&route));
         for (left, peer) in (1..=peers.len()).rev().zip(peers) {
@@ -124,10 +165,14 @@ impl RegionClient {
                 RegionBody::Read { command: command.clone(), consistency: options.consistency };
             let failure = match self.send_timed(&route, peer, body, attempt).await {
                 Ok(RegionReply::Read(reply)) => {
-                    return match oldest_lock(&reply).filter(|start| oldest < *start && *start <= at)
-                    {
-                        Some(start) => Err(not_ready(Some(Timestamp(start.get() - 1)), causes)),
-                        None => Ok(Read::Reply(reply, ServedBy { store: peer.store, region })),
+                    return match oldest_lock(&reply) {
+                        Some(start) if oldest < start && start <= at => {
+                            Err(not_ready(Some(Timestamp(start.get() - 1)), causes))
+                        }
+                        Some(_) => Ok(None),
+                        None => {
+                            Ok(Some(Read::Reply(reply, ServedBy { store: peer.store, region })))
+                        }
                     };
                 }
                 Ok(RegionReply::Unresolved(ts)) if ts >= oldest => {
@@ -144,9 +189,11 @@ impl RegionClient {
                 RetryAction::Fail(code) if code != Code::DeadlineExceeded => {
                     return Err(failure.to_error(code, causes));
                 }
-                RetryAction::NewDescriptor { .. } | RetryAction::RefreshRoute => {
-                    self.forget_route(region, route.region.epoch)
+                RetryAction::NewDescriptor { current, siblings } => {
+                    self.replace_route(&route.region, (&current, &siblings), None);
+                    return Ok(Some(Read::Moved));
                 }
+                RetryAction::RefreshRoute => self.forget_route(region, route.region.epoch),
                 RetryAction::Fail(_)
                 | RetryAction::TryLeader(_)
                 | RetryAction::NextReplica

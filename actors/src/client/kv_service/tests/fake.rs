@@ -5,11 +5,16 @@ use crate::client::txn_session::Sessions;
 use crate::node::SessionService;
 use crate::testing::{FakeTransport, MemoryStore, route};
 use troupe_types::UnixMillis;
+use troupe_types::txn::{LockInfo, TxnValue};
 
 /// Regions, their data, and the scripted replies that they give before serving requests normally.
 pub(super) struct World {
     pub(super) regions: Layout,
     pub(super) churn: Churn,
+    /// The descriptors that the local Store reports.
+    pub(super) local: Vec<Region>,
+    /// A lock that only followers still hold.
+    pub(super) left_on_followers: Option<LockInfo>,
     /// Outdated routes that PD returns first, one set per request.
     pub(super) pd_lags: VecDeque<Layout>,
     pub(super) store: MemoryStore,
@@ -43,6 +48,8 @@ impl Fake {
         Self(Arc::new(Mutex::new(World {
             regions,
             churn: Churn::default(),
+            local: Vec::new(),
+            left_on_followers: None,
             pd_lags: VecDeque::new(),
             store: MemoryStore::default(),
             bytes_read: 0,
@@ -143,12 +150,21 @@ impl World {
         let id = request.target.region;
         self.churn.step(&mut self.regions);
         let (region, leader) = layout::find(&self.regions, request.target, request.store)?;
-        let anywhere = matches!(request.body, RegionBody::ReadAt { .. });
+        let anywhere = matches!(
+            request.body,
+            RegionBody::ReadAt { .. }
+                | RegionBody::Read { consistency: Consistency::Stale { .. }, .. }
+        );
         if anywhere && region.peers.iter().all(|peer| peer.store != request.store) {
             return Err(RegionError::RegionNotFound { region: id, store: request.store });
         }
         if !anywhere && leader.is_none_or(|leader| leader.store != request.store) {
             return Err(RegionError::NotLeader { region: id, leader });
+        }
+        if let Some(lock) = self.left_on_followers.clone().filter(|_| anywhere) {
+            return Ok(RegionReply::Read(ReadReply::TxnValues(vec![TxnValue::Locked(Box::new(
+                lock,
+            ))])));
         }
         match &request.body {
             RegionBody::Read { command, .. } => {
@@ -199,6 +215,11 @@ impl World {
 impl RegionService for Fake {
     fn has_store(&self, store: StoreId) -> bool {
         store == StoreId(1)
+    }
+
+    fn region_of(&self, key: &Key) -> Option<(StoreId, Arc<Region>)> {
+        let found = self.0.lock().unwrap().local.iter().find(|it| it.range.contains(key)).cloned();
+        found.map(|region| (StoreId(1), Arc::new(region)))
     }
 
     fn serve(&self, request: RegionRequest, _: Moment) -> BoxFuture<'static, RegionResult> {

@@ -35,6 +35,8 @@ struct Shard {
     applied: (u64, u64),
     is_deposed: bool,
     is_asleep: bool,
+    /// Whether it slept when the last round looked.
+    was_asleep: bool,
     has_changed: bool,
     /// The commit timestamp of a write that is not in the log yet.
     in_flight: Option<u64>,
@@ -80,8 +82,7 @@ impl Model {
                 shard.log.push(ts);
                 shard.is_published = false;
                 if !shard.is_deposed {
-                    shard.has_changed |= std::mem::take(&mut shard.is_asleep)
-                        && self.without != Without::NoticingWakes;
+                    shard.is_asleep = false;
                     shard.applied.0 = shard.log.len() as u64;
                 }
             }
@@ -115,7 +116,9 @@ impl Model {
             self.round.upheld.insert(0);
         }
         let changed = (0..2).filter(|at| {
-            std::mem::take(&mut self.shards[*at].has_changed) || !self.shards[*at].is_asleep
+            let shard = &mut self.shards[*at];
+            shard.was_asleep = shard.is_asleep;
+            std::mem::take(&mut shard.has_changed) || !shard.is_asleep
         });
         let regions = self.ledger.begin(changed.chain(self.round.locked.clone()).map(id));
         for (at, shard) in
@@ -177,7 +180,8 @@ impl Model {
             0..45 => self.advance_round(),
             45..55 => self.write(at),
             55..65 if !shard.is_asleep && !shard.is_deposed => {
-                (shard.is_asleep, shard.has_changed) = (true, true)
+                shard.is_asleep = true;
+                shard.has_changed = !shard.was_asleep || self.without != Without::NoticingWakes;
             }
             65..75 => shard.applied.1 = rng.between(shard.applied.1, shard.log.len() as u64 + 1),
             75..95 => self.pull(self.promises.applied(LEADERS), rng.between(0, 5) > 0),

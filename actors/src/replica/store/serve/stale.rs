@@ -32,7 +32,7 @@ impl StoreHandle {
 
     pub(super) fn answer_resolved(&self, request: ResolvedRequest) -> RegionResult {
         // The ledger keeps a backlog for each Store that asks.
-        if !self.ranges.lock().stores().any(|store| store == request.from) {
+        if !self.ranges.lock().has_store(request.from) {
             return Err(RegionError::WrongRecipient);
         }
         Ok(RegionReply::Resolved(Box::new(self.resolved.ledger.lock().answer(request))))

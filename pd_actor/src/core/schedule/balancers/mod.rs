@@ -53,6 +53,11 @@ impl Cursors {
         self.sources = start + SOURCES_PER_ROUND;
         &ranked[start..ranked.len().min(self.sources)]
     }
+
+    /// Makes the next round continue after the first `tried` of this round's sources.
+    fn stop_after(&mut self, tried: usize) {
+        self.sources -= SOURCES_PER_ROUND - tried;
+    }
 }
 
 /// What a scheduler evens out.
@@ -193,6 +198,7 @@ impl<'a> Draft<'a> {
         let vacancy = self.vacancy(report, role, Some(from));
         let (now, bytes) = (vacancy.crowding_now(self), self.view.routes.figures(region.id).bytes);
         move |store| {
+            self.count_effort();
             store.is_steady
                 && region.peer_on(store.id).is_none()
                 && vacancy.crowding(store).is_some_and(|crowding| crowding <= now)

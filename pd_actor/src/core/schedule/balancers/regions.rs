@@ -15,7 +15,11 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
     let measure = Measure { score: |store, tally| store.region_score(tally), tolerance };
     let targets = measure.rank(draft, |store| store.is_steady && !store.is_low_on_space(0));
     let sources = measure.sources(draft, targets.first());
-    for &from in cursors.sources(&sources) {
+    for (tried, &from) in cursors.sources(&sources).iter().enumerate() {
+        if draft.is_spent() {
+            cursors.stop_after(tried);
+            break;
+        }
         let Some(on_store) = draft.view.routes.on(from) else { continue };
         let page = cursors.page(from, &on_store.replicas, REGIONS_PER_SOURCE);
         let mut reports: Vec<_> = page.into_iter().filter_map(|id| draft.movable(id)).collect();

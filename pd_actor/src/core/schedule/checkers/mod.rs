@@ -33,7 +33,10 @@ pub enum Finding {
 /// Runs the draft's checker on `regions`.
 pub(super) fn plan(draft: &mut Draft<'_>, regions: &[RegionId]) {
     let Some(checker) = draft.scheduler else { return };
-    for &region in regions {
+    for (at, &region) in regions.iter().enumerate() {
+        if draft.is_spent() {
+            return draft.pass_on(&regions[at..]);
+        }
         let route = draft.view.routes.get(region).filter(|_| draft.is_free(region));
         let Some(report) = route.and_then(as_report) else { continue };
         match check(checker, draft, &report) {
