@@ -81,12 +81,12 @@ scenario: ## run one scenario: make scenario NAME=cas-race
 	"$(TROUPE)" scenario run "$(NAME)"
 
 # Uses one child process per core. RUNS=2 runs each seed in two processes and compares their events.
-sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 FIRST=1 RUNS=2 JSON=out.json]
-	SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" cargo test --locked \
+sim: ## simulate a cluster under faults with many seeds: make sim SEEDS=500 [IDLE=1 BALANCE=1 FIRST=1 RUNS=2 JSON=out.json]
+	SIM_BALANCE="$(BALANCE)" SIM_SEEDS="$(SEEDS)" SIM_FIRST="$(FIRST)" SIM_RUNS="$(RUNS)" SIM_JSON="$(abspath $(JSON))" cargo test --locked \
 		--workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
-sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1]
-	SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
+sim-one: ## simulate one seed, printing one line per event: make sim-one SEED=42 [IDLE=1 BALANCE=1]
+	SIM_BALANCE="$(BALANCE)" SIM_SEED="$(SEED)" cargo test --locked --workspace --test sim_random -- --exact --nocapture $(SIM_TEST)
 
 placement: ## run PD against 1,000 modelled Stores with a million Regions, and draw docs/placement.svg
 	MODEL_STORES=1000 MODEL_REGIONS=1000000 MODEL_PICTURE="$(abspath docs/placement.svg)" cargo test --locked \

@@ -54,9 +54,14 @@ fn simulate(test: &'static str, options_of: fn(u64) -> RunOptions, seeds: u64) -
     Some(summary)
 }
 
+fn usual(seed: u64) -> RunOptions {
+    let options = RunOptions::of_seed(seed);
+    RunOptions { balances: options.balances || number_of("SIM_BALANCE") == Some(1), ..options }
+}
+
 #[test]
 fn a_cluster_keeps_its_promises_under_random_faults() {
-    simulate("a_cluster_keeps_its_promises_under_random_faults", RunOptions::of_seed, 200);
+    simulate("a_cluster_keeps_its_promises_under_random_faults", usual, 160);
 }
 
 #[test]

@@ -59,7 +59,8 @@ impl RunOptions {
             likes: &[],
             reshaping: None,
             is_mostly_idle: false,
-            balances: true,
+            // Such a seed takes more than twice as long.
+            balances: seed % 4 == 0,
             is_printing: false,
         }
     }

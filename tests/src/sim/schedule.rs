@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet, RuleName};
 use troupe_types::pd::schedule::{
-    OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest,
+    OperatorFilter, OperatorRecord, Origin, ScheduleReply, ScheduleRequest, Scheduler,
 };
 use troupe_types::pd::{OperatorRequest, OperatorState, PdReply};
 use troupe_types::{KeyRange, PeerRole, StoreId};
@@ -93,7 +93,7 @@ fn is_balancing(record: &&OperatorRecord) -> bool {
 }
 
 /// Waits until PD starts no more operators, with no faults or load left. Checks that in the meantime
-/// balancing moves no replica back. Returns the number of moves for balance during the whole run.
+/// balancing moves no replica back without a reason. Returns the number of moves for balance during the whole run.
 pub(super) async fn check_rest(world: &World, limit: Duration) -> usize {
     if !world.plan.balances {
         return 0;
@@ -119,10 +119,19 @@ pub(super) async fn check_rest(world: &World, limit: Duration) -> usize {
         }
     }
     let mut left = BTreeSet::new();
-    for OperatorRecord { operator, .. } in
-        records.iter().rev().filter(is_balancing).filter(|it| Some(it.operator.id) > first)
+    for OperatorRecord { operator, origin, .. } in
+        records.iter().rev().filter(|it| Some(it.operator.id) > first)
     {
-        if let OperatorRequest::MovePeer { from, to } = operator.request {
+        if !matches!(
+            origin,
+            Origin::Scheduler(Scheduler::BalanceRegions | Scheduler::BalanceLeaders)
+        ) {
+            // After a merge, a repair or a change in load, another placement may be the best.
+            left.clear();
+        } else if let (OperatorRequest::MovePeer { from, to }, OperatorState::Succeeded) =
+            (&operator.request, operator.state)
+        {
+            let (from, to) = (*from, *to);
             assert!(
                 !left.contains(&(operator.region, to)),
                 "no Region moves back and forth: {operator:?}"

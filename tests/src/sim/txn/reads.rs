@@ -93,7 +93,9 @@ impl TxnClients {
             );
             self.stale_reads.set(self.stale_reads.get() + 1);
         }
-        Some(Seen { rows, read_ts, level: Level::Past })
+        // An older snapshot may be from before the accounts were opened.
+        let first = self.book.borrow().stamps().iter().find_map(|one| one.read_ts)?;
+        (first <= read_ts).then_some(Seen { rows, read_ts, level: Level::Past })
     }
 
     /// Returns the timestamp of a random recent read.
