@@ -22,7 +22,7 @@ pub struct StartArgs {
     /// HTTP address of a node in the cluster to join; may be repeated [cluster.join]
     #[arg(long, value_name = "HOST:PORT")]
     pub join: Vec<String>,
-    /// Location label, e.g. zone=a; may be repeated (not used for placement yet) [node.labels]
+    /// Location label, e.g. zone=a; may be repeated [node.labels]
     #[arg(long, value_name = "NAME=VALUE")]
     pub label: Vec<String>,
     /// Allow addresses that other machines can reach, without encryption [node.insecure]

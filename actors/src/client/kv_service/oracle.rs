@@ -15,11 +15,17 @@ const EXPIRY_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Oracle {
     client: Arc<RegionClient>,
     newest: Mutex<Option<Newest>>,
+    /// The physical time of a timestamp that was ahead of the estimate, and when it was seen.
+    observed: Mutex<Option<(u64, Moment)>>,
 }
 
 impl Oracle {
     pub(super) fn new(client: &Arc<RegionClient>) -> Arc<Self> {
-        Arc::new(Self { client: client.clone(), newest: Mutex::default() })
+        Arc::new(Self {
+            client: client.clone(),
+            newest: Mutex::default(),
+            observed: Mutex::default(),
+        })
     }
 
     /// Returns a timestamp greater than any that the oracle has issued before.
@@ -34,6 +40,7 @@ impl Oracle {
                 if newest.is_none_or(|newest| newest.ts < last) {
                     *newest =
                         Some(Newest { ts: last, requested_at, received_at: self.client.now() });
+                    *self.observed() = None;
                 }
                 Ok(last)
             }
@@ -73,17 +80,15 @@ impl Oracle {
 
     /// Like [`Oracle::cluster_time`], but errs on the late side. Returns `None` before the first timestamp.
     pub(super) fn latest_time(&self) -> Option<UnixMillis> {
-        let since = |newest: Newest| {
-            newest.ts.physical_ms() + ms_between(newest.requested_at, self.client.now())
-        };
-        self.newest().map(since).map(UnixMillis)
+        let own = self.newest().map(|it| (it.ts.physical_ms(), it.requested_at))?;
+        let advance = |(ms, at): (u64, Moment)| ms + ms_between(at, self.client.now());
+        Some(UnixMillis(advance(own).max(self.observed().map_or(0, advance))))
     }
 
     /// Takes note of `ts`, which another node has received. It reveals a jump of the oracle's clock.
     pub(super) fn observe(&self, ts: Timestamp) {
-        let is_ahead = self.latest_time().is_some_and(|now| now.get() < ts.physical_ms());
-        if let Some(newest) = self.newest().as_mut().filter(|it| is_ahead && it.ts < ts) {
-            (newest.ts, newest.received_at) = (ts, self.client.now());
+        if self.latest_time().is_some_and(|now| now.get() < ts.physical_ms()) {
+            *self.observed() = Some((ts.physical_ms(), self.client.now()));
         }
     }
 
@@ -107,6 +112,10 @@ impl Oracle {
             Ok(now) => end.get() <= now.physical_ms(),
             Err(_) => end <= self.cluster_time(),
         }
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Option<(u64, Moment)>> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn newest(&self) -> MutexGuard<'_, Option<Newest>> {

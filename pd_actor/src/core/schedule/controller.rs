@@ -18,7 +18,7 @@ use troupe_types::{Code, Key, KeyRange, Moment, RegionId, SYSTEM_REGION, StoreId
 const REGIONS_PER_ROUND: usize = 256;
 /// The most Regions that wait for a checker. The patrol finds any others again.
 const MAX_QUEUED: usize = 4096;
-/// Stores are compared every so many ticks, and whenever something has happened.
+/// Number of ticks between comparisons of the Stores. Events trigger one sooner.
 const COMPARE_TICKS: u32 = 5;
 /// A checker's finding stays on display for this many ticks, even if later rounds find nothing.
 const VERDICT_TICKS: u32 = 60;

@@ -109,11 +109,13 @@ impl RegionClient {
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<VecDeque<Vec<usize>>, ServiceError> {
-        let mut groups: BTreeMap<Key, (Vec<usize>, usize)> = BTreeMap::new();
+        let mut groups: BTreeMap<(Key, u64), (Vec<usize>, usize)> = BTreeMap::new();
         let mut done = VecDeque::new();
         for i in wanted {
             let route = self.route_or_wait(&keys[i], options, causes).await?;
-            let (group, bytes) = groups.entry(route.region.range.start.clone()).or_default();
+            // A stale read may get routes of different versions from the cache and a local replica.
+            let region = (route.region.range.start.clone(), route.region.epoch.version);
+            let (group, bytes) = groups.entry(region).or_default();
             group.push(i);
             *bytes += keys[i].len();
             if group.len() == MAX_KEYS_PER_COMMAND || *bytes >= MAX_KEY_BYTES_PER_COMMAND {

@@ -63,14 +63,14 @@ impl RegionClient {
         Some(Arc::new(local))
     }
 
-    /// Learns the route after `route`, because the caller took both for one Region.
+    /// Learns the route of `key`, which a local replica may have hidden so far.
     async fn reroute(
         &self,
-        route: &Route,
+        key: &Key,
         options: &CallOptions,
         causes: &mut Causes,
     ) -> Result<Read, ServiceError> {
-        let _ = self.route(&route.region.range.end, options.deadline, causes).await;
+        let _ = self.route(key, options.deadline, causes).await;
         self.back_off(REROUTE_AFTER, options.deadline).await;
         if self.now() < options.deadline {
             Ok(Read::Moved)
@@ -153,7 +153,7 @@ impl RegionClient {
         }
         let route = self.route_or_wait(anchor, options, causes).await?;
         if !command.is_inside(&route.region.range) {
-            return self.reroute(&route, options, causes).await.map(Some);
+            return self.reroute(&route.region.range.end, options, causes).await.map(Some);
         }
         let (region, peers) = (route.region.id, self.replicas(&route));
         for (left, peer) in (1..=peers.len()).rev().zip(peers) {
@@ -191,7 +191,7 @@ impl RegionClient {
                 }
                 RetryAction::NewDescriptor { current, siblings } => {
                     self.replace_route(&route.region, (&current, &siblings), None);
-                    return Ok(Some(Read::Moved));
+                    return self.reroute(anchor, options, causes).await.map(Some);
                 }
                 RetryAction::RefreshRoute => self.forget_route(region, route.region.epoch),
                 RetryAction::Fail(_)

@@ -58,3 +58,12 @@ async fn a_lock_on_a_follower_sends_the_read_to_the_leader() {
     let (row, _) = service.txn_get(key, Some(AT), &stale(&service)).await.unwrap();
     assert_eq!((row, world.log()), (None, vec![(1, "read"), (2, "read")]));
 }
+
+#[actix::test]
+async fn a_local_replica_that_has_missed_several_splits_is_passed_over() {
+    let world = Fake::one_region();
+    let (service, (whole, _)) = (world.service(), split(&world));
+    toggle(&mut world.0.lock().unwrap().regions, &key("g"));
+    world.0.lock().unwrap().local.push(whole);
+    service.raw_batch_get(vec![key("b"), key("x")], &stale(&service)).await.unwrap();
+}
