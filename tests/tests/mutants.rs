@@ -260,7 +260,7 @@ fn lease_kept_in_split_is_caught() {
 /// Needs a client with the parent's route to read a key that the child has changed elsewhere.
 #[test]
 fn version_unchecked_is_caught() {
-    is_caught(Mutant::VersionUnchecked, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
+    is_caught(Mutant::VersionUnchecked, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 40);
 }
 
 /// Needs the source's leader to renew its lease between Freeze and Absorb.

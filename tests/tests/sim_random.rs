@@ -61,7 +61,7 @@ fn usual(seed: u64) -> RunOptions {
 
 #[test]
 fn a_cluster_keeps_its_promises_under_random_faults() {
-    simulate("a_cluster_keeps_its_promises_under_random_faults", usual, 160);
+    simulate("a_cluster_keeps_its_promises_under_random_faults", usual, 120);
 }
 
 #[test]

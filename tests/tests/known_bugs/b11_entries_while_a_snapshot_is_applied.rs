@@ -137,6 +137,8 @@ fn catch_up(seed: u64, crashes: bool) {
         let leader = cluster.wait_for_leader(region).await;
         let slow = cluster.others(leader)[0];
         cluster.put(leader, KEY, 1).await;
+        let has_applied = || cluster.probe(slow, region).applied(KEY) == 1;
+        cluster.until("the replica to apply the first write", SECOND, has_applied).await;
         cluster.cut_off(slow);
         let mut value = 1;
         let mut write = async |count: u64| {

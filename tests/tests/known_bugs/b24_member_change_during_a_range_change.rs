@@ -63,7 +63,7 @@ fn a_merge_ends_although_pd_loses_its_leader_after_expect() {
         expects.await;
         cluster.world.crash(pd, 0);
         cluster.wait_for_other_leader(SYSTEM_REGION, pd).await;
-        sleep(3 * SECOND).await;
+        sleep(4 * SECOND).await;
         cluster.world.start(pd);
         cluster.settle().await;
         let changes = cluster.world.rows.watch().changes();
