@@ -16,6 +16,7 @@ use troupe_tests::sim::planted::Planted;
 use troupe_tests::sim::world::{World, simulate};
 use troupe_types::command::RawChange;
 use troupe_types::error::UnknownReason;
+use troupe_types::pd::schedule::{ScheduleRequest, Scheduler};
 use troupe_types::pd::{OperatorRequest, PdReply, PdRequest};
 use troupe_types::request::{
     AdminCommand, PeerChange, RegionBody, RegionRequest, RegionResult, RegionTarget,
@@ -327,6 +328,12 @@ fn a_quarantine_survives_a_concurrent_membership_change() {
         cluster.until("three restarts", 30 * SECOND, is_back).await;
         tokio::time::sleep(2 * SECOND).await;
 
+        // PD would promote the learner again.
+        let off = ScheduleRequest::SwitchScheduler {
+            scheduler: Scheduler::MissingReplicas,
+            is_on: false,
+        };
+        cluster.world.ask_pd(leader, off.into()).await.expect("PD is up");
         let holds = cluster.world.with_node(sick, |node| node.holds.clone());
         holds.hold("apply");
         let peer = cluster.shape(region).and_then(|shape| shape.peer_on(other)).expect("a member");
