@@ -148,6 +148,8 @@ fn losing_leadership_aborts_the_round_without_regressing_safe_points() {
     for phase in [GcPhase::Moving, GcPhase::Resolving, GcPhase::Releasing] {
         let mut world = World::new(0);
         let mut out = world.after(60 * SECOND);
+        let Output::Ask(settings) = out.remove(0) else { panic!("expected a PD request") };
+        let mut out = world.answer(settings);
         let Output::Ask(time) = out.remove(0) else { panic!("expected a timestamp request") };
         let mut out = world.answer(time);
         if phase != GcPhase::Moving {
