@@ -60,7 +60,7 @@ impl RunOptions {
             reshaping: None,
             is_mostly_idle: false,
             // Such a seed takes more than twice as long.
-            balances: seed % 4 == 0,
+            balances: seed.is_multiple_of(4),
             is_printing: false,
         }
     }
