@@ -62,7 +62,6 @@ pub struct Explained {
     pub value: Option<Value>,
     /// The layer that set the value.
     pub origin: Origin,
-    /// The key's description.
     pub about: String,
 }
 

@@ -16,7 +16,6 @@ pub(super) const LIMIT: Param = query(
 pub(super) const CURSOR: Param =
     query("cursor", ParamType::Text, "`next_cursor` of the previous page.");
 
-/// Parses `limit`.
 pub(super) fn limit(call: &Call) -> Result<u32, Problem> {
     let limit = call.query.number("limit", 1, MAX_LIMIT)?.unwrap_or(DEFAULT_LIMIT);
     Ok(u32::try_from(limit).unwrap_or(1))
