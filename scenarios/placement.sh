@@ -81,4 +81,9 @@ expect_json .batch_keys 77
 wait_until 30 "the setting is in effect" setting limits.batch-keys '.needs_restart == false'
 ctl config history
 expect '.items[0] | .key == "log.level" and .from == "debug" and .to == null'
-step "done"
+
+step "a node that joins later starts with the setting"
+join_node
+use_node 5
+get /v1/limits
+expect_json .batch_keys 77

@@ -10,7 +10,7 @@ use troupe_types::raw_value::value_hash;
 use troupe_types::request::{RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
-use troupe_types::{Key, NodeId, Region, RegionError, StoreId, Timestamp};
+use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
 
 /// The cluster's nodes and their Stores, as last reported by PD.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,6 +103,11 @@ pub trait RegionService: Send + Sync + 'static {
 
     /// Returns a Store on this node with a replica that holds `key`, and that replica's descriptor.
     fn region_of(&self, _key: &Key) -> Option<(StoreId, Arc<Region>)> {
+        None
+    }
+
+    /// Returns the Store on this node that has the lease of `region` at `now`, and its term.
+    fn leaseholder(&self, _region: RegionId, _now: Moment) -> Option<(StoreId, Term)> {
         None
     }
 

@@ -1,8 +1,6 @@
 //! The PD actor. Every node runs one; it leads PD while the node leads the system Region.
 //! See `lib.rs` for an overview and `core/` for the logic.
-use crate::core::{
-    BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, RequestId, WriteOutcome,
-};
+use crate::core::{BootstrapPlan, Core, Input, LocalStatus, Output, PdOptions, RequestId, Turn};
 use crate::oracle::TsoOracle;
 use crate::schedulers::{Schedulers, SharedCore};
 use crate::system_region::SystemRegionClient;
@@ -18,7 +16,7 @@ use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
-use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId};
+use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term};
 
 /// [`crate::PdHandle`] → PdActor: handle a PD request. Replies with an error on expiry.
 /// Retry safety depends on the request; every request that changes state may be retried.
@@ -110,9 +108,13 @@ impl PdActor {
         }
     }
 
+    fn lease(&self) -> Option<(StoreId, Term)> {
+        self.parts.regions.leaseholder(SYSTEM_REGION, self.parts.env.now())
+    }
+
     fn step(&mut self, input: Input, cx: &mut Cx<'_, Self>) {
-        let unix = cx.env().clock.unix();
-        self.core.write().step(cx.now(), unix, input, &mut self.outputs);
+        let (now, unix, lease) = (cx.now(), cx.env().clock.unix(), self.lease());
+        self.core.write().step(input, Turn { now, unix, lease, out: &mut self.outputs });
         for output in std::mem::take(&mut self.outputs) {
             self.perform(output, cx);
         }
@@ -131,7 +133,7 @@ impl PdActor {
                 let write = self.region.clone().write(store, expect, rows);
                 cx.spawn(write, move |actor, (outcome, epoch), cx| {
                     actor.region.epoch = epoch;
-                    actor.on_written(id, outcome, cx);
+                    actor.step(Input::WriteDone { id, outcome }, cx);
                 });
             }
             Output::Reply { id, result } => {
@@ -181,16 +183,11 @@ impl PdActor {
         }
     }
 
-    fn on_written(&mut self, id: EffectId, outcome: WriteOutcome, cx: &mut Cx<'_, Self>) {
-        self.step(Input::WriteDone { id, outcome }, cx);
-    }
-
     fn ask_status(&mut self, cx: &mut Cx<'_, Self>) {
         for store in self.parts.system_stores.clone() {
             if !self.asked.insert(store) {
                 continue;
             }
-            let asked = cx.now();
             let status = self.region.clone().status(store, self.parts.options.tick * 2);
             let directory = self.parts.directory.clone();
             cx.spawn(status, move |actor, answer, cx| {
@@ -200,7 +197,7 @@ impl PdActor {
                     directory.load().node_of(leader).map(|node| node.grpc_address.clone())
                 });
                 actor.region.epoch = status.epoch.unwrap_or(actor.region.epoch);
-                let status = LocalStatus { store, asked, leads: status.leads, leader };
+                let status = LocalStatus { store, leads: status.leads, leader };
                 actor.step(Input::LocalStatus(status), cx);
             });
         }
@@ -216,6 +213,10 @@ impl ActorBehavior for PdActor {
         self.next_request += 1;
         self.waiting.insert(id, call.reply);
         self.step(Input::Request { id, request: call.request }, cx);
+        if self.lease().is_none() {
+            // The caller retries, and should then be sent to the right node.
+            self.ask_status(cx);
+        }
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {

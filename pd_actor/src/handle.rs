@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
-use troupe_actors::node::LocalPd;
+use troupe_actors::node::{LocalPd, RegionService};
 use troupe_actors::runtime::cell::{Mailbox, ReplyTo};
 use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::registry::ActorId;
@@ -15,10 +15,11 @@ use troupe_actors::runtime::supervision::{
     ChildHandle, ChildSpec, Policy, StartFailure, Verdict, supervise,
 };
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply, PdRequest, PdResult};
-use troupe_types::{Generation, Moment, Timestamp};
+use troupe_types::{Generation, Moment, SYSTEM_REGION, Timestamp};
 
 struct Shared {
     env: Env,
+    regions: Arc<dyn RegionService>,
     oracle: Arc<TsoOracle>,
     mailbox: RwLock<Option<Mailbox<PdActor>>>,
     options: watch::Sender<PdOptions>,
@@ -48,7 +49,8 @@ pub fn start(parts: PdParts, parent: ActorId) -> PdHandle {
     let env = parts.env.clone();
     let oracle = Arc::new(TsoOracle::default());
     let options = watch::Sender::new(parts.options.clone());
-    let shared = Arc::new(Shared { env: env.clone(), oracle, mailbox: RwLock::new(None), options });
+    let (regions, mailbox) = (parts.regions.clone(), RwLock::new(None));
+    let shared = Arc::new(Shared { env: env.clone(), regions, oracle, mailbox, options });
     let schedulers = Schedulers::start(&env, parent);
     let spec = PdSpec { parts, shared: shared.clone(), schedulers: schedulers.clone() };
     let child = Arc::new(supervise(&env, parent, spec));
@@ -112,19 +114,20 @@ impl PdHandle {
         self.schedulers.stop();
     }
 
-    /// Applies changed settings from the next tick on. The tick and the lease must stay the same.
+    /// Applies changed settings from the next tick on. The tick must stay the same.
     pub fn configure(&self, options: PdOptions) {
         self.shared.options.send_replace(options);
     }
 
     /// Takes `count` timestamps without messaging the actor and returns the last. Returns `None` if
-    /// leadership is unconfirmed or the window is exhausted.
+    /// this node has no lease or the window is exhausted.
     fn take_timestamps(&self, count: u32) -> Option<Timestamp> {
         if !(1..=MAX_TIMESTAMPS).contains(&count) {
             return None;
         }
-        let env = &self.shared.env;
-        self.shared.oracle.take(count, env.clock.unix(), || env.now()).ok()
+        let Shared { env, regions, oracle, .. } = &*self.shared;
+        let (_, term) = regions.leaseholder(SYSTEM_REGION, env.now())?;
+        oracle.take(count, env.clock.unix(), Some(term)).ok()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The shared timestamp window. Any thread can take from it without a lock or a message.
 //!
 //! The PD leader's core controls the window (see `core/tso.rs`): it persists a bound, raises
-//! `limit` to it, and sets how long leadership is confirmed. Other callers only take timestamps.
+//! `limit` to it, and opens the window for one Raft term. Other callers only take timestamps.
 //!
 //! ```text
 //!      issued            available           withheld until a higher bound is durable
@@ -10,7 +10,7 @@
 //! ```
 use std::sync::atomic::{AtomicU64, Ordering};
 use troupe_types::ids::TIMESTAMP_LOGICAL_BITS;
-use troupe_types::{Moment, Timestamp, UnixMillis};
+use troupe_types::{Term, Timestamp, UnixMillis};
 
 /// Number of timestamps per millisecond.
 pub const PER_MS: u32 = 1 << TIMESTAMP_LOGICAL_BITS;
@@ -20,7 +20,7 @@ pub const PER_MS: u32 = 1 << TIMESTAMP_LOGICAL_BITS;
 pub enum TakeError {
     /// The persisted window is used up.
     Exhausted,
-    /// This node's PD leadership is not confirmed.
+    /// This node does not lead PD, or has no lease.
     Revoked,
 }
 
@@ -31,19 +31,16 @@ pub struct TsoOracle {
     next: AtomicU64,
     /// Exclusive end of the persisted window.
     limit: AtomicU64,
-    /// Leadership is confirmed until this moment; 0 means revoked.
-    valid_until: AtomicU64,
+    /// The system Region's term for which the window is open; 0 means revoked.
+    term: AtomicU64,
 }
 
 impl TsoOracle {
     /// Takes `count` timestamps (1 to [`PER_MS`]) within one millisecond and returns the last.
     ///
-    /// The order of the checks matters. The timestamps are reserved first, by a compare-and-swap on
-    /// `next`; only then is `now` read and compared with `valid_until`. Success thus proves that at
-    /// some moment *during the call* no other node could have issued a timestamp. A thread that
-    /// stalls before the check fails it, which only wastes its timestamps. A thread that stalls
-    /// after the check returns late, but its call began before any later leader issued a timestamp,
-    /// so the two calls overlap and may be ordered either way.
+    /// `lease` is the term in which this node has the system Region's lease. It must have been read
+    /// after the request arrived. The request then began before any later leader issued a
+    /// timestamp, so it may be ordered first, however late it returns.
     ///
     /// `limit` may be read before `next`: both only increase and a persisted bound stays valid, so a
     /// stale limit is merely conservative.
@@ -51,10 +48,10 @@ impl TsoOracle {
         &self,
         count: u32,
         unix: UnixMillis,
-        now: impl FnOnce() -> Moment,
+        lease: Option<Term>,
     ) -> Result<Timestamp, TakeError> {
         assert!((1..=PER_MS).contains(&count), "the caller checked the count");
-        if self.valid_until.load(Ordering::SeqCst) == 0 {
+        if lease != Some(Term(self.term.load(Ordering::SeqCst))) {
             return Err(TakeError::Revoked);
         }
         let limit = self.limit.load(Ordering::SeqCst);
@@ -65,9 +62,6 @@ impl TsoOracle {
         };
         let before = self.next.fetch_update(Ordering::SeqCst, Ordering::SeqCst, reserve);
         let before = before.map_err(|_| TakeError::Exhausted)?;
-        if now().0 >= self.valid_until.load(Ordering::SeqCst) {
-            return Err(TakeError::Revoked);
-        }
         Ok(Timestamp(last_of(before.max(clock), count)))
     }
 
@@ -91,14 +85,14 @@ impl TsoOracle {
         self.next.fetch_max((ms << TIMESTAMP_LOGICAL_BITS).min(limit), Ordering::SeqCst);
     }
 
-    /// Confirms this node's leadership up to `until`.
-    pub fn confirm(&self, until: Moment) {
-        self.valid_until.store(until.0, Ordering::SeqCst);
+    /// Lets callers take timestamps while this node has the lease in `term`.
+    pub fn open(&self, term: Term) {
+        self.term.store(term.get(), Ordering::SeqCst);
     }
 
     /// Revokes the window. No call that starts after this one gets a timestamp.
     pub fn revoke(&self) {
-        self.valid_until.store(0, Ordering::SeqCst);
+        self.term.store(0, Ordering::SeqCst);
     }
 
     /// Returns the millisecond of the next timestamp.

@@ -35,8 +35,8 @@ pub struct SystemRegionClient {
 /// A replica's view of the system Region's leadership and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// If the replica is the leader: its term, and whether its lease is valid.
-    pub leads: Option<(Term, bool)>,
+    /// If the replica is the leader: its term.
+    pub leads: Option<Term>,
     /// The leader's Store, if another replica leads.
     pub leader: Option<StoreId>,
     /// `None` if the Store has no working replica.
@@ -68,7 +68,7 @@ impl SystemRegionClient {
             Ok(RegionReply::Status(status)) => {
                 let is_leader = status.leader.is_some_and(|leader| leader.id == status.peer.id);
                 Some(ReplicaStatus {
-                    leads: is_leader.then_some((status.term, status.lease_valid)),
+                    leads: is_leader.then_some(status.term),
                     leader: status.leader.filter(|_| !is_leader).map(|leader| leader.store),
                     epoch: Some(status.region.epoch),
                 })

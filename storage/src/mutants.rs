@@ -10,6 +10,8 @@ use std::cell::Cell;
 pub enum Mutant {
     /// A replica that once considered itself leader serves reads without checking its lease.
     LeaseUnchecked,
+    /// PD's leader issues timestamps without checking its replica's lease.
+    PdLeaseUnchecked,
     /// The log writer reports a write as durable as soon as it passes the write to its thread.
     AckBeforeSync,
     /// Responses and votes are sent before the state they depend on is durable.

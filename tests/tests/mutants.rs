@@ -132,6 +132,12 @@ fn lease_unchecked_is_caught() {
     );
 }
 
+/// Needs a request to PD's partitioned leader, after its successor has issued a timestamp.
+#[test]
+fn pd_lease_unchecked_is_caught() {
+    is_caught(Mutant::PdLeaseUnchecked, World::Random(&[Kind::Isolate, Kind::Heal]), 100);
+}
+
 /// Each write is committed a few milliseconds before enough disks have it. Slow disks widen the gap.
 #[test]
 fn ack_before_sync_is_caught() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use troupe_tests::placement::{Cluster, ModelRegion, ModelStore, spread, story};
 use troupe_types::pd::PdRequest;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
-use troupe_types::pd::schedule::{ScheduleRequest, Scheduler};
+use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::{KeyRange, PeerRole, RegionId, StoreId};
 
 const REGIONS: u64 = 300;
@@ -247,6 +247,21 @@ fn a_range_is_scattered_although_the_stores_are_balanced() {
     assert_eq!(cluster.each(|store| inside(&store.replicas)), [15; 6]);
     assert!(
         cluster.each(|store| inside(&store.leaders)).iter().all(|count| (4..=6).contains(count))
+    );
+}
+
+/// Regression: a page held up PD for as long as its searches took.
+#[test]
+fn a_preview_in_a_large_cluster_ends_its_page_early() {
+    let mut cluster = lopsided(plain(400));
+    cluster.run(15);
+    let (range, set) = (KeyRange::raw_space(), Some(rule(&[(PeerRole::Voter, 7, "")])));
+    let reply = cluster.pd.schedule(ScheduleRequest::CheckRules { range, set, remove: None });
+    let ScheduleReply::RuleCheck(page) = reply else { panic!("unexpected {reply:?}") };
+    assert_eq!(
+        (page.examined, page.rest.is_some()),
+        (40, true),
+        "each needs 4 searches of 400 Stores"
     );
 }
 

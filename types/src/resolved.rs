@@ -3,9 +3,6 @@ use crate::Timestamp;
 use crate::ids::{LogIndex, RegionId, StoreId};
 use serde::{Deserialize, Serialize};
 
-/// Identifies the sleeping leaders on a Store whose leases begin and end together.
-pub type LeaseGroup = u64;
-
 /// A leader's promise: every commit up to some timestamp is in the Region's log up to `index`, or has
 /// a lock there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,8 +17,8 @@ pub struct Resolution {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Until {
     Fixed(Timestamp),
-    /// The leader sleeps. The timestamp advances with its group's, until the promise is replaced.
-    Group(LeaseGroup),
+    /// The leader sleeps. The timestamp advances with its Store's, until the promise is replaced.
+    Advancing,
 }
 
 /// Asks a Store for what it has resolved since its last update. Safe to repeat.
@@ -40,18 +37,6 @@ pub struct ResolvedUpdate {
     pub is_reset: bool,
     /// New promises. `None` stops the last one from advancing.
     pub regions: Vec<(RegionId, Option<Resolution>)>,
-    /// The timestamp of each group; `None` if more Regions have to be fetched first.
-    pub groups: Option<Vec<(LeaseGroup, Timestamp)>>,
-}
-
-impl ResolvedUpdate {
-    /// Returns the highest timestamp in the update.
-    #[must_use]
-    pub fn newest(&self) -> Option<Timestamp> {
-        let fixed = self.regions.iter().filter_map(|(_, promise)| match promise.as_ref()?.until {
-            Until::Fixed(ts) => Some(ts),
-            Until::Group(_) => None,
-        });
-        fixed.chain(self.groups.iter().flatten().map(|(_, ts)| *ts)).max()
-    }
+    /// The timestamp of the Store's last round; `None` if more Regions have to be fetched first.
+    pub reached: Option<Timestamp>,
 }

@@ -83,8 +83,8 @@ impl ResolvedTimer {
         cx.spawn(asked, move |timer, reply, cx| {
             timer.fetching.remove(&(me, other));
             let Ok(RegionReply::Resolved(update)) = reply else { return };
-            timer.parts.service.observe(update.newest().unwrap_or_default());
-            let has_more = update.groups.is_none();
+            timer.parts.service.observe(update.reached.unwrap_or_default());
+            let has_more = update.reached.is_none();
             let is_here = |region| store.ranges.lock().get(region).is_some();
             store.resolved.promises.write().apply(other, *update, is_here);
             if has_more {
@@ -112,9 +112,8 @@ impl ActorBehavior for ResolvedTimer {
         for store in self.parts.stores.clone().iter() {
             let neighbours: BTreeSet<StoreId> = store.ranges.lock().stores().collect();
             store.resolved.ledger.lock().retain(&neighbours);
-            let is_fetching = |other: &StoreId| self.fetching.contains(&(store.id, *other));
             // An update in flight follows on from the promises, so they must stay until it has arrived.
-            let awaited = self.fetching.iter().map(|(_, other)| *other).filter(is_fetching);
+            let awaited = self.fetching.iter().filter(|(me, _)| *me == store.id).map(|it| it.1);
             store.resolved.promises.write().retain(&awaited.chain(neighbours.clone()).collect());
             neighbours.into_iter().for_each(|other| self.fetch((store.id, other), cx));
         }

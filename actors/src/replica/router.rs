@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use troupe_storage::engine::{KvEngine, KvSnapshot};
 use troupe_types::pd::RegionReport;
-use troupe_types::resolved::LeaseGroup;
-use troupe_types::{Generation, Moment, Peer, Region, RegionId};
+use troupe_types::{Generation, Moment, Peer, Region, RegionId, Term};
 
 mod tenures;
 
@@ -214,8 +213,6 @@ struct Index {
     sleeping_leaders: SleepingLeaders,
     /// The replicas that have fallen asleep since the last [`Router::take_newly_asleep`].
     newly_asleep: BTreeSet<RegionId>,
-    /// The leaders that have fallen asleep or woken since the last [`Router::survey_leaders`].
-    changed_leaders: BTreeSet<RegionId>,
 }
 
 impl Router {
@@ -223,6 +220,15 @@ impl Router {
     #[must_use]
     pub fn get(&self, region: RegionId) -> Option<PeerHandle> {
         self.peers.get(&region).map(|handle| handle.value().clone())
+    }
+
+    /// Returns the term in which the replica of `region` may serve, if it has a lease at `now`.
+    #[must_use]
+    pub fn lease_term(&self, region: RegionId, now: Moment) -> Option<Term> {
+        let view = &self.peers.get(&region)?.view;
+        let term = || view.delegate().filter(|it| it.may_serve).map(|it| it.term);
+        let (before, has_lease) = (term()?, view.has_lease(now) || planted!(PdLeaseUnchecked));
+        term().filter(|after| has_lease && *after == before)
     }
 
     /// Reports finished work to the incarnation that requested it. If that incarnation is gone, the
@@ -261,8 +267,7 @@ impl Router {
     pub fn put_to_sleep(&self, region: RegionId, view: &RegionView, slot: Slot) {
         let mut index = self.index.lock();
         if matches!(slot.role, Sleeper::Leader { .. }) {
-            index.sleeping_leaders.add(view);
-            index.changed_leaders.insert(region);
+            index.sleeping_leaders.add(region, view);
         }
         *view.slot.lock() = Some(slot);
         index.awake.remove(&region);
@@ -275,8 +280,7 @@ impl Router {
         let slot = view.slot.lock().take()?;
         index.awake.insert(region);
         if matches!(slot.role, Sleeper::Leader { .. }) {
-            index.sleeping_leaders.remove(view);
-            index.changed_leaders.insert(region);
+            index.sleeping_leaders.remove(region, view);
         }
         Some(slot)
     }
@@ -301,7 +305,7 @@ impl Router {
     /// Sums up the replicas that may serve and have a lease at `now`.
     #[must_use]
     pub fn tenures(&self, now: Moment) -> Tenures {
-        let index = self.index.lock();
+        let mut index = self.index.lock();
         let mut sum = index.sleeping_leaders.with_lease(now);
         for handle in index.awake.iter().filter_map(|id| self.peers.get(id)) {
             let delegate = handle.view.delegate().filter(|it| it.may_serve);
@@ -312,13 +316,21 @@ impl Router {
         sum
     }
 
-    /// Returns the replicas that have been awake since the last call and may lead, and the groups of
-    /// sleeping leaders that have a lease at `now`.
-    pub fn survey_leaders(&self, now: Moment) -> (BTreeSet<RegionId>, BTreeSet<LeaseGroup>) {
+    /// Returns the replicas that may lead, except those that have slept since the last call and have
+    /// neither gained nor lost a lease by `now`.
+    pub fn survey_leaders(&self, now: Moment) -> BTreeSet<RegionId> {
         let mut index = self.index.lock();
-        let mut changed = std::mem::take(&mut index.changed_leaders);
+        let mut changed = index.sleeping_leaders.take_changed(now);
         changed.extend(&index.awake);
-        (changed, index.sleeping_leaders.upheld(now))
+        changed
+    }
+
+    /// Returns whether `view` belongs to a sleeping leader whose group had a lease when it was last
+    /// checked. If so, a survey will name the leader as soon as that no longer holds.
+    #[must_use]
+    pub fn is_upheld_asleep(&self, view: &RegionView) -> bool {
+        let index = self.index.lock();
+        view.is_asleep() && index.sleeping_leaders.is_upheld(view)
     }
 
     /// Records whether the Store is working through replicas that must wake.

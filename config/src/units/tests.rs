@@ -60,3 +60,10 @@ proptest! {
         let _ = text.parse::<ByteSize>();
     }
 }
+
+/// Regression: the parser panicked.
+#[test]
+fn a_duration_whose_parts_overflow_is_an_error() {
+    assert!(duration::from_text("18446744073709551615s1000ms").is_err());
+    assert_eq!(duration::from_text("1m 30s1000ms").map(|it| it.as_secs()), Ok(91));
+}

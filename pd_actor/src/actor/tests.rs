@@ -133,11 +133,16 @@ impl SystemRegion {
     }
 }
 
-struct LocalRegions(Arc<SystemRegion>, Env);
+struct LocalRegions(Arc<SystemRegion>, Env, StoreId);
 
 impl RegionService for LocalRegions {
     fn has_store(&self, _store: StoreId) -> bool {
         true
+    }
+
+    fn leaseholder(&self, _: RegionId, _: Moment) -> Option<(StoreId, Term)> {
+        let leads = self.0.leader.load(Ordering::SeqCst) == self.2.get();
+        leads.then(|| (self.2, Term(self.0.term.load(Ordering::SeqCst))))
     }
 
     fn serve(&self, request: RegionRequest, _: Moment) -> BoxFuture<'static, RegionResult> {
@@ -188,7 +193,7 @@ impl Node {
             env: env.clone(),
             node: node(id),
             system_stores: vec![StoreId(id)],
-            regions: Arc::new(LocalRegions(region.clone(), env.clone())),
+            regions: Arc::new(LocalRegions(region.clone(), env.clone(), StoreId(id))),
             transport: Arc::new(FakeTransport::default()),
             directory: directory.clone(),
             options: PdOptions::for_tick(TICK),
@@ -243,9 +248,13 @@ fn leadership_follows_the_system_region() {
 
         region.lead(2);
         region.conf_ver.store(3, Ordering::SeqCst);
+        assert_eq!(first.pd.take_timestamp(), None, "the actor does not know yet");
+        let began = second.env.now();
         let after = second.timestamp().await;
+        assert!(second.env.now().since(began) < TICK, "it waits for no timer");
         assert!(after > before);
         assert_eq!(second.until_served(joins).await, joined, "the rows were loaded");
+        tokio::time::sleep(TICK * 2).await;
         let refused = first.ask(PdRequest::Timestamps { count: 1 }).await;
         assert_eq!(refused, Err(PdError::NotLeader { leader: Some("n2:1".to_owned()) }));
     });

@@ -116,7 +116,7 @@ impl Serving {
     fn check_change(&self, ts: Timestamp, turn: &Turn<'_>) -> Result<(), PdError> {
         self.cluster()?;
         if turn.now < self.tso.opens_at() {
-            let why = "waiting for the previous leader's lease to expire".to_owned();
+            let why = "waiting for the previous leader to stop serving".to_owned();
             return Err(PdError::Unavailable { why });
         }
         if ts.physical_ms() > self.oracle_clock(turn).get() {

@@ -9,6 +9,7 @@
 use super::bootstrap::BootstrapPlan;
 use super::rows::{self, Claim, LEADER, State};
 use super::serving::Serving;
+use super::tso::Tso;
 use super::view::View;
 use super::writer::Writer;
 use super::{EffectId, Input, Output, PdOptions, RequestId, Turn, WriteOutcome};
@@ -17,16 +18,14 @@ use bytes::Bytes;
 use std::sync::Arc;
 use troupe_types::codec;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest};
-use troupe_types::{Key, KeyRange, Moment, StoreId, Term, UnixMillis};
+use troupe_types::{Key, KeyRange, Moment, StoreId, Term};
 
 /// The status of the system Region's replica on a local Store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalStatus {
     pub store: StoreId,
-    /// Taken before the status query was sent.
-    pub asked: Moment,
-    /// If the replica is the leader: its term, and whether its lease was valid.
-    pub leads: Option<(Term, bool)>,
+    /// If the replica is the leader: its term.
+    pub leads: Option<Term>,
     /// gRPC address of the leader's node, if another replica is known to lead.
     pub leader: Option<String>,
 }
@@ -42,16 +41,9 @@ struct Tenure {
 #[derive(Debug)]
 enum Stage {
     ReadClaim { id: EffectId },
-    WriteClaim { id: EffectId, claim: Claim, before: Option<Claim> },
-    Load { id: EffectId, claim: Claim, opens_at: Moment },
+    WriteClaim { id: EffectId, claim: Claim },
+    Load { id: EffectId, claim: Claim },
     Serving(Box<Serving>),
-}
-
-/// This process's latest claim. A claim that directly follows it need not wait out a new lease.
-#[derive(Clone, Copy, Debug)]
-struct LastClaim {
-    number: u64,
-    opens_at: Moment,
 }
 
 /// The Placement Driver of one node.
@@ -63,7 +55,6 @@ pub struct Core {
     oracle: Arc<TsoOracle>,
     tenure: Option<Tenure>,
     leader: Option<String>,
-    last_claim: Option<LastClaim>,
     next_effect: EffectId,
     /// Set on stepping down; delays the next attempt until the next tick.
     is_backing_off: bool,
@@ -86,7 +77,6 @@ impl Core {
             oracle,
             tenure: None,
             leader: None,
-            last_claim: None,
             next_effect: 1,
             is_backing_off: false,
         }
@@ -110,9 +100,10 @@ impl Core {
         Some(serving)
     }
 
-    /// Handles one input and appends the resulting outputs to `out`.
-    pub fn step(&mut self, now: Moment, unix: UnixMillis, input: Input, out: &mut Vec<Output>) {
-        let mut turn = Turn { now, unix, out };
+    /// Handles one input and appends the resulting outputs to `turn.out`.
+    pub fn step(&mut self, input: Input, mut turn: Turn<'_>) {
+        self.is_backing_off &= !matches!(input, Input::Tick);
+        self.follow_lease(&mut turn);
         match input {
             Input::Tick => self.on_tick(&mut turn),
             Input::LocalStatus(status) => self.on_status(status, &mut turn),
@@ -142,36 +133,35 @@ impl Core {
     }
 
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        self.is_backing_off = false;
         if let Some(serving) = self.serving() {
             serving.on_tick(turn);
         }
     }
 
+    fn follow_lease(&mut self, turn: &mut Turn<'_>) {
+        let Some((store, term)) = turn.lease else { return };
+        match &self.tenure {
+            // Another node may have led in between.
+            Some(tenure) if tenure.term != term => {
+                self.step_down(true, turn);
+                self.begin(store, term, turn);
+            }
+            None if !self.is_backing_off => self.begin(store, term, turn),
+            Some(_) | None => {}
+        }
+    }
+
     fn on_status(&mut self, status: LocalStatus, turn: &mut Turn<'_>) {
+        // The lease was read later than the status.
+        if turn.lease.is_some() {
+            return;
+        }
         if status.leader.is_some() {
-            self.leader.clone_from(&status.leader);
+            self.leader = status.leader;
         }
-        let Some(tenure) = &mut self.tenure else {
-            if let Some((term, true)) = status.leads
-                && !self.is_backing_off
-            {
-                self.begin(status.store, term, turn);
-            }
-            return;
-        };
-        if tenure.store != status.store {
-            return;
-        }
-        match status.leads {
-            Some((term, _)) if term != tenure.term => self.step_down(true, turn),
-            None => self.step_down(true, turn),
-            Some((_, false)) => {}
-            Some((_, true)) => {
-                if let Stage::Serving(serving) = &mut tenure.stage {
-                    serving.confirm(status.asked, turn.now);
-                }
-            }
+        let is_over = |it: &Tenure| it.store == status.store && status.leads != Some(it.term);
+        if self.tenure.as_ref().is_some_and(is_over) {
+            self.step_down(true, turn);
         }
     }
 
@@ -200,10 +190,7 @@ impl Core {
                 self.step_down(false, turn);
             }
             (Stage::ReadClaim { .. }, Ok(rows)) => self.write_claim(&rows, turn),
-            (Stage::Load { claim, opens_at, .. }, Ok(rows)) => {
-                let (claim, opens_at) = (*claim, *opens_at);
-                self.serve(claim, opens_at, &rows, turn);
-            }
+            (Stage::Load { claim, .. }, Ok(rows)) => self.serve(*claim, &rows, turn),
             (Stage::WriteClaim { .. } | Stage::Serving(_), _) => {}
         }
     }
@@ -226,19 +213,18 @@ impl Core {
             expect: vec![(LEADER.into(), before.as_ref().map(|(_, row)| row.clone()))],
             rows: vec![rows::put(LEADER, &claim)],
         });
-        let before = before.map(|(claim, _)| claim);
-        tenure.stage = Stage::WriteClaim { id, claim, before };
+        tenure.stage = Stage::WriteClaim { id, claim };
     }
 
     fn on_write_done(&mut self, id: EffectId, outcome: WriteOutcome, turn: &mut Turn<'_>) {
         let Some(tenure) = &mut self.tenure else { return };
         match &mut tenure.stage {
             Stage::ReadClaim { .. } | Stage::Load { .. } => {}
-            Stage::WriteClaim { id: mine, claim, before } => {
+            Stage::WriteClaim { id: mine, claim } => {
                 if *mine == id {
-                    let (claim, before) = (*claim, *before);
+                    let claim = *claim;
                     match outcome {
-                        WriteOutcome::Done => self.load(claim, before, turn),
+                        WriteOutcome::Done => self.load(claim, turn),
                         WriteOutcome::Rejected
                         | WriteOutcome::TryAgain
                         | WriteOutcome::Unknown { .. } => self.step_down(false, turn),
@@ -263,27 +249,15 @@ impl Core {
     }
 
     /// Loads all rows once the claim has committed, which invalidates every earlier claim.
-    fn load(&mut self, claim: Claim, before: Option<Claim>, turn: &mut Turn<'_>) {
-        let opens_at = match (before, self.last_claim) {
-            (None, _) => turn.now,
-            (Some(before), Some(mine)) if before.number == mine.number => mine.opens_at,
-            (Some(_), _) => turn.now.after(self.options.lease + self.options.lease / 4),
-        };
-        self.last_claim = Some(LastClaim { number: claim.number, opens_at });
+    fn load(&mut self, claim: Claim, turn: &mut Turn<'_>) {
         let id = self.effect();
         let Some(tenure) = &mut self.tenure else { return };
         let store = tenure.store;
-        tenure.stage = Stage::Load { id, claim, opens_at };
+        tenure.stage = Stage::Load { id, claim };
         turn.out.push(Output::LoadRows { id, store, range: KeyRange::system() });
     }
 
-    fn serve(
-        &mut self,
-        claim: Claim,
-        opens_at: Moment,
-        rows: &[(Key, Bytes)],
-        turn: &mut Turn<'_>,
-    ) {
+    fn serve(&mut self, claim: Claim, rows: &[(Key, Bytes)], turn: &mut Turn<'_>) {
         let state = match State::load(rows) {
             Ok(state) => state,
             Err(bad) => {
@@ -294,9 +268,9 @@ impl Core {
         let first_effect = self.next_effect;
         let Some(tenure) = &mut self.tenure else { return };
         let writer = Writer::new(tenure.store, codec::encode(&claim).into(), first_effect);
-        let mut serving =
-            Serving::new(&self.node, self.options.clone(), state, writer, &self.oracle);
-        serving.start(opens_at, self.plan.as_ref(), turn);
+        let tso = Tso::new(self.oracle.clone(), tenure.term, &state, &self.options, turn.now);
+        let mut serving = Serving::new(&self.node, self.options.clone(), state, writer, tso);
+        serving.start(self.plan.as_ref(), turn);
         tenure.stage = Stage::Serving(Box::new(serving));
         self.leader = Some(self.node.grpc_address.clone());
         turn.note(format!("this node leads the Placement Driver (claim {})", claim.number));

@@ -211,11 +211,9 @@ impl Serving {
 
     /// Applies a change to the Stores or to the location labels.
     pub(super) fn locate_stores(&mut self) {
-        let layout = Layout::new(&self.state.stores, &self.options.schedule.location_labels);
-        if layout != self.layout {
-            self.layout = layout;
-            self.hurry_patrol();
-        }
+        self.layout = Layout::new(&self.state.stores, &self.options.schedule.location_labels);
+        self.rules.forget_layout();
+        self.hurry_patrol();
         self.controller.compare_stores_soon();
     }
 }

@@ -26,9 +26,9 @@
 //! | [`lag`] | how much data lagging replicas hold and are missing |
 //!
 //! ```text
-//! Tick, LocalStatus ─► leadership ─► Follower ─► ReadClaim ─► WriteClaim ─► Load ─► Serving
-//!                          ▲                                                         │
-//!                          └──── Rejected, lost lead, unknown outcome ◄──────────────┘
+//! lease, LocalStatus ─► leadership ─► Follower ─► ReadClaim ─► WriteClaim ─► Load ─► Serving
+//!                           ▲                                                         │
+//!                           └──── Rejected, lost lead, unknown outcome ◄──────────────┘
 //! ```
 pub mod bootstrap;
 pub mod boundaries;
@@ -68,7 +68,7 @@ use troupe_config::ScheduleConfig;
 use troupe_types::pd::schedule::Scheduler;
 use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::request::RegionTarget;
-use troupe_types::{Key, KeyRange, Moment, StoreId, UnixMillis};
+use troupe_types::{Key, KeyRange, Moment, StoreId, Term, UnixMillis};
 
 /// Identifies a request within one incarnation of the actor.
 pub type RequestId = u64;
@@ -99,7 +99,7 @@ pub enum Input {
     },
     /// The result of [`Output::Plan`], in the same order. `None` stands for an actor that is down.
     Planned(Vec<(Scheduler, Option<Plan>)>),
-    /// The settings have changed. The tick and the lease must stay the same.
+    /// The settings have changed. The tick must stay the same.
     Configure(Box<PdOptions>),
     Request {
         /// Echoed in the reply.
@@ -167,9 +167,6 @@ pub enum Output {
 pub struct PdOptions {
     /// Time between ticks. The Stores' Raft tick is a good value.
     pub tick: Duration,
-    /// How long timestamps may be issued after leadership is confirmed; a few ticks. A leader that
-    /// takes over from another node waits 1.25 times this long before issuing any.
-    pub lease: Duration,
     /// How far ahead the timestamp bound is persisted.
     pub tso_window: Duration,
     /// A Store silent for longer gets no new replicas. Also how long a single leader must see a
@@ -198,7 +195,6 @@ impl PdOptions {
     pub fn for_tick(tick: Duration) -> Self {
         Self {
             tick,
-            lease: tick * 4,
             tso_window: Duration::from_secs(3),
             silent_after: Duration::from_secs(30),
             warm_up: tick * 20,
@@ -223,16 +219,22 @@ impl PdOptions {
     }
 }
 
-/// The context of one step of the core: the current time and the output buffer.
+/// The context of one step of the core: the current time, the lease and the output buffer.
 pub struct Turn<'a> {
     /// Monotonic time.
     pub now: Moment,
     /// Wall clock.
     pub unix: UnixMillis,
+    /// The local Store that has the system Region's lease, and its term. Read after the input arrived.
+    pub lease: Option<(StoreId, Term)>,
     pub out: &'a mut Vec<Output>,
 }
 
 impl Turn<'_> {
+    fn lease_term(&self) -> Option<Term> {
+        self.lease.map(|(_, term)| term)
+    }
+
     pub(crate) fn reply(&mut self, id: RequestId, result: PdResult) {
         self.out.push(Output::Reply { id, result });
     }

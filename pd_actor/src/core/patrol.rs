@@ -146,7 +146,7 @@ impl Serving {
 
     /// Routes are not stored, so a new leader asks every Store for all reports, at growing intervals
     /// until the Store agrees. If keys still lack a route much later, it starts over.
-    fn gather_routes(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn gather_routes(&mut self, turn: &mut Turn<'_>) {
         const LONGEST_WAIT: u64 = 8;
         const FIRST_DOUBT: u64 = 64;
         self.patrol.ticks += 1;

@@ -14,9 +14,7 @@ use super::troubles::Troubles;
 use super::tso::Tso;
 use super::writer::Writer;
 use super::{EffectId, Output, PdOptions, RequestId, Turn};
-use crate::oracle::TsoOracle;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use troupe_actors::node::Directory;
 use troupe_types::ids::SYSTEM_REGION;
 use troupe_types::pd::{ClusterView, NodeInfo, PdError, PdReply, PdRequest, PdResult, StoreState};
@@ -53,8 +51,6 @@ pub struct Serving {
     gc_round: Option<GcRound>,
     /// Version of the directory as last written.
     pub(super) directory_version: u64,
-    /// When the last write was sent. Its success confirms leadership as of that moment.
-    sent_at: Moment,
 }
 
 /// Rejects a request with `code`.
@@ -78,9 +74,8 @@ impl Serving {
         options: PdOptions,
         state: State,
         writer: Writer,
-        oracle: &Arc<TsoOracle>,
+        tso: Tso,
     ) -> Self {
-        let tso = Tso::new(oracle.clone(), state.tso_ms, &options);
         Self {
             node: node.id,
             layout: Layout::new(&state.stores, &options.schedule.location_labels),
@@ -102,14 +97,12 @@ impl Serving {
             directory_version: 0,
             state,
             writer,
-            sent_at: Moment(0),
         }
     }
 
-    /// Starts serving. No timestamps are issued before `opens_at`.
-    pub fn start(&mut self, opens_at: Moment, plan: Option<&BootstrapPlan>, turn: &mut Turn<'_>) {
+    /// Starts serving.
+    pub fn start(&mut self, plan: Option<&BootstrapPlan>, turn: &mut Turn<'_>) {
         self.began = turn.now;
-        self.tso.open_at(opens_at);
         self.load_history(turn);
         if self.state.cluster.is_none() {
             match plan {
@@ -118,13 +111,13 @@ impl Serving {
             }
         }
         self.update_directory(turn);
+        self.gather_routes(turn);
     }
 
     /// Applies changed settings.
     pub fn configure(&mut self, options: PdOptions) {
         self.options = options;
         self.locate_stores();
-        self.hurry_patrol();
     }
 
     pub(super) fn update_directory(&mut self, turn: &mut Turn<'_>) {
@@ -142,7 +135,6 @@ impl Serving {
     /// Completes the in-flight write, which is now durable.
     pub fn on_durable(&mut self, turn: &mut Turn<'_>) {
         let durable = self.writer.done(turn);
-        self.confirm(self.sent_at, turn.now);
         if let Some(bound_ms) = durable.tso_ms {
             self.tso.persisted(bound_ms);
         }
@@ -154,11 +146,6 @@ impl Serving {
     /// Schedules a retry of the in-flight write, which had no effect.
     pub fn on_try_again(&mut self) {
         self.writer.try_again();
-    }
-
-    /// Records that this node was the leader at `asked`.
-    pub fn confirm(&mut self, asked: Moment, now: Moment) {
-        self.tso.confirm(asked.after(self.options.lease), now);
     }
 
     /// Runs periodic work: the timestamp bound, operator timeouts, the patrol and bootstrap.
@@ -178,25 +165,21 @@ impl Serving {
     /// staged rows in one write.
     pub fn finish(&mut self, turn: &mut Turn<'_>) {
         self.settle_operators(turn);
-        if self.tso.is_confirmed(turn.now) {
+        if turn.lease.is_some() {
             self.start_round(turn);
         }
         self.tso.serve(&mut self.writer, turn);
-        let before = turn.out.len();
         self.writer.pump(turn);
-        if turn.out.len() > before {
-            self.sent_at = turn.now;
-        }
     }
 
     /// Handles a request. The reply waits until any pending rows are durable.
     pub fn on_request(&mut self, id: RequestId, request: PdRequest, turn: &mut Turn<'_>) {
         let result = match request {
-            PdRequest::Timestamps { count } => return self.tso.request(id, count, turn),
-            _ if !self.tso.is_confirmed(turn.now) => {
-                let why = "the system Region has no majority".to_owned();
-                Err(PdError::Unavailable { why })
+            _ if turn.lease.is_none() => {
+                let why = "the system Region has no majority, or is changing its leader".to_owned();
+                return turn.reply(id, Err(PdError::Unavailable { why }));
             }
+            PdRequest::Timestamps { count } => return self.tso.request(id, count, turn),
             PdRequest::Join { node, identities } => self.on_join(node, &identities),
             PdRequest::Register { node, stores } => self.on_register(node, stores, turn),
             PdRequest::AllocateIds { count } => self.on_allocate_ids(count),

@@ -21,7 +21,7 @@ mod world;
 
 use super::rows::RowChange;
 use super::{
-    BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, Planner, Task,
+    BootstrapPlan, Core, EffectId, Input, LocalStatus, Output, PdOptions, Planner, Task, Turn,
     WriteOutcome,
 };
 use crate::oracle::TsoOracle;
@@ -81,6 +81,7 @@ struct Bench {
     rows: Rows,
     store: StoreId,
     term: Term,
+    has_lease: bool,
     now: Moment,
     unix: UnixMillis,
     next_request: u64,
@@ -134,6 +135,7 @@ impl Bench {
             rows: rows.clone(),
             store: StoreId(id),
             term: Term(6),
+            has_lease: false,
             now: Moment(3_600_000_000_000),
             unix: UnixMillis(UNIX),
             next_request: 0,
@@ -157,7 +159,8 @@ impl Bench {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut out = Vec::new();
-            self.core.step(self.now, self.unix, input, &mut out);
+            let lease = self.has_lease.then_some((self.store, self.term));
+            self.core.step(input, Turn { now: self.now, unix: self.unix, lease, out: &mut out });
             for output in out {
                 match output {
                     Output::LoadRows { id, range, .. } => {
@@ -207,20 +210,21 @@ impl Bench {
         self.unix.0 += u64::try_from(time.as_millis()).unwrap();
     }
 
-    /// Advances one tick and reports whether the local replica leads.
+    /// Advances one tick, in which the local replica leads with a lease or does not lead.
     fn tick(&mut self, leads: bool) {
         self.pass(TICK);
+        self.has_lease = leads;
         self.step(Input::Tick);
-        self.status(leads.then_some((self.term, true)), None);
+        self.status(leads.then_some(self.term), None);
     }
 
-    fn status(&mut self, leads: Option<(Term, bool)>, leader: Option<&str>) {
+    fn status(&mut self, leads: Option<Term>, leader: Option<&str>) {
         let leader = leader.map(str::to_owned);
-        let status = LocalStatus { store: self.store, asked: self.now, leads, leader };
-        self.step(Input::LocalStatus(status));
+        self.has_lease &= leads.is_some();
+        self.step(Input::LocalStatus(LocalStatus { store: self.store, leads, leader }));
     }
 
-    /// Becomes leader and waits out the previous leader's lease.
+    /// Becomes leader and lets a few ticks pass.
     fn lead(&mut self) {
         for _ in 0..7 {
             self.tick(true);

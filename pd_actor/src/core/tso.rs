@@ -8,15 +8,15 @@
 //! slower than the monotonic clock, so that the wall clock does catch up and drift cannot build up.
 //!
 //! *Externally consistent.* Increasing values are not enough: a leader unaware that it was deposed
-//! could serve from its old window after the new leader has issued larger timestamps. A leader
-//! therefore issues timestamps only until `asked + lease`. `asked` is taken just before a status
-//! query confirms that its replica leads the system Region under a valid Raft lease, or just before
-//! a successful write is sent. No newer claim had committed at that moment. A new leader's claim
-//! thus commits after `asked`, and that leader then waits 1.25 × `lease`. Its first timestamp
-//! follows the old leader's last as long as clock *rates* differ by at most 10%; clock *offsets* do
-//! not matter. This also holds after a leader transfer, which ends a Raft lease early. A process
-//! that succeeds itself only finishes its previous wait, because it revoked the old window locally.
-use super::rows::{TSO, put};
+//! could serve from its old window after the new leader has issued larger timestamps. So taking a
+//! timestamp is a lease read: after the request has arrived, this node must have the system Region's
+//! lease, in the term of its claim. No other node can have claimed leadership by then, so a new
+//! leader need not wait.
+//!
+//! *Upgrades.* Older builds did not check the lease, and issued timestamps for up to four ticks after
+//! losing it. This build writes the bound to a second row too. If the rows differ, an older build
+//! raised the bound last, and the new leader waits five ticks.
+use super::rows::{LEASED_TSO, State, TSO, put};
 use super::writer::Writer;
 use super::{PdOptions, RequestId, Turn};
 use crate::oracle::{TakeError, TsoOracle};
@@ -24,10 +24,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::{MAX_TIMESTAMPS, PdError, PdReply};
-use troupe_types::{Code, Moment, UnixMillis};
+use troupe_types::{Code, Moment, Term, UnixMillis};
 
 /// Maximum number of requests waiting for a window.
 const MAX_WAITERS: usize = 16_384;
+/// How long an older build may issue timestamps after losing its lease, with a margin for drift.
+const OLDER_BUILD_TICKS: u32 = 5;
 /// Wall-clock jumps larger than this between two ticks are logged.
 const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
 
@@ -36,10 +38,10 @@ const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
 pub struct Tso {
     oracle: Arc<TsoOracle>,
     window_ms: u64,
-    /// No timestamps are issued before this moment: the previous leader's lease may still be valid.
+    /// No timestamps are issued before this moment: an older build may still be serving.
     opens_at: Moment,
-    /// Leadership is confirmed until this moment.
-    confirmed: Moment,
+    /// The system Region's term when this node claimed leadership.
+    term: Term,
     /// Largest bound staged.
     staged_ms: u64,
     /// Whether a new bound is being persisted.
@@ -60,37 +62,27 @@ fn millis(duration: Duration) -> u64 {
 impl Tso {
     /// Starts a leadership term at the durable bound.
     #[must_use]
-    pub fn new(oracle: Arc<TsoOracle>, persisted_ms: u64, options: &PdOptions) -> Self {
-        oracle.begin(persisted_ms);
+    pub fn new(
+        oracle: Arc<TsoOracle>,
+        term: Term,
+        state: &State,
+        options: &PdOptions,
+        now: Moment,
+    ) -> Self {
+        oracle.begin(state.tso_ms);
+        let wait = if state.leased_tso_ms == state.tso_ms { 0 } else { OLDER_BUILD_TICKS };
         let position = oracle.position();
         Self {
             oracle,
             window_ms: millis(options.tso_window).max(1),
-            opens_at: Moment(0),
-            confirmed: Moment(0),
-            staged_ms: persisted_ms,
+            opens_at: now.after(options.tick * wait),
+            term,
+            staged_ms: state.tso_ms,
             is_staged: false,
             position,
             waiters: VecDeque::new(),
             clocks: None,
             last_tick: None,
-        }
-    }
-
-    /// Withholds timestamps until `moment`.
-    pub fn open_at(&mut self, moment: Moment) {
-        self.opens_at = moment;
-    }
-
-    /// Extends confirmed leadership to `until`.
-    pub fn confirm(&mut self, until: Moment, now: Moment) {
-        self.confirmed = self.confirmed.max(until);
-        self.open(now);
-    }
-
-    fn open(&mut self, now: Moment) {
-        if now >= self.opens_at && self.confirmed > now {
-            self.oracle.confirm(self.confirmed);
         }
     }
 
@@ -104,12 +96,6 @@ impl Tso {
     #[must_use]
     pub fn reached_ms(&self, unix: UnixMillis) -> u64 {
         self.oracle.next_ms().max(unix.get())
-    }
-
-    /// Returns whether leadership is confirmed at `now`.
-    #[must_use]
-    pub fn is_confirmed(&self, now: Moment) -> bool {
-        now < self.confirmed
     }
 
     /// Records that the bound `persisted_ms` is durable.
@@ -134,10 +120,11 @@ impl Tso {
 
     /// Serves queued requests in order, and stages a higher bound when needed.
     pub fn serve(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
-        self.open(turn.now);
+        if turn.now >= self.opens_at {
+            self.oracle.open(self.term);
+        }
         while let Some((id, count)) = self.waiters.front().copied() {
-            let now = turn.now;
-            match self.oracle.take(count, turn.unix, || now) {
+            match self.oracle.take(count, turn.unix, turn.lease_term()) {
                 Ok(last) => {
                     turn.reply(id, Ok(PdReply::Timestamps { last, count }));
                     self.waiters.pop_front();
@@ -170,6 +157,7 @@ impl Tso {
         self.staged_ms = self.staged_ms.max(reached + self.window_ms);
         self.is_staged = true;
         writer.stage_tso(put(TSO, &self.staged_ms), self.staged_ms);
+        writer.stage(put(LEASED_TSO, &self.staged_ms));
     }
 
     /// Advances the oracle by the monotonic clock while the wall clock lags.

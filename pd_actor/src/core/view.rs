@@ -6,7 +6,7 @@ use super::routes::Routes;
 use super::rows::State;
 use super::rules::Rules;
 use super::rules::fit::Members;
-use super::rules::layout::Layout;
+use super::rules::layout::{Layout, is_spread};
 use super::schedule::Controller;
 use super::serving::Serving;
 use super::stores::StoreReports;
@@ -135,6 +135,14 @@ impl<'a> View<'a> {
         Members { rule: self.rule(region), role, layout: self.layout, places }
     }
 
+    /// Returns whether no Stores that their rule allows could keep `members` further apart.
+    pub(super) fn is_spread(self, members: &Members<'_>) -> bool {
+        let count =
+            || ROLES.map(|role| self.layout.fewest_pairs(&self.state.stores, members.rule, role));
+        let [voters, learners] = self.rules.fewest_pairs(members.rule, count);
+        is_spread(&members.places, if members.role == PeerRole::Voter { voters } else { learners })
+    }
+
     /// Returns the learners that the Region's rule could do without.
     pub(super) fn spare_learners(self, region: &Region) -> Vec<Peer> {
         let spares = self.members(region, PeerRole::Learner).spares().into_iter();
@@ -166,7 +174,7 @@ impl<'a> View<'a> {
     /// Returns whether any checker of replicas or leaders could have something to say about `route`.
     pub(super) fn is_suspect(self, route: &RegionRoute) -> bool {
         let region = &route.region;
-        let is_crowded = |role| !self.layout.is_spread(&self.members(region, role).places);
+        let is_crowded = |role| !self.is_spread(&self.members(region, role));
         route.leader.is_some_and(|leader| {
             !route.down.is_empty()
                 || region.is_joint()

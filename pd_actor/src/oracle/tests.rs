@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const MS: u64 = 1_700_000_000_000;
+const LEASE: Option<Term> = Some(Term(6));
 
 fn open(persisted_ms: u64) -> TsoOracle {
     let oracle = TsoOracle::default();
     oracle.begin(MS);
     oracle.raise(persisted_ms);
-    oracle.confirm(Moment(100));
+    oracle.open(Term(6));
     oracle
 }
 
 #[test]
 fn nothing_is_issued_at_or_above_the_persisted_bound() {
     let oracle = open(MS + 2);
-    let take = |count| oracle.take(count, UnixMillis(MS), || Moment(1));
+    let take = |count| oracle.take(count, UnixMillis(MS), LEASE);
     assert_eq!(take(PER_MS), Ok(Timestamp::compose(MS, 262_143)));
     assert_eq!(take(1), Ok(Timestamp::compose(MS + 1, 0)));
     assert_eq!(take(PER_MS), Err(TakeError::Exhausted), "a batch cannot span milliseconds");
@@ -27,22 +28,24 @@ fn nothing_is_issued_at_or_above_the_persisted_bound() {
 }
 
 #[test]
-fn nothing_is_issued_after_the_lease_expires() {
+fn nothing_is_issued_without_a_lease_in_the_open_term() {
     let oracle = open(MS + 2);
-    assert!(oracle.take(1, UnixMillis(MS), || Moment(99)).is_ok());
-    assert_eq!(oracle.take(1, UnixMillis(MS), || Moment(100)), Err(TakeError::Revoked));
-    oracle.confirm(Moment(200));
-    let revoked_meanwhile = oracle.take(1, UnixMillis(MS), || {
-        oracle.revoke();
-        Moment(150)
-    });
-    assert_eq!(revoked_meanwhile, Err(TakeError::Revoked));
+    let take = |lease| oracle.take(1, UnixMillis(MS), lease);
+    assert!(take(LEASE).is_ok());
+    assert_eq!(take(None), Err(TakeError::Revoked));
+    assert_eq!(
+        take(Some(Term(8))),
+        Err(TakeError::Revoked),
+        "another node may have led in between"
+    );
+    oracle.revoke();
+    assert_eq!(take(LEASE), Err(TakeError::Revoked));
 }
 
 #[test]
 fn time_passes_up_to_the_persisted_bound_and_never_back() {
     let oracle = open(MS + 10);
-    let take = || oracle.take(1, UnixMillis(MS), || Moment(1));
+    let take = || oracle.take(1, UnixMillis(MS), LEASE);
     oracle.pass(MS + 4);
     assert_eq!(take(), Ok(Timestamp::compose(MS + 4, 0)));
     oracle.pass(MS + 1);
@@ -58,7 +61,7 @@ fn threads_never_share_a_timestamp() {
     let oracle = Arc::new(open(MS + 1000));
     let take_many = |oracle: Arc<TsoOracle>| {
         std::thread::spawn(move || {
-            let take = |i: u64| oracle.take(3, UnixMillis(MS + i / 100), || Moment(1)).unwrap();
+            let take = |i: u64| oracle.take(3, UnixMillis(MS + i / 100), LEASE).unwrap();
             let lasts: Vec<u64> = (0..5000).map(|i| take(i).get()).collect();
             assert!(lasts.is_sorted_by(|a, b| a < b));
             lasts

@@ -226,6 +226,19 @@ fn identities(env: &Env, disks: &[Disk]) -> Result<Vec<u64>, BootError> {
 
 /// Fetches the cluster's gRPC addresses from any node's `GET /v1/cluster`.
 async fn grpc_addresses(http: &[String]) -> Result<Vec<String>, String> {
+    let cluster = ask_any(http, "/v1/cluster").await?;
+    let nodes = cluster["nodes"].as_array().into_iter().flatten();
+    let addresses: Vec<_> =
+        nodes.filter_map(|node| node["grpc"].as_str().map(str::to_owned)).collect();
+    if addresses.is_empty() {
+        Err("the cluster reported no nodes".to_owned())
+    } else {
+        Ok(addresses)
+    }
+}
+
+/// Returns the first successful response to `GET path` from the nodes at `http`.
+pub(super) async fn ask_any(http: &[String], path: &str) -> Result<serde_json::Value, String> {
     let client = reqwest::Client::builder()
         .timeout(Duration::from_secs(3))
         .build()
@@ -234,22 +247,15 @@ async fn grpc_addresses(http: &[String]) -> Result<Vec<String>, String> {
     for address in http {
         let base = address.trim_end_matches('/');
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
-        match ask_cluster(&client, &base).await {
-            Ok(addresses) if !addresses.is_empty() => return Ok(addresses),
-            Ok(_) => last = format!("{base} reported no nodes"),
+        let answer = async {
+            client.get(format!("{base}{path}")).send().await?.error_for_status()?.json().await
+        };
+        match answer.await {
+            Ok(answer) => return Ok(answer),
             Err(why) => last = format!("{base}: {why}"),
         }
     }
     Err(last)
-}
-
-async fn ask_cluster(client: &reqwest::Client, base: &str) -> Result<Vec<String>, String> {
-    let text = |error: reqwest::Error| error.to_string();
-    let answer = client.get(format!("{base}/v1/cluster")).send().await.map_err(text)?;
-    let answer = answer.error_for_status().map_err(text)?;
-    let cluster: serde_json::Value = answer.json().await.map_err(text)?;
-    let nodes = cluster["nodes"].as_array().cloned().unwrap_or_default();
-    Ok(nodes.iter().filter_map(|node| node["grpc"].as_str().map(str::to_owned)).collect())
 }
 
 /// Nodes and their Stores, as reported by PD.

@@ -130,6 +130,7 @@ pub enum BootError {
 pub fn run(boot: BootConfig) -> ExitCode {
     failure::install_panic_hook(|_| {});
     let result = actix_rt::System::new().block_on(async move {
+        let boot = boot.fetch_if_new().await;
         let config = boot.config.clone();
         let env = environment(&config);
         let listeners = listen(&config)?;

@@ -1,5 +1,5 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
-use super::options;
+use super::{identity, options};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
@@ -38,6 +38,23 @@ impl BootConfig {
             config: Arc::new(layers.combine(&saved)?.loaded.config),
             layers: Arc::new(layers),
         })
+    }
+
+    /// Adds the cluster's settings if the node is about to join and has none. If the cluster does not
+    /// respond, the node gets them later, and some of them then need a restart.
+    pub(super) async fn fetch_if_new(self) -> Self {
+        if settings_file(&self.config).exists() {
+            return self;
+        }
+        let Ok(list) = identity::ask_any(&self.config.cluster.join, "/v1/config").await else {
+            return self;
+        };
+        let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
+        let items = list["items"].as_array().into_iter().flatten();
+        let values =
+            items.filter_map(|it| text(&it["key"]).zip(text(&it["cluster_value"]))).collect();
+        let Ok(Combined { loaded, .. }) = self.layers.combine(&values) else { return self };
+        Self { config: Arc::new(loaded.config), ..self }
     }
 }
 

@@ -28,7 +28,7 @@ pub struct ClientArgs {
     #[arg(short, long, global = true)]
     pub yes: bool,
     /// Give up after this time, e.g. 250ms or 30s
-    #[arg(long, global = true, value_parser = humantime::parse_duration)]
+    #[arg(long, global = true, value_parser = troupe_config::units::duration::from_text)]
     pub timeout: Option<Duration>,
 }
 

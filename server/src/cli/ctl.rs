@@ -289,7 +289,7 @@ pub struct RegionTarget {
     /// Region id
     pub id: u64,
     /// How long to wait for the change to finish; without it, return once it has started
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = troupe_config::units::duration::from_text)]
     pub wait: Option<Duration>,
 }
 

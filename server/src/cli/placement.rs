@@ -27,7 +27,7 @@ pub enum SchedulerCommand {
         /// Name of the scheduler
         name: String,
         /// Length of the pause, e.g. 10m
-        #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
+        #[arg(long = "for", value_name = "TIME", value_parser = troupe_config::units::duration::from_text)]
         length: Duration,
     },
 }

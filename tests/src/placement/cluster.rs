@@ -232,14 +232,10 @@ impl Cluster {
         self.steps += 1;
         self.pd.now = self.pd.now.after(STEP);
         if self.steps.is_multiple_of(STEPS_PER_TICK) {
-            self.pd.tick();
+            self.pd.step(Input::Tick);
             self.elect();
         }
         self.finish_snapshots();
-        // A new leader waits out the lease of the old one, and Stores retry meanwhile.
-        if self.pd.ask(PdRequest::GcRound).is_err() {
-            return self.pd.polled.clear();
-        }
         self.send_heartbeats();
         for store in std::mem::take(&mut self.pd.polled) {
             if self.is_alive(store) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use troupe_actors::node::Directory;
-use troupe_pd_actor::core::{Core, Input, LocalStatus, Output, Planner, Task, WriteOutcome};
+use troupe_pd_actor::core::{Core, Input, Output, Planner, Task, Turn, WriteOutcome};
 use troupe_pd_actor::{BootstrapPlan, PdOptions};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler, SchedulerView};
 use troupe_types::pd::{NodeInfo, PdReply, PdRequest, PdResult};
@@ -54,7 +54,7 @@ impl Pd {
             busy: Duration::ZERO,
             longest: Duration::ZERO,
         };
-        pd.tick();
+        pd.step(Input::Tick);
         pd
     }
 
@@ -62,23 +62,7 @@ impl Pd {
     pub fn fail_over(&mut self) {
         self.core = Core::new(node(2), self.options.clone(), None, Arc::default());
         self.planners = planners();
-        self.confirm();
-    }
-
-    pub(super) fn tick(&mut self) {
-        self.confirm();
         self.step(Input::Tick);
-        self.confirm();
-    }
-
-    fn confirm(&mut self) {
-        let leads = Some((Term(6), true));
-        self.step(Input::LocalStatus(LocalStatus {
-            store: StoreId(1),
-            asked: self.now,
-            leads,
-            leader: None,
-        }));
     }
 
     /// Sends a request that PD answers at once.
@@ -117,7 +101,9 @@ impl Pd {
         while let Some(input) = inputs.pop_front() {
             let (mut out, unix) =
                 (Vec::new(), UnixMillis(1_800_000_000_000 + self.now.0 / 1_000_000));
-            self.timed(|pd| pd.core.step(pd.now, unix, input, &mut out));
+            let turn =
+                Turn { now: self.now, unix, lease: Some((StoreId(1), Term(6))), out: &mut out };
+            self.timed(|pd| pd.core.step(input, turn));
             inputs.extend(out.into_iter().filter_map(|output| self.perform(output)));
         }
     }

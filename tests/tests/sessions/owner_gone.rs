@@ -61,10 +61,6 @@ fn any_node_reports_a_commit_after_the_owner_crashes() {
             cluster.world.crash(N3, 0);
             let told = SessionPhase::Committed { commit_ts, by: None };
             assert_eq!(cluster.commit(N2, id).await, Ok(told), "a commit may be repeated");
-            // Another node sees the lock of an async commit until it is cleaned up or expires.
-            let is_settled =
-                || async { cluster.phase(N1, id).await != Ok(SessionPhase::Committing) };
-            cluster.world.until("the record's lock to go", 120 * SECOND, is_settled).await;
             assert_eq!(cluster.phase(N1, id).await, Ok(told));
             assert_eq!(cluster.rollback(N1, id).await, Err(Code::TxnCommitted));
             cluster.world.start(N3);

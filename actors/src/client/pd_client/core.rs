@@ -45,7 +45,7 @@ pub struct Search {
 /// Maximum number of leader hints to follow per round.
 const MAX_HINTS: u32 = 4;
 const WAIT_MIN: Duration = Duration::from_millis(10);
-const WAIT_MAX: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_millis(200);
 
 impl Search {
     /// Creates a search for `request` from the node at `own_address`.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_storage::engine::KvSnapshot;
 use troupe_storage::region_state::apply_state_in;
-use troupe_types::resolved::{LeaseGroup, Resolution, Until};
+use troupe_types::resolved::{Resolution, Until};
 use troupe_types::{Region, RegionId, SYSTEM_REGION, Timestamp};
 
 /// How long a round waits for commits in flight. A Region with a slower one sits the round out.
@@ -29,16 +29,16 @@ impl StoreHandle {
         }
         // Locks come before leases: a leader that loses its term withdraws locks that may yet commit.
         let mut again = self.locked_regions(ts);
-        let (changed, upheld) = self.router.survey_leaders(self.env.now());
+        let changed = self.router.survey_leaders(self.env.now());
         let regions = self.resolved.ledger.lock().begin(changed.into_iter().chain(again.clone()));
         let mut leaders = Vec::new();
         for region in regions {
             if region != SYSTEM_REGION && !again.contains(&region) {
-                leaders.extend(self.leader(region, (ts, &upheld), &mut again));
+                leaders.extend(self.leader(region, ts, &mut again));
             }
         }
         if let Some(findings) = self.findings(leaders).await {
-            self.resolved.ledger.lock().finish(ts, findings, &upheld, again);
+            self.resolved.ledger.lock().finish(ts, findings, again);
         }
     }
 
@@ -48,21 +48,21 @@ impl StoreHandle {
         keys.iter().filter_map(|key| Some(ranges.holder_of(key)?.region.id)).collect()
     }
 
-    /// Adds a sleeping leader to `again` unless it can advance with its group.
+    /// Returns the leader of `region`, if it is here and has a lease.
     fn leader(
         &self,
         region: RegionId,
-        (ts, upheld): (Timestamp, &BTreeSet<LeaseGroup>),
+        ts: Timestamp,
         again: &mut BTreeSet<RegionId>,
     ) -> Option<Leader> {
         let view = self.router.get(region)?.view;
-        let (delegate, group) = (view.delegate()?, view.lease_group());
-        let has_lease = view.leads(self.env.now());
-        if group.is_some_and(|group| !has_lease || !upheld.contains(&group)) {
-            again.insert(region);
+        let (delegate, is_upheld) = (view.delegate()?, self.router.is_upheld_asleep(&view));
+        if !view.leads(self.env.now()) {
+            // The lease may be back before the next survey notices the gap.
+            again.extend(is_upheld.then_some(region));
             return None;
         }
-        has_lease.then(|| (delegate.region.clone(), group.map_or(Until::Fixed(ts), Until::Group)))
+        Some((delegate.region.clone(), if is_upheld { Until::Advancing } else { Until::Fixed(ts) }))
     }
 
     /// Reads the leaders' applied indexes, which may need the disk.

@@ -1,14 +1,13 @@
 //! Sums up the Regions that a Store leads, without visiting those that sleep.
 use super::RegionView;
 use crate::replica::region_peer::core::Delegate;
-use crate::replica::support::{Backing, SharedSupport};
+use crate::replica::support::{Backing, SharedSupport, SupportView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use troupe_types::resolved::LeaseGroup;
 use troupe_types::support::SupportEpoch;
 use troupe_types::txn::gc::Coverage;
-use troupe_types::{Moment, StoreId};
+use troupe_types::{Moment, RegionId, StoreId};
 
 /// A set of leaders, each in one term and at one version of its Region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,69 +43,108 @@ type Standing = Vec<(StoreId, u8, Option<SupportEpoch>)>;
 
 /// Leaders whose leases begin and end together.
 struct Group {
-    support: SharedSupport,
     backing: Arc<Backing>,
+    regions: BTreeSet<RegionId>,
     tenures: Tenures,
+    /// As of the last check.
+    is_upheld: bool,
 }
 
-/// A Store's sleeping leaders, whose views do not change until they are removed.
+/// A Store's sleeping leaders, whose views do not change until they are removed. There can be as many
+/// groups as leaders, so the groups are checked only when the Store's support has changed.
 #[derive(Default)]
-pub(super) struct SleepingLeaders(BTreeMap<Standing, Group>);
+pub(super) struct SleepingLeaders {
+    groups: BTreeMap<Standing, Group>,
+    support: Option<SharedSupport>,
+    /// The Store's support at the last check, and the time of that check.
+    checked: (Arc<SupportView>, Moment),
+    /// The sum of the groups that are upheld.
+    upheld: Tenures,
+    /// The leaders that have fallen asleep, woken, or gained or lost their lease.
+    changed: BTreeSet<RegionId>,
+}
 
-/// Returns the group of just this leader, unless it cannot serve.
-fn group_of(view: &RegionView) -> Option<(Standing, Group)> {
-    let (backing, delegate) = (view.backing()?, view.delegate().filter(|it| it.may_serve)?);
+fn standing(backing: &Backing) -> Standing {
     let members = backing.members.iter();
     let mut standing: Standing =
         members.map(|(peer, pledge)| (peer.store, peer.role as u8, *pledge)).collect();
     standing.sort_unstable();
-    let group = Group { support: view.support.clone()?, backing, tenures: Tenures::of(&delegate) };
-    Some((standing, group))
+    standing
 }
 
-fn name(standing: &Standing) -> LeaseGroup {
-    let mut hasher = DefaultHasher::new();
-    standing.hash(&mut hasher);
-    hasher.finish()
-}
-
-impl RegionView {
-    /// Returns the replica's group, if it is a sleeping leader.
-    #[must_use]
-    pub fn lease_group(&self) -> Option<LeaseGroup> {
-        self.with_slot(|_| group_of(self))?.map(|(standing, _)| name(&standing))
-    }
+/// Returns what a leader has published, unless it cannot serve.
+fn published(view: &RegionView) -> Option<(Arc<Backing>, Arc<Delegate>)> {
+    view.backing().zip(view.delegate().filter(|it| it.may_serve))
 }
 
 impl SleepingLeaders {
-    /// Adds the leader that publishes `view`, as it falls asleep.
-    pub fn add(&mut self, view: &RegionView) {
-        let Some((standing, one)) = group_of(view) else { return };
-        self.0.entry(standing).and_modify(|group| group.tenures.add(one.tenures)).or_insert(one);
+    /// Adds the leader of `region`, which publishes `view`, as it falls asleep.
+    pub fn add(&mut self, region: RegionId, view: &RegionView) {
+        self.changed.insert(region);
+        let Some((backing, delegate)) = published(view) else { return };
+        self.support.clone_from(&view.support);
+        let ((support, at), one) = (&self.checked, Tenures::of(&delegate));
+        let group = self.groups.entry(standing(&backing)).or_insert_with(|| Group {
+            is_upheld: support.upholds(&backing, *at),
+            backing,
+            regions: BTreeSet::new(),
+            tenures: Tenures::default(),
+        });
+        group.regions.insert(region);
+        group.tenures.add(one);
+        if group.is_upheld {
+            self.upheld.add(one);
+        }
     }
 
     /// Removes it again, before its view changes.
-    pub fn remove(&mut self, view: &RegionView) {
-        let Some((standing, one)) = group_of(view) else { return };
-        let group = self.0.get_mut(&standing).expect("invariant: the leader was added");
-        group.tenures.remove(one.tenures);
+    pub fn remove(&mut self, region: RegionId, view: &RegionView) {
+        self.changed.insert(region);
+        let Some((backing, delegate)) = published(view) else { return };
+        let (standing, one) = (standing(&backing), Tenures::of(&delegate));
+        let group = self.groups.get_mut(&standing).expect("invariant: the leader was added");
+        group.regions.remove(&region);
+        group.tenures.remove(one);
+        if group.is_upheld {
+            self.upheld.remove(one);
+        }
         if group.tenures.count == 0 {
-            self.0.remove(&standing);
+            self.groups.remove(&standing);
         }
     }
 
-    /// Returns the groups that have a lease at `now`.
-    pub fn upheld(&self, now: Moment) -> BTreeSet<LeaseGroup> {
-        let groups = self.0.iter().filter(|(_, it)| it.support.load().upholds(&it.backing, now));
-        groups.map(|(standing, _)| name(standing)).collect()
+    fn check(&mut self, now: Moment) {
+        let Some(support) = self.support.as_ref().map(|it| it.load_full()) else { return };
+        let (before, at) = std::mem::replace(&mut self.checked, (support.clone(), now));
+        if before.grants(at).eq(support.grants(now)) {
+            return;
+        }
+        for group in self.groups.values_mut() {
+            let is_upheld = support.upholds(&group.backing, now);
+            match (std::mem::replace(&mut group.is_upheld, is_upheld), is_upheld) {
+                (false, true) => self.upheld.add(group.tenures),
+                (true, false) => self.upheld.remove(group.tenures),
+                (false, false) | (true, true) => continue,
+            }
+            self.changed.extend(&group.regions);
+        }
+    }
+
+    /// Takes the leaders that have changed since the last call, up to `now`.
+    pub fn take_changed(&mut self, now: Moment) -> BTreeSet<RegionId> {
+        self.check(now);
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Returns whether the group of the leader that publishes `view` had a lease at the last check.
+    pub fn is_upheld(&self, view: &RegionView) -> bool {
+        let group = published(view).and_then(|(backing, _)| self.groups.get(&standing(&backing)));
+        group.is_some_and(|group| group.is_upheld)
     }
 
     /// Sums up the leaders that have a lease at `now`.
-    pub fn with_lease(&self, now: Moment) -> Tenures {
-        let mut sum = Tenures::default();
-        for group in self.0.values().filter(|it| it.support.load().upholds(&it.backing, now)) {
-            sum.add(group.tenures);
-        }
-        sum
+    pub fn with_lease(&mut self, now: Moment) -> Tenures {
+        self.check(now);
+        self.upheld
     }
 }

@@ -27,7 +27,8 @@ use troupe_types::request::{
     AdminCommand, Consistency, RegionBody, RegionReply, RegionRequest, RegionResult, RegionTarget,
 };
 use troupe_types::{
-    Key, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, WriteCommand,
+    Key, LogIndex, Moment, Peer, ReadCommand, Region, RegionError, RegionId, StoreId, Term,
+    WriteCommand,
 };
 
 mod check;
@@ -56,6 +57,10 @@ impl RegionService for LocalStores {
         self.iter()
             .find_map(|store| Some((store.id, store.ranges.lock().holder_of(key)?.region.clone())))
             .filter(|(_, region)| region.range.contains(key))
+    }
+
+    fn leaseholder(&self, region: RegionId, now: Moment) -> Option<(StoreId, Term)> {
+        self.iter().find_map(|store| Some((store.id, store.router.lease_term(region, now)?)))
     }
 
     fn serve(&self, request: RegionRequest, deadline: Moment) -> BoxFuture<'static, RegionResult> {

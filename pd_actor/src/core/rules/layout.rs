@@ -1,9 +1,9 @@
 //! Where Stores are, according to their labels.
 use std::collections::{BTreeMap, BTreeSet};
-use troupe_types::pd::rules::PlacementRule;
+use troupe_types::pd::rules::{Constraint, PlacementRule, ReplicaSet};
 use troupe_types::pd::{StoreInfo, StoreState};
 use troupe_types::raw_value::value_hash;
-use troupe_types::{NodeId, StoreId};
+use troupe_types::{NodeId, PeerRole, StoreId};
 
 /// The most location labels that the configuration allows.
 const LEVELS: usize = 8;
@@ -15,6 +15,9 @@ pub const BREACH: u64 = LEVEL_WEIGHT.pow(LEVELS as u32);
 /// For each level, a hash of the Store's labels down to that level. Rack 1 in one zone thus differs
 /// from rack 1 in another. A missing label counts as an empty one.
 type Location = [u64; LEVELS];
+
+/// For each level, a number of pairs of replicas that share a location.
+pub type SharedPairs = [usize; LEVELS];
 
 /// A Store's position.
 #[derive(Clone, Copy, Debug)]
@@ -30,12 +33,10 @@ fn value<'a>(labels: &'a [(String, String)], label: &str) -> &'a str {
 }
 
 /// The locations of all Stores.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Layout {
     levels: Vec<String>,
     locations: BTreeMap<StoreId, Location>,
-    /// For each level, the number of different locations among the Stores that accept replicas.
-    choices: [usize; LEVELS],
 }
 
 impl Layout {
@@ -50,12 +51,8 @@ impl Layout {
                 value_hash(&path)
             })
         };
-        let locations: BTreeMap<_, _> = stores.values().map(|it| (it.id, locate(it))).collect();
-        let choices = std::array::from_fn(|level| {
-            let up = stores.values().filter(|store| store.state == StoreState::Up);
-            up.map(|store| locations[&store.id][level]).collect::<BTreeSet<_>>().len()
-        });
-        Self { levels: levels.to_vec(), locations, choices }
+        let locations = stores.values().map(|it| (it.id, locate(it))).collect();
+        Self { levels: levels.to_vec(), locations }
     }
 
     /// Returns the position of `store`.
@@ -78,15 +75,39 @@ impl Layout {
         shared.fold(u64::from(is_breach), |sum, is_shared| sum * LEVEL_WEIGHT + is_shared)
     }
 
-    /// Returns whether the cluster has no locations that could keep `places` further apart.
+    /// Returns a lower bound on the pairs that share a location, wherever `rule` puts its replicas with
+    /// `role`. Looks at all `stores`.
     #[must_use]
-    pub fn is_spread(&self, places: &[Place<'_>]) -> bool {
-        (0..self.levels.len().min(LEVELS)).all(|level| {
-            let shared = pairs(places).filter(|(a, b)| a.location[level] == b.location[level]);
-            // Dealt out in turn, replica `i` joins `i / choices` earlier ones.
-            shared.count() <= (0..places.len()).map(|i| i / self.choices[level].max(1)).sum()
+    pub fn fewest_pairs(
+        &self,
+        stores: &BTreeMap<StoreId, StoreInfo>,
+        rule: &PlacementRule,
+        role: PeerRole,
+    ) -> SharedPairs {
+        let allowed = |set: &ReplicaSet| -> Vec<&Location> {
+            let up = stores.values().filter(|store| store.state == StoreState::Up);
+            let matching = up.filter(|store| Constraint::all_hold(&set.constraints, &store.labels));
+            matching.map(|store| self.place(store).location).collect()
+        };
+        let sets: Vec<_> = rule.sets(role).map(|set| (set.count as usize, allowed(set))).collect();
+        std::array::from_fn(|level| {
+            let pairs_in = |sets: &[(usize, Vec<&Location>)]| -> usize {
+                let locations = sets.iter().flat_map(|(_, allowed)| allowed).map(|it| it[level]);
+                let choices = locations.collect::<BTreeSet<_>>().len().max(1);
+                // Dealt out in turn, replica `i` joins `i / choices` earlier ones.
+                (0..sets.iter().map(|(count, _)| count).sum()).map(|i: usize| i / choices).sum()
+            };
+            pairs_in(&sets).max(sets.chunks(1).map(pairs_in).sum())
         })
     }
+}
+
+/// Returns whether no more of `places` share a location than `fewest`.
+#[must_use]
+pub fn is_spread(places: &[Place<'_>], fewest: &SharedPairs) -> bool {
+    fewest.iter().enumerate().all(|(level, fewest)| {
+        pairs(places).filter(|(a, b)| a.location[level] == b.location[level]).count() <= *fewest
+    })
 }
 
 /// Returns each pair of `items` once.

@@ -12,10 +12,11 @@ mod what_if;
 use super::boundaries::is_data_key;
 use super::rows::{ClusterRow, placement_key, put};
 use super::serving::{Serving, refuse};
+use layout::SharedPairs;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use troupe_types::pd::PdError;
 use troupe_types::pd::rules::{
     MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, PlacementRule, ReplicaSet,
@@ -33,6 +34,8 @@ pub struct Rules {
     system: PlacementRule,
     /// Each key at which another rule takes over; `None` for the default rules.
     segments: BTreeMap<Key, Option<Arc<PlacementRule>>>,
+    /// For each rule, how crowded its voters and learners have to be. Filled on demand.
+    fewest_pairs: BTreeMap<RuleName, OnceLock<[SharedPairs; 2]>>,
 }
 
 fn default_rule(id: &str, range: KeyRange, count: u32) -> PlacementRule {
@@ -78,11 +81,25 @@ impl Rules {
             }
         }
         let (replicas, pd_replicas) = cluster.map_or((1, 1), |it| (it.replicas, it.pd_replicas));
-        Self {
-            data: default_rule("data", KeyRange::default(), replicas),
-            system: default_rule("pd", KeyRange::system(), pd_replicas),
-            segments,
-        }
+        let data = default_rule("data", KeyRange::default(), replicas);
+        let system = default_rule("pd", KeyRange::system(), pd_replicas);
+        let all = ranked.iter().map(Arc::as_ref).chain([&data, &system]);
+        let fewest_pairs = all.map(|rule| (rule.name.clone(), OnceLock::new())).collect();
+        Self { data, system, segments, fewest_pairs }
+    }
+
+    /// Returns the cached result of `count` for `rule`, which must be one of these rules.
+    pub fn fewest_pairs(
+        &self,
+        rule: &PlacementRule,
+        count: impl FnOnce() -> [SharedPairs; 2],
+    ) -> &[SharedPairs; 2] {
+        self.fewest_pairs[&rule.name].get_or_init(count)
+    }
+
+    /// Empties that cache, because the Stores have changed.
+    pub fn forget_layout(&mut self) {
+        self.fewest_pairs.values_mut().for_each(|pairs| _ = pairs.take());
     }
 
     /// Returns the rule for `key`. A Region follows the rule for its first key.

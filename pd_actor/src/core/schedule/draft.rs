@@ -10,7 +10,7 @@ use troupe_types::{Key, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
 
 /// The most operators that one scheduler proposes in a round.
 const MAX_PROPOSALS: usize = 128;
-/// Repairs, previews and `balance-regions` stop after considering this many Stores as targets.
+/// A round, or a page of a preview, stops after considering this many Stores as targets.
 const MAX_EFFORT: usize = 64_000;
 
 /// One scheduler's copy of the Stores, and what it has decided so far.

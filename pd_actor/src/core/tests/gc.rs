@@ -114,7 +114,7 @@ fn gc_replies_wait_until_the_change_is_durable() {
 }
 
 #[test]
-fn a_new_leader_advances_safe_points_only_after_the_old_lease_expires() {
+fn the_successor_of_an_older_build_waits_before_it_advances_safe_points() {
     let mut old = Bench::first(3, 4);
     old.join(2);
     let mut new = Bench::new(2, &old.rows, None);
@@ -122,15 +122,14 @@ fn a_new_leader_advances_safe_points_only_after_the_old_lease_expires() {
     old.gc(gc_to(ago(70)));
     assert_eq!(old.code(barrier("backup", ago(60), None)), "ok");
     let before = old.gc(PdRequest::GcState);
+    assert_eq!(old.code(PdRequest::Timestamps { count: 1 }), "ok");
+    old.rows.0.borrow_mut().remove(crate::core::rows::LEASED_TSO);
     (new.now, new.unix, new.term) = (old.now, old.unix, Term(9));
     new.tick(true);
     new.tick(true);
     assert_eq!(new.gc(PdRequest::GcState), before);
-    // The old leader's lease is still valid, so it may reply from memory.
-    assert_eq!(old.gc(PdRequest::GcState), before);
+    // The old leader may still reply from memory.
     assert_eq!(new.code(txn_to(ago(60))), "unavailable");
     (0..6).for_each(|_| new.tick(true));
     assert_eq!(new.gc(gc_to(ago(60))).gc_safe_point, ago(60));
-    (0..6).for_each(|_| old.pass(TICK));
-    assert_eq!(old.code(PdRequest::GcState), "unavailable");
 }

@@ -17,7 +17,7 @@ fn a_follower_names_the_leader() {
 #[test]
 fn no_claim_without_a_valid_lease() {
     let mut pd = Bench::new(1, &Rows::default(), Some(bootstrap_plan(1, 1)));
-    pd.status(Some((Term(6), false)), None);
+    pd.status(Some(Term(6)), None);
     assert!(pd.rows.0.borrow().is_empty());
     assert!(!pd.core.is_serving());
 }
@@ -39,8 +39,7 @@ fn a_deposed_leader_stops_serving_when_its_write_is_rejected() {
         assert!(not_leader(&old.replies.remove(&id).unwrap()), "request {id}");
     }
     assert!(not_leader(&old.ask(PdRequest::Timestamps { count: 1 })));
-    let (unix, now) = (old.unix, old.now);
-    assert!(old.oracle.take(1, unix, || now).is_err(), "the fast path is revoked too");
+    assert!(old.oracle.take(1, old.unix, Some(old.term)).is_err(), "the fast path is revoked too");
 }
 
 #[test]
@@ -123,23 +122,41 @@ fn a_write_without_effect_is_sent_again() {
 }
 
 #[test]
-fn a_new_raft_term_makes_the_pd_leader_step_down() {
+fn a_new_raft_term_forces_a_new_claim() {
     let mut pd = Bench::first(3, 4);
-    pd.status(Some((Term(8), true)), None);
-    assert!(!pd.core.is_serving(), "another node may have led in between");
+    (pd.term, pd.holds_writes) = (Term(8), true);
+    assert_eq!(pd.code(PdRequest::Cluster), "unavailable", "another node may have led in between");
+    assert_eq!(pd.release(), WriteOutcome::Done);
+    assert_eq!(pd.code(PdRequest::Cluster), "ok");
 }
 
 #[test]
-fn nothing_is_served_without_a_confirmed_lease() {
+fn nothing_is_served_without_a_lease() {
     let mut pd = Bench::first(3, 4);
-    for _ in 0..6 {
-        pd.pass(TICK);
-        pd.step(Input::Tick);
-        pd.status(Some((Term(6), false)), None);
-    }
+    pd.has_lease = false;
+    pd.status(Some(pd.term), None);
     assert_eq!(pd.code(PdRequest::Cluster), "unavailable");
-    let (unix, now) = (pd.unix, pd.now);
-    assert!(pd.oracle.take(1, unix, || now).is_err());
-    pd.tick(true);
+    assert_eq!(pd.code(PdRequest::Timestamps { count: 1 }), "unavailable");
+    pd.has_lease = true;
     assert_eq!(pd.code(PdRequest::Cluster), "ok");
+}
+
+#[test]
+fn a_status_from_before_the_election_is_ignored() {
+    let mut pd = Bench::first(3, 4);
+    let leader = Some("n2:1".to_owned());
+    pd.step(Input::LocalStatus(LocalStatus { store: pd.store, leads: None, leader }));
+    assert_eq!(pd.code(PdRequest::Cluster), "ok");
+}
+
+/// Regression: a new leader waited for its next tick, and then five more.
+#[test]
+fn the_first_request_after_an_election_starts_the_takeover_and_the_second_is_served() {
+    let mut old = Bench::first(3, 4);
+    assert_eq!(old.code(PdRequest::Timestamps { count: 1 }), "ok");
+    let mut new = Bench::new(2, &old.rows, None);
+    new.has_lease = true;
+    assert_eq!(new.code(PdRequest::Timestamps { count: 1 }), "unavailable");
+    assert_eq!(new.code(PdRequest::Timestamps { count: 1 }), "ok");
+    assert_eq!(new.polled, [StoreId(1)], "it has asked for the routes");
 }

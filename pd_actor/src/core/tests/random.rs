@@ -29,6 +29,8 @@ struct World {
     ids: BTreeSet<u64>,
     timestamps: u64,
     reigns: u64,
+    /// Breaks the rule that a deposed leader has no lease.
+    keeps_leases: bool,
 }
 
 impl World {
@@ -49,6 +51,7 @@ impl World {
             ids: BTreeSet::new(),
             timestamps: 0,
             reigns: 0,
+            keeps_leases: false,
         }
     }
 
@@ -72,12 +75,17 @@ impl World {
     /// A deposed leader may not find out for a while.
     fn tell_status(&mut self, i: usize) {
         let was_serving = self.nodes[i].core.is_serving();
+        if i == self.leader {
+            (self.nodes[i].term, self.nodes[i].has_lease) =
+                (Term(self.term), self.dice.roll(4) > 0);
+        } else {
+            self.nodes[i].has_lease &= self.keeps_leases;
+        }
         if self.dice.roll(2) == 0 {
             self.nodes[i].step(Input::Tick);
         }
         if i == self.leader {
-            let is_valid = self.dice.roll(4) > 0;
-            self.nodes[i].status(Some((Term(self.term), is_valid)), None);
+            self.nodes[i].status(Some(Term(self.term)), None);
         } else if self.dice.roll(10) == 0 {
             self.nodes[i].status(None, None);
         }
@@ -111,10 +119,11 @@ impl World {
         };
         let id = self.nodes[i].send(request);
         self.asked.insert((i, id), self.largest);
-        let (unix, now) = (self.nodes[i].unix, self.nodes[i].now);
+        let (unix, lease) =
+            (self.nodes[i].unix, self.nodes[i].has_lease.then_some(self.nodes[i].term));
         // Take more than a request is allowed to, so that milliseconds fill up.
         let count = count * (PER_MS / MAX_TIMESTAMPS);
-        if let Ok(last) = self.nodes[i].oracle.take(count, unix, || now) {
+        if let Ok(last) = self.nodes[i].oracle.take(count, unix, lease) {
             self.told(last.get(), count, self.largest);
         }
     }
@@ -156,4 +165,13 @@ fn timestamps_increase_and_ids_are_unique_under_random_faults() {
         reigns += world.reigns;
     }
     assert!(timestamps > 5_000 && ids > 50_000 && reigns > 200, "{timestamps} {ids} {reigns}");
+}
+
+#[test]
+#[should_panic(expected = "issued before the request")]
+fn timestamps_go_back_if_a_deposed_leader_keeps_its_lease() {
+    for seed in 0..60 {
+        let mut world = World { keeps_leases: true, ..World::new(seed) };
+        (0..400).for_each(|_| world.round());
+    }
 }

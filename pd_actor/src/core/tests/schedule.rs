@@ -3,6 +3,8 @@ use super::operators::{cluster, views};
 use super::placement::{data, send_heartbeats};
 use super::world::{BY_SIZE, World, key, merge};
 use super::*;
+use crate::core::rules::Rules;
+use std::cmp::Reverse;
 use troupe_types::PeerRole;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::{OperatorFilter, OperatorRecord, Origin, SchedulerView, Switch};
@@ -64,6 +66,48 @@ fn the_innermost_rule_applies_unless_another_has_a_higher_priority() {
     }));
     world.run(40);
     assert_eq!(["b", "m", "n"].map(|key| replicas_at(&mut world, key)), [4, 4, 5]);
+}
+
+#[test]
+fn the_rule_for_each_key_is_the_best_of_all_that_cover_it() {
+    let name = |number: u32| format!("{number:03}");
+    let overlapping = |n: u32| {
+        let (start, length) = (n * 37 % 500, 1 + n * 11 % 40);
+        let rule = rule(&format!("t/{n}"), (&name(start), &name(start + length)), 3);
+        PlacementRule { priority: (n % 97 == 0).into(), ..rule }
+    };
+    let all: Vec<_> = (0..1024).map(overlapping).collect();
+    let rules = Rules::new(None, all.iter());
+    for key in (0..600).map(|number| key(&name(number))) {
+        let best = all.iter().filter(|it| it.range.contains(&key)).min_by_key(|it| {
+            (Reverse(it.priority), Reverse(&it.range.start), &it.range.end, &it.name)
+        });
+        let expected = best.map_or("default/data".to_owned(), |it| it.name.to_string());
+        assert_eq!(rules.at(&key).name.to_string(), expected);
+    }
+}
+
+fn set_zone(pd: &mut Bench, id: u64, zone: &str) {
+    let stores = vec![(StoreId(id), 1000 + id, vec![("zone".to_owned(), zone.to_owned())])];
+    pd.ask(PdRequest::Register { node: node(id), stores }).unwrap();
+}
+
+/// Regression: the checkers searched all Stores for such a Region on every patrol, and repairs waited.
+#[test]
+fn replicas_that_their_rule_keeps_together_are_not_suspect() {
+    let mut world = World::new();
+    let is_suspect = |world: &World| {
+        let view = world.pd.core.view(world.pd.now).unwrap();
+        view.is_suspect(view.routes.get(world.at("a")).unwrap())
+    };
+    (1..).zip(["a", "a", "a", "b", "c"]).for_each(|(id, zone)| set_zone(&mut world.pd, id, zone));
+    assert!(is_suspect(&world));
+    let mut pinned = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), 3) };
+    pinned.replicas[0].constraints = vec!["zone=a|d".parse().unwrap()];
+    world.pd.schedule(ScheduleRequest::SetRule(pinned));
+    assert!(!is_suspect(&world));
+    set_zone(&mut world.pd, 5, "d");
+    assert!(is_suspect(&world));
 }
 
 #[test]
@@ -251,10 +295,7 @@ fn of_a_dead_voter_and_a_lagging_one_the_dead_one_is_surplus() {
 #[test]
 fn a_merge_replaces_each_replica_within_its_zone() {
     let mut pd = cluster(6);
-    for (id, zone) in (1..).zip(["a", "b", "c", "b", "c", "a"]) {
-        let stores = vec![(StoreId(id), 1000 + id, vec![("zone".to_owned(), zone.to_owned())])];
-        pd.ask(PdRequest::Register { node: node(id), stores }).unwrap();
-    }
+    (1..).zip(["a", "b", "c", "b", "c", "a"]).for_each(|(id, zone)| set_zone(&mut pd, id, zone));
     send_heartbeats(&mut pd, 1..=6);
     let mut groups = [data(10, &[4, 5, 6], 4), data(11, &[1, 2, 3], 1)];
     groups.iter_mut().for_each(|group| drop(group.report(&mut pd)));

@@ -1,6 +1,6 @@
 //! Timestamps always increase and ids never repeat.
 use super::*;
-use crate::oracle::TakeError;
+use crate::core::rows::LEASED_TSO;
 use troupe_types::Timestamp;
 use troupe_types::pd::MAX_TIMESTAMPS;
 
@@ -108,44 +108,32 @@ fn a_new_leader_starts_above_the_old_ones_window_even_with_a_slow_clock() {
 }
 
 #[test]
-fn a_new_leader_issues_no_timestamps_until_the_old_lease_expires() {
+fn the_successors_of_an_older_build_wait_until_it_has_stopped_issuing() {
     let mut old = Bench::first(1, 1);
-    old.tick(true);
-    let mut new = Bench::new(2, &old.rows, None);
-    new.now = old.now;
-    new.tick(true);
-    let waits = new.send(PdRequest::Timestamps { count: 1 });
-    // The old leader got a four-tick lease one tick ago; the new leader waits five ticks.
-    let mut answered_at = None;
-    for _ in 0..10 {
-        old.pass(TICK);
+    take(&mut old, 1);
+    old.rows.0.borrow_mut().remove(LEASED_TSO);
+    // The first successor dies while it waits.
+    for (id, ticks) in [(2, 1), (3, 5)] {
+        let mut new = Bench::new(id, &old.rows, None);
         new.tick(true);
-        let (unix, now) = (old.unix, old.now);
-        let old_gives = old.oracle.take(1, unix, || now).is_ok();
-        if new.replies.contains_key(&waits) {
-            answered_at = answered_at.or(Some(new.now));
-            assert!(!old_gives, "both leaders would issue timestamps");
+        let waits = new.send(PdRequest::Timestamps { count: 1 });
+        for _ in 0..ticks {
+            assert!(new.replies.is_empty());
+            new.tick(true);
         }
+        assert_eq!(new.replies.contains_key(&waits), id == 3);
     }
-    assert!(answered_at.is_some());
 }
 
-/// A machine is suspended while another node takes over and issues timestamps. On waking it must
-/// not serve from its old window, even though it does not yet know it was deposed.
+/// A machine is suspended with a request in its queue, while another node takes over.
 #[test]
 fn a_resumed_leader_issues_no_stale_timestamps() {
     let mut old = Bench::first(1, 1);
-    take(&mut old, 1);
-    let mut new = Bench::new(2, &old.rows, None);
-    new.now = old.now;
-    new.lead();
-    take(&mut new, 1);
-    let slept = new.now.since(old.now);
-    old.pass(slept);
-    let (unix, now) = (old.unix, old.now);
-    assert_eq!(old.oracle.take(1, unix, || now), Err(TakeError::Revoked));
+    old.holds_writes = true;
     let asked = old.send(PdRequest::Timestamps { count: 1 });
-    assert!(!old.replies.contains_key(&asked), "leadership must be confirmed first");
+    old.has_lease = false;
+    assert_eq!(old.release(), WriteOutcome::Done);
+    assert!(!old.replies.contains_key(&asked), "a durable bound is not enough");
     old.status(None, Some("n2:1"));
     assert!(matches!(old.replies[&asked], Err(PdError::NotLeader { .. })));
 }

@@ -156,7 +156,10 @@ impl Coordinator {
         lock: LockInfo,
         options: &CallOptions,
     ) -> Result<RecordState, ServiceError> {
-        Ok(match self.resolver.force_outcome(&lock.key, lock.start_ts, options).await? {
+        let commit_ts = self.resolver.force_outcome(&lock.key, lock.start_ts, options).await?;
+        // The lock of an async commit is still there, and other nodes would report it as committing.
+        self.resolver.resolve_primary(&lock, commit_ts, options).await;
+        Ok(match commit_ts {
             Timestamp::ZERO => RecordState::RolledBack,
             commit_ts => RecordState::Committed(commit_ts),
         })

@@ -200,6 +200,20 @@ impl LockResolver {
         });
     }
 
+    /// Resolves the primary lock of a decided transaction. Best effort: the outcome stands either way.
+    pub(crate) async fn resolve_primary(
+        &self,
+        lock: &LockInfo,
+        commit_ts: Timestamp,
+        options: &CallOptions,
+    ) {
+        let (keys, build) = ([lock.primary.clone()], resolve_keys(lock.start_ts, commit_ts));
+        if let Err(error) = self.client.send_to_regions(&keys, &build, options, |_, _| Ok(())).await
+        {
+            tracing::debug!(%error, "failed to resolve a finished transaction's primary lock");
+        }
+    }
+
     /// Resolves all locks of a decided async commit in the background.
     pub(super) fn resolve_async_commit(
         self: &Arc<Self>,

@@ -2,7 +2,7 @@
 //!
 //! Each Store has one update in flight, which is repeated until its next request shows that it arrived.
 use std::collections::{BTreeMap, BTreeSet};
-use troupe_types::resolved::{LeaseGroup, Resolution, ResolvedRequest, ResolvedUpdate, Until};
+use troupe_types::resolved::{Resolution, ResolvedRequest, ResolvedUpdate, Until};
 use troupe_types::{RegionId, StoreId, Timestamp};
 
 /// The most Regions in one update.
@@ -18,18 +18,10 @@ pub struct Finding {
     pub stores: Box<[StoreId]>,
 }
 
-#[derive(Debug)]
-struct Group {
-    members: usize,
-    stores: Box<[StoreId]>,
-    ts: Timestamp,
-}
-
 /// What one Store has yet to learn.
 #[derive(Debug, Default)]
 struct Feed {
     backlog: BTreeMap<RegionId, Option<Resolution>>,
-    groups: BTreeSet<LeaseGroup>,
     /// The last update, and the number that it follows.
     sent: Option<(u64, ResolvedUpdate)>,
 }
@@ -37,8 +29,10 @@ struct Feed {
 /// The promises of a Store's leaders.
 #[derive(Debug)]
 pub struct Ledger {
+    /// The promises that advance with `reached`.
     sleepers: BTreeMap<RegionId, Finding>,
-    groups: BTreeMap<LeaseGroup, Group>,
+    /// The timestamp of the last round.
+    reached: Timestamp,
     /// The Regions that the next round has to look at, even if they sleep.
     unsettled: BTreeSet<RegionId>,
     feeds: BTreeMap<StoreId, Feed>,
@@ -49,24 +43,23 @@ impl Ledger {
     /// Creates an empty ledger, whose updates are numbered from about `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let (sleepers, groups, unsettled, feeds) = Default::default();
-        Self { sleepers, groups, unsettled, feeds, last_number: seed / 2 }
+        let (sleepers, reached, unsettled, feeds) = Default::default();
+        Self { sleepers, reached, unsettled, feeds, last_number: seed / 2 }
     }
 
-    /// Begins a round. `changed` are the leaders that may not have rested since the last one began.
+    /// Begins a round. `changed` are the leaders that may not have slept with a lease since the last one began.
     /// Returns the Regions to look at. A round that never finishes passes them on to the next.
     pub fn begin(&mut self, changed: impl IntoIterator<Item = RegionId>) -> Vec<RegionId> {
         self.unsettled.extend(changed);
         self.unsettled.iter().copied().collect()
     }
 
-    /// Finishes the round for `ts`. Regions without a finding promise nothing new. `upheld` are the
-    /// groups that had their leases, and the round is repeated for the Regions in `again`.
+    /// Finishes the round for `ts`. Regions without a finding promise nothing new. The next
+    /// round also looks at the Regions in `again`.
     pub fn finish(
         &mut self,
         ts: Timestamp,
         mut findings: BTreeMap<RegionId, Finding>,
-        upheld: &BTreeSet<LeaseGroup>,
         again: BTreeSet<RegionId>,
     ) {
         for region in std::mem::replace(&mut self.unsettled, again) {
@@ -75,38 +68,26 @@ impl Ledger {
                 self.promise(region, finding);
             }
         }
-        for id in upheld {
-            self.groups.entry(*id).and_modify(|group| group.ts = ts);
-        }
+        self.reached = ts;
         let limit = self.sleepers.len() + MAX_BACKLOG;
         self.feeds.retain(|_, feed| feed.backlog.len() <= limit);
     }
 
-    fn tell(&mut self, stores: &[StoreId], news: impl Fn(&mut Feed)) {
-        stores.iter().for_each(|store| self.feeds.get_mut(store).into_iter().for_each(&news));
+    fn tell(&mut self, stores: &[StoreId], region: RegionId, news: Option<Resolution>) {
+        for store in stores {
+            self.feeds.entry(*store).and_modify(|feed| _ = feed.backlog.insert(region, news));
+        }
     }
 
     fn withdraw(&mut self, region: RegionId) {
-        let Some(Finding { resolution, stores }) = self.sleepers.remove(&region) else { return };
-        self.tell(&stores, |feed| _ = feed.backlog.insert(region, None));
-        if let Until::Group(id) = resolution.until
-            && let Some(group) = self.groups.get_mut(&id)
-        {
-            group.members -= 1;
-            if group.members == 0 {
-                self.groups.remove(&id);
-                self.tell(&stores, |feed| _ = feed.groups.remove(&id));
-            }
+        if let Some(Finding { stores, .. }) = self.sleepers.remove(&region) {
+            self.tell(&stores, region, None);
         }
     }
 
     fn promise(&mut self, region: RegionId, finding: Finding) {
-        let (resolution, stores) = (finding.resolution, &finding.stores);
-        self.tell(stores, |feed| _ = feed.backlog.insert(region, Some(resolution)));
-        if let Until::Group(id) = resolution.until {
-            let new = || Group { members: 0, stores: stores.clone(), ts: Timestamp::ZERO };
-            self.groups.entry(id).or_insert_with(new).members += 1;
-            self.tell(stores, |feed| _ = feed.groups.insert(id));
+        self.tell(&finding.stores, region, Some(finding.resolution));
+        if finding.resolution.until == Until::Advancing {
             self.sleepers.insert(region, finding);
         }
     }
@@ -124,20 +105,17 @@ impl Ledger {
         self.last_number += 1;
         let feed = self.feeds.entry(from).or_default();
         let regions = std::iter::from_fn(|| feed.backlog.pop_first()).take(PAGE).collect();
-        // A group must not advance for a Store that has yet to learn who has left it.
-        let groups = feed.groups.iter().filter_map(|id| Some((*id, self.groups.get(id)?.ts)));
-        let groups = feed.backlog.is_empty().then(|| groups.collect());
-        let update = ResolvedUpdate { number: self.last_number, is_reset, regions, groups };
+        // The timestamp must not advance for a Store that has yet to learn of a withdrawal.
+        let reached = feed.backlog.is_empty().then_some(self.reached);
+        let update = ResolvedUpdate { number: self.last_number, is_reset, regions, reached };
         feed.sent = Some((applied, update.clone()));
         update
     }
 
     fn whole_feed(&self, store: StoreId) -> Feed {
         let sleepers = self.sleepers.iter().filter(|(_, it)| it.stores.contains(&store));
-        let groups = self.groups.iter().filter(|(_, it)| it.stores.contains(&store));
         Feed {
             backlog: sleepers.map(|(region, it)| (*region, Some(it.resolution))).collect(),
-            groups: groups.map(|(id, _)| *id).collect(),
             sent: None,
         }
     }

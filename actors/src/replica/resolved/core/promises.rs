@@ -1,16 +1,17 @@
 //! The replicas' side: keeps what each leader's Store has promised.
 use std::collections::{BTreeMap, BTreeSet};
-use troupe_types::resolved::{LeaseGroup, Resolution, ResolvedUpdate, Until};
+use troupe_types::resolved::{Resolution, ResolvedUpdate, Until};
 use troupe_types::{LogIndex, Region, RegionId, StoreId, Timestamp};
 
-/// With each update, this many Regions are checked for whether they still have a replica here.
-const SWEEP: usize = 64;
+/// An update checks whether Regions still have a replica here: one for each that it names, and this
+/// many more.
+const SWEEP: usize = 4;
 
 #[derive(Debug, Default)]
 struct FromStore {
     /// The number of the last update.
     applied: u64,
-    groups: BTreeMap<LeaseGroup, Timestamp>,
+    reached: Timestamp,
     /// The latest promise, then the one before, which a busy replica is more likely to have applied.
     regions: BTreeMap<RegionId, [Option<Resolution>; 2]>,
     swept: RegionId,
@@ -20,7 +21,7 @@ impl FromStore {
     fn ts(&self, until: Until) -> Timestamp {
         match until {
             Until::Fixed(ts) => ts,
-            Until::Group(id) => self.groups.get(&id).copied().unwrap_or_default(),
+            Until::Advancing => self.reached,
         }
     }
 
@@ -30,10 +31,10 @@ impl FromStore {
         self.regions.insert(region, [new, frozen.or(before)]);
     }
 
-    fn sweep(&mut self, is_here: impl Fn(RegionId) -> bool) {
+    fn sweep(&mut self, count: usize, is_here: impl Fn(RegionId) -> bool) {
         let page: Vec<_> =
-            self.regions.range(self.swept.next()..).take(SWEEP).map(|(id, _)| *id).collect();
-        self.swept = page.get(SWEEP - 1).copied().unwrap_or_default();
+            self.regions.range(self.swept.next()..).take(count).map(|(id, _)| *id).collect();
+        self.swept = page.get(count - 1).copied().unwrap_or_default();
         for region in page.into_iter().filter(|region| !is_here(*region)) {
             self.regions.remove(&region);
         }
@@ -63,12 +64,11 @@ impl Promises {
             *from = FromStore::default();
         }
         from.applied = update.number;
-        // Replaced promises end at their group's old timestamp, so the groups come second.
+        let count = update.regions.len() + SWEEP;
+        // Replaced promises end at the old timestamp, so it advances afterwards.
         update.regions.into_iter().for_each(|(region, new)| from.replace(region, new));
-        if let Some(groups) = update.groups {
-            from.groups = groups.into_iter().collect();
-        }
-        from.sweep(is_here);
+        from.reached = update.reached.unwrap_or(from.reached);
+        from.sweep(count, is_here);
     }
 
     /// Returns the timestamp up to which a replica of `region` that has `applied` is complete.

@@ -21,9 +21,10 @@ enum Without {
     LocksBeforeLeases,
     LeaseOfAwakeLeaders,
     LeaseOfGroups,
+    AdvancingOnlyIfUpheld,
     NoticingWakes,
     AppliedIndex,
-    WithdrawalsBeforeGroups,
+    WithdrawalsFirst,
     Resets,
 }
 
@@ -50,8 +51,7 @@ struct Round {
     step: u8,
     ts: u64,
     locked: BTreeSet<usize>,
-    upheld: BTreeSet<u64>,
-    /// The leaders with a lease, and whether they sleep.
+    /// The leaders with a lease, and whether their promises advance.
     leaders: Vec<(usize, bool)>,
 }
 
@@ -60,6 +60,8 @@ struct Model {
     oracle: u64,
     max_ts: u64,
     shards: [Shard; 2],
+    /// Whether the sleeping leaders had their lease when the last round looked.
+    is_upheld: bool,
     round: Round,
     ledger: Ledger,
     promises: Promises,
@@ -110,15 +112,14 @@ impl Model {
 
     fn look_at_leases(&mut self) {
         // Both Regions have the same members, so their sleeping leaders share a lease.
-        if self.shards.iter().all(|it| !(it.is_asleep && it.is_deposed))
-            || self.without == Without::LeaseOfGroups
-        {
-            self.round.upheld.insert(0);
-        }
+        let is_upheld = self.shards.iter().all(|it| !(it.is_asleep && it.is_deposed));
+        let has_flipped = std::mem::replace(&mut self.is_upheld, is_upheld) != is_upheld
+            && self.without != Without::LeaseOfGroups;
+        let advances = is_upheld || self.without == Without::AdvancingOnlyIfUpheld;
         let changed = (0..2).filter(|at| {
             let shard = &mut self.shards[*at];
             shard.was_asleep = shard.is_asleep;
-            std::mem::take(&mut shard.has_changed) || !shard.is_asleep
+            std::mem::take(&mut shard.has_changed) || !shard.is_asleep || has_flipped
         });
         let regions = self.ledger.begin(changed.chain(self.round.locked.clone()).map(id));
         for (at, shard) in
@@ -127,27 +128,23 @@ impl Model {
             if !shard.is_deposed
                 || (!shard.is_asleep && self.without == Without::LeaseOfAwakeLeaders)
             {
-                self.round.leaders.push((at, shard.is_asleep));
+                self.round.leaders.push((at, shard.is_asleep && advances));
             }
         }
     }
 
     fn finish(&mut self) {
-        let Round { ts, locked, upheld, leaders, .. } = std::mem::take(&mut self.round);
+        let Round { ts, locked, leaders, .. } = std::mem::take(&mut self.round);
         self.ledger.begin(locked.iter().copied().map(id));
-        let finding = |(at, is_asleep): (usize, bool)| {
-            let until = if is_asleep && !upheld.is_empty() {
-                Until::Group(0)
-            } else {
-                Until::Fixed(Timestamp(ts))
-            };
+        let finding = |(at, advances): (usize, bool)| {
+            let until = if advances { Until::Advancing } else { Until::Fixed(Timestamp(ts)) };
             let resolution =
                 Resolution { version: 1, index: LogIndex(self.shards[at].applied.0), until };
             (id(at), Finding { resolution, stores: [LEADERS, READER].into() })
         };
         let findings: BTreeMap<_, _> =
             leaders.into_iter().filter(|(at, _)| !locked.contains(at)).map(finding).collect();
-        self.ledger.finish(Timestamp(ts), findings, &upheld, locked.into_iter().map(id).collect());
+        self.ledger.finish(Timestamp(ts), findings, locked.into_iter().map(id).collect());
     }
 
     fn advance_round(&mut self) {
@@ -165,8 +162,8 @@ impl Model {
     fn pull(&mut self, applied: u64, arrives: bool) {
         let mut update = self.ledger.answer(ResolvedRequest { from: READER, applied });
         update.is_reset &= self.without != Without::Resets;
-        if update.groups.is_none() && self.without == Without::WithdrawalsBeforeGroups {
-            update.groups = Some(vec![(0, Timestamp(self.max_ts))]);
+        if update.reached.is_none() && self.without == Without::WithdrawalsFirst {
+            update.reached = Some(Timestamp(self.max_ts));
         }
         if arrives {
             self.promises.apply(LEADERS, update, |_| true);
@@ -223,9 +220,17 @@ impl Model {
 /// Returns the newest timestamp that was read at, or `None` if a read missed a commit.
 fn run(seed: u64, without: Without) -> Option<u64> {
     let mut rng = SeededRngs::new(seed).rng("model");
-    let (shards, round, promises) = Default::default();
-    let mut model =
-        Model { without, oracle: 0, max_ts: 0, shards, round, ledger: Ledger::new(seed), promises };
+    let (shards, is_upheld, round, promises) = Default::default();
+    let mut model = Model {
+        without,
+        oracle: 0,
+        max_ts: 0,
+        shards,
+        is_upheld,
+        round,
+        ledger: Ledger::new(seed),
+        promises,
+    };
     for _ in 0..120 {
         model.step(&mut *rng);
         if !model.reads_hold() {
@@ -252,9 +257,10 @@ fn every_rule_is_needed() {
         LocksBeforeLeases,
         LeaseOfAwakeLeaders,
         LeaseOfGroups,
+        AdvancingOnlyIfUpheld,
         NoticingWakes,
         AppliedIndex,
-        WithdrawalsBeforeGroups,
+        WithdrawalsFirst,
         Resets,
     ] {
         assert!((0..20_000).any(|seed| run(seed, without).is_none()), "{without:?}");
@@ -264,18 +270,15 @@ fn every_rule_is_needed() {
 #[test]
 fn a_sleeping_leader_is_mentioned_once_and_its_timestamp_keeps_advancing() {
     let mut ledger = Ledger::new(0);
-    let resolution = Resolution { version: 1, index: LogIndex(5), until: Until::Group(7) };
+    let resolution = Resolution { version: 1, index: LogIndex(5), until: Until::Advancing };
     let mut findings = BTreeMap::from([(id(0), Finding { resolution, stores: [READER].into() })]);
     let mut applied = 0;
     ledger.begin([id(0)]);
     for (ts, mentioned) in [(10, 1), (20, 0), (30, 0)] {
         assert_eq!(ledger.begin([]).len(), mentioned);
-        ledger.finish(Timestamp(ts), std::mem::take(&mut findings), &[7].into(), BTreeSet::new());
+        ledger.finish(Timestamp(ts), std::mem::take(&mut findings), BTreeSet::new());
         let update = ledger.answer(ResolvedRequest { from: READER, applied });
-        assert_eq!(
-            (update.regions.len(), update.groups),
-            (mentioned, Some(vec![(7, Timestamp(ts))]))
-        );
+        assert_eq!((update.regions.len(), update.reached), (mentioned, Some(Timestamp(ts))));
         applied = update.number;
     }
 }

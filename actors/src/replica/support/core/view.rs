@@ -87,6 +87,15 @@ impl SupportView {
         self.supporters.get(&store).filter(|it| now < it.until).map(|it| it.epoch)
     }
 
+    /// Returns the Stores that support this Store at `now`, and their epochs. Nothing else decides
+    /// what is upheld.
+    pub fn grants(&self, now: Moment) -> impl Iterator<Item = (StoreId, SupportEpoch)> {
+        self.supporters
+            .iter()
+            .filter(move |(_, it)| now < it.until)
+            .map(|(store, it)| (*store, it.epoch))
+    }
+
     /// Returns whether the leader that collected `backing` has a lease at `now`.
     #[must_use]
     pub fn upholds(&self, backing: &Backing, now: Moment) -> bool {

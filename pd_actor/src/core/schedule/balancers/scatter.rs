@@ -24,6 +24,9 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>) {
     let mut counts = count(draft, &window);
     for report in window.iter().filter_map(|route| draft.whole(route.region.id)).collect::<Vec<_>>()
     {
+        if draft.is_spent() && draft.has_work() {
+            break;
+        }
         let Some(request) =
             move_replica(draft, &report, &counts).or_else(|| transfer(draft, &report, &counts))
         else {

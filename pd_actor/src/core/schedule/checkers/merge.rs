@@ -100,7 +100,11 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, regions: &[RegionId
     let running =
         view.operators.automatic_range_changes().filter(|it| it.source().is_some()).count();
     let mut slots = MAX_AUTOMATIC.saturating_sub(running);
-    for route in regions.iter().filter_map(|region| view.routes.get(*region)) {
+    for (at, &region) in regions.iter().enumerate() {
+        if draft.is_spent() {
+            return draft.pass_on(&regions[at..]);
+        }
+        let Some(route) = view.routes.get(region) else { continue };
         let Some((target, source)) =
             view.small_pairs(route).find_map(|(target, source)| pair(draft, target, source))
         else {

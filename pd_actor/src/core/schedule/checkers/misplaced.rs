@@ -63,7 +63,7 @@ fn meet_constraints(
 /// Moves a replica to a Store that is less likely to fail together with the others.
 fn spread(draft: &Draft<'_>, report: &RegionReport, members: &Members<'_>) -> Option<Finding> {
     let is_breach = members.breaks_isolation();
-    if !is_breach && draft.view.layout.is_spread(&members.places) {
+    if !is_breach && draft.view.is_spread(members) {
         return None;
     }
     let mut stores: Vec<_> = members.places.iter().map(|place| place.store).collect();
