@@ -20,6 +20,11 @@ wait_for_balance() {
     wait_until 150 "$1 Stores are balanced" is_balanced "$1"
     step "$(cat "$TROUPE_SCRATCH/shares") after $((SECONDS - began)) s"
 }
+# The checks share the nodes' cores, so they also run while the normal latency is measured.
+is_measured() {
+    is_placed
+    has_acknowledged 5000
+}
 # FIRST: prints the 99th percentile in milliseconds, from write number FIRST on.
 p99_since() {
     tail -n "+$1" "$TROUPE_SCRATCH/latencies" | sort -n | awk '{ all[NR] = $1 } END { print all[int(NR * 0.99)] }'
@@ -29,9 +34,10 @@ step "import 16 MB, and let the leaders even out"
 import_rows 16000 1000
 wait_for_balance 3
 
-step "start eight writers on nodes 1 to 3"
+step "start eight writers on nodes 1 to 3, and move replicas at the pace of production"
+ctl config set schedule.snapshot-interval=1s
 LOAD_PAUSE=0.02 start_load
-wait_for_writes 2000
+wait_until 60 "5,000 writes are acknowledged" is_measured
 normal=$(p99_since 100)
 first=$(acknowledged)
 
@@ -55,3 +61,4 @@ step "p99 of a write: $normal ms normally, $growing ms while growing, $shrinking
 stop_load
 [ ! -s "$TROUPE_SCRATCH/unknown" ] || fail "$(wc -l <"$TROUPE_SCRATCH/unknown") requests failed"
 step "no request failed"
+awk "BEGIN { exit !($growing < 2 * $normal && $shrinking < 2 * $normal) }" || fail "p99 has more than doubled"

@@ -27,6 +27,7 @@ impl Config {
         self.gc.safe_point_trust = Duration::from_secs(10);
         self.regions.split_size = ByteSize::mib(16);
         self.regions.merge_after = Duration::from_secs(30);
+        self.schedule.snapshot_interval = Duration::from_millis(100);
         self.schedule.cooldown = Duration::from_secs(60);
         self.schedule.slow_recovery = Duration::from_secs(10);
         self

@@ -106,6 +106,24 @@ fn new_stores_get_their_share_with_few_moves_and_within_the_limits() {
     assert!(verdict(&mut cluster, Scheduler::BalanceRegions).contains("within 5%"));
 }
 
+/// Regression: small Regions moved in a burst, which tripled the clients' p99.
+#[test]
+fn small_regions_move_at_a_steady_pace_unless_they_have_lost_a_replica() {
+    let mut options = Cluster::options();
+    options.schedule.replace_down_after = Duration::from_secs(1);
+    let mut cluster = Cluster::new(options, plain(4));
+    cluster.fill(REGIONS, |_| (MIB, vec![1, 2, 3]));
+    let copies_in = |cluster: &mut Cluster, warm_up, seconds| {
+        cluster.run(warm_up);
+        let before = cluster.moves.copies;
+        cluster.run(seconds);
+        cluster.moves.copies - before
+    };
+    assert!((15..=20).contains(&copies_in(&mut cluster, 30, 20)));
+    cluster.kill(StoreId(3));
+    assert!(copies_in(&mut cluster, 40, 20) > 40);
+}
+
 #[test]
 fn a_dead_store_is_replaced_after_the_delay_and_a_drained_one_at_once() {
     let mut cluster = balanced(plain(6));
@@ -199,6 +217,27 @@ fn a_rule_places_voters_learners_and_leaders() {
     cluster.settle(QUIET * 2);
     assert_eq!(layouts(&cluster, PeerRole::Voter), ["abc".to_owned()].into());
     assert_eq!(layouts(&cluster, PeerRole::Learner), [String::new()].into());
+}
+
+/// Regression: the rule was never met, and a drain used up the learner.
+#[test]
+fn a_voter_makes_way_for_a_learner_that_has_nowhere_else_to_go() {
+    let mut cluster = balanced(zoned("a a a a b"));
+    let sets = [
+        (PeerRole::Voter, 2, "zone=a"),
+        (PeerRole::Voter, 1, ""),
+        (PeerRole::Learner, 1, "zone=b"),
+    ];
+    cluster.pd.schedule(ScheduleRequest::SetRule(rule(&sets)));
+    cluster.settle(QUIET);
+    assert_eq!(layouts(&cluster, PeerRole::Learner), ["b".to_owned()].into());
+    cluster.pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
+    for _ in 0..10 {
+        cluster.run(10);
+        let has_learner =
+            |it: &ModelRegion| it.region.peer_on(StoreId(5)).unwrap().role == PeerRole::Learner;
+        assert!(raw_regions(&cluster).all(has_learner));
+    }
 }
 
 #[test]

@@ -17,6 +17,10 @@ section! {
         /// Maximum number of new replicas that a Store receives at a time, and also that it sends.
         /// 1 to 64. More than `snapshot.concurrent-receive` gains nothing.
         snapshots_per_store: u32 = 2,
+        /// Minimum time between two new replicas on a Store, so that small Regions do not move in a
+        /// burst. Does not apply to the replacement of lost replicas.
+        #[serde(with = "crate::units::duration")]
+        snapshot_interval: Duration = Duration::from_secs(1),
         /// Maximum number of leaders that balancing moves to or from a Store at a time. 1 to 256.
         transfers_per_store: u32 = 4,
         /// Maximum number of automatic changes to replicas and leaders at a time. 1 to 4096.

@@ -13,7 +13,7 @@ use super::serving::{Serving, refuse};
 use super::view::View;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use troupe_types::pd::schedule::{Origin, Scheduler};
+use troupe_types::pd::schedule::{Origin, Priority, Scheduler};
 use troupe_types::pd::{
     MergeCause, OperatorRequest, OperatorState, OperatorView, PdError, RangeEventKind,
     RegionReport, RegionRoute,
@@ -202,7 +202,12 @@ impl Serving {
             view.check_healthy(&left)?;
             return view.check_healthy(&right);
         }
-        if let Some(request) = view.check_merge(&left, &right)? {
+        let yields = !operator.is_requested && self.controller.repairs_wait(turn.now);
+        // If the move has to wait, the next report tries again.
+        if let Some(request) = view.check_merge(&left, &right)?
+            && !yields
+            && self.check_limits(&right, &request, Priority::Low, turn.now).is_ok()
+        {
             let purpose = format!("it must be on the same Stores as Region {target} to be merged");
             let intent =
                 Intent { request, origin: Origin::Scheduler(Scheduler::MergeRegions), purpose };

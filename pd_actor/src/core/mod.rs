@@ -190,7 +190,7 @@ pub struct PdOptions {
 
 impl PdOptions {
     /// Returns the defaults for a Raft tick of `tick` (1 s in production, less in tests), without
-    /// automatic merges or balancing.
+    /// automatic merges, balancing or pauses between snapshots.
     #[must_use]
     pub fn for_tick(tick: Duration) -> Self {
         Self {
@@ -200,7 +200,11 @@ impl PdOptions {
             warm_up: tick * 20,
             round_gap: tick / 10,
             replica_bytes: 64 << 20,
-            schedule: ScheduleConfig { balance: false, ..ScheduleConfig::default() },
+            schedule: ScheduleConfig {
+                balance: false,
+                snapshot_interval: Duration::ZERO,
+                ..ScheduleConfig::default()
+            },
             learner_grace: Duration::from_secs(60),
             operator_timeout: Duration::from_secs(600),
             auto_merge: None,

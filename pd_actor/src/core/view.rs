@@ -143,10 +143,14 @@ impl<'a> View<'a> {
         is_spread(&members.places, if members.role == PeerRole::Voter { voters } else { learners })
     }
 
-    /// Returns the learners that the Region's rule could do without.
+    /// Returns the learners that the Region's rule could do without. Those that it would have to
+    /// replace are not among them, because no Store may meet the rule.
     pub(super) fn spare_learners(self, region: &Region) -> Vec<Peer> {
-        let spares = self.members(region, PeerRole::Learner).spares().into_iter();
-        spares.filter_map(|store| region.peer_on(store)).collect()
+        let learners = self.members(region, PeerRole::Learner);
+        if learners.places.len() <= learners.wanted() {
+            return Vec::new();
+        }
+        learners.spares().into_iter().filter_map(|store| region.peer_on(store)).collect()
     }
 
     /// Returns whether a Region that is led from `leader` differs from what its rule demands.

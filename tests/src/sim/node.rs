@@ -144,14 +144,14 @@ impl SimNode {
             first_start::joining_client(&env, self.transport(&env), self.seeds(), address(self.id));
         let node = NodeInfo { id: NodeId(0), ..self.info() };
         let request = PdRequest::Join { node, identities: vec![self.identity()] };
-        let expected = (self.id, vec![self.store]);
+        let (expected, known) = ((self.id, vec![self.store]), self.directory.clone());
         async move {
             loop {
                 let deadline = env.now().after(Duration::from_secs(5));
                 match client.call(request.clone(), deadline).await {
-                    Ok(PdReply::Joined { node, stores, .. }) => {
+                    Ok(PdReply::Joined { node, stores, directory, .. }) => {
                         assert_eq!((node, stores), expected, "ids are assigned in order");
-                        return;
+                        return known.update(&directory);
                     }
                     Ok(other) => panic!("unexpected PD reply: {other:?}"),
                     Err(_) => tokio::time::sleep(millis(500)).await,

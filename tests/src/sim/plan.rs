@@ -383,6 +383,7 @@ impl Plan {
         if self.balances {
             let schedule = &mut options.schedule;
             (schedule.balance, schedule.hot_requests) = (true, 10);
+            schedule.snapshot_interval = TICK;
             (schedule.cooldown, schedule.slow_recovery) = (COOLDOWN, COOLDOWN);
         }
         PdOptions { auto_merge: self.reshaping.is_automatic.then_some(EAGER_MERGES), ..options }

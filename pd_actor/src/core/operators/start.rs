@@ -165,6 +165,9 @@ impl Serving {
         let id = self.take_ids(2);
         let (operator, record) = self.plan_operator(report, intent, (id, timeout), turn)?;
         let view = record.operator.clone();
+        if let Some((new, _)) = operator.new_replica() {
+            self.controller.note_arrival(new.store, turn.now);
+        }
         self.operators.add(operator);
         self.record_start(record);
         Ok(view)

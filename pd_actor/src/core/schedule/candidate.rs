@@ -26,6 +26,8 @@ pub struct Candidate<'a> {
     pub is_steady: bool,
     /// It will be steady in a moment, unless it runs into trouble.
     pub is_warming_up: bool,
+    /// It has been given a replica within `schedule.snapshot-interval`.
+    is_resting: bool,
     /// Capacity and free bytes of its disk; zero if unknown.
     space: (u64, u64),
     /// The size of its replicas plus its free space. Others may use the same disk.
@@ -55,10 +57,21 @@ impl<'a> Candidate<'a> {
             is_usable,
             is_steady: is_punctual && !is_new && !view.is_slow(id),
             is_warming_up: (is_punctual && is_new && !health.is_full) || is_awaited,
+            is_resting: view
+                .controller
+                .last_arrival(id)
+                .is_some_and(|at| view.now.since(at) < options.schedule.snapshot_interval),
             space,
             usable_bytes: i128::from(held.bytes) + i128::from(space.1),
             view,
         }
+    }
+
+    /// Adds the effect of a planned operator.
+    pub(super) fn add(&mut self, change: Tally) {
+        self.tally = self.tally + change;
+        self.is_resting |=
+            change.receiving > 0 && !self.view.options.schedule.snapshot_interval.is_zero();
     }
 
     /// Returns whether a snapshot of `bytes` fits on the disk.
@@ -110,7 +123,7 @@ impl<'a> Candidate<'a> {
     /// Returns whether the Store can receive another snapshot now.
     #[must_use]
     pub fn can_receive(&self) -> bool {
-        self.tally.receiving < self.snapshot_limit()
+        self.tally.receiving < self.snapshot_limit() && !self.is_resting
     }
 
     /// Returns the limit that keeps the Store from taking on `work`, if any.
@@ -121,8 +134,10 @@ impl<'a> Candidate<'a> {
             Priority::Low => i64::from(self.view.options.schedule.transfers_per_store),
             Priority::Normal | Priority::High | Priority::Manual => MAX_URGENT_CHANGES,
         };
-        if work.receiving > 0 && !self.can_receive() {
+        if work.receiving > 0 && receiving >= self.snapshot_limit() {
             Some(format!("Store {id} is at its limit of incoming snapshots ({receiving})"))
+        } else if work.receiving > 0 && self.is_resting && priority < Priority::High {
+            Some(format!("Store {id} has just been given a replica (schedule.snapshot-interval)"))
         } else if work.sending > 0 && sending >= self.snapshot_limit() {
             Some(format!("Store {id} is at its limit of outgoing snapshots ({sending})"))
         } else if work.changes > 0 && changes >= most_changes {

@@ -20,6 +20,8 @@ const REGIONS_PER_ROUND: usize = 256;
 const MAX_QUEUED: usize = 4096;
 /// Number of ticks between comparisons of the Stores. Events trigger one sooner.
 const COMPARE_TICKS: u32 = 5;
+/// Balancing takes longer with more Stores, so it pauses for one round gap for each this many.
+const STORES_PER_ROUND: usize = 200;
 /// A checker's finding stays on display for this many ticks, even if later rounds find nothing.
 const VERDICT_TICKS: u32 = 60;
 /// The most ranges that wait to be scattered.
@@ -91,11 +93,15 @@ pub struct Controller {
     is_planning: bool,
     next_round: Moment,
     next_comparison: Moment,
+    /// Until then, comparisons only serve evictions.
+    next_balancing: Moment,
     /// Whether a limit may have eased since the last round.
     has_progress: bool,
     /// A repair was held up by a limit, and balancing copies nothing until then.
     repairs_first_until: Moment,
     pub(super) cooldowns: Cooldowns,
+    /// When each Store was last given a replica.
+    arrivals: BTreeMap<StoreId, Moment>,
     statuses: BTreeMap<Scheduler, Status>,
 }
 
@@ -113,8 +119,16 @@ impl Controller {
         }
     }
 
-    pub(super) fn repairs_wait(&self, now: Moment) -> bool {
+    pub(in crate::core) fn repairs_wait(&self, now: Moment) -> bool {
         now < self.repairs_first_until
+    }
+
+    pub(in crate::core) fn note_arrival(&mut self, store: StoreId, now: Moment) {
+        self.arrivals.insert(store, now);
+    }
+
+    pub(super) fn last_arrival(&self, store: StoreId) -> Option<Moment> {
+        self.arrivals.get(&store).copied()
     }
 
     fn backlog(&mut self, scheduler: Scheduler) -> &mut Backlog {
@@ -157,7 +171,10 @@ impl Serving {
         if !compares && is_idle(&controller.suspects) && is_idle(&controller.mergeable) {
             return;
         }
-        if compares {
+        let balances = compares && now >= controller.next_balancing;
+        if balances {
+            let skipped = u32::try_from(self.state.stores.len() / STORES_PER_ROUND).unwrap_or(0);
+            controller.next_balancing = now.after(self.options.round_gap * skipped);
             controller.next_comparison = now.after(self.options.tick * COMPARE_TICKS);
         }
         let suspects = controller.suspects.take(has_progress);
@@ -165,9 +182,10 @@ impl Serving {
         let task = |scheduler: Scheduler| {
             let regions = if scheduler == Scheduler::MergeRegions { &mergeable } else { &suspects };
             let has_work = match scheduler {
-                Scheduler::ScatterRange => compares && !self.state.scatters.is_empty(),
+                Scheduler::ScatterRange => balances && !self.state.scatters.is_empty(),
                 _ if scheduler.is_checker() => !regions.is_empty(),
-                _ => compares,
+                Scheduler::EvictLeaders => compares,
+                _ => balances,
             };
             (has_work && self.is_on(scheduler, turn.unix))
                 .then(|| Task { scheduler, regions: regions.clone() })
@@ -210,7 +228,7 @@ impl Serving {
                     waiting.push(region);
                 }
             }
-            if scheduler.is_checker() && !waiting.is_empty() {
+            if !waiting.is_empty() {
                 self.keep_waiting(scheduler, &waiting, turn.now);
             }
             scattered.into_iter().for_each(|(start, reached)| self.on_scattered(&start, reached));
@@ -218,6 +236,12 @@ impl Serving {
     }
 
     fn keep_waiting(&mut self, scheduler: Scheduler, regions: &[RegionId], now: Moment) {
+        if !scheduler.is_checker() {
+            // Some limits ease with time alone.
+            let next = &mut self.controller.next_comparison;
+            *next = now.after(self.options.tick / 2).min(*next);
+            return;
+        }
         regions.iter().for_each(|region| self.controller.backlog(scheduler).waiting.push(*region));
         if matches!(scheduler, Scheduler::MissingReplicas | Scheduler::MisplacedReplicas) {
             self.controller.repairs_first_until = now.after(self.options.tick * 2);

@@ -158,7 +158,7 @@ impl<'a> Draft<'a> {
 
     fn add(&mut self, work: Influence) {
         for (store, change) in work {
-            self.stores.entry(store).and_modify(|store| store.tally = store.tally + change);
+            self.stores.entry(store).and_modify(|store| store.add(change));
         }
     }
 

@@ -16,6 +16,8 @@ pub(super) struct Vacancy<'a> {
     /// The Stores and nodes of all other replicas.
     occupied: Vec<(StoreId, NodeId)>,
     from: Option<StoreId>,
+    /// The crowding that the rule's isolation forbids.
+    limit: u64,
 }
 
 impl Vacancy<'_> {
@@ -32,7 +34,7 @@ impl Vacancy<'_> {
                     .sets
                     .iter()
                     .any(|set| Constraint::all_hold(&set.constraints, place.labels)));
-        is_allowed.then(|| self.others.crowding_at(place)).filter(|crowding| *crowding < BREACH)
+        is_allowed.then(|| self.others.crowding_at(place)).filter(|crowding| *crowding < self.limit)
     }
 
     /// Returns how close the replica that is about to move is to the others.
@@ -57,7 +59,8 @@ impl<'a> Draft<'a> {
         }
         let stores = report.region.peers.iter().filter(|peer| Some(peer.store) != from);
         let stores = stores.filter_map(|peer| self.view.state.stores.get(&peer.store));
-        Vacancy { others, sets, occupied: stores.map(|it| (it.id, it.node)).collect(), from }
+        let occupied = stores.map(|it| (it.id, it.node)).collect();
+        Vacancy { others, sets, occupied, from, limit: BREACH }
     }
 
     /// Returns the best Store for a replica with `role`, assuming that the one on `from` is removed.
@@ -70,24 +73,29 @@ impl<'a> Draft<'a> {
         self.best(report, &self.vacancy(report, role, from), |_, _| true)
     }
 
-    /// Returns the best Store to take over from `peer`, which has to go. If `peer` does not meet the
-    /// constraints either, any Store is better than none: a mistyped rule must not stop repairs.
+    /// Returns the best Store to take over from `peer`, which has to go. It may break the rule as much
+    /// as `peer` does: a mistyped rule must not stop repairs.
     pub(in crate::core) fn replacement(
         &self,
         report: &RegionReport,
         peer: Peer,
     ) -> Option<StoreId> {
-        let vacancy = self.vacancy(report, peer.role, Some(peer.store));
+        let mut vacancy = self.vacancy(report, peer.role, Some(peer.store));
+        let breaches = self.store(peer.store).map_or(0, |_| vacancy.crowding_now(self) / BREACH);
+        vacancy.limit += breaches * BREACH;
         self.best(report, &vacancy, |_, _| true).or_else(|| {
-            let meets_none =
-                self.view.members(&report.region, peer.role).spares().contains(&peer.store);
-            meets_none
-                .then(|| self.best(report, &Vacancy { sets: Vec::new(), ..vacancy }, |_, _| true))?
+            let spares = self.view.members(&report.region, peer.role).spares();
+            spares.contains(&peer.store).then(|| self.anywhere(report, vacancy))?
         })
     }
 
+    /// Returns the best Store for `vacancy`, whatever the rule's constraints are.
+    pub(super) fn anywhere(&self, report: &RegionReport, vacancy: Vacancy<'_>) -> Option<StoreId> {
+        self.best(report, &Vacancy { sets: Vec::new(), ..vacancy }, |_, _| true)
+    }
+
     /// Returns the best Store for `vacancy` among those that pass `accept`, which also gets their
-    /// crowding. A voter may take over a learner's data.
+    /// crowding. A voter may take over a learner's data, preferably one that the rule does not need.
     pub(super) fn best(
         &self,
         report: &RegionReport,
@@ -100,7 +108,7 @@ impl<'a> Draft<'a> {
                 && !view.troubles.may_be_down(region.id, peer.id)
                 && view.fits(report, peer.store)
         };
-        let failures = view.troubles.failures(region.id);
+        let (failures, spares) = (view.troubles.failures(region.id), view.spare_learners(region));
         let rank = |store: &Candidate<'_>| {
             self.count_effort();
             let learner = region.peer_on(store.id);
@@ -115,6 +123,7 @@ impl<'a> Draft<'a> {
             let node = if region.id == SYSTEM_REGION { store.place.node } else { NodeId(0) };
             let rank = (
                 failed,
+                learner.is_some_and(|peer| !spares.contains(&peer)),
                 crowding,
                 learner.is_none(),
                 node,

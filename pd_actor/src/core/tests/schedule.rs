@@ -74,7 +74,7 @@ fn the_rule_for_each_key_is_the_best_of_all_that_cover_it() {
     let overlapping = |n: u32| {
         let (start, length) = (n * 37 % 500, 1 + n * 11 % 40);
         let rule = rule(&format!("t/{n}"), (&name(start), &name(start + length)), 3);
-        PlacementRule { priority: (n % 97 == 0).into(), ..rule }
+        PlacementRule { priority: n.is_multiple_of(97).into(), ..rule }
     };
     let all: Vec<_> = (0..1024).map(overlapping).collect();
     let rules = Rules::new(None, all.iter());
@@ -102,9 +102,7 @@ fn replicas_that_their_rule_keeps_together_are_not_suspect() {
     };
     (1..).zip(["a", "a", "a", "b", "c"]).for_each(|(id, zone)| set_zone(&mut world.pd, id, zone));
     assert!(is_suspect(&world));
-    let mut pinned = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), 3) };
-    pinned.replicas[0].constraints = vec!["zone=a|d".parse().unwrap()];
-    world.pd.schedule(ScheduleRequest::SetRule(pinned));
+    world.pd.schedule(ScheduleRequest::SetRule(whole_space(3, "zone=a|d")));
     assert!(!is_suspect(&world));
     set_zone(&mut world.pd, 5, "d");
     assert!(is_suspect(&world));
@@ -241,16 +239,43 @@ fn a_region_splits_before_it_loses_replicas() {
     assert_eq!(replicas_at(&mut world, "b"), 1);
 }
 
+fn whole_space(count: u32, constraint: &str) -> PlacementRule {
+    let mut rule = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), count) };
+    rule.replicas[0].constraints = vec![constraint.parse().unwrap()];
+    rule
+}
+
 #[test]
 fn a_rule_that_no_store_meets_does_not_stop_a_drain() {
-    let mut world = World::new();
-    let mut typo = PlacementRule { range: KeyRange::raw_space(), ..rule("t/r", ("a", "b"), 3) };
-    typo.replicas[0].constraints = vec!["zone=nowhere".parse().unwrap()];
-    world.pd.schedule(ScheduleRequest::SetRule(typo));
-    world.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
-    world.run(20);
-    let stores = world.group(world.at("a")).stores();
-    assert!(stores.len() == 3 && !stores.contains(&3), "{stores:?}");
+    let isolated = PlacementRule { isolation: Some("zone".to_owned()), ..whole_space(3, "!ssd") };
+    for typo in [whole_space(3, "zone=nowhere"), isolated] {
+        let mut world = World::new();
+        world.pd.schedule(ScheduleRequest::SetRule(typo));
+        world.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
+        world.run(20);
+        let stores = world.group(world.at("a")).stores();
+        assert!(stores.len() == 3 && !stores.contains(&3), "{stores:?}");
+    }
+}
+
+/// Regression: all replicas counted as spare, and a lost voter was never added again.
+#[test]
+fn a_rule_that_no_store_meets_costs_no_replica() {
+    let mut world = World::with(PdOptions { learner_grace: TICK, ..PdOptions::for_tick(TICK) }, 1);
+    let with_learner = |count, constraint| {
+        let mut rule = whole_space(count, constraint);
+        rule.replicas.push(ReplicaSet {
+            role: PeerRole::Learner,
+            count: 1,
+            ..rule.replicas[0].clone()
+        });
+        ScheduleRequest::SetRule(rule)
+    };
+    for (count, constraint, replicas) in [(2, "!ssd", 3), (1, "typo", 3), (3, "typo", 4)] {
+        world.pd.schedule(with_learner(count, constraint));
+        world.run(30);
+        assert_eq!(replicas_at(&mut world, "a"), replicas, "{count}:{constraint}");
+    }
 }
 
 /// Regression: nodes waited for `cluster.pd-replicas` voters, and never became ready.
@@ -305,6 +330,21 @@ fn a_merge_replaces_each_replica_within_its_zone() {
     }
     let voters = groups[1].region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
     assert_eq!(voters.map(|peer| peer.store.get()).collect::<BTreeSet<_>>(), [1, 3, 4].into());
+}
+
+/// Regression: merges copied without a limit, and repairs waited behind them.
+#[test]
+fn merges_keep_to_the_limit_on_snapshots() {
+    let mut pd = cluster(4);
+    send_heartbeats(&mut pd, 1..=4);
+    let mut groups: Vec<_> = (10..18).map(|id| data(id, &[1, 2, 4 - id % 2], 1)).collect();
+    groups.iter_mut().for_each(|group| drop(group.report(&mut pd)));
+    for target in groups.iter_mut().step_by(2) {
+        pd.ask(merge(target.region.id, target.region.id.next())).unwrap();
+        target.report(&mut pd);
+    }
+    let is_move = |request| matches!(request, OperatorRequest::MovePeer { .. });
+    assert_eq!(views(&mut pd).into_iter().filter(|it| is_move(it.request.clone())).count(), 2);
 }
 
 #[test]

@@ -6,8 +6,10 @@ use std::time::Duration;
 use troupe_types::request::Consistency;
 use troupe_types::{Code, Timestamp};
 
-/// After this many attempts, a read takes the oldest timestamp that its bound allows.
-const MAX_ATTEMPTS: u32 = 4;
+/// Each attempt finds only one Region that lags. After this many, a read steps back further than it
+/// has to: by this many milliseconds, then by twice as many, and so on.
+const EXACT_ATTEMPTS: u32 = 3;
+const FIRST_STEP_MS: u64 = 500;
 /// A replica that has just split or got a new leader is resolved again after a round or two.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -16,6 +18,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub enum Staleness {
     Exactly(Timestamp),
     AtMost(Duration),
+}
+
+fn step_back(resolved: Timestamp, attempts: u32) -> Timestamp {
+    let Some(steps) = attempts.checked_sub(EXACT_ATTEMPTS + 1) else { return resolved };
+    Timestamp::compose(resolved.physical_ms().saturating_sub(FIRST_STEP_MS << steps.min(32)), 0)
 }
 
 impl KvService {
@@ -32,23 +39,29 @@ impl KvService {
     ) -> Result<(T, Timestamp), ServiceError> {
         let held = options.memory.bytes();
         let (mut at, mut oldest) = self.window(staleness, options).await?;
-        let mut attempts = 0;
+        let (mut attempts, mut collected) = (0, Timestamp::ZERO);
         loop {
             let consistency = Consistency::Stale { at, oldest };
             let error = match read(at, CallOptions { consistency, ..options.clone() }).await {
                 Err(error) if error.code == Code::DataNotReady => error,
+                // The nearest replica lags behind the safe point, but others may not.
+                Err(error) if error.code == Code::SnapshotGone && attempts > 0 => {
+                    collected = at;
+                    error
+                }
                 result => return result.map(|value| (value, at)),
             };
             keep_memory(held, 0, options);
             attempts += 1;
             match error.resolved.filter(|resolved| *resolved < at) {
-                Some(resolved) => at = if attempts < MAX_ATTEMPTS { resolved } else { oldest },
+                Some(resolved) => at = step_back(resolved, attempts).max(oldest),
                 None if self.client.now().after(RETRY_AFTER * 2) >= options.deadline => {
                     return Err(error);
                 }
                 None => {
                     self.client.back_off(RETRY_AFTER, options.deadline).await;
                     ((at, oldest), attempts) = (self.window(staleness, options).await?, 0);
+                    oldest = oldest.max(Timestamp(collected.get() + 1)).min(at);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! `learners`: removes learners that are dead or left over, and adds those that a rule asks for.
 use super::{Finding, with_target};
 use crate::core::schedule::Draft;
+use crate::core::schedule::target::Vacancy;
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::{Peer, PeerRole, StoreId};
 
@@ -19,7 +20,28 @@ fn add_missing(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     }
     let purpose = format!("it has {} of {} learners", learners.places.len(), learners.wanted());
     let store = demotable(draft, report).or_else(|| draft.target(report, PeerRole::Learner, None));
-    Some(with_target(draft, report, store, purpose, |store| OperatorRequest::AddLearner { store }))
+    let request = store.map(|store| OperatorRequest::AddLearner { store });
+    Some(with_target(draft, report, request.or_else(|| make_room(draft, report)), purpose, |it| it))
+}
+
+/// If voters are on all Stores that could have the learner, adds one elsewhere so that another can
+/// be demoted.
+fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest> {
+    let voters = draft.view.members(&report.region, PeerRole::Voter);
+    if !voters.is_exact() || !report.down.is_empty() || !report.pending.is_empty() {
+        return None;
+    }
+    let vacancy = draft.vacancy(report, PeerRole::Learner, None);
+    let mut in_the_way = voters.places.iter().filter(|it| can_hold(draft, &vacancy, it.store));
+    let store = in_the_way.find_map(|place| {
+        let vacancy = draft.vacancy(report, PeerRole::Voter, Some(place.store));
+        draft.best(report, &vacancy, |store, _| report.region.peer_on(store.id).is_none())
+    })?;
+    Some(OperatorRequest::AddPeer { store })
+}
+
+fn can_hold(draft: &Draft<'_>, vacancy: &Vacancy<'_>, store: StoreId) -> bool {
+    draft.store(store).is_some_and(|it| it.is_usable && vacancy.crowding(it).is_some())
 }
 
 /// Returns a surplus voter that could be the missing learner, which saves a snapshot.
@@ -29,10 +51,8 @@ fn demotable(draft: &Draft<'_>, report: &RegionReport) -> Option<StoreId> {
         return None;
     }
     let vacancy = draft.vacancy(report, PeerRole::Learner, None);
-    let is_allowed = |store: &StoreId| {
-        draft.store(*store).is_some_and(|it| it.is_usable && vacancy.crowding(it).is_some())
-    };
-    voters.spares().into_iter().filter(is_allowed).min_by_key(|store| *store == report.leader.store)
+    let allowed = voters.spares().into_iter().filter(|store| can_hold(draft, &vacancy, *store));
+    allowed.min_by_key(|store| *store == report.leader.store)
 }
 
 /// A learner that has had no operator for a while has lost it. While a voter is down the learner may

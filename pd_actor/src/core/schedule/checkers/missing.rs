@@ -25,7 +25,12 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     });
     let addition = (voters.places.len() < voters.wanted()).then(|| {
         let purpose = format!("it has {} of {} voters", voters.places.len(), voters.wanted());
-        let store = draft.target(report, PeerRole::Voter, None);
+        // A mistyped rule must not keep a Region from surviving a failure.
+        let is_exposed = voters.matched() == 0 && voters.places.len() < 3;
+        let store = draft.target(report, PeerRole::Voter, None).or_else(|| {
+            is_exposed
+                .then(|| draft.anywhere(report, draft.vacancy(report, PeerRole::Voter, None)))?
+        });
         with_target(draft, report, store, purpose, |store| OperatorRequest::AddPeer { store })
     });
     super::most_useful(replacements.chain(addition)).or_else(|| {

@@ -7,7 +7,7 @@ use troupe_types::{PeerId, PeerRole, StoreId};
 pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
     let voters = view.members(region, PeerRole::Voter);
-    if voters.places.len() <= voters.wanted() {
+    if voters.places.len() <= voters.wanted() || voters.matched() < voters.wanted() {
         return None;
     }
     let purpose = format!(

@@ -1,5 +1,7 @@
 //! A node's estimate of the cluster's time.
 use super::*;
+use crate::client::kv_service::{ServiceError, Staleness};
+use troupe_types::request::Consistency;
 
 /// Regression: the estimate included the timestamp request's latency, so imported rows were dropped
 /// as expired.
@@ -25,5 +27,36 @@ fn another_nodes_timestamp_reveals_a_jump_of_the_oracle() {
         service.observe(Timestamp::compose(before.physical_ms() + 60_000, 0));
         service.observe(before);
         assert_eq!(service.age_of(before), Duration::from_secs(60));
+    });
+}
+
+/// Returns how old a read with a bound of an hour is, if it meets replicas that lag by `lags`
+/// milliseconds in turn. The safe point is ten minutes old.
+async fn age_of_stale_read(service: &KvService, lags: &[u64]) -> Result<u64, Code> {
+    let (options, bound) = (options(service, 10_000), Staleness::AtMost(Duration::from_secs(3600)));
+    let now = service.timestamp(&options).await.unwrap().physical_ms();
+    let read = async |at: Timestamp, options: CallOptions| {
+        let Consistency::Stale { oldest, .. } = options.consistency else { panic!("not stale") };
+        let mut resolved = lags.iter().map(|lag| Timestamp::compose(now - lag, 0));
+        match resolved.find(|resolved| (oldest..at).contains(resolved)) {
+            None if at.physical_ms() < now - 600_000 => {
+                Err(ServiceError::new(Code::SnapshotGone, ""))
+            }
+            None => Ok(()),
+            resolved => Err(ServiceError { resolved, ..ServiceError::new(Code::DataNotReady, "") }),
+        }
+    };
+    let ((), at) = service.read_stale(bound, &options, read).await.map_err(|error| error.code)?;
+    Ok(now.saturating_sub(at.physical_ms()))
+}
+
+/// Regression: both reads went back beyond the safe point, and failed.
+#[test]
+fn a_generous_bound_does_not_make_a_stale_read_older() {
+    crate::testing::run(|env| async move {
+        let service = World::new().service_in(env);
+        let many: Vec<u64> = (1..=100).map(|step| 1000 + step * 10).collect();
+        assert!(matches!(age_of_stale_read(&service, &many).await, Ok(2000..3000)));
+        assert_eq!(age_of_stale_read(&service, &[900_000, 1000]).await, Ok(1000));
     });
 }
