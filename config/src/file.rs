@@ -7,6 +7,8 @@ use toml::{Table, Value};
 
 /// Minimum similarity (0 to 1) for a name to be suggested.
 const MIN_SIMILARITY: f64 = 0.75;
+/// An unknown key is cut to this length.
+const MAX_KEY_CHARS: usize = 64;
 
 /// A file whose keys all exist and whose values have the right types.
 #[derive(Debug)]
@@ -87,6 +89,8 @@ pub(crate) fn is_known(full: &str) -> bool {
 /// Reports an unknown key and suggests the most similar known one. All sections are searched,
 /// preferring the key's own; a bare word may also match a section name.
 pub(crate) fn unknown_key(origin: String, key: &str) -> UnknownKey {
+    // Comparing takes time, and the key may come from a request.
+    let key = key.char_indices().nth(MAX_KEY_CHARS).map_or(key, |(at, _)| &key[..at]);
     let name = key.rsplit('.').next().unwrap_or(key);
     let mut best = (MIN_SIMILARITY, None);
     let mut consider = |known: String, bare: &str| {

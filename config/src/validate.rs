@@ -288,8 +288,8 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     );
     findings.require(limits.import_line >= least, "limits.import-line", problem);
     findings.positive("limits.deadline-default", limits.deadline_default);
-    let problem = "must be at least limits.deadline-default";
-    let fits = limits.deadline_max >= limits.deadline_default;
+    let problem = "must be at least 1s, and at least limits.deadline-default";
+    let fits = limits.deadline_max >= limits.deadline_default.max(Duration::from_secs(1));
     findings.require(fits, "limits.deadline-max", problem);
     findings.positive("limits.body-base", limits.body_base);
     findings.positive("limits.export-pause", limits.export_pause);
@@ -374,7 +374,8 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
 fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.within("http.workers", http.workers, 1..=256);
     findings.at_least_one("http.max-connections", http.max_connections);
-    findings.positive("http.header-timeout", http.header_timeout);
+    let is_enough = http.header_timeout >= Duration::from_millis(100);
+    findings.require(is_enough, "http.header-timeout", "must be at least 100ms");
     for host in &http.allowed_hosts {
         let bare = !host.is_empty() && !host.contains(['/', ' ']);
         let problem = format!("`{host}` is not a host name");

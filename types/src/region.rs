@@ -27,7 +27,9 @@ impl RegionEpoch {
 }
 
 /// A replica's role in its Raft group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub enum PeerRole {
     /// Votes and may lead.
     #[default]

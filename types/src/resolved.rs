@@ -37,6 +37,7 @@ pub struct ResolvedUpdate {
     pub is_reset: bool,
     /// New promises. `None` stops the last one from advancing.
     pub regions: Vec<(RegionId, Option<Resolution>)>,
-    /// The timestamp of the Store's last round; `None` if more Regions have to be fetched first.
+    /// The timestamp of the Store's last round; `None` if more withdrawals have to be fetched first.
     pub reached: Option<Timestamp>,
+    pub has_more: bool,
 }

@@ -84,7 +84,7 @@ impl ResolvedTimer {
             timer.fetching.remove(&(me, other));
             let Ok(RegionReply::Resolved(update)) = reply else { return };
             timer.parts.service.observe(update.reached.unwrap_or_default());
-            let has_more = update.reached.is_none();
+            let has_more = update.has_more;
             let is_here = |region| store.ranges.lock().get(region).is_some();
             store.resolved.promises.write().apply(other, *update, is_here);
             if has_more {

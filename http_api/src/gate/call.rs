@@ -138,7 +138,7 @@ impl Call {
         let Some(staleness) = at.map(Staleness::Exactly).or(bound.map(Staleness::AtMost)) else {
             return Err(Problem::new(
                 Code::BadConsistency,
-                "`consistency=stale` needs `max_staleness`; in /v1/kv, `at` will also do",
+                "`consistency=stale` needs `max_staleness`, or `at` in /v1/kv",
             ));
         };
         let read = async |at, options| read(Some(at), options).await;

@@ -91,7 +91,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Remove a placement rule",
         about: "Succeeds even if there is no such rule.",
         params: &[GROUP, ID],
-        replies: &[Reply::json::<PlacementRemoved>(200, "The rule does not exist.")],
+        replies: &[Reply::json::<PlacementRemoved>(200, "The rule was removed, or did not exist.")],
         errors: &[Code::PdUnavailable],
         curl: "curl -X DELETE localhost:20180/v1/placement/rules/shop/eu",
         writes: true,

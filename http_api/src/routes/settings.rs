@@ -26,7 +26,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation {
         name: "config",
         summary: "List the cluster's settings",
-        about: "Lists the keys that are set for the whole cluster, and what they amount to on this node.",
+        about: "Lists the keys that are set for the whole cluster, and their effective values on this node.",
         curl: "curl localhost:20180/v1/config",
         route: || web::to(list),
         ..KEYS

@@ -54,7 +54,7 @@ pub struct DemoArgs {
     /// Initial number of Regions in each of the two key spaces
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub regions: u32,
-    /// Do not split or merge Regions automatically
+    /// Do not split, merge or balance Regions automatically
     #[arg(long)]
     pub fixed_regions: bool,
     /// Set a configuration key on every node; may be repeated

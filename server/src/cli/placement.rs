@@ -88,7 +88,7 @@ pub struct RuleArgs {
     /// Place learners, in the same way
     #[arg(long, value_name = "COUNT[:CONSTRAINTS]", value_parser = replicas)]
     pub learners: Vec<(u32, Vec<String>)>,
-    /// Never put two voters in the same location at this level, e.g. zone
+    /// Never put two voters, or two learners, in one location at this level, e.g. zone
     #[arg(long, value_name = "LABEL")]
     pub isolation: Option<String>,
     /// Prefer leaders on Stores that meet these constraints, e.g. region=eu
@@ -150,7 +150,7 @@ pub enum ConfigCommand {
         /// Configuration file
         file: PathBuf,
     },
-    /// Print the values that a file and the environment amount to, without contacting a server
+    /// Print the effective values from a file and the environment, without contacting a server
     Explain {
         /// Only keys with this prefix, e.g. raft or raft.tick
         key: Option<String>,

@@ -23,7 +23,7 @@ pub struct DemoOptions {
     pub nodes: u32,
     /// Initial number of Regions in each key space; at least 1.
     pub regions: u32,
-    /// Whether to turn off automatic splits and merges.
+    /// Whether to turn off automatic splits, merges and balancing.
     pub fixed_regions: bool,
     /// Overrides for every node, as `section.key=value`.
     pub settings: Vec<String>,

@@ -9,6 +9,8 @@ use std::str::FromStr;
 pub const MAX_PLACEMENT_RULES: usize = 1024;
 /// Maximum size of a stored placement rule, including its keys.
 pub const MAX_PLACEMENT_RULE_BYTES: usize = 4096;
+/// Maximum number of labels and values that the constraints of a rule name together.
+pub const MAX_RULE_TERMS: usize = 64;
 /// Maximum number of voters in a rule, and also of learners.
 pub const MAX_RULE_REPLICAS: u32 = 7;
 
@@ -72,7 +74,7 @@ impl PlacementRule {
 }
 
 /// Replicas with the same role and constraints.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaSet {
     /// `Voter` or `Learner`.
     pub role: PeerRole,
@@ -81,7 +83,7 @@ pub struct ReplicaSet {
 }
 
 /// A condition on a Store's labels: `zone=a`, `zone=a|b`, `zone!=a`, `ssd` (has the label) or `!ssd`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Constraint {
     pub label: String,
     /// If empty, any value matches.

@@ -13,6 +13,9 @@ use troupe_types::{Region, RegionId, SYSTEM_REGION, Timestamp};
 /// How long a round waits for commits in flight. A Region with a slower one sits the round out.
 const PATIENCE: Duration = Duration::from_millis(400);
 
+/// After a change of support, a round may have to look at every leader. It yields after this many.
+const PAGE: usize = 1024;
+
 /// A leader that had a lease.
 type Leader = (Arc<Region>, Until);
 
@@ -31,15 +34,18 @@ impl StoreHandle {
         let mut again = self.locked_regions(ts);
         let changed = self.router.survey_leaders(self.env.now());
         let regions = self.resolved.ledger.lock().begin(changed.into_iter().chain(again.clone()));
-        let mut leaders = Vec::new();
-        for region in regions {
-            if region != SYSTEM_REGION && !again.contains(&region) {
-                leaders.extend(self.leader(region, ts, &mut again));
+        let mut findings = BTreeMap::new();
+        for page in regions.chunks(PAGE) {
+            let mut leaders = Vec::new();
+            for &region in page {
+                if region != SYSTEM_REGION && !again.contains(&region) {
+                    leaders.extend(self.leader(region, ts, &mut again));
+                }
             }
+            let Some(found) = self.findings(leaders).await else { return };
+            findings.extend(found);
         }
-        if let Some(findings) = self.findings(leaders).await {
-            self.resolved.ledger.lock().finish(ts, findings, again);
-        }
+        self.resolved.ledger.lock().finish(ts, findings, again);
     }
 
     /// Returns the Regions in which a commit at or below `ts` may be on its way to the log.

@@ -401,7 +401,7 @@ impl Store {
             self.hand_overs = LeaderTransfers::default();
         } else if was_refused {
             // Move the system Region only if the log is blocked on a full disk: it stores no client
-            // values, and each move stalls PD for seconds.
+            // values, and a new PD leader has to collect all reports again.
             let awake = self.parts.router.awake();
             let asked = step_aside(&awake, &mut self.hand_overs, log_waits);
             // If leadership has come back, transfer it again only to a replica with free space.

@@ -19,8 +19,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, OnceLock};
 use troupe_types::pd::PdError;
 use troupe_types::pd::rules::{
-    MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, PlacementRule, ReplicaSet,
-    RuleName,
+    MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, MAX_RULE_TERMS,
+    PlacementRule, ReplicaSet, RuleName,
 };
 use troupe_types::{Code, Key, KeyRange, PeerRole, codec};
 
@@ -34,8 +34,9 @@ pub struct Rules {
     system: PlacementRule,
     /// Each key at which another rule takes over; `None` for the default rules.
     segments: BTreeMap<Key, Option<Arc<PlacementRule>>>,
-    /// For each rule, how crowded its voters and learners have to be. Filled on demand.
-    fewest_pairs: BTreeMap<RuleName, OnceLock<[SharedPairs; 2]>>,
+    /// How crowded the voters and learners of a rule have to be. Filled on demand, and shared by
+    /// rules that differ only in their keys.
+    fewest_pairs: BTreeMap<Vec<ReplicaSet>, OnceLock<[SharedPairs; 2]>>,
 }
 
 fn default_rule(id: &str, range: KeyRange, count: u32) -> PlacementRule {
@@ -84,7 +85,7 @@ impl Rules {
         let data = default_rule("data", KeyRange::default(), replicas);
         let system = default_rule("pd", KeyRange::system(), pd_replicas);
         let all = ranked.iter().map(Arc::as_ref).chain([&data, &system]);
-        let fewest_pairs = all.map(|rule| (rule.name.clone(), OnceLock::new())).collect();
+        let fewest_pairs = all.map(|rule| (rule.replicas.clone(), OnceLock::new())).collect();
         Self { data, system, segments, fewest_pairs }
     }
 
@@ -94,7 +95,7 @@ impl Rules {
         rule: &PlacementRule,
         count: impl FnOnce() -> [SharedPairs; 2],
     ) -> &[SharedPairs; 2] {
-        self.fewest_pairs[&rule.name].get_or_init(count)
+        self.fewest_pairs[&rule.replicas].get_or_init(count)
     }
 
     /// Empties that cache, because the Stores have changed.
@@ -167,6 +168,13 @@ impl Serving {
         }
         if codec::encoded_bytes(rule) > MAX_PLACEMENT_RULE_BYTES {
             let detail = format!("a rule may have at most {MAX_PLACEMENT_RULE_BYTES} bytes");
+            return refuse(Code::TooLarge, detail);
+        }
+        let constraints =
+            rule.replicas.iter().flat_map(|set| &set.constraints).chain(&rule.leaders);
+        if constraints.map(|it| 1 + it.values.len()).sum::<usize>() > MAX_RULE_TERMS {
+            let detail =
+                format!("a rule's constraints may name at most {MAX_RULE_TERMS} labels and values");
             return refuse(Code::TooLarge, detail);
         }
         let (most, levels) = (MAX_RULE_REPLICAS as usize, &self.options.schedule.location_labels);

@@ -20,7 +20,7 @@ const REGIONS_PER_ROUND: usize = 256;
 const MAX_QUEUED: usize = 4096;
 /// Number of ticks between comparisons of the Stores. Events trigger one sooner.
 const COMPARE_TICKS: u32 = 5;
-/// Balancing takes longer with more Stores, so it pauses for one round gap for each this many.
+/// Balancing takes longer with more Stores, so it pauses for one round gap per this number of Stores.
 const STORES_PER_ROUND: usize = 200;
 /// A checker's finding stays on display for this many ticks, even if later rounds find nothing.
 const VERDICT_TICKS: u32 = 60;
@@ -277,7 +277,7 @@ impl Serving {
         Ok(())
     }
 
-    /// The schedulers of a round do not see each other's proposals.
+    /// Checks the limits again at admission, because the schedulers of a round do not see each other's proposals.
     pub(in crate::core) fn check_limits(
         &self,
         report: &RegionReport,

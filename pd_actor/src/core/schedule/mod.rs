@@ -1,12 +1,7 @@
 //! Schedulers and checkers, and the controller that admits their operators.
 //!
-//! ```text
-//! report, patrol ─► suspects ─┐                     ┌─► checker: one Region at a time ─┐
-//!                             ├─► controller: round ┤                                  ├─► plans
-//! tick, end of an operator ───┘                     └─► scheduler: compares Stores ────┘     │
-//!                                                                                            ▼
-//!        leaders ◄── steps, in replies to reports ◄── operators ◄── controller: priorities, limits
-//! ```
+//! `docs/PLACEMENT.md` has a diagram.
+//!
 //! Each [`Planner`] is the core of one actor. It reads a [`View`] and returns a [`Plan`], so it cannot
 //! change anything itself. The work of a round is bounded, whatever the number of Regions.
 //!

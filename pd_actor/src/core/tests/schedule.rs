@@ -139,6 +139,8 @@ fn invalid_rules_are_refused() {
             "{bad:?}"
         );
     }
+    let bloated = whole_space(3, &format!("zone={}", ["a"; 64].join("|")));
+    assert_eq!(world.pd.code(ScheduleRequest::SetRule(bloated).into()), "TOO_LARGE");
 }
 
 #[test]

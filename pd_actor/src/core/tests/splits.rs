@@ -268,7 +268,7 @@ fn a_split_does_not_succeed_because_an_earlier_one_had_the_same_first_key() {
 fn a_new_leader_asks_each_store_for_reports_until_it_agrees() {
     let mut world = World::new();
     world.split_at(&["g"], BY_SIZE);
-    let inside_old_lease = world.pd.now.after(TICK * 4);
+    let inside_old_lease = world.pd.now;
     world.fail_over();
     world.pd.tick(true);
     assert!((1..=3).all(|store| world.pd.polled.contains(&StoreId(store))));

@@ -22,8 +22,23 @@ pub struct Finding {
 #[derive(Debug, Default)]
 struct Feed {
     backlog: BTreeMap<RegionId, Option<Resolution>>,
+    /// The Regions in `backlog` whose last promise must stop advancing. They are sent first.
+    withdrawn: BTreeSet<RegionId>,
+    /// The others take turns, because a round may add to the backlog faster than it is sent.
+    cursor: RegionId,
     /// The last update, and the number that it follows.
     sent: Option<(u64, ResolvedUpdate)>,
+}
+
+impl Feed {
+    fn pop(&mut self) -> Option<(RegionId, Option<Resolution>)> {
+        let region = self.withdrawn.pop_first().or_else(|| {
+            let later = self.backlog.range(self.cursor.next()..).next();
+            self.cursor = *later.or(self.backlog.first_key_value())?.0;
+            Some(self.cursor)
+        })?;
+        self.backlog.remove_entry(&region)
+    }
 }
 
 /// The promises of a Store's leaders.
@@ -75,7 +90,10 @@ impl Ledger {
 
     fn tell(&mut self, stores: &[StoreId], region: RegionId, news: Option<Resolution>) {
         for store in stores {
-            self.feeds.entry(*store).and_modify(|feed| _ = feed.backlog.insert(region, news));
+            self.feeds.entry(*store).and_modify(|feed| {
+                feed.backlog.insert(region, news);
+                feed.withdrawn.extend(news.is_none().then_some(region));
+            });
         }
     }
 
@@ -104,10 +122,12 @@ impl Ledger {
         }
         self.last_number += 1;
         let feed = self.feeds.entry(from).or_default();
-        let regions = std::iter::from_fn(|| feed.backlog.pop_first()).take(PAGE).collect();
+        let regions = std::iter::from_fn(|| feed.pop()).take(PAGE).collect();
         // The timestamp must not advance for a Store that has yet to learn of a withdrawal.
-        let reached = feed.backlog.is_empty().then_some(self.reached);
-        let update = ResolvedUpdate { number: self.last_number, is_reset, regions, reached };
+        let reached = feed.withdrawn.is_empty().then_some(self.reached);
+        let has_more = !feed.backlog.is_empty();
+        let update =
+            ResolvedUpdate { number: self.last_number, is_reset, regions, reached, has_more };
         feed.sent = Some((applied, update.clone()));
         update
     }
@@ -116,7 +136,7 @@ impl Ledger {
         let sleepers = self.sleepers.iter().filter(|(_, it)| it.stores.contains(&store));
         Feed {
             backlog: sleepers.map(|(region, it)| (*region, Some(it.resolution))).collect(),
-            sent: None,
+            ..Feed::default()
         }
     }
 

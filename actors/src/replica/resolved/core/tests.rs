@@ -282,3 +282,23 @@ fn a_sleeping_leader_is_mentioned_once_and_its_timestamp_keeps_advancing() {
         applied = update.number;
     }
 }
+
+/// Regression: behind a slow link, awake leaders held up all others for ever.
+#[test]
+fn a_backlog_that_never_empties_starves_nobody() {
+    let (mut ledger, mut applied, mut named) = (Ledger::new(0), 0, BTreeSet::new());
+    ledger.answer(ResolvedRequest { from: READER, applied });
+    applied += 1;
+    for ts in [10, 20, 30].map(Timestamp) {
+        let resolution = Resolution { version: 1, index: LogIndex(5), until: Until::Fixed(ts) };
+        let awake = ledger.begin((0..3).map(id)).into_iter();
+        let findings =
+            awake.map(|region| (region, Finding { resolution, stores: [READER].into() }));
+        ledger.finish(ts, findings.collect(), BTreeSet::new());
+        let update = ledger.answer(ResolvedRequest { from: READER, applied });
+        assert_eq!((update.reached, update.has_more), (Some(ts), true));
+        named.extend(update.regions.iter().map(|(region, _)| *region));
+        applied = update.number;
+    }
+    assert_eq!(named.len(), 3);
+}

@@ -30,7 +30,7 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
 
 fn evict(draft: &mut Draft<'_>, region: RegionId, from: StoreId) {
     let view = draft.view;
-    // PD writes little, and a new leader serves no timestamps for seconds.
+    // PD writes little, and a new PD leader has to collect all reports again.
     let is_only_slow = !view.is_leaving(from) && view.tuning(from).leader_weight > 0;
     let may_move = draft.is_free(region) && !(region == SYSTEM_REGION && is_only_slow);
     let Some(report) = view.routes.get(region).filter(|_| may_move).and_then(as_report) else {

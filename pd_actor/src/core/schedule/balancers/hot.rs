@@ -25,9 +25,9 @@ pub(in crate::core::schedule) fn plan_reads(draft: &mut Draft<'_>) {
     }
     let targets = LEADER_LOAD.rank(draft, |store| store.is_steady);
     for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine) {
-        let mut led = reports.iter().filter(|report| report.leader.store == from);
-        if !led.clone().any(|report| transfer(draft, report)) && draft.may_copy() {
-            led.any(|report| send_follower_ahead(draft, report, &targets));
+        let led = reports.iter().filter(|report| report.leader.store == from);
+        if !led.clone().any(|report| transfer(draft, report)) {
+            copy_one(draft, led, |draft, report| send_follower_ahead(draft, report, &targets));
         }
     }
     draft.explain(|| "no move would spread the reads more evenly".to_owned());
@@ -44,10 +44,25 @@ pub(in crate::core::schedule) fn plan_writes(draft: &mut Draft<'_>) {
     }
     let targets = WRITE_LOAD.rank(draft, |store| store.is_steady);
     for (from, reports) in hot_spots(draft, (WRITE_LOAD, &targets), is_mine) {
-        let _ = draft.may_copy()
-            && reports.iter().any(|report| move_replica(draft, report, from, &targets));
+        copy_one(draft, reports.iter(), |draft, report| {
+            move_replica(draft, report, from, &targets)
+        });
     }
     draft.explain(|| "no move would spread the writes more evenly".to_owned());
+}
+
+/// Tries `copy` on one Region after another, until it succeeds. Once the round has searched enough,
+/// a Store gets only one attempt.
+fn copy_one<'r>(
+    draft: &mut Draft<'_>,
+    reports: impl Iterator<Item = &'r RegionReport>,
+    copy: impl Fn(&mut Draft<'_>, &RegionReport) -> bool,
+) {
+    for report in reports {
+        if !draft.may_copy() || copy(draft, report) || draft.is_spent() {
+            return;
+        }
+    }
 }
 
 fn has_hot_regions(draft: &mut Draft<'_>) -> bool {

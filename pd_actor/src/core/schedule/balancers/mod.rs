@@ -122,8 +122,8 @@ impl<'a> Draft<'a> {
         !must_wait
     }
 
-    /// Returns the Region if nothing is wrong with it or happening to it. Each transfer of the system
-    /// Region stalls PD for seconds, so it is never moved for balance.
+    /// Returns the Region if it is healthy and is not being changed. The system Region is never moved
+    /// for balance, because a new PD leader has to collect all reports again.
     fn whole(&self, id: RegionId) -> Option<RegionReport> {
         let view = self.view;
         let route = view.routes.get(id).filter(|_| id != SYSTEM_REGION && self.is_free(id))?;

@@ -37,7 +37,7 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
         let down = report.region.peers.iter().find(|peer| report.down.contains(&peer.id))?;
         let after = to_text(view.options.schedule.replace_down_after);
         Some(Finding::Obstacle(format!(
-            "the replica on Store {} is down, and is replaced after {after}",
+            "the replica on Store {} is down, and will be replaced once it has been down for {after}",
             down.store
         )))
     })

@@ -72,7 +72,7 @@ fn check(checker: Scheduler, draft: &Draft<'_>, report: &RegionReport) -> Option
     // A leader that reports itself as down cannot apply an entry. Nor can the other replicas, or one
     // of them would lead. A new replica would fail on the same entry.
     if report.down.contains(&report.leader.id) || draft.view.lacks_majority(report) {
-        let why = "it cannot commit a change, because too few of its voters work";
+        let why = "it cannot commit a change, because too few of its voters are healthy";
         return (checker == Scheduler::MissingReplicas).then(|| Finding::Obstacle(why.to_owned()));
     }
     match checker {

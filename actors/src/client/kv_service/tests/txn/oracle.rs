@@ -32,9 +32,8 @@ fn another_nodes_timestamp_reveals_a_jump_of_the_oracle() {
 
 /// Returns how old a read with a bound of an hour is, if it meets replicas that lag by `lags`
 /// milliseconds in turn. The safe point is ten minutes old.
-async fn age_of_stale_read(service: &KvService, lags: &[u64]) -> Result<u64, Code> {
+async fn age_of_stale_read(service: &KvService, now: u64, lags: &[u64]) -> Result<u64, Code> {
     let (options, bound) = (options(service, 10_000), Staleness::AtMost(Duration::from_secs(3600)));
-    let now = service.timestamp(&options).await.unwrap().physical_ms();
     let read = async |at: Timestamp, options: CallOptions| {
         let Consistency::Stale { oldest, .. } = options.consistency else { panic!("not stale") };
         let mut resolved = lags.iter().map(|lag| Timestamp::compose(now - lag, 0));
@@ -55,8 +54,11 @@ async fn age_of_stale_read(service: &KvService, lags: &[u64]) -> Result<u64, Cod
 fn a_generous_bound_does_not_make_a_stale_read_older() {
     crate::testing::run(|env| async move {
         let service = World::new().service_in(env);
+        let now =
+            service.timestamp(&options(&service, 10_000)).await.unwrap().physical_ms() + 7_200_000;
+        service.observe(Timestamp::compose(now, 0));
         let many: Vec<u64> = (1..=100).map(|step| 1000 + step * 10).collect();
-        assert!(matches!(age_of_stale_read(&service, &many).await, Ok(2000..3000)));
-        assert_eq!(age_of_stale_read(&service, &[900_000, 1000]).await, Ok(1000));
+        assert!(matches!(age_of_stale_read(&service, now, &many).await, Ok(2000..3000)));
+        assert_eq!(age_of_stale_read(&service, now, &[900_000, 1000]).await, Ok(1000));
     });
 }
