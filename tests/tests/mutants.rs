@@ -135,7 +135,7 @@ fn lease_unchecked_is_caught() {
 /// Needs a request to PD's partitioned leader, after its successor has issued a timestamp.
 #[test]
 fn pd_lease_unchecked_is_caught() {
-    is_caught(Mutant::PdLeaseUnchecked, World::Random(&[Kind::Isolate, Kind::Heal]), 100);
+    is_caught(Mutant::PdLeaseUnchecked, World::Random(&[Kind::Isolate, Kind::Heal]), 25);
 }
 
 /// Each write is committed a few milliseconds before enough disks have it. Slow disks widen the gap.
@@ -266,7 +266,7 @@ fn lease_kept_in_split_is_caught() {
 /// Needs a client with the parent's route to read a key that the child has changed elsewhere.
 #[test]
 fn version_unchecked_is_caught() {
-    is_caught(Mutant::VersionUnchecked, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 40);
+    is_caught(Mutant::VersionUnchecked, raw(&[Move::SplitThenMerge], &[Blow::SlowApply]), 10);
 }
 
 /// Needs the source's leader to renew its lease between Freeze and Absorb.

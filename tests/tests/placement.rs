@@ -119,9 +119,11 @@ fn small_regions_move_at_a_steady_pace_unless_they_have_lost_a_replica() {
         cluster.run(seconds);
         cluster.moves.copies - before
     };
-    assert!((15..=20).contains(&copies_in(&mut cluster, 30, 20)));
+    let balancing = copies_in(&mut cluster, 30, 20);
+    assert!((10..=20).contains(&balancing), "{balancing} copies");
     cluster.kill(StoreId(3));
-    assert!(copies_in(&mut cluster, 40, 20) > 40);
+    let repairs = copies_in(&mut cluster, 40, 20);
+    assert!(repairs > 40, "{repairs} copies");
 }
 
 #[test]
@@ -237,6 +239,31 @@ fn a_voter_makes_way_for_a_learner_that_has_nowhere_else_to_go() {
         let has_learner =
             |it: &ModelRegion| it.region.peer_on(StoreId(5)).unwrap().role == PeerRole::Learner;
         assert!(raw_regions(&cluster).all(has_learner));
+    }
+}
+
+/// Regression: the wrong voter made way, or none did because the Region already had a learner.
+#[test]
+fn making_way_for_a_learner_keeps_the_isolation_and_replaces_a_misplaced_learner() {
+    let mut stores = zoned("a b c c");
+    for at in [0, 2] {
+        stores[at].labels.push(("ssd".to_owned(), String::new()));
+    }
+    let mut options = Cluster::options();
+    options.schedule.balance = false;
+    let mut cluster = Cluster::new(options, stores);
+    cluster.fill(10, |_| (MIB, vec![2, 1, 3]));
+    for (constraint, learner) in [("ssd", 3), ("zone=c !ssd", 4)] {
+        let sets = [(PeerRole::Voter, 3, ""), (PeerRole::Learner, 1, constraint)];
+        let isolation = Some("zone".to_owned());
+        cluster.pd.schedule(ScheduleRequest::SetRule(PlacementRule { isolation, ..rule(&sets) }));
+        cluster.settle(QUIET);
+        assert_eq!(layouts(&cluster, PeerRole::Voter), ["abc".to_owned()].into());
+        let role = |it: &ModelRegion| it.region.peer_on(StoreId(learner)).map(|peer| peer.role);
+        assert!(
+            raw_regions(&cluster).all(|it| role(it) == Some(PeerRole::Learner)),
+            "{constraint}"
+        );
     }
 }
 

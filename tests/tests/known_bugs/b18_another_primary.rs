@@ -8,13 +8,15 @@
 //! primary. The whole transaction must be visible.
 use super::cluster::{SECOND, in_cluster, plan, sleep};
 use super::transactions::{key, lock, prewrite, put};
+use troupe_tests::sim::plan::Plan;
 use troupe_types::txn::session::{OneShot, TxnMode, TxnOp, TxnSettings};
 use troupe_types::txn::{HeartBeat, PessimisticAction, Prewrite, TxnCommand, TxnReply};
 use troupe_types::{NodeId, Timestamp};
 
 #[test]
 fn b18_the_old_primary_decides_nothing() {
-    in_cluster(plan(1_218), |cluster| async move {
+    // The transaction has no coordinator to hold back the safe point.
+    in_cluster(Plan { gc_life_time: 60 * SECOND, ..plan(1_218) }, |cluster| async move {
         let (old, new, other, left) = (key(0), key(1), key(2), key(3));
         let start_ts = cluster.timestamp().await;
         let is_locked = |answer| matches!(answer, Ok(TxnReply::Locked(_)));

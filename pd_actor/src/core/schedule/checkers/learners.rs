@@ -15,13 +15,18 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
 
 fn add_missing(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let learners = draft.view.members(&report.region, PeerRole::Learner);
-    if learners.places.len() >= learners.wanted() {
+    if learners.matched() == learners.wanted() {
         return None;
     }
-    let purpose = format!("it has {} of {} learners", learners.places.len(), learners.wanted());
-    let store = demotable(draft, report).or_else(|| draft.target(report, PeerRole::Learner, None));
-    let request = store.map(|store| OperatorRequest::AddLearner { store });
-    Some(with_target(draft, report, request.or_else(|| make_room(draft, report)), purpose, |it| it))
+    let purpose = format!("it has {} of {} learners", learners.matched(), learners.wanted());
+    // `misplaced-replicas` moves the learners that are on the wrong Stores, if there is a free one.
+    let is_short = learners.places.len() < learners.wanted();
+    let request = match (demotable(draft, report), draft.target(report, PeerRole::Learner, None)) {
+        (Some(store), _) => Some(OperatorRequest::AddLearner { store }),
+        (None, Some(store)) => is_short.then_some(OperatorRequest::AddLearner { store }),
+        (None, None) => make_room(draft, report),
+    };
+    (is_short || request.is_some()).then(|| with_target(draft, report, request, purpose, |it| it))
 }
 
 /// If voters are on all Stores that could have the learner, adds one elsewhere so that another can
@@ -33,9 +38,11 @@ fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest
     }
     let vacancy = draft.vacancy(report, PeerRole::Learner, None);
     let mut in_the_way = voters.places.iter().filter(|it| can_hold(draft, &vacancy, it.store));
+    let misplaced = draft.view.members(&report.region, PeerRole::Learner).spares();
+    let is_free = |store| report.region.peer_on(store).is_none() || misplaced.contains(&store);
     let store = in_the_way.find_map(|place| {
         let vacancy = draft.vacancy(report, PeerRole::Voter, Some(place.store));
-        draft.best(report, &vacancy, |store, _| report.region.peer_on(store.id).is_none())
+        draft.best(report, &vacancy, |store, _| is_free(store.id))
     })?;
     Some(OperatorRequest::AddPeer { store })
 }
@@ -51,8 +58,10 @@ fn demotable(draft: &Draft<'_>, report: &RegionReport) -> Option<StoreId> {
         return None;
     }
     let vacancy = draft.vacancy(report, PeerRole::Learner, None);
-    let allowed = voters.spares().into_iter().filter(|store| can_hold(draft, &vacancy, *store));
-    allowed.min_by_key(|store| *store == report.leader.store)
+    let is_allowed = |store: &StoreId| {
+        can_hold(draft, &vacancy, *store) && !voters.without(Some(*store)).breaks_isolation()
+    };
+    voters.spares().into_iter().filter(is_allowed).min_by_key(|store| *store == report.leader.store)
 }
 
 /// A learner that has had no operator for a while has lost it. While a voter is down the learner may
