@@ -348,6 +348,7 @@ fn schedule(schedule: &ScheduleConfig, findings: &mut Findings) {
     let long_enough = schedule.replace_down_after >= Duration::from_secs(1);
     findings.require(long_enough, "schedule.replace-down-after", "must be at least 1s");
     findings.at_most_a_year("schedule.replace-down-after", schedule.replace_down_after);
+    findings.at_most_a_year("schedule.snapshot-interval", schedule.snapshot_interval);
     findings.at_most_a_year("schedule.cooldown", schedule.cooldown);
     findings.at_most_a_year("schedule.slow-recovery", schedule.slow_recovery);
     findings.within("schedule.snapshots-per-store", schedule.snapshots_per_store, 1..=64);

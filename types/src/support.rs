@@ -10,9 +10,7 @@ use std::time::Duration;
 pub const MAX_SUPPORT: Duration = Duration::from_secs(60);
 
 /// Numbers the periods in which one Store supports another, from 1. Each withdrawal starts a new one.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SupportEpoch(pub u64);
 
 /// Asks a Store to support the sender for `length` from the moment it receives the request.

@@ -71,6 +71,10 @@ impl RegionClient {
                 Err(ServiceError::from_txn(*error, causes))
             }
             RequestOutcome::Reply(other, _) => Err(ServiceError::unexpected(&other)),
+            // The caller may get the same local route again, without ever waiting.
+            RequestOutcome::Moved if options.consistency != consistency => {
+                self.reroute(anchor, options, causes).await
+            }
             RequestOutcome::Moved => Ok(Read::Moved),
         }
     }

@@ -85,8 +85,11 @@ impl RegionClient {
         if !reverse {
             return self.route_or_wait(&range.start, options, causes).await;
         }
-        let local = self.stale_route(&key_just_below(&range.end), options);
-        if let Some(route) = local.filter(|it| it.region.range.end >= range.end) {
+        if let Some(route) = self.stale_route(&key_just_below(&range.end), options)
+            && route.region.range.end >= range.end
+            // The read is routed by its first key, so the cache must agree there too.
+            && self.stale_route((&range.start).max(&route.region.range.start), options).is_some()
+        {
             return Ok(route);
         }
         let mut backoff = RetryBackoff::default();

@@ -64,7 +64,7 @@ impl RegionClient {
     }
 
     /// Learns the route of `key`, which a local replica may have hidden so far.
-    async fn reroute(
+    pub(super) async fn reroute(
         &self,
         key: &Key,
         options: &CallOptions,

@@ -67,3 +67,20 @@ async fn a_local_replica_that_has_missed_several_splits_is_passed_over() {
     world.0.lock().unwrap().local.push(whole);
     service.raw_batch_get(vec![key("b"), key("x")], &stale(&service)).await.unwrap();
 }
+
+#[actix::test]
+async fn a_reverse_scan_passes_over_a_local_replica_whose_first_keys_have_split_off() {
+    let world = Fake::one_region();
+    let (service, (whole, _)) = (world.service(), split(&world));
+    {
+        let world = &mut *world.0.lock().unwrap();
+        toggle(&mut world.regions, &key("g"));
+        let mut first_two = world.regions.clone();
+        first_two.retain(|(region, _)| !region.range.contains(&key("x")));
+        world.pd_lags.push_back(first_two);
+        world.local.push(whole);
+    }
+    service.raw_get(key("a"), &options(&service, 2000)).await.unwrap();
+    let scan = ScanOptions { limit: 10, max_bytes: 1000, reverse: true, keys_only: false };
+    service.raw_scan(range("", "z"), scan, &stale(&service)).await.unwrap();
+}
