@@ -1,7 +1,7 @@
-//! Three simulated hours of a large cluster: it grows, loses a rack, gets hot spots and a slow zone,
+//! 200 simulated minutes of a large cluster: it grows, loses a rack, gets hot spots and a slow zone,
 //! and changes PD's leader.
 use super::chart::{Panel, svg};
-use super::cluster::{Cluster, ModelStore, STEP};
+use super::cluster::{Cluster, ModelStore};
 use super::measure::spread;
 use std::time::Duration;
 use troupe_actors::runtime::env::{Rng, Rngs};
@@ -11,7 +11,8 @@ use troupe_types::{RegionId, StoreId};
 
 const ZONES: u64 = 5;
 const STORES_PER_RACK: u64 = 10;
-const MINUTES: u64 = 180;
+/// At full size, the slow zone takes about 50 minutes to get its 200,000 leaders back.
+const MINUTES: u64 = 200;
 
 /// What happens at the start of a minute.
 #[derive(Clone, Copy, Debug)]
@@ -177,7 +178,7 @@ impl Story {
     /// Measures from the moment at which the system Region has a new leader.
     fn fail_over(&mut self) {
         let cluster = &mut self.cluster;
-        let (busy, began) = (cluster.pd.busy, cluster.elapsed());
+        let busy = cluster.pd.busy;
         cluster.pd.fail_over();
         self.figures.push(format!(
             "a new leader has loaded its rows after {:.1?} of CPU",
@@ -190,10 +191,8 @@ impl Story {
         while known(cluster) < cluster.regions.len() as u64 {
             cluster.step();
         }
-        let (cpu, waited) = (cluster.pd.busy - busy, cluster.elapsed() - began - STEP);
-        self.figures.push(format!(
-            "it knows all routes after {cpu:.1?} of CPU and {waited:.1?} of waiting"
-        ));
+        let cpu = cluster.pd.busy - busy;
+        self.figures.push(format!("it knows all routes after {cpu:.1?} of CPU"));
     }
 
     fn sum_up(&mut self, samples: &[Sample]) {
