@@ -36,9 +36,10 @@ fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest
     if !voters.is_exact() || !report.down.is_empty() || !report.pending.is_empty() {
         return None;
     }
-    let vacancy = draft.vacancy(report, PeerRole::Learner, None);
-    let mut in_the_way = voters.places.iter().filter(|it| can_hold(draft, &vacancy, it.store));
+    // A misplaced learner will go, so its location does not count against the new one.
     let misplaced = draft.view.members(&report.region, PeerRole::Learner).spares();
+    let vacancy = draft.vacancy(report, PeerRole::Learner, misplaced.first().copied());
+    let mut in_the_way = voters.places.iter().filter(|it| can_hold(draft, &vacancy, it.store));
     let is_free = |store| report.region.peer_on(store).is_none() || misplaced.contains(&store);
     let store = in_the_way.find_map(|place| {
         let vacancy = draft.vacancy(report, PeerRole::Voter, Some(place.store));
