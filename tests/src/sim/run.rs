@@ -389,10 +389,18 @@ async fn check_liveness(world: &Rc<World>, rage: &FaultInjector, clients: &Rc<Cl
 async fn check_catching_up(world: &World, rage: &FaultInjector) {
     let (start, mut limit) = (Instant::now(), CATCHING_UP);
     let manual = rage.ledger().added_on_ailing_node.clone();
+    let mut since: BTreeMap<_, Instant> = BTreeMap::new();
     loop {
         let behind = world.left_behind();
-        if behind.as_ref().is_some_and(Vec::is_empty) {
-            return;
+        if let Some(behind) = &behind {
+            let first_seen =
+                |it: &(_, _)| (*it, since.get(it).copied().unwrap_or_else(Instant::now));
+            since = behind.iter().map(first_seen).collect();
+            // While Regions keep splitting, moving and merging, some new replica may always be empty.
+            let only_new = world.plan.balances && since.values().all(|at| at.elapsed() < LIVENESS);
+            if behind.is_empty() || (only_new && start.elapsed() >= limit) {
+                return;
+            }
         }
         // PD does not cancel a manual operator whose new replica is dead, but lets it time out.
         if behind.as_ref().is_some_and(|all| all.iter().all(|replica| manual.contains(replica))) {
