@@ -35,7 +35,7 @@ MUTANTS := --features troupe-tests/mutants
 CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
 
-.PHONY: help setup run test check fmt fmt-check lint unit integration mutants scenarios scenario \
+.PHONY: help setup run test test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
 	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
 
 help: ## print this list
@@ -71,6 +71,18 @@ unit: ## run the unit tests, unoptimised: make unit [ARGS=lease]
 
 integration: ## run the integration tests, the simulator and the mutants
 	cargo test --locked --workspace $(MUTANTS) --test '*'
+
+# The driver is installed next to the build output. No browser is downloaded.
+UI_TESTS := $(CARGO_TARGET_DIR)/ui-tests
+IMAGES ?= docs/images
+
+test-ui: ## test the dashboard in Chromium against live clusters, and take its pictures (needs chromium and npm)
+	$(BUILD)
+	mkdir -p "$(UI_TESTS)" "$(IMAGES)"
+	cp tests/ui/* "$(UI_TESTS)"
+	npm install --prefix "$(UI_TESTS)" --silent --no-audit --no-fund
+	TROUPE_BIN="$(TROUPE)" TROUPE_ROOT="$(CURDIR)" TROUPE_IMAGES="$(abspath $(IMAGES))" \
+		node --test-reporter=spec "$(UI_TESTS)/dashboard.test.js"
 
 scenarios: ## run every scenario, each against a fresh cluster
 	$(BUILD_WITH_BENCH)

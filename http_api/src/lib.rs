@@ -17,7 +17,7 @@
 //! | [`pd`] | requests to the Placement Driver |
 //! | [`error`], [`error_pages`] | error responses and their documentation |
 //! | [`openapi`], [`metrics`] | generated from the operation table |
-//! | [`trace_view`] | traces as text and as diagrams |
+//! | [`trace_view`] | traces as text, as diagrams and for other tools |
 //!
 //! To add an operation, add an entry to a file in [`routes`], with its handler below. Parameter
 //! validation, 405 and `Allow`, metrics and the OpenAPI document are all derived from the entry.
@@ -46,7 +46,7 @@ pub mod txn;
 pub use error::Problem;
 pub use metrics::{Sample, SampleKind};
 pub use server::{HttpServer, app, start};
-pub use state::{ExtraMetrics, HttpParts, HttpState, ReadyChecks};
+pub use state::{Exporter, ExtraMetrics, HttpParts, HttpState, ReadyChecks};
 
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Regi
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
+use troupe_actors::runtime::observe::histogram::Counts;
 use troupe_actors::runtime::registry::Totals;
 
 /// Upper bounds of the latency histogram's buckets, in seconds: 0.1 ms to 10 s.
@@ -46,6 +47,7 @@ pub struct Metrics {
     registry: Registry,
     routes: Vec<Route>,
     refused: IntCounterVec,
+    pub(crate) skipped_traces: IntCounter,
 }
 
 impl Metrics {
@@ -72,6 +74,11 @@ impl Metrics {
         );
         let latency =
             prometheus::HistogramVec::new(options.buckets(BUCKETS.to_vec()), &["operation"])?;
+        let skipped_traces = IntCounter::new(
+            "troupe_traces_skipped_total",
+            "Traces that were not kept or exported because they were too many or too large.",
+        )?;
+        registry.register(Box::new(skipped_traces.clone()))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(latency.clone()))?;
@@ -79,7 +86,12 @@ impl Metrics {
             classes: CLASSES.map(|class| requests.with_label_values(&[operation.name, class])),
             latency: latency.with_label_values(&[operation.name]),
         };
-        Ok(Self { routes: routes::all().into_iter().map(route).collect(), registry, refused })
+        Ok(Self {
+            routes: routes::all().into_iter().map(route).collect(),
+            registry,
+            refused,
+            skipped_traces,
+        })
     }
 
     /// Records a response from the operation at `index`.
@@ -100,10 +112,11 @@ impl Metrics {
     pub fn render(&self, state: &HttpState) -> String {
         let gathered = prometheus::TextEncoder::new().encode_to_string(&self.registry.gather());
         let mut text = gathered.unwrap_or_default();
-        let mut samples = admission(state);
+        let mut samples = gate(state);
         samples.extend(actors(&state.parts.env.registry.totals()));
         samples.extend((state.parts.extra_metrics)());
         write_samples(&mut text, &samples);
+        write_syncs(&mut text, &state.parts.env.observer.syncs());
         text
     }
 }
@@ -126,6 +139,28 @@ fn write_samples(text: &mut String, samples: &[Sample]) {
     }
 }
 
+fn write_syncs(text: &mut String, stores: &BTreeMap<String, Counts>) {
+    const NAME: &str = "troupe_raft_log_sync_duration_seconds";
+    let _ = write!(
+        text,
+        "# HELP {NAME} Time to write and sync a batch of the Raft log.\n# TYPE {NAME} histogram\n"
+    );
+    for (store, syncs) in stores {
+        let (store, seconds) = (store.trim_start_matches("store-"), |us| to_f64(us) / 1e6);
+        for us in (6..24).map(|power| 1 << power) {
+            let _ = writeln!(
+                text,
+                "{NAME}_bucket{{store=\"{store}\",le=\"{}\"}} {}",
+                seconds(us),
+                syncs.below(us)
+            );
+        }
+        let _ = writeln!(text, "{NAME}_bucket{{store=\"{store}\",le=\"+Inf\"}} {}", syncs.total());
+        let _ = writeln!(text, "{NAME}_sum{{store=\"{store}\"}} {}", seconds(syncs.sum_us));
+        let _ = writeln!(text, "{NAME}_count{{store=\"{store}\"}} {}", syncs.total());
+    }
+}
+
 fn labels(labels: &[(&'static str, String)]) -> String {
     if labels.is_empty() {
         return String::new();
@@ -142,7 +177,7 @@ fn to_f64(number: u64) -> f64 {
     number as f64
 }
 
-fn admission(state: &HttpState) -> Vec<Sample> {
+fn gate(state: &HttpState) -> Vec<Sample> {
     let admission = &state.admission;
     let sample = |name, help, kind, value| Sample {
         name,
@@ -170,13 +205,19 @@ fn admission(state: &HttpState) -> Vec<Sample> {
             SampleKind::Counter,
             admission.refused(),
         ),
+        sample(
+            "troupe_http_slow_requests_total",
+            "Data requests that failed, or took longer than http.slow-request.",
+            SampleKind::Counter,
+            state.parts.env.observer.requests.slow_total(),
+        ),
     ]
 }
 
 type ActorMetric = fn(&Totals) -> u64;
 
 /// Actor metrics, summed by kind.
-const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 9] = [
+const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 10] = [
     ("troupe_actors", "Number of actors.", SampleKind::Gauge, |it| it.actors),
     ("troupe_actors_asleep", "Number of sleeping actors.", SampleKind::Gauge, |it| it.asleep),
     ("troupe_actor_depth", "Messages waiting in mailboxes.", SampleKind::Gauge, |it| it.depth),
@@ -197,6 +238,12 @@ const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 9] = [
         "Time spent in handlers, in microseconds.",
         SampleKind::Counter,
         |it| it.busy_us,
+    ),
+    (
+        "troupe_actor_wait_microseconds_total",
+        "Time that handled messages spent in mailboxes, in microseconds.",
+        SampleKind::Counter,
+        |it| it.wait_us,
     ),
 ];
 

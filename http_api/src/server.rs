@@ -1,5 +1,6 @@
 //! A node's HTTP server, which runs on its own threads and is started and stopped as a unit.
 use crate::gate::gate;
+use crate::gate::record::gather_traces;
 use crate::gate::socket::Socket;
 use crate::routes;
 use crate::state::{HttpParts, HttpState};
@@ -50,6 +51,7 @@ impl HttpServer {
 
     /// Stops listening. If `graceful`, waits for in-flight requests to finish.
     pub async fn stop(mut self, graceful: bool) {
+        self.state.stopping.send_replace(true);
         self.handle.stop(graceful).await;
         if let Some(thread) = self.thread.take() {
             // The server has stopped, so its thread is about to exit.
@@ -70,6 +72,9 @@ pub fn start(listener: TcpListener, parts: HttpParts) -> io::Result<HttpServer> 
     let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
         actix_web::rt::System::new().block_on(async move {
             actix_web::rt::spawn(shared.connections.clone().sweep());
+            if let Some(queue) = shared.gather_queue.lock().ok().and_then(|mut it| it.take()) {
+                actix_web::rt::spawn(gather_traces(shared.clone(), queue));
+            }
             let server = match build(listener, shared) {
                 Ok(server) => server,
                 Err(error) => {

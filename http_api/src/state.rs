@@ -2,22 +2,26 @@
 use crate::gate::admission::Admission;
 use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
+use crate::gate::record::{self, Finished};
 use crate::metrics::{Metrics, Sample};
 use crate::scrapes::Scrapes;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::Semaphore;
+use std::sync::{Arc, Mutex};
+use tokio::sync::{Semaphore, mpsc, watch};
 use troupe_actors::client::kv_service::KvService;
 use troupe_actors::runtime::env::Env;
 use troupe_config::{Config, Layers};
-use troupe_types::ClusterId;
 use troupe_types::pd::NodeInfo;
+use troupe_types::{ClusterId, Moment};
 
 /// Runs the readiness checks and returns the name and result of each.
 pub type ReadyChecks = Arc<dyn Fn() -> Vec<(String, Result<(), String>)> + Send + Sync>;
 
 /// Collects samples from the rest of the node for `/metrics`.
 pub type ExtraMetrics = Arc<dyn Fn() -> Vec<Sample> + Send + Sync>;
+
+/// Takes a trace in OpenTelemetry's JSON. Returns `false` if its queue is full.
+pub type Exporter = Arc<dyn Fn(serde_json::Value) -> bool + Send + Sync>;
 
 /// The gateway's dependencies.
 #[derive(Clone)]
@@ -33,6 +37,7 @@ pub struct HttpParts {
     pub cluster: ClusterId,
     pub ready: ReadyChecks,
     pub extra_metrics: ExtraMetrics,
+    pub exporter: Option<Exporter>,
 }
 
 /// State shared by all of a node's HTTP workers.
@@ -42,6 +47,12 @@ pub struct HttpState {
     pub(crate) scrapes: Scrapes,
     /// Limits the requests for lists that PD is working on.
     pub(crate) pd_lists: Arc<Semaphore>,
+    pub(crate) streams: Arc<Semaphore>,
+    /// Becomes true when the server stops, which ends its streams.
+    pub(crate) stopping: watch::Sender<bool>,
+    pub(crate) to_gather: mpsc::Sender<Finished>,
+    /// The other end of `to_gather`, until the server takes it.
+    pub(crate) gather_queue: Mutex<Option<mpsc::Receiver<Finished>>>,
     pub admission: Arc<Admission>,
     pub connections: Arc<Connections>,
     pub hosts: HostRule,
@@ -62,7 +73,12 @@ impl HttpState {
             Admission::new(limits, parts.service.memory().clone(), parts.env.clone()).into();
         let document = crate::openapi::document(&parts.node.version);
         let openapi = document.to_json().expect("invariant: the document is plain data") + "\n";
+        let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
         Ok(Arc::new(Self {
+            streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
+            stopping: watch::Sender::new(false),
+            to_gather,
+            gather_queue: Mutex::new(Some(gather_queue)),
             scrapes: Scrapes::default(),
             pd_lists: Arc::new(Semaphore::new(crate::pd::MAX_LISTS)),
             metrics: Metrics::new()?,
@@ -88,6 +104,13 @@ impl HttpState {
     pub fn is_sampled(&self, request: u64) -> bool {
         let sample = u64::from(self.parts.config.actors.trace_sample);
         sample > 0 && request.is_multiple_of(sample)
+    }
+
+    /// Returns whether to trace a data request that arrives `now`, because others were slow.
+    #[must_use]
+    pub fn wants_trace(&self, now: Moment) -> bool {
+        self.parts.config.actors.trace_sample > 0
+            && self.parts.env.observer.requests.wants_trace(now)
     }
 }
 

@@ -9,6 +9,7 @@ mod greedy;
 mod kv;
 mod large;
 mod leases;
+mod live;
 mod malformed;
 mod node;
 mod placement;

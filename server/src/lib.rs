@@ -7,6 +7,7 @@
 //! | [`kv`] | `troupe kv`: keys and values |
 //! | [`txn`] | `troupe txn`: transactions |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
+//! | [`top`] | `troupe top`: live figures in the terminal |
 //! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
 //! | [`boot`] | runs a node on real disks and sockets |
 //! | [`node`] | assembles a node from its ports; shared with the simulator |
@@ -35,6 +36,7 @@ pub mod output;
 pub mod scenario;
 pub mod start;
 mod sys;
+pub mod top;
 pub mod txn;
 
 pub use error::CliError;
@@ -61,6 +63,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Txn(args) => in_runtime(txn::run(&cli.client, &args)),
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),
+        Command::Top(args) => in_runtime(top::run(&cli.client, &args)),
         Command::Scenario(args) => scenario::run(&args),
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),

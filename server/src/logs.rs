@@ -1,14 +1,18 @@
 //! Logging to stderr: human-readable on a terminal, otherwise one JSON object per line.
 use crate::error::CliError;
 use crate::output::stderr_in_colour;
+use std::fmt::Write as _;
 use std::io::IsTerminal;
-use std::sync::OnceLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, reload};
+use troupe_actors::runtime::env::Clock;
+use troupe_actors::runtime::observe::log::{Level, LogRing};
+use troupe_actors::runtime::real_env::SystemClock;
 use troupe_config::{ConfigError, LogConfig, LogFormat};
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -36,7 +40,8 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
     };
     let (filter, handle) = reload::Layer::new(filter);
     FILTER.get_or_init(|| handle);
-    let set = Registry::default().with(filter).with(lines).with(WithoutFreeTail).try_init();
+    let set =
+        Registry::default().with(filter).with(lines).with(Recent).with(WithoutFreeTail).try_init();
     if set.is_err() {
         tracing::debug!("logging is already set up");
     }
@@ -55,6 +60,36 @@ pub(crate) fn set_level(level: &str) {
         (Some(handle), Ok(filter)) => _ = handle.reload(filter),
         (_, Err(error)) => tracing::warn!(%error, level, "cannot change the log level"),
         (None, Ok(_)) => {}
+    }
+}
+
+/// Returns the most recent lines of this process.
+pub(crate) fn recent() -> Arc<LogRing> {
+    static LINES: LazyLock<Arc<LogRing>> = LazyLock::new(Arc::default);
+    LINES.clone()
+}
+
+/// Copies every line to [`recent`].
+struct Recent;
+
+impl<S: Subscriber> Layer<S> for Recent {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let level = match *event.metadata().level() {
+            tracing::Level::ERROR => Level::Error,
+            tracing::Level::WARN => Level::Warn,
+            tracing::Level::INFO => Level::Info,
+            _ => Level::Debug,
+        };
+        let (mut message, mut fields) = (String::new(), String::new());
+        event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
+            // Writing to a `String` cannot fail.
+            let _ = match field.name() {
+                "message" => write!(message, "{value:?}"),
+                name if name.starts_with("log.") => Ok(()),
+                name => write!(fields, " {name}={value:?}"),
+            };
+        });
+        recent().push(SystemClock.unix(), level, &(message + &fields));
     }
 }
 

@@ -155,6 +155,7 @@ pub struct EnvParts {
     pub spawner: Arc<dyn Spawner>,
     pub registry: Arc<Registry>,
     pub traces: Arc<TraceRing>,
+    pub observer: Arc<super::observe::Observer>,
     pub faults: Arc<dyn Faults>,
     pub cells: CellOptions,
     /// Stops all of the node's actors immediately, as a process crash would.

@@ -6,9 +6,11 @@
 //! | [`supervision`] | fence, drop, restart from disk, quarantine |
 //! | [`registry`] | a node's actors and their statistics |
 //! | [`trace`] | request tracing |
+//! | [`observe`] | live figures, slow requests and the log, for dashboards |
 //! | [`env`], [`real_env`] | clock, randomness, workers: traits and production implementations |
 pub mod cell;
 pub mod env;
+pub mod observe;
 pub mod real_env;
 pub mod registry;
 pub mod supervision;

@@ -180,6 +180,7 @@ pub fn real_env(cells: CellOptions, trace_spans: usize) -> Env {
         spawner: Arc::new(ThreadSpawner::default()),
         registry: Arc::new(Registry::new()),
         traces: Arc::new(traces),
+        observer: Arc::default(),
         faults: Arc::new(NoFaults),
         cells,
         power: Power::default(),

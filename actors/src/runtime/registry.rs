@@ -1,6 +1,7 @@
 //! The identity, state and statistics of every actor on a node. Cells update it with a few relaxed
 //! atomic operations per message; the actors page and the metrics read it.
 use crate::runtime::cell::recorder::Recorder;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +18,7 @@ impl std::fmt::Display for ActorId {
 }
 
 /// The lifecycle state of an actor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ActorState {
     /// Being built by its factory.
     Starting,
@@ -83,6 +84,8 @@ pub struct ActorEntry {
     pub max_wait_us: AtomicU64,
     /// Time spent in handlers, in microseconds.
     pub busy_us: AtomicU64,
+    /// Total time that handled messages have spent in the mailbox, in microseconds.
+    pub wait_us: AtomicU64,
     pub recorder: Recorder,
 }
 
@@ -159,6 +162,7 @@ pub struct Totals {
     pub refused: u64,
     pub restarts: u64,
     pub busy_us: u64,
+    pub wait_us: u64,
 }
 
 impl Totals {
@@ -173,6 +177,7 @@ impl Totals {
             (&mut self.refused, entry.refused.load(Ordering::Relaxed)),
             (&mut self.restarts, entry.restarts()),
             (&mut self.busy_us, entry.busy_us.load(Ordering::Relaxed)),
+            (&mut self.wait_us, entry.wait_us.load(Ordering::Relaxed)),
         ];
         figures.into_iter().for_each(|(total, figure)| *total = change(*total, figure));
     }
@@ -183,6 +188,8 @@ impl Totals {
 struct Actors {
     awake: BTreeMap<ActorId, Arc<ActorEntry>>,
     asleep: BTreeMap<&'static str, Sleepers>,
+    /// What removed actors of each kind had done, so that the totals never go back.
+    retired: BTreeMap<&'static str, Totals>,
 }
 
 /// The sleeping actors of one kind. Their statistics do not change.
@@ -244,6 +251,7 @@ impl Registry {
             refused: AtomicU64::new(0),
             max_wait_us: AtomicU64::new(0),
             busy_us: AtomicU64::new(0),
+            wait_us: AtomicU64::new(0),
             recorder: Recorder::new(recorder_inputs),
         });
         self.actors.write().awake.insert(id, entry.clone());
@@ -252,7 +260,10 @@ impl Registry {
 
     /// Removes an actor that has stopped permanently.
     pub fn remove(&self, id: ActorId) {
-        self.actors.write().remove(id);
+        let mut actors = self.actors.write();
+        if let Some(entry) = actors.remove(id) {
+            actors.retired.entry(entry.kind).or_default().update(&entry, u64::saturating_add);
+        }
     }
 
     /// Records that an actor has fallen asleep or woken.
@@ -305,6 +316,12 @@ impl Registry {
             actors.asleep.iter().map(|(kind, sleepers)| (*kind, asleep(sleepers))).collect();
         for entry in actors.awake.values() {
             all.entry(entry.kind).or_default().update(entry, u64::saturating_add);
+        }
+        for (kind, retired) in &actors.retired {
+            let totals = all.entry(kind).or_default();
+            totals.handled += retired.handled;
+            totals.busy_us += retired.busy_us;
+            totals.wait_us += retired.wait_us;
         }
         all
     }

@@ -12,8 +12,10 @@
 //! | [`span`] | spans and each node's ring buffer |
 //! | [`hop`] | propagation between nodes |
 //! | [`assemble`] | pure: builds a trace from all nodes' spans, ordering them and correcting clocks |
+//! | [`path`] | pure: finds what the request was waiting for at each moment |
 pub mod assemble;
 pub mod hop;
+pub mod path;
 pub mod span;
 
 pub use assemble::{Trace, assemble};

@@ -1,5 +1,5 @@
 //! A network whose other nodes are closures.
-use crate::runtime::trace::WireSpan;
+use crate::runtime::observe::{Query, Report};
 use crate::transport::{OutgoingSnapshot, Transport, TransportError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -74,7 +74,7 @@ impl Transport for FakeTransport {
         unknown_address()
     }
 
-    fn fetch_trace(&self, _: NodeId, _: u64, _: Moment) -> Response<Vec<WireSpan>> {
+    fn inspect(&self, _: NodeId, _: Query, _: Moment) -> Response<Report> {
         unknown_address()
     }
 }

@@ -10,6 +10,7 @@ use super::send_snapshot::{self, SnapshotSender};
 use super::stream_pd::TimestampStreams;
 use super::wire::{self, proto};
 use crate::runtime::cell::slot::MailboxSlot;
+use crate::runtime::observe::{Query, Report};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, supervise};
 use crate::runtime::trace;
@@ -254,12 +255,12 @@ impl Transport for GrpcTransport {
         })
     }
 
-    fn fetch_trace(
+    fn inspect(
         &self,
         node: NodeId,
-        id: u64,
+        query: Query,
         deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<trace::WireSpan>, TransportError>> {
+    ) -> BoxFuture<'static, Result<Report, TransportError>> {
         let directory = self.parts.directory.load();
         let Some(info) = directory.nodes.get(&node) else {
             return std::future::ready(Err(TransportError::UnknownAddress)).boxed();
@@ -268,8 +269,9 @@ impl Transport for GrpcTransport {
         let cluster = self.parts.identity.cluster().get();
         self.run(deadline, async move {
             let mut client = channels.client(&address).await?;
-            match client.trace(wire::request(cluster, proto::TraceCall { cluster, id })).await {
-                Ok(answer) => decode_answer(&answer.into_inner().spans),
+            let call = proto::InspectCall { cluster, request: wire::to_bytes(&query) };
+            match client.inspect(wire::request(cluster, call)).await {
+                Ok(answer) => decode_answer(&answer.into_inner().answer),
                 Err(status) => Err(channels.failed(&address, &status)),
             }
         })

@@ -1,4 +1,5 @@
 //! A node's interface to the network. It is a trait so the simulator can supply its own.
+use crate::runtime::observe::{Query, Report};
 use futures::future::BoxFuture;
 use std::path::PathBuf;
 use troupe_types::moment::Moment;
@@ -75,11 +76,11 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>>;
 
-    /// Fetches the spans of trace `id` from `node`.
-    fn fetch_trace(
+    /// Asks `node` about itself.
+    fn inspect(
         &self,
         node: NodeId,
-        id: u64,
+        query: Query,
         deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<crate::runtime::trace::WireSpan>, TransportError>>;
+    ) -> BoxFuture<'static, Result<Report, TransportError>>;
 }

@@ -4,6 +4,7 @@ use super::reads::Reads;
 use super::receive_snapshot::{self, Slots};
 use super::server::{Phase, ServerParts, reached};
 use super::wire::{self, proto};
+use crate::runtime::observe;
 use crate::runtime::trace::{self, OpenSpan, TraceHeader};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -165,20 +166,18 @@ impl proto::node_server::Node for NodeService {
         Ok(Response::new(proto::SupportAnswer { answer: wire::to_bytes(&answer) }))
     }
 
-    async fn trace(
+    async fn inspect(
         &self,
-        request: Request<proto::TraceCall>,
-    ) -> Result<Response<proto::TraceAnswer>, Status> {
+        request: Request<proto::InspectCall>,
+    ) -> Result<Response<proto::InspectAnswer>, Status> {
         let call = request.into_inner();
         self.check_cluster(call.cluster)?;
+        let query = codec::decode(&call.request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (env, node) = (self.parts.env.clone(), self.parts.identity.node());
-        // Do not block this thread: it also carries Raft messages.
-        let spans = tokio::task::spawn_blocking(move || {
-            let spans = env.traces.trace(call.id);
-            wire::to_bytes(&trace::to_wire(&spans, node, env.clock.as_ref()))
-        });
-        let spans = spans.await.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(proto::TraceAnswer { spans }))
+        let report = observe::ask(&env, node, query).await;
+        let report = report.ok_or_else(|| Status::internal("the query crashed"))?;
+        Ok(Response::new(proto::InspectAnswer { answer: wire::to_bytes(&report) }))
     }
 }
 

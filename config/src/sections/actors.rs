@@ -22,7 +22,8 @@ section! {
         recorder_inputs: usize = 64,
         /// Number of trace spans that a node keeps; the oldest are overwritten. 0 keeps none.
         trace_spans: usize = 65_536,
-        /// Trace one in this many requests. 0 traces only requests that ask for it.
+        /// Trace one in this many requests, and a few more each second while some are slow. 0 traces
+        /// only requests that ask for it.
         trace_sample: u32 = 1000,
         /// An actor that crashes more often than this within `restart-window` is quarantined.
         restarts: u32 = 3,

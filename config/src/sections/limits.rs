@@ -95,6 +95,9 @@ section! {
         /// Timeout for receiving the request headers.
         #[serde(with = "crate::units::duration")]
         header_timeout: Duration = Duration::from_secs(5),
+        /// A data request that takes longer is listed in `/v1/requests` and on the dashboard.
+        #[serde(with = "crate::units::duration")]
+        slow_request: Duration = Duration::from_millis(100),
         /// Names accepted in the `Host` header, in addition to `localhost`, `127.0.0.1`, `[::1]`
         /// and the node's own addresses. The check stops third-party web pages from reaching a
         /// local node.

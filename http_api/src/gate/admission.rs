@@ -76,7 +76,7 @@ impl Admission {
     }
 
     /// Counts a rejection for lack of memory and returns the error.
-    pub(super) fn refuse_bytes(&self) -> Problem {
+    pub(crate) fn refuse_bytes(&self) -> Problem {
         self.refuse("bytes", self.max_bytes)
     }
 }

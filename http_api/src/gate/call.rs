@@ -5,6 +5,7 @@ use crate::error::Problem;
 use crate::gate::RequestContext;
 use crate::gate::answer::{PART_BYTES, offload};
 use crate::gate::body::{Body, BodyKind};
+use crate::gate::traceparent::TraceParent;
 use crate::json::bytes::{ENCODINGS, Enc, KEY_ENCODINGS, KeyEnc};
 use crate::json::strict::{Query, from_json_within, hex64, not_one_of, shortened, unknown};
 use crate::routes::operation::{Param, ParamType};
@@ -74,16 +75,30 @@ impl Call {
         let given = OptionSources { query: &query, headers: request.headers() };
         let timeout = given.timeout(&state)?;
         let consistency = given.consistency(placed.operation)?;
-        let trace = given.trace(&state, context.id)?;
-        context.trace.replace(trace.and_then(|id| {
+        let trace = given.trace(&state, &context, placed.operation)?;
+        context.trace.replace(trace.and_then(|trace| {
             let (env, name) = (&state.parts.env, placed.operation.name);
-            let causes = TraceTags::start(id);
+            let causes = TraceTags::start(trace.id());
             let mut open = OpenSpan::begin(env, &causes, SpanKind::Request, name, "http")?;
             (open.span.sent, open.span.began) = (context.started, context.started);
-            Some((id, open))
+            Some((trace, open))
         }));
         context.admitted.set(state.parts.env.now());
         Ok(Self { state, context, query, writes: placed.operation.writes, timeout, consistency })
+    }
+
+    /// Creates a call to a read-only `operation` that the node makes on behalf of a stream.
+    pub(crate) fn internal(
+        state: &web::Data<HttpState>,
+        operation: &Operation,
+        query: &str,
+        timeout: Duration,
+    ) -> Result<Self, Problem> {
+        let query = read_query(query, operation)?;
+        check_param_types(&query, operation)?;
+        let context = RequestContext::new(0, state.parts.env.now(), state.admission.admit()?);
+        let consistency = Some(Consistency::Leader);
+        Ok(Self { state: state.clone(), context, query, writes: false, timeout, consistency })
     }
 
     /// Returns the service that executes data requests.
@@ -381,11 +396,18 @@ impl OptionSources<'_> {
         Ok(consistency)
     }
 
-    fn trace(&self, state: &HttpState, id: u64) -> Result<Option<u64>, Problem> {
+    fn trace(
+        &self,
+        state: &HttpState,
+        &RequestContext { id, started, .. }: &RequestContext,
+        operation: &Operation,
+    ) -> Result<Option<TraceParent>, Problem> {
+        let header = header_text(self.headers, "traceparent");
+        let parent = header.ok().flatten().and_then(|header| TraceParent::sampled(header, id));
         let parse = |text: &str| match text {
-            "" | "1" | "true" => Ok(Some(id)),
+            "" | "1" | "true" => Ok(parent.or(Some(TraceParent::root(id)))),
             "0" | "false" => Ok(None),
-            text => trace_id(text).map(Some).ok_or_else(|| {
+            text => trace_id(text).map(|id| Some(TraceParent::root(id))).ok_or_else(|| {
                 let detail = "`trace` must be 1, or an id of 16 hexadecimal digits";
                 Problem::bad_parameter("trace", detail)
             }),
@@ -393,8 +415,8 @@ impl OptionSources<'_> {
         if let Some(asked) = self.read("trace", "kv-trace", parse)? {
             return Ok(asked);
         }
-        let parent = header_text(self.headers, "traceparent")?.and_then(sampled_parent);
-        Ok(parent.or_else(|| state.is_sampled(id).then_some(id)))
+        let is_sampled = || state.is_sampled(id) || (operation.data && state.wants_trace(started));
+        Ok(parent.or_else(|| is_sampled().then(|| TraceParent::root(id))))
     }
 }
 
@@ -402,17 +424,6 @@ impl OptionSources<'_> {
 #[must_use]
 pub fn trace_id(text: &str) -> Option<u64> {
     hex64(text).filter(|id| *id != 0)
-}
-
-/// Returns the low 64 bits of the trace id in a sampled W3C `traceparent`. A malformed header is
-/// ignored, as the specification says.
-fn sampled_parent(text: &str) -> Option<u64> {
-    let mut parts = text.split('-');
-    let (version, trace, _span, flags) =
-        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    let sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
-    let known = version.len() == 2 && version != "ff" && trace.len() == 32 && trace.is_ascii();
-    if known && sampled { trace_id(&trace[16..]) } else { None }
 }
 
 /// Returns the value of a header as text.

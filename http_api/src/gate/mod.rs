@@ -13,6 +13,8 @@
 //! | [`body`] | reading bodies within size and time limits |
 //! | `answer` | sending large responses within the same limits |
 //! | [`call`] | common request options: parameters, deadline, consistency, tracing |
+//! | [`traceparent`] | W3C trace context |
+//! | `record` | latencies, the slow log, and traces to keep or export |
 pub mod admission;
 pub(crate) mod answer;
 pub mod body;
@@ -20,7 +22,9 @@ pub mod call;
 pub mod connection;
 pub mod host;
 mod places;
+pub(crate) mod record;
 pub(crate) mod socket;
+pub mod traceparent;
 mod waiting;
 
 use crate::error::{Effect, Problem, problem_of_status, status_of};
@@ -37,12 +41,14 @@ use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use bytes::Bytes;
 use connection::RequestGuard;
 use futures::FutureExt;
+use record::Finished;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
+use traceparent::TraceParent;
 use troupe_actors::client::memory::MemoryShare;
 use troupe_actors::runtime::trace::{OpenSpan, micros};
 use troupe_types::Moment;
@@ -51,6 +57,7 @@ use troupe_types::Moment;
 static REQUEST_ID: HeaderName = HeaderName::from_static("kv-request-id");
 /// Set on the response to a traced request.
 static TRACE_URL: HeaderName = HeaderName::from_static("kv-trace-url");
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// A breakdown of the request's latency.
 static SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
@@ -61,12 +68,20 @@ pub struct RequestContext {
     pub started: Moment,
     /// When the handler started. Set by [`call::Call`].
     pub admitted: Cell<Moment>,
-    /// The trace id and the request's span, if it is traced. Set by [`call::Call`].
-    pub trace: RefCell<Option<(u64, OpenSpan)>>,
+    /// The trace and the request's span, if it is traced. Set by [`call::Call`].
+    pub trace: RefCell<Option<(TraceParent, OpenSpan)>>,
     /// The age of the data that a stale read has returned.
     pub staleness: Cell<Option<std::time::Duration>>,
     /// The memory charged to the request.
     pub memory: Arc<MemoryShare>,
+}
+
+impl RequestContext {
+    fn new(id: u64, started: Moment, memory: Arc<MemoryShare>) -> Rc<Self> {
+        let (admitted, trace, staleness) =
+            (Cell::new(started), RefCell::default(), Cell::default());
+        Rc::new(Self { id, started, admitted, trace, staleness, memory })
+    }
 }
 
 /// Admits a request, runs its handler and finalises the response.
@@ -93,22 +108,21 @@ pub async fn gate<B: MessageBody + 'static>(
             }
             set_hex(reply.headers_mut(), &REQUEST_ID, id);
             state.metrics.refused(reply.status());
+            let status = reply.status();
+            if let Some(operation) = matched(request.request()).filter(|_| status.is_server_error())
+            {
+                let (took, at) = (std::time::Duration::ZERO, started);
+                Finished { id, operation, status, took, at, trace: None }.record(&state);
+            }
             return Ok(request.into_response(reply));
         }
     };
-    let (admitted, trace) = (Cell::new(started), RefCell::default());
-    let context = Rc::new(RequestContext {
-        id,
-        started,
-        admitted,
-        trace,
-        staleness: Cell::default(),
-        memory,
-    });
+    let context = RequestContext::new(id, started, memory);
     request.extensions_mut().insert(context.clone());
     let outcome = AssertUnwindSafe(next.call(request)).catch_unwind().await;
     let Ok(response) = outcome else {
         state.metrics.refused(StatusCode::INTERNAL_SERVER_ERROR);
+        state.parts.env.observer.failures.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         return Err(Crashed { id }.into());
     };
     let mut response = answer::send(render_problem(response?, id), turn, &state, &context);
@@ -159,10 +173,14 @@ fn render_problem<B: MessageBody + 'static>(
     response.into_response(reply)
 }
 
-/// Returns what `request` may change. Uses the path, as `ResourceOps` is only set after routing.
+/// Returns the operation of `request`. Uses the path, as `ResourceOps` is only set after routing.
+fn matched(request: &HttpRequest) -> Option<&'static routes::Operation> {
+    routes::find(&request.match_pattern()?, request.method())
+}
+
+/// Returns what `request` may change.
 fn effect_of(request: &HttpRequest) -> Effect {
-    let path = request.match_pattern().unwrap_or_default();
-    let operation = routes::find(&path, request.method()).filter(|operation| operation.writes);
+    let operation = matched(request).filter(|operation| operation.writes);
     let Some(operation) = operation else { return Effect::ReadOnly };
     if operation.name == txns::COMMIT {
         Effect::Commit
@@ -204,11 +222,16 @@ fn finish(state: &HttpState, context: &RequestContext, response: &mut ServiceRes
             u64::try_from(age.as_millis()).unwrap_or(u64::MAX).into(),
         );
     }
-    if let Some((trace, span)) = context.trace.take() {
-        drop(span);
-        if let Ok(url) = HeaderValue::try_from(format!("/v1/traces/{trace:016x}")) {
-            headers.insert(TRACE_URL.clone(), url);
+    // Dropping the span ends it.
+    let trace = context.trace.take().map(|(trace, open)| (trace, open.span.id));
+    if let Some((trace, _)) = trace {
+        let url = format!("/v1/traces/{:016x}", trace.id());
+        for (name, value) in [(&TRACE_URL, url), (&TRACEPARENT, trace.header())] {
+            headers.insert(name.clone(), value.try_into().expect("invariant: it is ASCII"));
         }
+    }
+    if let Some(IndexedOp { operation, .. }) = placed {
+        Finished { id: context.id, operation, status, took: total, at: now, trace }.record(state);
     }
 }
 

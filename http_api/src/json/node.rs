@@ -1,8 +1,8 @@
 //! Response bodies that describe this node: actors, limits and health.
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
-use troupe_actors::runtime::registry::{ActorEntry, RestartRecord};
+use troupe_actors::runtime::observe::pulse::ActorPulse;
+use troupe_actors::runtime::registry::RestartRecord;
 use utoipa::ToSchema;
 
 /// An actor.
@@ -11,7 +11,7 @@ pub struct ActorOut {
     /// Actor id, unique on this node.
     pub id: u64,
     /// Kind, such as `region_peer`.
-    pub kind: &'static str,
+    pub kind: String,
     /// Name, such as `store-1/region-7`.
     pub name: String,
     /// Id of its supervisor; 0 if it has none.
@@ -33,31 +33,31 @@ pub struct ActorOut {
     /// Number of requests rejected because the actor was busy.
     pub refused: u64,
     /// Kind of the last message.
-    pub last_message: &'static str,
+    pub last_message: String,
     /// Longest time that a message has waited, in microseconds.
     pub max_wait_us: u64,
     /// Time spent in handlers, in microseconds.
     pub busy_us: u64,
 }
 
-impl From<&ActorEntry> for ActorOut {
-    fn from(entry: &ActorEntry) -> Self {
+impl From<ActorPulse> for ActorOut {
+    fn from(actor: ActorPulse) -> Self {
         Self {
-            id: entry.id.0,
-            kind: entry.kind,
-            name: entry.name.to_string(),
-            parent: entry.parent.0,
-            state: entry.state().as_str(),
-            generation: entry.generation().get(),
-            depth: entry.depth.load(Ordering::Relaxed),
-            bytes: entry.bytes.load(Ordering::Relaxed),
-            restarts: entry.restarts(),
-            handled: entry.handled.load(Ordering::Relaxed),
-            dropped: entry.dropped.load(Ordering::Relaxed),
-            refused: entry.refused.load(Ordering::Relaxed),
-            last_message: entry.last_message(),
-            max_wait_us: entry.max_wait_us.load(Ordering::Relaxed),
-            busy_us: entry.busy_us.load(Ordering::Relaxed),
+            id: actor.id,
+            kind: actor.kind,
+            name: actor.name,
+            parent: actor.parent,
+            state: actor.state.as_str(),
+            generation: actor.generation,
+            depth: actor.depth,
+            bytes: actor.bytes,
+            restarts: actor.restarts,
+            handled: actor.total.handled,
+            dropped: actor.dropped,
+            refused: actor.refused,
+            last_message: actor.last_message,
+            max_wait_us: actor.max_wait_us,
+            busy_us: actor.total.busy_us,
         }
     }
 }
@@ -76,6 +76,8 @@ pub struct ActorsOut {
 /// An actor and its most recent inputs.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ActorDetail {
+    /// Id of its node.
+    pub node: u64,
     /// The actor.
     #[serde(flatten)]
     pub actor: ActorOut,

@@ -1,7 +1,9 @@
 //! Response bodies for traces.
+use crate::json::live::DelayOut;
 use crate::json::reply::Hex64;
 use serde::Serialize;
 use troupe_actors::runtime::trace::assemble::{Missing, Party, TraceSpan};
+use troupe_actors::runtime::trace::path::{Step, critical_path, longest_delay};
 use troupe_actors::runtime::trace::{SpanKind, Trace};
 use troupe_types::NodeId;
 use utoipa::ToSchema;
@@ -121,7 +123,9 @@ impl From<&TraceSpan> for SpanOut {
     }
 }
 
-const fn kind_name(kind: SpanKind) -> &'static str {
+/// Returns the name of `kind` in the API.
+#[must_use]
+pub const fn kind_name(kind: SpanKind) -> &'static str {
     match kind {
         SpanKind::Request => "request",
         SpanKind::Call => "call",
@@ -159,11 +163,31 @@ impl From<&Missing> for MissingOut {
     }
 }
 
+/// A period in which the request was waiting for one thing.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PathStep {
+    /// Id of the span that it belongs to.
+    pub span: usize,
+    /// `work` (of a handler or the storage engine), `gateway` (including pauses between attempts), `queue`
+    /// (for a mailbox, the end of a batch or a thread), `network`, `disk`, `pd` or `unknown`.
+    pub activity: &'static str,
+    /// Its start, in microseconds since the trace began.
+    pub from_us: u64,
+    /// Its end.
+    pub to_us: u64,
+}
+
 /// A trace.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TraceOut {
     #[schema(value_type = String)]
     pub id: Hex64,
+    /// When it began, in Unix milliseconds.
+    pub started_ms: u64,
+    /// The critical path: what the first request was waiting for, from its start to its end.
+    pub path: Vec<PathStep>,
+    /// The largest part of `path`.
+    pub delay: Option<DelayOut>,
     /// Spans, ordered by start time. A span always follows its cause.
     pub spans: Vec<SpanOut>,
     /// Nodes whose clocks were corrected.
@@ -177,8 +201,18 @@ impl TraceOut {
     #[must_use]
     pub fn new(id: u64, trace: &Trace) -> Self {
         let clock = |(node, by): &(NodeId, i64)| ClockOut { node: node.get(), corrected_us: *by };
+        let path = critical_path(trace);
+        let step = |&Step { span, activity, from_us, to_us }| PathStep {
+            span,
+            activity: activity.name(),
+            from_us,
+            to_us,
+        };
         Self {
             id: Hex64(id),
+            started_ms: trace.started_us / 1000,
+            path: path.iter().map(step).collect(),
+            delay: longest_delay(trace, &path).map(DelayOut::from),
             spans: trace.spans.iter().map(SpanOut::from).collect(),
             clocks: trace.clocks.iter().map(clock).collect(),
             missing: trace.missing.iter().map(MissingOut::from).collect(),

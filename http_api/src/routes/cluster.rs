@@ -113,7 +113,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn cluster(call: Call) -> HandlerResult {
+pub(super) async fn cluster(call: Call) -> HandlerResult {
     ok(&ClusterOut::from(&pd::cluster(&call).await?))
 }
 
@@ -139,7 +139,7 @@ async fn all_stores(call: &Call) -> Result<Vec<StoreOut>, Problem> {
         .collect())
 }
 
-async fn stores(call: Call) -> HandlerResult {
+pub(super) async fn stores(call: Call) -> HandlerResult {
     ok(&StoresOut { items: all_stores(&call).await? })
 }
 

@@ -108,7 +108,7 @@ async fn to_docs(_call: Call) -> HandlerResult {
 }
 
 /// Starts a page response with security headers.
-fn page(policy: &'static str) -> HttpResponseBuilder {
+pub(super) fn page(policy: &'static str) -> HttpResponseBuilder {
     let mut reply = HttpResponse::Ok();
     reply.insert_header((header::CONTENT_SECURITY_POLICY, policy));
     reply.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));

@@ -115,7 +115,7 @@ async fn resolve(call: Call, body: Body) -> HandlerResult {
     ok(&ResolvedOut { resolved: done.resolved, alive: done.alive })
 }
 
-async fn deadlocks(call: Call) -> HandlerResult {
+pub(super) async fn deadlocks(call: Call) -> HandlerResult {
     let options = call.options();
     let known = call.service().deadlocks(&options).await?;
     let waits = call.service().lock_waits(&options).await?;

@@ -24,7 +24,8 @@
 //! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
 //! | [`check`] | `/v1/regions/{id}/consistency-check` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
-//! | [`system`], [`docs`] | health, metrics, limits, documentation |
+//! | [`live`], [`stream`] | `/v1/nodes`, `/v1/requests`, `/v1/log`, `/v1/heatmap`, `/v1/stream` |
+//! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
 pub mod batch;
 pub mod boundaries;
 pub mod cas;
@@ -36,6 +37,7 @@ pub mod history;
 pub mod import;
 pub mod key;
 pub mod leases;
+pub mod live;
 pub mod locks;
 pub mod node;
 pub mod operation;
@@ -49,10 +51,12 @@ pub mod regions;
 pub mod scan;
 pub mod schedulers;
 pub mod settings;
+pub mod stream;
 pub mod system;
 pub mod traces;
 pub mod txn;
 pub mod txns;
+pub mod ui;
 
 pub use operation::{IndexedOp, Operation, Place, ResourceOps, Verb};
 
@@ -106,8 +110,11 @@ pub fn all() -> Vec<&'static Operation> {
         check::OPERATIONS,
         node::OPERATIONS,
         traces::OPERATIONS,
+        live::OPERATIONS,
+        stream::OPERATIONS,
         system::OPERATIONS,
         docs::OPERATIONS,
+        ui::OPERATIONS,
     ]
     .into_iter()
     .flatten()

@@ -1,13 +1,16 @@
 //! `/v1/actors`: the actors on this node.
+use super::live::{NODE, ask_one};
 use super::operation::{Operation, ParamType, READ, Reply, path, query};
 use super::{HandlerResult, json_offloaded, ok, path_id};
 use crate::error::Problem;
 use crate::gate::call::Call;
-use crate::json::node::{ActorDetail, ActorOut, ActorsOut, RestartOut, RestartsOut};
+use crate::json::node::{ActorDetail, ActorsOut, RestartOut, RestartsOut};
 use actix_web::{HttpRequest, web};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
-use troupe_actors::runtime::registry::{ActorEntry, ActorId, ActorState};
+use troupe_actors::runtime::observe::pulse::ActorPulse;
+use troupe_actors::runtime::observe::{Query, Report};
+use troupe_actors::runtime::registry::{ActorEntry, ActorState};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 200;
@@ -59,9 +62,9 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "node",
         summary: "Get an actor",
         about: "Returns the actor and its most recent inputs.",
-        params: &[path("id", ParamType::Number, "Id of the actor on this node.")],
+        params: &[path("id", ParamType::Number, "Id of the actor on its node."), NODE],
         replies: &[Reply::json::<ActorDetail>(200, "The actor.")],
-        errors: &[Code::NotFound],
+        errors: &[Code::NotFound, Code::NotReady],
         curl: "curl localhost:20180/v1/actors/1",
         route: || web::to(one),
         ..READ
@@ -91,7 +94,7 @@ async fn list(call: Call) -> HandlerResult {
             // The statistics can change during the sort, so read each one only once.
             all.sort_by_cached_key(|actor| Reverse(sort_key(actor)));
         }
-        let items = all.iter().take(limit).map(|actor| ActorOut::from(&**actor)).collect();
+        let items = all.iter().take(limit).map(|actor| ActorPulse::from(&**actor).into()).collect();
         ActorsOut { node, items, total: all.len() + unlisted }
     };
     json_offloaded(&call, look).await
@@ -109,11 +112,15 @@ fn order(name: &str) -> Option<fn(&ActorEntry) -> u64> {
 }
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {
-    let id = ActorId(path_id(&request, "id", Code::NotFound)?);
-    let entry = call.state.parts.env.registry.get(id);
-    let missing = || Problem::new(Code::NotFound, format!("there is no actor {id} on this node"));
-    let entry = entry.ok_or_else(missing)?;
-    ok(&ActorDetail { actor: ActorOut::from(&*entry), recording: entry.recorder.lines() })
+    show(call, path_id(&request, "id", Code::NotFound)?).await
+}
+
+pub(super) async fn show(call: Call, id: u64) -> HandlerResult {
+    let (node, Report::Actor(Some(found))) = ask_one(&call, Query::Actor(id)).await? else {
+        return Err(Problem::new(Code::NotFound, format!("there is no actor {id} on that node")));
+    };
+    let (actor, recording) = *found;
+    ok(&ActorDetail { node: node.get(), actor: actor.into(), recording })
 }
 
 async fn restarts(call: Call) -> HandlerResult {

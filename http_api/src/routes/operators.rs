@@ -81,7 +81,7 @@ async fn records(call: &Call, request: ScheduleRequest) -> Result<Vec<OperatorRe
     Ok(records)
 }
 
-async fn list(call: Call) -> HandlerResult {
+pub(super) async fn list(call: Call) -> HandlerResult {
     let filter = OperatorFilter {
         id: None,
         region: call.query.number("region", 0, u64::MAX)?.map(RegionId),

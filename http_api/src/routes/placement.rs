@@ -189,7 +189,7 @@ async fn rules(call: &Call) -> Result<Vec<PlacementRule>, Problem> {
     Ok(rules)
 }
 
-async fn list(call: Call) -> HandlerResult {
+pub(super) async fn list(call: Call) -> HandlerResult {
     let (enc, rules) = (call.enc()?.or_auto(), rules(&call).await?);
     let show = move || PlacementsOut {
         items: rules.iter().map(|it| PlacementOut::new(it, enc)).collect(),

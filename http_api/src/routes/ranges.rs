@@ -79,7 +79,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn history(call: Call) -> HandlerResult {
+pub(super) async fn history(call: Call) -> HandlerResult {
     let enc = call.enc()?.or_auto();
     let region = call.query.number("region", 0, u64::MAX)?.map(RegionId);
     let limit = call.query.number("limit", 1, MAX_EVENTS)?.unwrap_or(DEFAULT_EVENTS);

@@ -191,7 +191,7 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn list(call: Call) -> HandlerResult {
+pub(super) async fn list(call: Call) -> HandlerResult {
     let space = call.query.choice("space", Space::NAMES, Space::from_name)?.unwrap_or(Space::Txn);
     let enc = call.enc()?.or_auto();
     if let Some(key) = call.query_key("key")? {
@@ -212,7 +212,7 @@ async fn list(call: Call) -> HandlerResult {
     json_rows(&call, HttpResponse::Ok(), found, show).await
 }
 
-async fn hot(call: Call) -> HandlerResult {
+pub(super) async fn hot(call: Call) -> HandlerResult {
     let (enc, limit) = (call.enc()?.or_auto(), limit(&call)?);
     let ScheduleReply::HotRegions(found) =
         pd::schedule(&call, ScheduleRequest::HotRegions { limit }).await?
@@ -264,7 +264,11 @@ pub(super) fn region_id(request: &HttpRequest) -> Result<RegionId, Problem> {
 }
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {
-    let route = pd::region(&call, region_id(&request)?).await?;
+    show(call, region_id(&request)?).await
+}
+
+pub(super) async fn show(call: Call, region: RegionId) -> HandlerResult {
+    let route = pd::region(&call, region).await?;
     let options = call.options();
     let ask = async |store: StoreId| match call
         .service()

@@ -111,7 +111,7 @@ async fn one_after(call: &Call, scheduler: Scheduler, request: ScheduleRequest) 
     ok(&found.ok_or_else(pd::other)?)
 }
 
-async fn list(call: Call) -> HandlerResult {
+pub(super) async fn list(call: Call) -> HandlerResult {
     ok(&SchedulersOut { items: all_after(&call, ScheduleRequest::Schedulers).await? })
 }
 

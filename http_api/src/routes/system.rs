@@ -1,11 +1,11 @@
 //! Health, metrics, limits and version endpoints.
 use super::operation::{Content, Operation, ParamType, READ, Reply, query};
-use super::{HandlerResult, ok};
+use super::{HandlerResult, accepts, ok, ui};
 use crate::error::Problem;
 use crate::gate::call::Call;
 use crate::json::node::{LimitsOut, LiveOut, ReadyOut, RootOut, VersionOut};
 use actix_web::http::header;
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_types::Code;
@@ -21,7 +21,7 @@ pub const OPERATIONS: &[Operation] = &[
         tag: "system",
         summary: "List useful links",
         about: "Links to the documentation and to the most useful pages.",
-        replies: &[Reply::json::<RootOut>(200, "Links.")],
+        replies: &[Reply::json::<RootOut>(200, "Links."), ui::TO_DASHBOARD],
         curl: "curl localhost:20180/",
         route: || web::to(root),
         ..READ
@@ -89,8 +89,12 @@ pub const OPERATIONS: &[Operation] = &[
     },
 ];
 
-async fn root(call: Call) -> HandlerResult {
+async fn root(request: HttpRequest, call: Call) -> HandlerResult {
+    if accepts(&request, "text/html") {
+        return Ok(ui::redirect(""));
+    }
     let links = [
+        ("dashboard", "/ui/"),
         ("docs", "/docs/"),
         ("openapi", "/openapi.json"),
         ("cluster", "/v1/cluster"),

@@ -1,12 +1,15 @@
 //! `/v1/traces`: the messages and work that a request caused.
 use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
-use super::{HandlerResult, json_offloaded, json_rows};
+use super::{HandlerResult, accepts, json_offloaded, json_rows, ui};
 use crate::error::Problem;
 use crate::gate::answer;
 use crate::gate::call::{Call, trace_id};
+use crate::gate::traceparent::TraceParent;
 use crate::json::reply::Hex64;
 use crate::json::trace::{TraceOut, TraceSummary, TracesOut};
 use crate::trace_view::mermaid::to_mermaid;
+use crate::trace_view::otlp::to_otlp;
+use crate::trace_view::perfetto::to_perfetto;
 use crate::trace_view::text::to_text;
 use actix_web::{HttpRequest, HttpResponse, web};
 use std::cmp::Reverse;
@@ -17,7 +20,7 @@ use troupe_actors::runtime::trace::{Span, Trace, micros};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 100;
-const FORMATS: &[&str] = &["json", "text", "mermaid"];
+const FORMATS: &[&str] = &["json", "text", "mermaid", "perfetto", "otlp"];
 
 pub const OPERATIONS: &[Operation] = &[
     Operation {
@@ -54,7 +57,8 @@ pub const OPERATIONS: &[Operation] = &[
             query(
                 "format",
                 ParamType::Choice(FORMATS),
-                "`text`: an indented tree with times. `mermaid`: a sequence diagram. Default: `json`.",
+                "`text`: an indented tree with times. `mermaid`: a sequence diagram. `perfetto`: a file for \
+                 the Perfetto viewer. `otlp`: OpenTelemetry's JSON. Default: `json`.",
             ),
             query(
                 "all",
@@ -62,14 +66,17 @@ pub const OPERATIONS: &[Operation] = &[
                 "In the text or diagram, include messages that only forward other messages.",
             ),
         ],
-        replies: &[Reply {
-            status: 200,
-            about: "The trace.",
-            content: Content::OneOf(&[
-                Content::Json(schema::<TraceOut>),
-                Content::Text("text/plain"),
-            ]),
-        }],
+        replies: &[
+            ui::TO_DASHBOARD,
+            Reply {
+                status: 200,
+                about: "The trace. All formats but `json` are sent as plain text.",
+                content: Content::OneOf(&[
+                    Content::Json(schema::<TraceOut>),
+                    Content::Text("text/plain"),
+                ]),
+            },
+        ],
         errors: &[Code::NotFound],
         curl: "curl 'localhost:20180/v1/traces/00f3a1b2c4d5e6f7?format=text'",
         route: || web::to(one),
@@ -119,17 +126,25 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let known = |name: &str| FORMATS.iter().find(|known| **known == name).copied();
     let format = call.query.choice("format", FORMATS, known)?.unwrap_or_default();
     let all = call.query.switch("all")?;
+    if format.is_empty() && accepts(&request, "text/html") {
+        return Ok(ui::redirect(&format!("#/trace/{id:016x}")));
+    }
     let trace = call.service().trace(id, call.deadline()).await?;
     if trace.spans.is_empty() {
         let detail = "no reachable node has spans for this trace; nodes keep only recent traces";
         return Err(Problem::new(Code::NotFound, detail));
     }
-    if !["text", "mermaid"].contains(&format) {
+    if matches!(format, "" | "json") {
         let show = move |trace: Trace| TraceOut::new(id, &trace);
         return json_rows(&call, HttpResponse::Ok(), trace, show).await;
     }
     let show = move |trace: Trace| {
-        Ok(if format == "text" { to_text(id, &trace, all) } else { to_mermaid(&trace, all) })
+        Ok(match format {
+            "mermaid" => to_mermaid(&trace, all),
+            "perfetto" => to_perfetto(&trace).to_string(),
+            "otlp" => to_otlp(TraceParent::root(id), &trace).to_string(),
+            _ => to_text(id, &trace, all),
+        })
     };
     let text = answer::make(&call, trace, show).await?;
     Ok(HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(text))

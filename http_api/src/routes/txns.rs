@@ -223,7 +223,7 @@ async fn begin(call: Call, body: Body) -> HandlerResult {
     json_with(reply, &SessionOut::from(&state))
 }
 
-async fn list(call: Call) -> HandlerResult {
+pub(super) async fn list(call: Call) -> HandlerResult {
     match call.service().session(SessionRequest::List, &call.options()).await? {
         SessionReply::Open(open) => ok(&SessionsOut {
             node: call.state.parts.node.id.get(),

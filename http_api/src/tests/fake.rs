@@ -394,6 +394,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         cluster: ClusterId(77),
         ready: Arc::new(|| vec![("store-1".to_owned(), Ok(()))]),
         extra_metrics: Arc::new(move || vec![sample()]),
+        exporter: None,
     };
     (parts, fake)
 }

@@ -1,7 +1,9 @@
 //! Renders the trace of a two-replica write as a tree and as a diagram.
 use super::mermaid::to_mermaid;
 use super::text::to_text;
+use crate::gate::traceparent::TraceParent;
 use troupe_actors::runtime::trace::assemble::{Missing, Party, TraceSpan};
+use troupe_actors::runtime::trace::path::{Activity, critical_path, longest_delay};
 use troupe_actors::runtime::trace::{Place, SpanKind, Trace};
 use troupe_types::NodeId;
 
@@ -143,4 +145,48 @@ fn identical_concurrent_steps_share_one_arrow() {
         asked,
         ["    n1_http->>n1_pd: Regions ×3, 0.490 ms", "    n1_http->>n1_pd: Regions, 0.100 ms"]
     );
+}
+
+#[test]
+fn the_critical_path_leads_through_the_disk_that_the_commit_waited_for() {
+    let mut builder = Builder(write());
+    // Neither a later acknowledgement nor a later write on another node delayed the response.
+    let late = (SpanKind::Message, "RaftReceived", "append acknowledged");
+    builder.add(3, late, (FOLLOWER, LEADER), [8600, 8700, 8800]);
+    builder.add(6, (SpanKind::EngineWrite, "write", ""), (FOLLOWER, FOLLOWER), [8600, 8700, 8800]);
+    let (trace, path) = (&builder.0, critical_path(&builder.0));
+    assert_eq!((path[0].from_us, path.last().unwrap().to_us), (0, 9000));
+    assert!(path.windows(2).all(|pair| pair[0].to_us == pair[1].from_us), "{path:?}");
+    let total = |activity| -> u64 {
+        path.iter().filter(|it| it.activity == activity).map(|it| it.to_us - it.from_us).sum()
+    };
+    let activities = [Activity::Disk, Activity::Network, Activity::Gateway, Activity::Unknown];
+    assert_eq!(activities.map(total), [5049, 900, 700, 0]);
+    assert_eq!(longest_delay(trace, &path).unwrap().place, "store-2/raft_log");
+}
+
+#[test]
+fn slices_on_a_perfetto_track_do_not_overlap() {
+    let mut builder = Builder(write());
+    builder.add(1, (SpanKind::Call, "second", ""), (HTTP, SERVICE), [200, 200, 9500]);
+    let document = super::perfetto::to_perfetto(&builder.0);
+    let events = document["traceEvents"].as_array().unwrap();
+    let track = |name: &str| &events.iter().find(|it| it["name"] == name).unwrap()["tid"];
+    assert_ne!(track("raw_write"), track("second"));
+    assert_eq!(track("ProposeWrite"), track("commit"));
+    assert_eq!(events.iter().filter(|it| it["ph"] == "X").count(), builder.0.spans.len());
+}
+
+#[test]
+fn otlp_continues_the_trace_of_the_client() {
+    let header = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let context = TraceParent::sampled(header, 0x10).unwrap();
+    assert_eq!(context.header(), "00-0af7651916cd43dd8448eb211c80319c-0000000000000010-01");
+    let document = super::otlp::to_otlp(context, &Trace { started_us: 5, ..write() });
+    let spans = &document["resourceSpans"][0]["scopeSpans"][0]["spans"];
+    assert_eq!(spans[0]["traceId"], "0af7651916cd43dd8448eb211c80319c");
+    assert_eq!(spans[0]["parentSpanId"], "b7ad6b7169203331");
+    assert_eq!(spans[1]["parentSpanId"], "0000000000000010");
+    assert_eq!(spans[0]["endTimeUnixNano"], "9005000");
+    assert_eq!(document["resourceSpans"].as_array().unwrap().len(), 2);
 }

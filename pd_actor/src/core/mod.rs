@@ -34,6 +34,7 @@ pub mod bootstrap;
 pub mod boundaries;
 pub mod gc;
 pub mod heartbeats;
+pub mod heat;
 pub mod history;
 pub mod ids;
 pub(super) mod lag;

@@ -212,6 +212,9 @@ impl Routes {
         if !known.is_indexed_like(&entry) {
             self.index.update(known, false);
             self.index.update(&entry, true);
+        } else if known.route.load != entry.route.load {
+            self.index.update_busy(known, false);
+            self.index.update_busy(&entry, true);
         }
         **known = entry;
     }
@@ -356,6 +359,12 @@ impl Routes {
     #[must_use]
     pub fn hot(&self) -> &HotSet {
         &self.index.hot
+    }
+
+    /// Returns all Regions that get requests, by requests per second.
+    #[must_use]
+    pub fn busy(&self) -> &std::collections::BTreeSet<(u64, RegionId)> {
+        &self.index.busy
     }
 
     /// Returns the size and load that `region` counts with.

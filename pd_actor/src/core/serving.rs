@@ -1,6 +1,7 @@
 //! The PD leader's state and request dispatch.
 use super::bootstrap::BootstrapPlan;
 use super::heartbeats::Orphans;
+use super::heat::Heat;
 use super::ids::{Ids, MAX_IDS};
 use super::operators::{History, Operators};
 use super::patrol::Patrol;
@@ -43,6 +44,7 @@ pub struct Serving {
     pub(super) troubles: Troubles,
     pub(super) operators: Operators,
     pub(super) history: History,
+    pub(super) heat: Heat,
     pub(super) controller: Controller,
     pub(super) patrol: Patrol,
     /// When this leader took over.
@@ -90,6 +92,7 @@ impl Serving {
             rules: Rules::new(state.cluster.as_ref(), state.placement.values()),
             troubles: Troubles::default(),
             history: History::default(),
+            heat: Heat::default(),
             controller: Controller::default(),
             patrol: Patrol::default(),
             began: Moment(0),
@@ -158,6 +161,7 @@ impl Serving {
         self.patrol(turn);
         self.request_reports(turn);
         self.on_schedule_tick(turn.now);
+        self.heat.on_tick(&self.routes, self.options.tick, turn);
         self.bootstrap_regions(turn);
     }
 

@@ -18,6 +18,7 @@ mod health;
 mod identity;
 mod late;
 mod options;
+mod otlp;
 mod server;
 mod settings;
 
@@ -30,6 +31,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_actors::runtime::env::Env;
+use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::real_env::{ThreadSpawner, real_env};
 use troupe_config::Config;
 use troupe_storage::error::with_causes;
@@ -185,7 +187,9 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
 #[must_use]
 pub fn environment(config: &Config) -> Env {
     let spawner = Arc::new(ThreadSpawner::new(options::actor_threads(config)));
-    real_env(options::cells(config), config.actors.trace_spans).with(|it| it.spawner = spawner)
+    let observer = Arc::new(Observer::with_log(crate::logs::recent()));
+    let env = real_env(options::cells(config), config.actors.trace_spans);
+    env.with(|it| (it.spawner, it.observer) = (spawner, observer))
 }
 
 /// Binds the HTTP and gRPC addresses in `config`.

@@ -2,7 +2,7 @@
 use super::disks::{self, Disk};
 use super::identity::{self, Membership};
 use super::late::LateStores;
-use super::{BootConfig, BootError, health, options, settings};
+use super::{BootConfig, BootError, health, options, otlp, settings};
 use crate::node::{DataDirectory, Node, NodeParts, ROOT};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -76,6 +76,7 @@ impl Server {
             cluster: membership.cluster,
             ready: health::checks(stores.clone(), progress.clone()),
             extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
+            exporter: otlp::exporter(),
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc })

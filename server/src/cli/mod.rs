@@ -7,6 +7,7 @@ mod lease;
 mod node;
 mod placement;
 mod scenario;
+mod top;
 mod txn;
 
 pub use client::{ClientArgs, OutputFormat};
@@ -23,6 +24,7 @@ pub use lease::{LeaseArgs, LeaseCommand};
 pub use node::{DemoArgs, DoctorArgs, InitArgs, StartArgs};
 pub use placement::{ConfigCommand, PreviewArgs, RuleArgs, RuleCommand, SchedulerCommand};
 pub use scenario::{ScenarioArgs, ScenarioCommand, ScenarioRunArgs};
+pub use top::TopArgs;
 pub use txn::{TxnArgs, TxnBeginArgs, TxnCommand, TxnOpsArgs, TxnRunArgs, TxnSettingsArgs};
 
 use clap::{Parser, Subcommand};
@@ -76,6 +78,8 @@ pub enum Command {
     Lease(LeaseArgs),
     /// Inspect and manage a cluster
     Ctl(CtlArgs),
+    /// Watch the nodes, disks, actors and hot Regions
+    Top(TopArgs),
     /// Run test scripts against fresh clusters
     Scenario(ScenarioArgs),
     /// Check whether this machine is suitable for a node

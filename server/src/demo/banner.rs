@@ -54,11 +54,14 @@ pub(super) fn print(urls: &[String], folder: Option<&std::path::Path>) {
     let noun = if urls.len() == 1 { "node" } else { "nodes" };
     println!("\nTroupe is ready: {} {noun}", urls.len());
     for (i, url) in urls.iter().enumerate() {
-        println!("  node {}   {url}   (API: {url}/docs/   actors: {url}/v1/actors)", i + 1);
+        println!("  node {}   {url}", i + 1);
     }
     if let Some(folder) = folder {
         println!("  data     {}", folder.display());
     }
+    println!("\nOpen in a browser:");
+    println!("  dashboard       {first}/ui/");
+    println!("  API reference   {first}/docs/");
     println!("\nTry:");
     println!("  curl -X PUT {first}/v1/kv/keys/hello -d world");
     println!("  curl {first}/v1/kv/keys/hello");

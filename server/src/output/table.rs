@@ -10,6 +10,8 @@ pub enum Cell {
     Plain,
     /// A number of bytes.
     Bytes,
+    /// Microseconds, shown as milliseconds.
+    Micros,
     /// A Region's replicas as `peer@store`, with `?` marking learners.
     Peers,
     /// An object as `name=value` pairs, after its `kind`.
@@ -103,6 +105,7 @@ fn text(value: &Value, cell: Cell) -> String {
             Some(bytes) => size(bytes),
             None => number.to_string(),
         },
+        (Cell::Micros, Value::Number(us)) => format!("{:.2}", us.as_f64().unwrap_or(0.0) / 1000.0),
         (Cell::Peers, Value::Array(peers)) => peers.iter().map(peer).collect::<Vec<_>>().join(" "),
         (Cell::Peers, Value::Object(_)) => peer(value),
         (Cell::Pairs, Value::Object(object)) if !object.is_empty() => {

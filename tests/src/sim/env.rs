@@ -54,7 +54,8 @@ pub fn sim_env(parts: LifeParts) -> Env {
     let spawner = Arc::new(SimSpawner { gate, clock: clock.clone(), pace, holds });
     let traces = Arc::new(TraceRing::new(TRACE_SPANS, rngs.rng("traces").next_u64()));
     let registry = Arc::new(Registry::new());
-    EnvParts { clock, rngs, spawner, registry, traces, faults, cells, power }.into()
+    let observer = Arc::default();
+    EnvParts { clock, rngs, spawner, registry, traces, observer, faults, cells, power }.into()
 }
 
 /// How long jobs take.

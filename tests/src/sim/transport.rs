@@ -20,7 +20,8 @@ use troupe_actors::replica::snapshot::core::RECEIVED;
 use troupe_actors::replica::snapshot::folders::Folder;
 use troupe_actors::replica::store::inbox::LocalStores;
 use troupe_actors::runtime::env::Env;
-use troupe_actors::runtime::trace::{self, TraceHeader, WireSpan};
+use troupe_actors::runtime::observe::{self, Query, Report};
+use troupe_actors::runtime::trace::{self, TraceHeader};
 use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
 use troupe_types::pd::{PdRequest, PdResult, snapshot_fits};
 use troupe_types::raft_message::RaftEnvelope;
@@ -286,16 +287,15 @@ impl Transport for SimTransport {
         })
     }
 
-    fn fetch_trace(
+    fn inspect(
         &self,
         node: NodeId,
-        id: u64,
+        query: Query,
         deadline: Moment,
-    ) -> BoxFuture<'static, Result<Vec<WireSpan>, TransportError>> {
+    ) -> BoxFuture<'static, Result<Report, TransportError>> {
         let patience = self.patience(deadline);
-        self.call(Some(node), format!("spans of trace {id}"), patience, move |end| async move {
-            let spans = end.env.traces.trace(id);
-            Ok(trace::to_wire(&spans, node, end.env.clock.as_ref()))
+        self.call(Some(node), format!("query {query:?}"), patience, move |end| async move {
+            Ok(observe::answer(&end.env, node, &query))
         })
     }
 }

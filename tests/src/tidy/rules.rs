@@ -210,6 +210,8 @@ pub fn unfinished(source: &Source) -> Vec<Finding> {
     }
     let mut findings = Vec::new();
     for (i, line) in source.text.lines().enumerate() {
+        // The HTML attribute of that name is a hint in a text field.
+        let line = &line.replace("placeholder=", "");
         for word in UNFINISHED.iter().filter(|word| has_word(line, word)) {
             findings.push(finding(source, i + 1, format!("`{word}` marks unfinished work")));
         }

@@ -365,6 +365,10 @@ pub enum ScheduleRequest {
     SettingChanges {
         limit: u32,
     },
+    /// Returns [`ScheduleReply::Heat`] for the last `period`.
+    Heat {
+        period: Duration,
+    },
 }
 
 impl ScheduleRequest {
@@ -388,6 +392,7 @@ impl ScheduleRequest {
             | Self::Rules
             | Self::CheckRules { .. }
             | Self::HotRegions { .. }
+            | Self::Heat { .. }
             | Self::Settings
             | Self::SettingChanges { .. } => false,
         }
@@ -417,4 +422,14 @@ pub enum ScheduleReply {
     Settings(Settings),
     /// Newest first.
     SettingChanges(Vec<SettingChange>),
+    /// Oldest first.
+    Heat(Vec<HeatColumn>),
+}
+
+/// The busiest Regions at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeatColumn {
+    pub at: UnixMillis,
+    /// Their ranges, with long keys truncated, and their load.
+    pub cells: Vec<(KeyRange, crate::range_change::RegionLoad)>,
 }

@@ -7,6 +7,7 @@ use crate::replica::store::slow_disk::SlowDisk;
 use crate::replica::store::space::DiskSpace;
 use crate::runtime::cell::{ActorBehavior, Cx, Mailbox, ReplyTo};
 use crate::runtime::env::{Worker, essential};
+use crate::runtime::observe::histogram::Histogram;
 use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub struct LogWriter {
     router: Arc<Router>,
     space: Arc<DiskSpace>,
     slow_disk: Arc<SlowDisk>,
+    syncs: Arc<Histogram>,
     me: Mailbox<Self>,
 }
 
@@ -38,6 +40,7 @@ impl LogWriter {
         router: Arc<Router>,
         (space, slow_disk): (Arc<DiskSpace>, Arc<SlowDisk>),
     ) -> Self {
+        let store = me.entry().name.split('/').next().unwrap_or_default();
         Self {
             core: LogWriterCore::default(),
             log,
@@ -45,6 +48,7 @@ impl LogWriter {
             router,
             space,
             slow_disk,
+            syncs: me.env().observer.syncs_of(store),
             me: me.clone(),
         }
     }
@@ -76,14 +80,18 @@ impl LogWriter {
     fn submit(&self, work: Work) {
         let (log, slow_disk, me) = (self.log.clone(), self.slow_disk.clone(), self.me.clone());
         let (traces, queued) = (self.core.traces_in_flight(), me.env().now());
+        let syncs = (!work.batch.regions.is_empty()).then(|| self.syncs.clone());
         self.thread.run(essential("the log thread", move || {
             let disk = (me.entry().as_ref(), "raft_log");
             let sync = OpenSpan::begin(me.env(), &traces, SpanKind::LogSync, "sync", disk)
                 .map(|sync| sync.queued_at(queued));
             let entries = work.batch.regions.iter().flat_map(|(_, write)| &write.entries);
-            slow_disk.begin(entries.map(|entry| entry.data.len() as u64).sum(), me.env().now());
+            let began = me.env().now();
+            slow_disk.begin(entries.map(|entry| entry.data.len() as u64).sum(), began);
             let outcome = run(log.as_ref(), work).map_or(Input::BatchDone, Input::DiskFull);
-            slow_disk.end(me.env().now());
+            let ended = me.env().now();
+            slow_disk.end(ended);
+            syncs.inspect(|syncs| syncs.record(ended.since(began)));
             let tags = trace::tags_of(sync.as_ref());
             drop(sync);
             let is_sent = trace::with_tags(tags, || me.tell(outcome).is_ok());

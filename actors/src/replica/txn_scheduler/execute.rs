@@ -26,7 +26,7 @@ use crate::replica::store::{SafePointRefusal, TxnSafePoint};
 use crate::runtime::cell::{Port, Refused, ReplyTo};
 use crate::runtime::env::Env;
 use crate::runtime::supervision::life::panic_message;
-use crate::runtime::trace;
+use crate::runtime::trace::{self, OpenSpan, SpanKind};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ use troupe_types::txn::command::LockedKey;
 use troupe_types::txn::{
     LockInfo, LockKind, Mutation, MutationOp, Prewrite, TxnCommand, TxnError, TxnReply,
 };
-use troupe_types::{Key, RegionError, StoreId, Timestamp, WriteCommand};
+use troupe_types::{Key, RegionError, StoreId, Timestamp, TraceTags, WriteCommand};
 
 /// Runs a pure command; `troupe_storage::txn::execute`, except in tests.
 pub type Execute = fn(&TxnCommand, &TxnContext<'_>) -> Result<Executed, StorageError>;
@@ -138,7 +138,9 @@ impl Executor {
         }
         let region = target.region;
         let _scope = failure::RegionScope::enter(region);
+        let span = self.span(&waiter.current.tags);
         let attempt = catch_unwind(AssertUnwindSafe(|| self.attempt(&job)));
+        drop(span);
         match attempt {
             Ok(Ok(attempt)) => self.conclude(job, attempt),
             Ok(Err(Refusal::Region(error))) => {
@@ -161,6 +163,13 @@ impl Executor {
                 self.end(job.task.waiter, Core(Input::NoEffect(job.id)), Err(error));
             }
         }
+    }
+
+    /// Opens a span for the reads and checks of a command, if it is traced.
+    fn span(&self, tags: &TraceTags) -> Option<OpenSpan> {
+        let mut open = OpenSpan::begin(&self.env, tags, SpanKind::EngineRead, "execute", "engine")?;
+        open.span.to.name = format!("store-{}/engine", self.store).into();
+        Some(open)
     }
 
     /// Reports to the scheduler before replying, so the report precedes the caller's next command.

@@ -154,7 +154,9 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
         drop(span);
         let ended = self.frame.env.now();
         entry.handled.fetch_add(1, Ordering::Relaxed);
-        entry.max_wait_us.fetch_max(micros(began.since(header.sent)), Ordering::Relaxed);
+        let waited = micros(began.since(header.sent));
+        entry.wait_us.fetch_add(waited, Ordering::Relaxed);
+        entry.max_wait_us.fetch_max(waited, Ordering::Relaxed);
         entry.busy_us.fetch_add(micros(ended.since(began)), Ordering::Relaxed);
         self.after_input(ctx);
     }

@@ -11,6 +11,8 @@ use troupe_types::{Footprint, NodeId};
 /// A cluster-wide trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
+    /// When the trace began, in microseconds of Unix time.
+    pub started_us: u64,
     /// Ordered by start time, with causes before effects.
     pub spans: Vec<TraceSpan>,
     /// Nodes whose clocks were corrected, and by how many microseconds.
@@ -89,12 +91,29 @@ pub fn assemble(id: u64, spans: Vec<WireSpan>, silent: Vec<(NodeId, String)>) ->
         .collect();
     missing.extend(cut(&spans));
     missing.extend(lost_causes(id, &spans));
-    let drafts = spans.into_iter().map(|wire| draft(id, wire, &bases)).collect();
+    let drafts: Vec<_> = spans.into_iter().map(|wire| draft(id, wire, &bases)).collect();
+    let start = drafts.iter().map(|draft| draft.times[0]).min().unwrap_or_default();
     Trace {
-        spans: number(id, in_order(drafts)),
+        started_us: u64::try_from(start).unwrap_or_default(),
+        spans: number(id, start, in_order(drafts)),
         clocks: clocks.into_iter().filter(|(_, by)| *by != 0).collect(),
         missing,
     }
+}
+
+/// Keeps only span `root` of trace `id` and what it caused. A client may send several requests in one
+/// trace.
+pub fn retain_effects(spans: &mut Vec<WireSpan>, id: u64, root: u64) {
+    let mut effects: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    for wire in spans.iter() {
+        causes(id, wire).for_each(|cause| effects.entry(cause).or_default().push(wire.span.id));
+    }
+    let (mut kept, mut next) = (BTreeSet::new(), vec![root]);
+    while let Some(span) = next.pop() {
+        kept.insert(span);
+        next.extend(effects.remove(&span).unwrap_or_default());
+    }
+    spans.retain(|wire| kept.contains(&wire.span.id));
 }
 
 fn causes(id: u64, wire: &WireSpan) -> impl Iterator<Item = u64> + '_ {
@@ -229,8 +248,7 @@ fn in_order(drafts: Vec<Draft>) -> Vec<Draft> {
     ordered
 }
 
-fn number(id: u64, drafts: Vec<Draft>) -> Vec<TraceSpan> {
-    let start = drafts.iter().map(|draft| draft.times[0]).min().unwrap_or_default();
+fn number(id: u64, start: i64, drafts: Vec<Draft>) -> Vec<TraceSpan> {
     let since = |at: i64| u64::try_from(at - start).unwrap_or_default();
     let numbers: BTreeMap<u64, usize> =
         drafts.iter().enumerate().map(|(i, draft)| (draft.wire.span.id, i + 1)).collect();

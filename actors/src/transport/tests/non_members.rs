@@ -10,7 +10,10 @@ async fn traffic_from_another_cluster_is_rejected() {
     assert!(net.there.raft.lock().unwrap().is_empty());
     let asked = net.transport.call_pd(&net.address, PdRequest::Cluster, net.deadline(5000)).await;
     assert!(matches!(asked, Err(TransportError::Refused { .. })), "{asked:?}");
-    let span = net.transport.fetch_trace(NodeId(2), 1, net.deadline(5000)).await;
+    let span = net
+        .transport
+        .inspect(NodeId(2), crate::runtime::observe::Query::Trace(1), net.deadline(5000))
+        .await;
     assert!(matches!(span, Err(TransportError::Refused { .. })), "{span:?}");
     assert_eq!(net.there.served.load(Ordering::SeqCst), 0);
 }

@@ -22,6 +22,8 @@ pub struct StoreRegions {
 pub(super) struct Index {
     pub stores: BTreeMap<StoreId, StoreRegions>,
     pub hot: HotSet,
+    /// All Regions that get requests, by their rate.
+    pub busy: BTreeSet<(u64, RegionId)>,
     /// The number of routes that no leader has reported.
     pub inferred: usize,
     /// The XOR of [`fingerprint`] over all routes.
@@ -39,6 +41,14 @@ fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
 }
 
 impl Index {
+    /// Like [`Index::update`], but only for `busy`, which changes far more often than the rest.
+    pub fn update_busy(&mut self, Entry { route, .. }: &Entry, is_added: bool) {
+        let requests = route.load.reads.saturating_add(route.load.writes);
+        if requests > 0 {
+            set(&mut self.busy, (requests, route.region.id), is_added);
+        }
+    }
+
     /// Adds `entry`, or takes it out again.
     pub fn update(&mut self, entry: &Entry, is_added: bool) {
         let (region, figures) = (&entry.route.region, entry.figures);
@@ -48,6 +58,7 @@ impl Index {
             self.inferred = if is_added { self.inferred + 1 } else { self.inferred - 1 };
         }
         hot.into_iter().for_each(|hot| set(&mut self.hot, hot, is_added));
+        self.update_busy(entry, is_added);
         for peer in &region.peers {
             let store = self.stores.entry(peer.store).or_default();
             let mut tally = figures.replica();

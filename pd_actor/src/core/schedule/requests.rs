@@ -61,6 +61,7 @@ impl Serving {
                     hottest.filter_map(|(_, id)| self.routes.get(*id)).cloned().collect(),
                 ))
             }
+            Request::Heat { period } => Ok(Reply::Heat(self.heat.columns(period, now))),
             Request::Settings => self.settings().map(Reply::Settings),
             Request::ChangeSettings { version, changes } => {
                 self.on_change_settings(version, changes, turn).map(Reply::Settings)

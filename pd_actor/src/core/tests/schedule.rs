@@ -365,3 +365,22 @@ fn a_refused_request_cancels_nothing() {
     let eviction = views(&mut world.pd).into_iter().rfind(|it| it.region == region).unwrap();
     assert_eq!(eviction.state, OperatorState::Running);
 }
+
+#[test]
+fn the_heat_map_remembers_where_the_load_was() {
+    let mut world = World::new();
+    world.split_at(&["m"], BY_SIZE);
+    for (busy, idle) in [("a", "z"), ("z", "a")] {
+        let (busy, idle) = (world.at(busy), world.at(idle));
+        (world.group(busy).load.writes, world.group(idle).load.writes) = (5, 0);
+        world.report_all();
+        world.run(400);
+    }
+    let request = ScheduleRequest::Heat { period: TICK * 790 };
+    let ScheduleReply::Heat(columns) = world.pd.schedule(request) else { panic!() };
+    assert!((30..=60).contains(&columns.len()), "{}", columns.len());
+    for (column, busy) in [(&columns[0], "a"), (columns.last().unwrap(), "z")] {
+        let [(range, load)] = &column.cells[..] else { panic!("{column:?}") };
+        assert!(range.contains(&key(busy)) && load.writes == 5, "{column:?}");
+    }
+}

@@ -3,6 +3,7 @@ use super::KvService;
 use crate::client::kv_service::region_client::{Causes, Read, RequestOutcome};
 use crate::client::kv_service::resolver::LockFilter;
 use crate::client::kv_service::{CallOptions, ResolvedLocks, ServiceError};
+use futures::StreamExt;
 use troupe_types::request::{RegionBody, RegionReply, RegionRequest, RegionTarget};
 use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, LockWait, WaitEdge};
 use troupe_types::txn::session::SessionReply;
@@ -10,6 +11,9 @@ use troupe_types::txn::{LockInfo, MvccHistory};
 use troupe_types::{
     Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
 };
+
+/// Stores are asked concurrently, so that a silent one does not hide the others.
+const STORES_AT_ONCE: usize = 32;
 
 impl KvService {
     /// Returns up to `limit` locks in `range`, and the range left to list. If `max_ts` is given,
@@ -87,16 +91,15 @@ impl KvService {
     pub async fn lock_waits(&self, options: &CallOptions) -> Result<Vec<LockWait>, ServiceError> {
         let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
         let (mut waits, mut answered) = (Vec::new(), false);
-        for store in stores {
+        let ask = |store| {
             let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
-            let body = RegionBody::LockWaits;
-            let request = RegionRequest { store, target, body };
+            let request = RegionRequest { store, target, body: RegionBody::LockWaits };
+            self.client.send_to_store(request, false, options)
+        };
+        let mut replies = futures::stream::iter(stores).map(ask).buffer_unordered(STORES_AT_ONCE);
+        while let Some(reply) = replies.next().await {
             // Skip an unresponsive Store: no request keeps waiting there for long.
-            let Ok(RegionReply::Session(reply)) =
-                self.client.send_to_store(request, false, options).await
-            else {
-                continue;
-            };
+            let Ok(RegionReply::Session(reply)) = reply else { continue };
             if let Ok(SessionReply::Waits(more)) = *reply {
                 answered = true;
                 waits.extend(more);

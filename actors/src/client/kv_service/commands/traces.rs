@@ -1,11 +1,14 @@
-//! Records the service layer's spans and gathers traces from all nodes.
+//! Records the service layer's spans and gathers traces and reports from other nodes.
 use super::KvService;
 use crate::client::kv_service::{CallOptions, ServiceError};
+use crate::runtime::observe::{self, Query, Report};
 use crate::runtime::trace;
-use crate::runtime::trace::{OpenSpan, SpanKind, Trace};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use crate::runtime::trace::{OpenSpan, SpanKind, Trace, WireSpan};
+use crate::transport::TransportError;
+use futures::future::join_all;
+use std::collections::BTreeMap;
 use std::ops::Deref;
+use troupe_types::pd::NodeInfo;
 use troupe_types::{Code, Moment, NodeId};
 
 /// Call options with a span that stays open until they are dropped. Work done with these options is
@@ -30,6 +33,38 @@ impl KvService {
     /// # Errors
     /// `SERVER_BUSY` if other traces occupied all slots until the deadline.
     pub async fn trace(&self, id: u64, deadline: Moment) -> Result<Trace, ServiceError> {
+        let (spans, silent) = self.gather(id, deadline).await?;
+        Ok(trace::assemble(id, spans, silent))
+    }
+
+    /// Returns all nodes that this one knows, by id.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeInfo> {
+        self.client.directory.load().nodes.values().cloned().collect()
+    }
+
+    /// Sends `query` to another node.
+    ///
+    /// # Errors
+    /// Fails if the node is unknown or does not respond.
+    pub async fn inspect(
+        &self,
+        node: NodeId,
+        query: Query,
+        deadline: Moment,
+    ) -> Result<Report, TransportError> {
+        self.client.transport.inspect(node, query, deadline).await
+    }
+
+    /// Returns the spans of trace `id`, this node's first, and the nodes that did not respond.
+    ///
+    /// # Errors
+    /// See [`KvService::trace`].
+    pub async fn gather(
+        &self,
+        id: u64,
+        deadline: Moment,
+    ) -> Result<(Vec<WireSpan>, Vec<(NodeId, String)>), ServiceError> {
         let client = &self.client;
         let _permit = tokio::select! {
             biased;
@@ -45,22 +80,24 @@ impl KvService {
             stores.any(|(store, _)| client.local.has_store(*store))
         };
         let here = directory.nodes.keys().find(|node| is_here(node)).copied().unwrap_or_default();
-        let local = client.env.traces.trace(id);
-        let mut spans = trace::to_wire(&local, here, client.env.clock.as_ref());
         let others = directory.nodes.keys().filter(|node| **node != here);
-        let fetch = |node: NodeId| async move {
-            (node, client.transport.fetch_trace(node, id, deadline).await)
-        };
-        let mut replies: FuturesUnordered<_> = others.map(|node| fetch(*node)).collect();
-        let mut silent = Vec::new();
-        while let Some((node, answer)) = replies.next().await {
-            match answer {
-                Ok(more) => spans.extend(more),
+        let fetch = async |node| (node, self.inspect(node, Query::Trace(id), deadline).await);
+        let mut reports = join_all(others.copied().map(fetch)).await;
+        reports.push((here, Ok(observe::answer(&client.env, here, &Query::Trace(id)))));
+        // A kept trace repeats spans that their own nodes may still have.
+        let (mut spans, mut silent) = (BTreeMap::new(), Vec::new());
+        for (node, report) in reports {
+            match report {
+                Ok(Report::Spans(more)) => {
+                    spans.extend(more.into_iter().map(|it| (it.span.id, it)))
+                }
+                Ok(_) => silent.push((node, "unexpected reply".to_owned())),
                 Err(error) => silent.push((node, error.to_string())),
             }
         }
-        silent.sort();
-        Ok(trace::assemble(id, spans, silent))
+        let mut spans: Vec<_> = spans.into_values().collect();
+        spans.sort_by_key(|wire| wire.node != here);
+        Ok((spans, silent))
     }
 
     /// Opens the span `name` if the call is being traced.

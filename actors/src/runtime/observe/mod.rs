@@ -1,0 +1,125 @@
+//! What a node can tell about itself: its latencies, its actors, its slow requests and its log.
+//!
+//! Recording costs a few relaxed atomic operations. Everything else is computed only when a [`Query`]
+//! arrives, from this node's gateway or from another node.
+//!
+//! | file | subject |
+//! |---|---|
+//! | [`histogram`] | counts durations |
+//! | [`pulse`] | a node's figures over the last few seconds |
+//! | [`requests`] | recent slow, failed and traced requests |
+//! | [`log`] | the most recent log lines |
+pub mod histogram;
+pub mod log;
+pub mod pulse;
+pub mod requests;
+
+use super::env::Env;
+use super::registry::ActorId;
+use super::trace::{WireSpan, to_wire};
+use histogram::Histogram;
+use log::{LogLine, LogRing};
+use parking_lot::Mutex;
+use pulse::{ActorPulse, Pulse, Window};
+use requests::{RequestLog, RequestRecord, Selection};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use troupe_types::NodeId;
+
+/// A question to a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// Returns [`Report::Spans`].
+    Trace(u64),
+    /// Returns [`Report::Pulse`], with at most this many actors of each kind.
+    Pulse { actors: usize },
+    /// Returns [`Report::Actor`].
+    Actor(u64),
+    /// Returns [`Report::Requests`].
+    Requests(Selection),
+    /// Returns [`Report::Log`], with the last `limit` lines of at least this severity.
+    Log { level: log::Level, limit: usize },
+}
+
+/// A node's answer to a [`Query`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Report {
+    Spans(Vec<WireSpan>),
+    Pulse(Box<Pulse>),
+    /// The actor and its last inputs, if it exists.
+    Actor(Option<Box<(ActorPulse, Vec<String>)>>),
+    /// Newest first.
+    Requests(Vec<RequestRecord>),
+    /// Oldest first.
+    Log(Vec<LogLine>),
+}
+
+/// A node's measurements.
+#[derive(Default)]
+pub struct Observer {
+    /// Latencies of the data requests that this node's gateway has served.
+    pub reads: Histogram,
+    pub writes: Histogram,
+    /// Data requests that failed through no fault of the client.
+    pub failures: AtomicU64,
+    pub requests: RequestLog,
+    /// Shared by all nodes in a process.
+    pub log: Arc<LogRing>,
+    syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
+    window: Mutex<Window>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Observer {
+    /// Creates an observer that reports the lines in `log`.
+    #[must_use]
+    pub fn with_log(log: Arc<LogRing>) -> Self {
+        Self { log, ..Self::default() }
+    }
+
+    /// Returns the histogram for the Raft log syncs of the Store called `store`.
+    #[must_use]
+    pub fn syncs_of(&self, store: &str) -> Arc<Histogram> {
+        self.syncs.lock().entry(store.to_owned()).or_default().clone()
+    }
+
+    /// Returns each Store's name and the times of its Raft log syncs.
+    #[must_use]
+    pub fn syncs(&self) -> BTreeMap<String, histogram::Counts> {
+        self.syncs.lock().iter().map(|(store, syncs)| (store.clone(), syncs.counts())).collect()
+    }
+}
+
+/// Runs [`answer`] on a thread that may block, one query at a time. Returns `None` if it panics.
+pub async fn ask(env: &Env, node: NodeId, query: Query) -> Option<Report> {
+    let (env, turn) = (env.clone(), env.observer.turn.clone().lock_owned().await);
+    // The work goes on if the caller gives up, so it holds the turn itself.
+    tokio::task::spawn_blocking(move || (answer(&env, node, &query), turn).0).await.ok()
+}
+
+/// Answers `query` for `node`. Takes time in proportion to the actors that are awake or the spans
+/// that are kept.
+#[must_use]
+pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
+    let observer = &env.observer;
+    match *query {
+        Query::Trace(id) => {
+            let mut spans = to_wire(&env.traces.trace(id), node, env.clock.as_ref());
+            spans.extend(observer.requests.kept_spans(id));
+            Report::Spans(spans)
+        }
+        Query::Pulse { actors } => {
+            Report::Pulse(Box::new(observer.window.lock().pulse(env, actors)))
+        }
+        Query::Actor(id) => Report::Actor(env.registry.get(ActorId(id)).map(|entry| {
+            Box::new((observer.window.lock().actor(&entry, env.now()), entry.recorder.lines()))
+        })),
+        Query::Requests(selection) => Report::Requests(observer.requests.list(selection)),
+        Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

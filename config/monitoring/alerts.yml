@@ -1,0 +1,50 @@
+# Prometheus alert rules. They expect the nodes to be scraped by a job called `troupe`.
+groups:
+  - name: troupe
+    rules:
+      - alert: TroupeNodeDown
+        expr: up{job="troupe"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Node {{ $labels.instance }} does not respond.
+      - alert: TroupeRequestsFailing
+        expr: sum by (instance) (rate(troupe_http_requests_total{status="5xx"}[5m])) > 0.01 * sum by (instance) (rate(troupe_http_requests_total[5m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: More than 1% of the requests to {{ $labels.instance }} fail.
+      - alert: TroupeReplicasDiverged
+        expr: increase(troupe_consistency_checks_total{outcome=~"diverged|no_majority"}[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Store {{ $labels.store }} has found replicas with different data.
+      - alert: TroupeWritesStopped
+        expr: troupe_engine{property="write_stopped"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The storage engine of Store {{ $labels.store }} has stopped writes.
+      - alert: TroupeSlowDisk
+        expr: histogram_quantile(0.99, rate(troupe_raft_log_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Syncs on Store {{ $labels.store }} take over 100 ms.
+      - alert: TroupeActorCrashed
+        expr: increase(troupe_actor_restarts_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A {{ $labels.kind }} actor on {{ $labels.instance }} has crashed. See /v1/actors/restarts.
+      - alert: TroupeOverloaded
+        expr: rate(troupe_http_admission_refused_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.instance }} rejects requests because it is busy.
+      - alert: TroupeGarbageCollectionStuck
+        expr: time() - max(troupe_gc_finished_seconds > 0) > 3 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Garbage collection has not finished a round for three hours. See /v1/gc.

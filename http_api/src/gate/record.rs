@@ -1,0 +1,110 @@
+//! Records finished requests: their latency, the slow log, and the traces to keep or export.
+use super::traceparent::TraceParent;
+use crate::routes::Operation;
+use crate::state::HttpState;
+use crate::trace_view::otlp::to_otlp;
+use actix_web::http::StatusCode;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use troupe_actors::runtime::observe::requests::RequestRecord;
+use troupe_actors::runtime::trace::assemble::retain_effects;
+use troupe_actors::runtime::trace::path::{critical_path, longest_delay};
+use troupe_actors::runtime::trace::{assemble, micros};
+use troupe_types::Moment;
+
+/// Number of traces that may wait to be gathered. Any more are skipped.
+pub const MAX_WAITING: usize = 32;
+/// Followers apply a write after its response, and their spans belong to the trace too.
+const SETTLE: Duration = Duration::from_millis(500);
+/// Gathering a trace costs every node a search, so there is a pause after each: this long per node.
+const PAUSE: Duration = Duration::from_millis(30);
+/// While a node is silent, gathering is slow. Newer traces then say more than those that have waited.
+const MAX_AGE: Duration = Duration::from_secs(5);
+const MAX_EXPORTED_SPANS: usize = 1000;
+const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request that has its response.
+pub struct Finished {
+    pub id: u64,
+    pub operation: &'static Operation,
+    pub status: StatusCode,
+    pub took: Duration,
+    pub at: Moment,
+    /// Its trace, and the id of its own span within the cluster.
+    pub trace: Option<(TraceParent, u64)>,
+}
+
+impl Finished {
+    fn is_slow(&self, state: &HttpState) -> bool {
+        let is_late = self.took >= state.parts.config.http.slow_request;
+        self.operation.data && (is_late || self.status.is_server_error())
+    }
+
+    /// Adds the request to the node's figures and lists.
+    pub fn record(self, state: &HttpState) {
+        let (env, is_slow) = (&state.parts.env, self.is_slow(state));
+        let observer = &env.observer;
+        if !self.operation.data {
+            return;
+        }
+        if self.operation.writes { &observer.writes } else { &observer.reads }.record(self.took);
+        if self.status.is_server_error() {
+            observer.failures.fetch_add(1, Ordering::Relaxed);
+        }
+        if !is_slow && self.trace.is_none() {
+            return;
+        }
+        let record = RequestRecord {
+            id: self.id,
+            at: env.clock.unix(),
+            operation: self.operation.name.to_owned(),
+            status: self.status.as_u16(),
+            took_us: micros(self.took),
+            trace: self.trace.map(|(trace, _)| trace.id()),
+            delay: None,
+        };
+        if is_slow {
+            observer.requests.add_slow(record, self.at);
+        } else {
+            observer.requests.add_traced(record);
+        }
+        let is_wanted = self.trace.is_some() && (is_slow || state.parts.exporter.is_some());
+        if is_wanted && state.to_gather.try_send(self).is_err() {
+            state.metrics.skipped_traces.inc();
+        }
+    }
+}
+
+/// Gathers the trace of `request` from all nodes, to keep or to export it. Returns `None` if it is lost.
+async fn gather(state: &HttpState, request: &Finished) -> Option<()> {
+    let (env, service, (context, root)) = (&state.parts.env, &state.parts.service, request.trace?);
+    if env.now().since(request.at) > MAX_AGE {
+        return None;
+    }
+    let pause = PAUSE * u32::try_from(service.nodes().len()).ok()?;
+    env.spawner.sleep(request.at.after(SETTLE).since(env.now()).max(pause)).await;
+    let gathered = service.gather(context.id(), env.now().after(GATHER_TIMEOUT)).await;
+    let (mut spans, silent) = gathered.ok()?;
+    retain_effects(&mut spans, context.id(), root);
+    let trace = assemble(context.id(), spans.clone(), silent);
+    if request.is_slow(state) {
+        env.observer.requests.keep(
+            request.id,
+            spans,
+            longest_delay(&trace, &critical_path(&trace)),
+        );
+    }
+    let Some(export) = &state.parts.exporter else { return Some(()) };
+    (trace.spans.len() <= MAX_EXPORTED_SPANS && export(to_otlp(context, &trace))).then_some(())
+}
+
+/// Handles the traces that are `waiting`, for as long as the server runs.
+pub async fn gather_traces(state: Arc<HttpState>, mut waiting: mpsc::Receiver<Finished>) {
+    while let Some(request) = waiting.recv().await {
+        if gather(&state, &request).await.is_none() {
+            state.metrics.skipped_traces.inc();
+        }
+    }
+}

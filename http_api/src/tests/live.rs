@@ -1,0 +1,129 @@
+//! Tests for live figures, the slow log, the event stream, the heat map and the dashboard's files.
+use super::fake::{app, gateway, request, send};
+use crate::json::bytes::Enc;
+use crate::json::heat::HeatOut;
+use crate::routes::stream::MAX_STREAMS;
+use actix_web::body::MessageBody;
+use actix_web::test::call_service;
+use serde_json::{Value, json};
+use std::pin::Pin;
+use std::time::Duration;
+use troupe_actors::runtime::observe::log::Level;
+use troupe_config::Config;
+use troupe_types::key::txn_key;
+use troupe_types::pd::schedule::HeatColumn;
+use troupe_types::range_change::RegionLoad;
+use troupe_types::{KeyRange, UnixMillis};
+
+#[actix_web::test]
+async fn slow_requests_are_listed_and_the_next_one_is_traced() {
+    let mut config = Config::default();
+    (config.http.slow_request, config.actors.trace_sample) = (Duration::ZERO, u32::MAX);
+    let (state, _fake) = gateway(config);
+    let app = app!(state);
+    let first = send!(app, request("PUT", "/v1/raw/keys/secret").set_payload("1"));
+    let second = send!(app, request("GET", "/v1/raw/keys/secret"));
+    assert_eq!((first.header("traceparent").len(), second.header("traceparent").len()), (0, 55));
+    let listed = send!(app, request("GET", "/v1/requests")).json();
+    let operations: Vec<_> =
+        listed["items"].as_array().unwrap().iter().map(|it| &it["operation"]).collect();
+    assert_eq!(operations, ["raw_key_get", "raw_key_put"]);
+    assert!(!listed.to_string().contains("secret"));
+    let nodes = send!(app, request("GET", "/v1/nodes?actors=1")).json();
+    assert!(nodes["traffic"]["writes"]["usual_p50_us"].is_u64(), "{nodes}");
+    assert!(nodes["items"][0]["figures"]["window_ms"].as_u64().unwrap() >= 1000, "{nodes}");
+    assert_eq!(send!(app, request("GET", "/v1/log?node=99")).code(), "NOT_FOUND");
+}
+
+/// Returns the data of the next event that is not a heartbeat, or `None` at the end.
+async fn next_event(body: &mut Pin<Box<impl MessageBody>>) -> Option<Value> {
+    loop {
+        let event = std::future::poll_fn(|cx| body.as_mut().poll_next(cx)).await?.ok()?;
+        if let Some(data) = event.strip_prefix(b"data: ") {
+            assert_eq!(data.iter().position(|byte| *byte == b'\n'), Some(data.len() - 2));
+            return Some(serde_json::from_slice(data).unwrap());
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_stream_sends_changes_until_the_server_stops() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let open = request("GET", "/v1/stream?topics=log%3Flevel=warn,actors/999").to_request();
+    let mut body = Box::pin(call_service(&app, open).await.into_body());
+    let mut first = [next_event(&mut body).await.unwrap(), next_event(&mut body).await.unwrap()];
+    first.sort_by_key(|event| event["status"].as_u64());
+    let log = send!(app, request("GET", "/v1/log?level=warn")).json();
+    assert_eq!(first[0], json!({"topic": "log?level=warn", "status": 200, "body": log}));
+    assert_eq!(first[1]["body"]["code"], "NOT_FOUND");
+    state.parts.env.observer.log.push(UnixMillis(1), Level::Warn, "two\nlines");
+    assert_eq!(next_event(&mut body).await.unwrap()["body"]["items"][0]["text"], "two\nlines");
+    state.stopping.send_replace(true);
+    assert_eq!(next_event(&mut body).await, None);
+}
+
+#[actix_web::test]
+async fn streams_are_checked_and_limited() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let many = ["log"; 25].join(",");
+    for topics in ["", "kv/scan", "regions/%7Bid%7D", "log%3Flimit=0", "log%3Flevle=warn", &many] {
+        assert_eq!(
+            send!(app, request("GET", &format!("/v1/stream?topics={topics}"))).status,
+            400,
+            "{topics}"
+        );
+    }
+    let (open, mut streams) = (|| request("GET", "/v1/stream?topics=log"), Vec::new());
+    for _ in 0..MAX_STREAMS {
+        streams.push(call_service(&app, open().to_request()).await);
+    }
+    assert_eq!(send!(app, open()).code(), "SERVER_BUSY");
+    streams.pop();
+    assert_eq!(call_service(&app, open().to_request()).await.status(), 200);
+}
+
+#[test]
+fn a_region_covers_the_rows_of_the_parts_that_it_later_splits_into() {
+    let cell = |start: &str, end: &str, writes| {
+        let range = KeyRange::new(txn_key(0, start.as_bytes()), txn_key(0, end.as_bytes()));
+        (range, RegionLoad { writes, ..RegionLoad::default() })
+    };
+    let columns = [vec![cell("a", "t", 9)], vec![cell("m", "t", 4), cell("t", "t", 2)]]
+        .map(|cells| HeatColumn { at: UnixMillis(0), cells });
+    let heat = HeatOut::new(&columns, |load| load.writes, Enc::Auto);
+    assert_eq!(
+        heat.rows.iter().map(|row| &row.load[..]).collect::<Vec<_>>(),
+        [[9, 0], [9, 4], [0, 2]]
+    );
+}
+
+#[actix_web::test]
+async fn a_browser_is_sent_to_the_dashboard() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let trace = ("/v1/traces/00000000000000ab", "/ui/#/trace/00000000000000ab");
+    for (path, page) in [("/", "/ui/"), ("/ui", "/ui/"), trace] {
+        let seen =
+            send!(app, request("GET", path).insert_header(("accept", "text/html,*/*;q=0.8")));
+        assert_eq!((seen.status.as_u16(), seen.header("location")), (303, page));
+    }
+    let script = send!(app, request("GET", "/ui/pages/actors.js"));
+    assert!(!script.header("content-security-policy").contains("unsafe"));
+    let again = request("GET", "/ui/pages/actors.js")
+        .insert_header(("if-none-match", script.header("etag")));
+    assert_eq!((script.status.as_u16(), send!(app, again).status.as_u16()), (200, 304));
+    assert_eq!(send!(app, request("GET", "/ui/../Cargo.toml")).code(), "NOT_FOUND");
+}
+
+#[actix_web::test]
+async fn a_request_that_is_not_admitted_counts_as_failed() {
+    let mut config = Config::default();
+    config.limits.in_flight_requests = 1;
+    let (state, _fake) = gateway(config);
+    let (app, other) = (app!(state), state.admission.admit().unwrap());
+    assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "SERVER_BUSY");
+    drop(other);
+    assert_eq!(send!(app, request("GET", "/v1/requests")).json()["items"][0]["status"], 503);
+}

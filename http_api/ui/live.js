@@ -1,0 +1,116 @@
+// Gets data from the node: live topics through the worker's stream, and single requests.
+import { useEffect, useRef, useState } from "./vendor/hooks.js";
+
+const RENEW_MS = 5000;
+const HISTORY = 120;
+
+const port = window.SharedWorker ? new SharedWorker("worker.js").port : new Worker("worker.js");
+/** For each topic: its latest result, and the functions that want to hear of a new one. */
+const topics = new Map();
+const watchers = new Set();
+let connection = { lostSince: null, isHeld: false };
+let pending;
+
+const result = (status, body) => (status < 400 ? { data: body } : { problem: body });
+
+function announce() {
+  port.postMessage(document.hidden ? [] : [...topics.keys()]);
+}
+
+/** A page's topics arrive one by one, and should cause only one new stream. */
+function announceSoon() {
+  clearTimeout(pending);
+  pending = setTimeout(announce, 10);
+}
+
+function setConnection(change) {
+  connection = { ...connection, ...change };
+  watchers.forEach((watcher) => watcher(connection));
+}
+
+function publish(topic) {
+  if (connection.isHeld && topic.shown) return;
+  topic.shown = topic.latest;
+  topic.listeners.forEach((listener) => listener());
+}
+
+port.onmessage = ({ data: event }) => {
+  if (!event.topic) return event.lostSince !== connection.lostSince && setConnection(event);
+  const topic = topics.get(event.topic);
+  if (!topic) return;
+  // Figures stay on the page when an update fails.
+  topic.latest = { data: topic.latest?.data, ...result(event.status, event.body) };
+  publish(topic);
+};
+document.addEventListener("visibilitychange", announce);
+addEventListener("pagehide", () => port.postMessage([]));
+setInterval(announce, RENEW_MS);
+
+/** Freezes the page, or lets it go on. */
+export function toggleHold() {
+  setConnection({ isHeld: !connection.isHeld });
+  topics.forEach(publish);
+}
+
+export function useConnection() {
+  const [state, setState] = useState(connection);
+  useEffect(() => {
+    watchers.add(setState);
+    return () => watchers.delete(setState);
+  }, []);
+  return state;
+}
+
+/** Follows `GET /v1/<name>`, unless `name` is empty. Returns `{data, problem}`; both are absent at first. */
+export function useTopic(name) {
+  const [, setVersion] = useState(0);
+  useEffect(() => {
+    if (!name) return;
+    const listener = () => setVersion((version) => version + 1);
+    if (!topics.has(name)) topics.set(name, { listeners: new Set() });
+    const { listeners } = topics.get(name);
+    listeners.add(listener);
+    announceSoon();
+    return () => {
+      listeners.delete(listener);
+      // The next page may want the same topic, and the worker sends it again only when it changes.
+      setTimeout(() => {
+        if (listeners.size || topics.get(name)?.listeners !== listeners) return;
+        topics.delete(name);
+        announce();
+      }, 200);
+    };
+  }, [name]);
+  return topics.get(name)?.shown ?? {};
+}
+
+/** Sends a request. Returns `{data, problem}` as above, with `status`, `headers` and `text`. */
+export async function send({ path, method, headers, body }) {
+  try {
+    const response = await fetch(path, { method, headers, body: body || undefined });
+    const text = await response.text();
+    const isJson = /[/+]json/.test(response.headers.get("content-type"));
+    const parsed = isJson && text ? JSON.parse(text) : { title: text };
+    return { ...result(response.status, parsed), status: response.status, headers: response.headers, text };
+  } catch (error) {
+    return { problem: { title: "The node did not respond", detail: error.message } };
+  }
+}
+
+/** Gets `path`, unless it is empty, and again whenever `version` changes. */
+export function useFetch(path, version) {
+  const [state, setState] = useState({});
+  useEffect(() => {
+    let isWanted = Boolean(path);
+    if (isWanted) send({ path }).then((reply) => isWanted && setState({ path, ...reply }));
+    return () => (isWanted = false);
+  }, [path, version]);
+  return state.path === path ? state : {};
+}
+
+/** Returns the recent values of `value`, oldest first. */
+export function useHistory(value) {
+  const history = useRef([]);
+  if (value && history.current.at(-1) !== value) history.current = [...history.current.slice(1 - HISTORY), value];
+  return history.current;
+}

@@ -1,0 +1,99 @@
+//! `troupe top`: the nodes, their disks, the actors with the longest waits and the hot Regions, redrawn
+//! every second.
+use crate::api::{ApiRequest, curl_line};
+use crate::cli::{ClientArgs, OutputFormat, TopArgs};
+use crate::error::CliError;
+use crate::kv::fetch;
+use crate::output::{Cell, Column, column, print_object, table, write_line, write_stdout};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+const NODES: &[Column] = &[
+    column("NODE", "/id", Cell::Plain),
+    column("READS/S", "/figures/traffic/reads/per_second", Cell::Plain),
+    column("P99 MS", "/figures/traffic/reads/p99_us", Cell::Micros),
+    column("WRITES/S", "/figures/traffic/writes/per_second", Cell::Plain),
+    column("P99 MS", "/figures/traffic/writes/p99_us", Cell::Micros),
+    column("FAILED/S", "/figures/traffic/failures_per_second", Cell::Plain),
+    column("ERROR", "/error", Cell::Plain),
+];
+const DISKS: &[Column] = &[
+    column("DISK", "/store", Cell::Plain),
+    column("SYNCS/S", "/syncs/per_second", Cell::Plain),
+    column("P50 MS", "/syncs/p50_us", Cell::Micros),
+    column("USUALLY", "/syncs/usual_p50_us", Cell::Micros),
+    column("P99 MS", "/syncs/p99_us", Cell::Micros),
+];
+const ACTORS: &[Column] = &[
+    column("ACTOR", "/actor/name", Cell::Plain),
+    column("NODE", "/node", Cell::Plain),
+    column("STATE", "/actor/state", Cell::Plain),
+    column("WAIT MS", "/actor/recent/wait_us", Cell::Micros),
+    column("QUEUE", "/actor/depth", Cell::Plain),
+    column("BUSY %", "/actor/recent/busy_percent", Cell::Plain),
+    column("MESSAGES/S", "/actor/recent/messages_per_second", Cell::Plain),
+    column("RESTARTS", "/actor/restarts", Cell::Plain),
+];
+const REGIONS: &[Column] = &[
+    column("HOT REGION", "/id", Cell::Plain),
+    column("START", "/range/start", Cell::Plain),
+    column("LEADER", "/leader/store", Cell::Plain),
+    column("READS/S", "/load/reads_per_second", Cell::Plain),
+    column("WRITES/S", "/load/writes_per_second", Cell::Plain),
+];
+
+/// Runs `troupe top`.
+pub async fn run(client: &ClientArgs, args: &TopArgs) -> Result<(), CliError> {
+    let get = |path: &str, name| {
+        ApiRequest::get(path).with_query(name, args.limit).with_timeout(client.timeout)
+    };
+    let (nodes, hot) = (get("/v1/nodes", "actors"), get("/v1/regions/hot", "limit"));
+    if client.show_curl {
+        return write_line(&curl_line(client.url(), &nodes));
+    }
+    if client.output != OutputFormat::Table {
+        return print_object(client.output, &fetch(client, &nodes).await?);
+    }
+    let look = async || {
+        let (nodes, hot) = tokio::join!(fetch(client, &nodes), fetch(client, &hot));
+        // The nodes' figures matter most when PD is unavailable.
+        nodes.map(|nodes| screen(&nodes, &hot.unwrap_or_default(), args.limit.into()))
+    };
+    let mut text = look().await?;
+    if args.once || !std::io::stdout().is_terminal() {
+        return write_stdout(text.as_bytes());
+    }
+    loop {
+        write_stdout(format!("{CLEAR_SCREEN}{text}").as_bytes())?;
+        tokio::time::sleep(INTERVAL).await;
+        text = look().await.unwrap_or_else(|error| format!("{error}\n"));
+    }
+}
+
+fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
+    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+fn screen(nodes: &Value, hot: &Value, limit: usize) -> String {
+    let (nodes, hot) = (list(nodes, "/items"), list(hot, "/items"));
+    let disks: Vec<Value> =
+        nodes.iter().flat_map(|node| list(node, "/figures/disks")).cloned().collect();
+    let mut actors = Vec::new();
+    for node in nodes {
+        let all = list(node, "/figures/kinds").iter().flat_map(|kind| list(kind, "/actors"));
+        actors.extend(all.map(|actor| json!({"node": node["id"], "actor": actor})));
+    }
+    actors.sort_by_key(|row| {
+        let is_out = matches!(row["actor"]["state"].as_str(), Some("backing_off" | "quarantined"));
+        Reverse((is_out, row["actor"]["recent"]["wait_us"].as_u64()))
+    });
+    actors.truncate(limit);
+    let tables = [(NODES, nodes), (DISKS, &disks), (ACTORS, &actors), (REGIONS, hot)];
+    let filled = tables.into_iter().filter(|(_, rows)| !rows.is_empty());
+    filled.map(|(columns, rows)| table(columns, rows)).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,243 @@
+// Opens every page of the dashboard in Chromium, against live clusters. Run it with `make test-ui`.
+import assert from "node:assert/strict";
+import fs from "node:fs";
+import path from "node:path";
+import { after, afterEach, before, describe, test } from "node:test";
+import { gzipSync } from "node:zlib";
+import { chromium } from "playwright-core";
+import { Cluster, PREFIXES, until } from "./cluster.js";
+
+const ROOT = process.env.TROUPE_ROOT;
+const IMAGES = process.env.TROUPE_IMAGES;
+const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "settings", "logs"];
+
+let browser;
+let complaints = [];
+before(async () => (browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" })));
+after(() => browser.close());
+afterEach(async () => {
+  await Promise.all(browser.contexts().map((context) => context.close()));
+  const seen = complaints;
+  complaints = [];
+  assert.deepEqual(seen, [], "the console has errors or CSP reports");
+});
+
+async function newWindow({ width = 1440, colorScheme = "light" } = {}) {
+  const context = await browser.newContext({ viewport: { width, height: 700 }, colorScheme });
+  context.on("console", (message) => ["error", "warning"].includes(message.type()) && complaints.push(message.text()));
+  context.on("weberror", (error) => complaints.push(error.error().stack));
+  return context;
+}
+
+async function show(page, cluster, route) {
+  await page.goto(`${cluster.url}/ui/#/${route}`);
+  const section = route.match(/^[a-z]+/)[0].replace(/^(trace|region)$/, "$1s");
+  await page.waitForSelector(`nav a[aria-current][href="#/${section}"]`);
+  await page.waitForSelector("main .card");
+  await page.waitForSelector("[aria-busy]", { state: "detached" });
+  return page;
+}
+
+const open = async (cluster, route, options) => show(await (await newWindow(options)).newPage(), cluster, route);
+const heading = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
+const picture = (page, name) =>
+  page.screenshot({ path: path.join(IMAGES, `${name}.png`), fullPage: true, clip: { x: 0, y: 0, width: 2000, height: 1080 } });
+
+/** Returns what is wrong with a page's layout and labels. */
+const flaws = (page) =>
+  page.evaluate(() => {
+    const all = (selector) => [...document.querySelectorAll(selector)];
+    const hasName = (it) => it.ariaLabel || it.title || it.textContent.trim() || it.labels?.length;
+    return [
+      document.documentElement.scrollWidth > innerWidth && "the page scrolls sideways",
+      ...all("[role=alert]").map((it) => it.textContent),
+      ...all(".top nav, .card").filter((it) => it.scrollWidth > it.clientWidth).map((it) => `clipped: ${it.textContent.slice(0, 40)}`),
+      ...all("a, button, input, select, textarea").filter((it) => !hasName(it)).map((it) => `no name: ${it.outerHTML}`),
+      ...all("svg:not(svg svg, [aria-hidden], [aria-label])").map((it) => `no label: ${it.outerHTML.slice(0, 80)}`),
+      document.querySelector("main").textContent.match(/.{0,30}(undefined|NaN|Infinity|\[object).{0,30}/)?.[0],
+    ].filter(Boolean);
+  });
+
+async function assertPaintsQuickly(cluster) {
+  const page = await open(cluster, "overview");
+  const millis = await until("the page is painted", () => page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime));
+  console.log(`first paint after ${Math.round(millis)} ms`);
+  assert.ok(millis < 1000);
+}
+
+test("the scripts are within their budget", () => {
+  const folder = path.join(ROOT, "http_api/ui");
+  const scripts = fs.readdirSync(folder, { recursive: true }).filter((name) => name.endsWith(".js"));
+  const bytes = scripts.reduce((total, name) => total + gzipSync(fs.readFileSync(path.join(folder, name))).length, 0);
+  console.log(`${scripts.length} scripts, ${bytes} bytes gzipped`);
+  assert.ok(bytes <= 120_000);
+});
+
+describe("a shop on three nodes", () => {
+  const cluster = new Cluster();
+  const moveLeader = async (key, store) => {
+    const { id, leader } = await cluster.regionOf(key);
+    if (leader.store !== store) await cluster.request("POST", `/v1/regions/${id}/transfer-leader?wait=20s`, { store });
+    return id;
+  };
+  /** Writes through node 1 to a Region that node 2 leads, and returns the complete trace. */
+  const tracedPut = async () => {
+    const { response } = await cluster.request("PUT", "/v1/kv/keys/order/77777", "{}", { "Kv-Trace": "1" });
+    return until("all replicas have applied the write", async () => {
+      const trace = await cluster.get(response.headers.get("kv-trace-url"));
+      return trace.spans.filter((span) => span.name === "EntriesApplied").length === 3 && trace;
+    });
+  };
+  let region;
+  before(() => cluster.start("--set", "http.slow-request=50ms", "--set", "schedule.hot-requests=30", "--set", "schedule.cooldown=10m"));
+  after(() => cluster.stop());
+
+  test("a newcomer writes a key and opens its trace", async () => {
+    const page = await (await newWindow()).newPage();
+    await page.goto(cluster.url);
+    await heading(page, "All 3 Stores are up");
+    await page.keyboard.type("gd");
+    await page.getByText("There is no data yet").waitFor();
+    await page.getByRole("button", { name: "Send" }).click();
+    await page.getByRole("cell", { name: "world" }).waitFor();
+    await page.getByRole("link", { name: "Open its trace" }).click();
+    await heading(page, /^This request/);
+    await page.getByRole("group", { name: /^Messages in the order/ }).press("ArrowDown");
+    await page.getByRole("heading", { level: 2, name: "kv_key_put" }).waitFor({ state: "detached" });
+  });
+
+  test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
+
+  test("keys and values cannot inject markup", async () => {
+    const text = "<img src=x onerror=alert(1)>";
+    await cluster.request("PUT", `/v1/raw/keys/${encodeURIComponent(text)}`, text);
+    const page = await open(cluster, "data?space=raw");
+    assert.equal(await page.getByRole("cell", { name: text, exact: true }).count(), 2);
+  });
+
+  test("figures equal those of the API", async () => {
+    const keys = [...PREFIXES.slice(1), "order/4", "order/6", "order/8", "order/9", "catalog/7"];
+    await cluster.request("POST", `/v1/regions/${(await cluster.regionOf("a")).id}/split?wait=20s`, { keys });
+    const page = await open(cluster, "overview");
+    await until("the table of Stores matches", async () => {
+      const expected = (await cluster.get("/v1/stores")).items.map((store) => `Store ${store.id} ${store.leaders} ${store.regions}`);
+      const shown = await page.$$eval("tbody tr", (rows) => rows.map(({ cells }) => [0, 3, 5].map((i) => cells[i].textContent).join(" ")));
+      return expected.every((line) => line.endsWith(" 14")) && String(shown) === String(expected);
+    });
+    cluster.startLoad();
+    await until("the rate of writes matches", async () => {
+      const { per_second } = (await cluster.get("/v1/nodes")).traffic.writes;
+      return per_second > 10 && (await page.textContent('[data-figure="Writes"]')) === Math.round(per_second).toLocaleString("en");
+    });
+  });
+
+  test("a change shows its curl line first", async () => {
+    region = await moveLeader("order/7", 3);
+    const page = await open(cluster, `region/${region}`);
+    await page.getByRole("button", { name: "Move the leader to Store 2" }).click();
+    assert.equal(await page.textContent("dialog pre"), `curl ${cluster.url}/v1/regions/${region}/transfer-leader -d '{"store":2}'`);
+    await page.getByRole("button", { name: "Send the request" }).click();
+    await page.getByRole("row", { name: /^store-2.* leader/ }).waitFor();
+    await show(page, cluster, "settings?find=gc.life-time");
+    await page.getByRole("button", { name: "Change gc.life-time" }).click();
+    await page.getByLabel("Value").fill("2h");
+    await page.keyboard.press("Enter");
+    await page.getByRole("row", { name: /gc.life-time not set 2h/ }).waitFor();
+  });
+
+  test("a traced put accounts for its time within 10%", async () => {
+    const shares = [];
+    for (let i = 0; i < 21; i++) {
+      const { path, spans } = await tracedPut();
+      assert.equal(new Set(spans.map((span) => span.to.node)).size, 3);
+      const explained = path.filter((step) => step.activity !== "unknown").reduce((sum, step) => sum + step.to_us - step.from_us, 0);
+      shares.push(Math.round((100 * explained) / spans[0].done_us));
+    }
+    shares.sort((a, b) => a - b);
+    console.log(`explained, in %: ${shares.join(" ")}`);
+    assert.ok(shares[10] >= 90 && shares[20] <= 100);
+  });
+
+  test("every page works at two widths and in both themes", async () => {
+    const begin = async () => (await cluster.request("POST", "/v1/txns", { mode: "pessimistic", lock_wait: "20s" })).txn;
+    const lock = (txn, key) => cluster.request("POST", `/v1/txns/${txn}/ops?timeout=30s`, { ops: [{ put: { key, value: "1" } }] });
+    const [first, second] = [await begin(), await begin()];
+    await Promise.all([lock(first, "account/ada"), lock(second, "account/bob")]);
+    await Promise.all([lock(first, "account/bob"), lock(second, "account/ada")]);
+    for (const [width, colorScheme] of [[1024, "light"], [1024, "dark"], [1920, "light"], [1920, "dark"], [1440, "light"]]) {
+      const [trace, other] = [await tracedPut(), await tracedPut()];
+      const details = { trace: `trace/${trace.id}`, waterfall: `trace/${trace.id}?view=waterfall&with=${other.id}`, region: `region/${region}`, keyspace: "keyspace?last=2m", settings: "settings?find=schedule." };
+      const page = await (await newWindow({ width, colorScheme })).newPage();
+      for (const [name, route] of Object.entries({ ...Object.fromEntries(LISTS.map((name) => [name, name])), ...details })) {
+        assert.deepEqual(await flaws(await show(page, cluster, route)), [], `${name} at ${width} px`);
+        if (width === 1440 && name === "overview") await until("the lines are drawn", () => page.$eval(".tile polyline", (line) => line.points.length > 20));
+        if (width === 1440) await picture(page, name);
+        else if (["overview", "actors", "trace"].includes(name) && colorScheme === "dark" && width === 1024) await picture(page, `${name}-dark`);
+      }
+      await page.close();
+    }
+    assert.deepEqual((await cluster.get("/v1/nodes")).items.flatMap((node) => node.figures.crashes), []);
+  });
+
+  test("eight tabs are live at once", async () => {
+    const context = await newWindow();
+    const tabs = [];
+    for (const route of ["keyspace", "placement", "logs", "regions", "traces", "transactions", "overview", "actors"]) {
+      tabs.push(await show(await context.newPage(), cluster, route));
+    }
+    const before = await tabs[7].textContent(".heading p");
+    await until("the last tab is updated", async () => (await tabs[7].textContent(".heading p")) !== before);
+    await show(tabs[0], cluster, "settings");
+  });
+
+  test("a slow disk is found in four looks", async () => {
+    await moveLeader("order/7", 2);
+    const page = await open(cluster, "overview");
+    cluster.slowDisk(40);
+    await heading(page, "Store 2 is waiting for its disk");
+    await page.getByText("was the disk of Store 2").waitFor();
+    await picture(page, "slow-disk");
+    await page.getByRole("link", { name: "See the actors" }).click();
+    await heading(page, "store-2/log-writer is waiting for its disk");
+    await page.keyboard.type("gt");
+    await heading(page, "Slow requests spend their time on the disk of Store 2");
+    await page.getByRole("row", { name: "the disk of Store 2" }).first().getByRole("link").click();
+    await heading(page, /^This request waited .* for the disk of Store 2$/);
+    await picture(page, "slow-trace");
+    cluster.slowDisk(0);
+  });
+
+  test("a silent node and a lost connection are shown", async () => {
+    await cluster.stopLoad();
+    const page = await open(cluster, "actors");
+    cluster.signal(3, "SIGKILL");
+    await page.getByText("✕ It does not respond").waitFor();
+    await show(page, cluster, "overview");
+    await heading(page, /^(Store|Node) 3 does not respond/);
+    cluster.signal(1, "SIGSTOP");
+    await page.getByText("No connection since").waitFor();
+    cluster.signal(1, "SIGCONT");
+    await page.getByText("No connection since").waitFor({ state: "detached" });
+  });
+});
+
+describe("10,000 Regions", () => {
+  const cluster = new Cluster();
+  before(() => cluster.start("--regions", "5000", "--fixed-regions"));
+  after(() => cluster.stop());
+
+  test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
+
+  test("pages stay small, and let the replicas sleep", async () => {
+    const awake = async () => (await cluster.get("/v1/nodes")).items.flatMap((node) => node.figures?.kinds ?? [])
+      .filter(({ kind }) => kind === "region_peer").reduce((sum, kind) => sum + kind.count - kind.asleep, 0);
+    await until("the replicas sleep", async () => (await awake()) < 100, 120);
+    const page = await (await newWindow()).newPage();
+    for (const route of LISTS.filter((name) => name !== "data")) {
+      assert.deepEqual(await flaws(await show(page, cluster, route)), [], route);
+      assert.ok((await page.locator("main *").count()) < 4000, route);
+      if (route === "actors") await picture(page, "actors-10000");
+    }
+    assert.ok((await awake()) < 100);
+  });
+});
