@@ -82,6 +82,16 @@ wait_until 30 "the setting is in effect" setting limits.batch-keys '.needs_resta
 ctl config history
 expect '.items[0] | .key == "log.level" and .from == "debug" and .to == null'
 
+step "a node that cannot write its copy of the settings goes on serving"
+mkfifo "$(control '.nodes[1].data')/settings.new"
+ctl config set schedule.tolerance-percent=6 log.level=debug
+has_debug_lines() {
+    get '/v1/log?limit=500'
+    expect 'any(.items[]; .level == "debug")'
+}
+wait_until 30 "node 2 logs at the new level" has_debug_lines
+ctl config unset log.level
+
 step "a node that joins later starts with the setting"
 join_node
 use_node 5

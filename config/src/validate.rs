@@ -327,7 +327,8 @@ fn pd(pd: &PdConfig, findings: &mut Findings) {
     let long_enough = pd.store_silent_after >= pd.store_heartbeat.saturating_mul(2);
     findings.require(long_enough, "pd.store-silent-after", problem);
     findings.positive("pd.tso-window", pd.tso_window);
-    let problem = "must be at most 1m: timestamps jump ahead by this much when PD's leader changes";
+    let problem =
+        "must be at most 1m: timestamps may jump ahead by this much when PD's leader changes";
     findings.require(pd.tso_window <= Duration::from_secs(60), "pd.tso-window", problem);
 }
 

@@ -267,6 +267,66 @@ fn making_way_for_a_learner_keeps_the_isolation_and_replaces_a_misplaced_learner
     }
 }
 
+/// Regression: `learners` added a voter that it then could not use, and `surplus-replicas` removed it again.
+#[test]
+fn making_way_for_a_learner_comes_to_rest() {
+    for (zones, constraints) in [("a b c c c", &["zone=c !ssd", "ssd"][..]), ("a a b b", &["ssd"])]
+    {
+        let mut stores = zoned(zones);
+        stores[2].labels.push(("ssd".to_owned(), String::new()));
+        let mut options = Cluster::options();
+        options.schedule.balance = false;
+        let mut cluster = Cluster::new(options, stores);
+        cluster.fill(3, |_| (MIB, vec![3, 1, 2]));
+        tune(&mut cluster, 4, 1, 100);
+        for constraint in constraints {
+            let sets = [(PeerRole::Voter, 3, ""), (PeerRole::Learner, 1, *constraint)];
+            let isolation = Some("zone".to_owned());
+            cluster
+                .pd
+                .schedule(ScheduleRequest::SetRule(PlacementRule { isolation, ..rule(&sets) }));
+            cluster.settle(QUIET);
+        }
+    }
+}
+
+/// Regression: the Regions of a lost zone filled the checkers' queue on every tick.
+#[test]
+fn regions_that_cannot_be_repaired_do_not_hold_up_a_drain() {
+    const STUCK: u64 = 60_000;
+    let mut options = Cluster::options();
+    // The checkers fall behind, as they do with a thousand Stores.
+    (options.round_gap, options.schedule.balance) = (Duration::from_secs(1), false);
+    options.schedule.replace_down_after = Duration::from_secs(1);
+    let mut cluster = Cluster::new(options, zoned("a b c d d"));
+    cluster.fill(STUCK + 2, |number| (MIB, vec![1, 2, if number < STUCK { 3 } else { 4 }]));
+    cluster.pd.schedule(ScheduleRequest::SetRule(PlacementRule {
+        range: KeyRange::new(Cluster::key(0), Cluster::key(STUCK)),
+        ..rule(&[(PeerRole::Voter, 3, "zone!=d")])
+    }));
+    cluster.kill(StoreId(3));
+    cluster.run(290);
+    cluster.pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
+    cluster.run(45);
+    assert_eq!(cluster.stores[&StoreId(4)].replicas, BTreeSet::new());
+}
+
+/// Regression: only the 16 busiest Stores were ever examined.
+#[test]
+fn hot_keys_do_not_keep_other_stores_from_being_relieved() {
+    let mut cluster = Cluster::new(Cluster::options(), plain(24));
+    cluster.fill(240, |number| (MIB, (0..3).map(|at| (number + at) % 24 + 1).collect()));
+    cluster.settle(QUIET);
+    let led = |store| cluster.stores[&StoreId(store)].leaders.iter().rev().copied();
+    let single: Vec<RegionId> = (1..=16).flat_map(|store| led(store).take(1)).collect();
+    let movable: Vec<RegionId> = led(17).take(6).collect();
+    single.iter().for_each(|id| cluster.set_load(*id, 10_000, 0));
+    movable.iter().for_each(|id| cluster.set_load(*id, 1000, 0));
+    cluster.settle(QUIET);
+    let loads = cluster.loads(&movable);
+    assert!(loads.iter().all(|load| *load <= 2000), "{loads:?}");
+}
+
 #[test]
 fn a_lost_zone_is_replaced_in_the_others_unless_the_rule_demands_isolation() {
     for (isolation, is_replaced) in [(None, true), (Some("zone".to_owned()), false)] {

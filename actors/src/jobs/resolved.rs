@@ -8,7 +8,6 @@ use crate::runtime::cell::slot::MailboxSlot;
 use crate::runtime::cell::{ActorBehavior, Cx};
 use crate::runtime::registry::ActorId;
 use crate::runtime::supervision::{ChildHandle, start_service};
-use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -33,7 +32,8 @@ pub fn start(parts: ResolvedParts, parent: ActorId) -> ChildHandle {
     let env = parts.service.env().clone();
     let build = move |_| ResolvedTimer {
         parts: parts.clone(),
-        is_resolving: false,
+        awaits_timestamp: false,
+        resolving: BTreeSet::new(),
         fetching: BTreeSet::new(),
     };
     start_service(&env, (parent, "resolved".to_owned()), MailboxSlot::empty(), build)
@@ -42,24 +42,30 @@ pub fn start(parts: ResolvedParts, parent: ActorId) -> ChildHandle {
 /// The actor that keeps resolved timestamps advancing.
 pub struct ResolvedTimer {
     parts: ResolvedParts,
-    is_resolving: bool,
+    awaits_timestamp: bool,
+    /// The Stores whose round has not ended. One with a stalled disk must not hold up the others.
+    resolving: BTreeSet<StoreId>,
     /// The local and the other Store of each request in flight.
     fetching: BTreeSet<(StoreId, StoreId)>,
 }
 
 impl ResolvedTimer {
     fn resolve(&mut self, cx: &mut Cx<'_, Self>) {
-        if std::mem::replace(&mut self.is_resolving, true) {
+        if std::mem::replace(&mut self.awaits_timestamp, true) {
             return;
         }
-        let ResolvedParts { service, stores, .. } = self.parts.clone();
+        let service = self.parts.service.clone();
         let options = service.client.internal_options(cx.now().after(TIMEOUT), TraceTags::NONE);
-        let round = async move {
-            if let Ok(ts) = service.timestamp(&options).await {
-                join_all(stores.iter().map(|store| store.resolve(ts))).await;
+        cx.spawn(async move { service.timestamp(&options).await }, |timer, ts, cx| {
+            timer.awaits_timestamp = false;
+            let Ok(ts) = ts else { return };
+            for store in timer.parts.stores.iter().filter(|it| timer.resolving.insert(it.id)) {
+                let (id, store) = (store.id, store.clone());
+                cx.spawn(async move { store.resolve(ts).await }, move |timer, (), _| {
+                    _ = timer.resolving.remove(&id)
+                });
             }
-        };
-        cx.spawn(round, |timer, (), _| timer.is_resolving = false);
+        });
     }
 
     fn fetch(&mut self, (me, other): (StoreId, StoreId), cx: &mut Cx<'_, Self>) {

@@ -14,10 +14,10 @@ section! {
         /// A Store that has been silent for this long counts as disconnected. At least twice `store-heartbeat`.
         #[serde(with = "crate::units::duration")]
         store_silent_after: Duration = Duration::from_secs(30),
-        /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader starts after
-        /// the reserved time, so a failover can shorten a TTL by up to this much.
+        /// How far ahead of the clock the timestamp oracle reserves timestamps. A new leader waits up to
+        /// three ticks for the reserved time to pass. It skips any rest, which shortens TTLs.
         #[serde(with = "crate::units::duration")]
-        tso_window: Duration = Duration::from_secs(3),
+        tso_window: Duration = Duration::from_secs(2),
         /// Timeout after which a change to a Region is cancelled. Copying a large Region is allowed
         /// an extra second per 8 MiB.
         #[serde(with = "crate::units::duration")]

@@ -246,6 +246,8 @@ fn leadership_follows_the_system_region() {
         let refused = second.ask(PdRequest::Cluster).await;
         assert_eq!(refused, Err(PdError::NotLeader { leader: Some("n1:1".to_owned()) }));
 
+        // Let the reserved timestamps pass, or the successor would wait for them.
+        tokio::time::sleep(TICK * 40).await;
         region.lead(2);
         region.conf_ver.store(3, Ordering::SeqCst);
         assert_eq!(first.pd.take_timestamp(), None, "the actor does not know yet");

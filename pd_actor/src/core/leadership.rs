@@ -268,7 +268,13 @@ impl Core {
         let first_effect = self.next_effect;
         let Some(tenure) = &mut self.tenure else { return };
         let writer = Writer::new(tenure.store, codec::encode(&claim).into(), first_effect);
-        let tso = Tso::new(self.oracle.clone(), tenure.term, &state, &self.options, turn.now);
+        let tso = Tso::new(
+            self.oracle.clone(),
+            tenure.term,
+            &state,
+            &self.options,
+            (turn.now, turn.unix),
+        );
         let mut serving = Serving::new(&self.node, self.options.clone(), state, writer, tso);
         serving.start(self.plan.as_ref(), turn);
         tenure.stage = Stage::Serving(Box::new(serving));

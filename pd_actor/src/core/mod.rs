@@ -196,7 +196,7 @@ impl PdOptions {
     pub fn for_tick(tick: Duration) -> Self {
         Self {
             tick,
-            tso_window: Duration::from_secs(3),
+            tso_window: Duration::from_secs(2),
             silent_after: Duration::from_secs(30),
             warm_up: tick * 20,
             round_gap: tick / 10,

@@ -75,9 +75,13 @@ impl Serving {
         let mut requests = REQUESTS_PER_TICK;
         let lost = self.lost_stores(turn.now);
         self.patrol.lost.retain(|store, _| lost.contains(store));
-        for &store in &lost {
+        // Regions that cannot be repaired return again and again, and must not crowd out the others.
+        let suspects = self.controller.room_for_suspects() / (lost.len() + 1);
+        let first = usize::try_from(self.patrol.ticks).unwrap_or(0) % lost.len().max(1);
+        for &store in lost.iter().cycle().skip(first).take(lost.len()) {
             let cursor = self.patrol.lost.get(&store).copied().unwrap_or_default();
-            let size = LOST_ROUTES_PER_TICK.div_ceil(lost.len());
+            let size = LOST_ROUTES_PER_TICK.div_ceil(lost.len()).min(suspects.max(1));
+            let size = size.min(self.controller.room_for_suspects());
             let regions =
                 self.routes.on(store).into_iter().flat_map(|it| it.replicas.range(cursor.next()..));
             let page: Vec<RegionId> = regions.take(size).copied().collect();

@@ -10,8 +10,10 @@
 //! *Externally consistent.* Increasing values are not enough: a leader unaware that it was deposed
 //! could serve from its old window after the new leader has issued larger timestamps. So taking a
 //! timestamp is a lease read: after the request has arrived, this node must have the system Region's
-//! lease, in the term of its claim. No other node can have claimed leadership by then, so a new
-//! leader need not wait.
+//! lease, in the term of its claim. No other node can have claimed leadership by then.
+//!
+//! *In step with the wall clock.* TTLs and the age of stale reads are measured in timestamps. After a
+//! quick hand-over the bound is still in the future, so the new leader waits for its clock to reach it.
 //!
 //! *Upgrades.* Older builds did not check the lease, and issued timestamps for up to four ticks after
 //! losing it. This build writes the bound to a second row too. If the rows differ, an older build
@@ -30,6 +32,8 @@ use troupe_types::{Code, Moment, Term, UnixMillis};
 const MAX_WAITERS: usize = 16_384;
 /// How long an older build may issue timestamps after losing its lease, with a margin for drift.
 const OLDER_BUILD_TICKS: u32 = 5;
+/// The longest wait for the wall clock, which may be wrong.
+const CATCH_UP_TICKS: u32 = 3;
 /// Wall-clock jumps larger than this between two ticks are logged.
 const CLOCK_JUMP_THRESHOLD_MS: u64 = 500;
 
@@ -40,6 +44,8 @@ pub struct Tso {
     window_ms: u64,
     /// No timestamps are issued before this moment: an older build may still be serving.
     opens_at: Moment,
+    /// Nor before this one, at which the wall clock reaches the previous leader's bound.
+    in_step_at: Moment,
     /// The system Region's term when this node claimed leadership.
     term: Term,
     /// Largest bound staged.
@@ -67,15 +73,17 @@ impl Tso {
         term: Term,
         state: &State,
         options: &PdOptions,
-        now: Moment,
+        (now, unix): (Moment, UnixMillis),
     ) -> Self {
         oracle.begin(state.tso_ms);
         let wait = if state.leased_tso_ms == state.tso_ms { 0 } else { OLDER_BUILD_TICKS };
+        let lead = Duration::from_millis(state.tso_ms.saturating_sub(unix.get()));
         let position = oracle.position();
         Self {
             oracle,
             window_ms: millis(options.tso_window).max(1),
             opens_at: now.after(options.tick * wait),
+            in_step_at: now.after(lead.min(options.tso_window).min(options.tick * CATCH_UP_TICKS)),
             term,
             staged_ms: state.tso_ms,
             is_staged: false,
@@ -86,7 +94,7 @@ impl Tso {
         }
     }
 
-    /// Returns the earliest moment at which a timestamp may be issued.
+    /// Returns the moment from which no earlier leader can still be serving.
     #[must_use]
     pub fn opens_at(&self) -> Moment {
         self.opens_at
@@ -120,7 +128,7 @@ impl Tso {
 
     /// Serves queued requests in order, and stages a higher bound when needed.
     pub fn serve(&mut self, writer: &mut Writer, turn: &mut Turn<'_>) {
-        if turn.now >= self.opens_at {
+        if turn.now >= self.opens_at.max(self.in_step_at) {
             self.oracle.open(self.term);
         }
         while let Some((id, count)) = self.waiters.front().copied() {
@@ -168,7 +176,8 @@ impl Tso {
                 self.oracle.pass(ms);
             }
         }
-        self.last_tick = Some((turn.now, self.reached_ms(turn.unix)));
+        let is_running = turn.now >= self.in_step_at;
+        self.last_tick = is_running.then(|| (turn.now, self.reached_ms(turn.unix)));
         if !is_used {
             // Advancing the time does not count as use.
             self.position = self.oracle.position();

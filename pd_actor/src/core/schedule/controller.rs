@@ -119,6 +119,11 @@ impl Controller {
         }
     }
 
+    /// Returns how many more Regions can wait for the checkers.
+    pub(in crate::core) fn room_for_suspects(&self) -> usize {
+        MAX_QUEUED.saturating_sub(self.suspects.new.regions.len())
+    }
+
     pub(in crate::core) fn repairs_wait(&self, now: Moment) -> bool {
         now < self.repairs_first_until
     }

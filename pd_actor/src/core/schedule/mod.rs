@@ -82,8 +82,8 @@ impl Planner {
             Scheduler::BalanceRegions => balancers::regions::plan(&mut draft, cursors),
             Scheduler::BalanceLeaders => balancers::leaders::plan(&mut draft, cursors),
             Scheduler::EvictLeaders => balancers::evict::plan(&mut draft, cursors),
-            Scheduler::HotReads => balancers::hot::plan_reads(&mut draft),
-            Scheduler::HotWrites => balancers::hot::plan_writes(&mut draft),
+            Scheduler::HotReads => balancers::hot::plan_reads(&mut draft, cursors),
+            Scheduler::HotWrites => balancers::hot::plan_writes(&mut draft, cursors),
             Scheduler::ScatterRange => balancers::scatter::plan(&mut draft),
             Scheduler::MergeRegions => checkers::merge::plan(&mut draft, regions),
             Scheduler::JointChanges

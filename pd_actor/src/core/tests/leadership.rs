@@ -155,7 +155,8 @@ fn the_first_request_after_an_election_starts_the_takeover_and_the_second_is_ser
     let mut old = Bench::first(3, 4);
     assert_eq!(old.code(PdRequest::Timestamps { count: 1 }), "ok");
     let mut new = Bench::new(2, &old.rows, None);
-    new.has_lease = true;
+    // The election has outlasted the old leader's window.
+    (new.has_lease, new.unix.0) = (true, old.unix.0 + 2_000);
     assert_eq!(new.code(PdRequest::Timestamps { count: 1 }), "unavailable");
     assert_eq!(new.code(PdRequest::Timestamps { count: 1 }), "ok");
     assert_eq!(new.polled, [StoreId(1)], "it has asked for the routes");

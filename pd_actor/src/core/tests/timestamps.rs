@@ -182,3 +182,21 @@ fn ids_never_repeat_whether_the_last_write_is_lost_or_kept() {
         assert!(given[0] >= 100);
     }
 }
+
+/// Regression: each hand-over moved the cluster's time forward, which cut TTLs short.
+#[test]
+fn a_new_leader_does_not_start_ahead_of_the_wall_clock() {
+    let mut old = Bench::first(1, 1);
+    take(&mut old, 1);
+    let bound: u64 = troupe_types::codec::decode(&old.rows.0.borrow()[&b"s/tso"[..]]).unwrap();
+    let mut new = Bench::new(2, &old.rows, None);
+    new.unix.0 = bound - u64::try_from((TICK * 3).as_millis()).unwrap();
+    new.tick(true);
+    let asked = new.send(PdRequest::Timestamps { count: 1 });
+    for _ in 0..2 {
+        assert!(new.replies.is_empty());
+        new.tick(true);
+    }
+    let Ok(PdReply::Timestamps { last, .. }) = new.replies[&asked] else { panic!("no timestamp") };
+    assert_eq!(last.physical_ms(), new.unix.get());
+}

@@ -3,7 +3,7 @@
 //! A leader serves all requests, and every replica applies the writes. Both schedulers even out the
 //! same sum over leaders, each with the Regions that mostly get its kind of request, so they never
 //! work against each other.
-use super::Measure;
+use super::{Cursors, Measure};
 use crate::core::plan::healthy;
 use crate::core::schedule::{Candidate, Draft};
 use crate::core::tally::Figures;
@@ -14,17 +14,20 @@ use troupe_types::pd::{OperatorRequest, RegionReport};
 const TOLERANCE: u32 = 25;
 const LEADER_LOAD: Measure = Measure { score: |_, tally| tally.leader_load, tolerance: TOLERANCE };
 const WRITE_LOAD: Measure = Measure { score: |_, tally| tally.write_load, tolerance: TOLERANCE };
-/// A round looks at the busiest Stores, and at the hottest Regions on each.
-const BUSIEST_STORES: usize = 16;
+/// A round looks at this many of the busiest Stores. Their load may be single keys that cannot be
+/// spread, so it also looks at as many others, in turn.
+const GROUP: usize = 8;
+/// The number of Regions that it looks at on each.
 const HOTTEST_REGIONS: usize = 32;
 
-pub(in crate::core::schedule) fn plan_reads(draft: &mut Draft<'_>) {
+pub(in crate::core::schedule) fn plan_reads(draft: &mut Draft<'_>, cursors: &mut Cursors) {
     let is_mine = |it: Figures| it.reads >= it.writes;
     if !has_hot_regions(draft) {
         return;
     }
+    cursors.round += 1;
     let targets = LEADER_LOAD.rank(draft, |store| store.is_steady);
-    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine) {
+    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine, cursors.round) {
         let led = reports.iter().filter(|report| report.leader.store == from);
         if !led.clone().any(|report| transfer(draft, report)) {
             copy_one(draft, led, |draft, report| send_follower_ahead(draft, report, &targets));
@@ -33,17 +36,18 @@ pub(in crate::core::schedule) fn plan_reads(draft: &mut Draft<'_>) {
     draft.explain(|| "no move would spread the reads more evenly".to_owned());
 }
 
-pub(in crate::core::schedule) fn plan_writes(draft: &mut Draft<'_>) {
+pub(in crate::core::schedule) fn plan_writes(draft: &mut Draft<'_>, cursors: &mut Cursors) {
     let is_mine = |it: Figures| it.writes > it.reads;
     if !has_hot_regions(draft) {
         return;
     }
+    cursors.round += 1;
     let targets = LEADER_LOAD.rank(draft, |store| store.is_steady);
-    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine) {
+    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine, cursors.round) {
         let _ = reports.iter().any(|report| report.leader.store == from && transfer(draft, report));
     }
     let targets = WRITE_LOAD.rank(draft, |store| store.is_steady);
-    for (from, reports) in hot_spots(draft, (WRITE_LOAD, &targets), is_mine) {
+    for (from, reports) in hot_spots(draft, (WRITE_LOAD, &targets), is_mine, cursors.round) {
         copy_one(draft, reports.iter(), |draft, report| {
             move_replica(draft, report, from, &targets)
         });
@@ -74,11 +78,12 @@ fn has_hot_regions(draft: &mut Draft<'_>) -> bool {
     draft.knows_cluster()
 }
 
-/// Returns the busiest Stores, each with its hottest Regions whose load has been steady.
+/// Returns this round's Stores, each with its hottest Regions whose load has been steady.
 fn hot_spots(
     draft: &Draft<'_>,
     (measure, targets): (Measure, &[StoreId]),
     is_mine: fn(Figures) -> bool,
+    round: usize,
 ) -> Vec<(StoreId, Vec<RegionReport>)> {
     let routes = draft.view.routes;
     let spot = |store: StoreId| {
@@ -88,12 +93,11 @@ fn hot_spots(
             .filter(|region| routes.is_load_known(*region) && is_mine(routes.figures(*region)));
         Some((store, mine.filter_map(|region| draft.movable(region)).collect()))
     };
-    measure
-        .sources(draft, targets.first())
-        .into_iter()
-        .take(BUSIEST_STORES)
-        .filter_map(spot)
-        .collect()
+    let sources = measure.sources(draft, targets.first());
+    let mut groups = sources.chunks(GROUP);
+    let busiest = groups.next();
+    let others = groups.nth(round % groups.len().max(1));
+    busiest.into_iter().chain(others).flatten().copied().filter_map(spot).collect()
 }
 
 fn purpose(what: &str, measure: Measure, from: &Candidate<'_>, to: &Candidate<'_>) -> String {

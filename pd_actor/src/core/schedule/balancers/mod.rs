@@ -30,6 +30,7 @@ const PATIENCE: u32 = 10;
 pub(super) struct Cursors {
     regions: BTreeMap<StoreId, RegionId>,
     sources: usize,
+    round: usize,
 }
 
 impl Cursors {

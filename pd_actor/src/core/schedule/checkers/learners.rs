@@ -1,7 +1,6 @@
 //! `learners`: removes learners that are dead or left over, and adds those that a rule asks for.
 use super::{Finding, with_target};
 use crate::core::schedule::Draft;
-use crate::core::schedule::target::Vacancy;
 use troupe_types::pd::{OperatorRequest, RegionReport};
 use troupe_types::{Peer, PeerRole, StoreId};
 
@@ -36,10 +35,8 @@ fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest
     if !voters.is_exact() || !report.down.is_empty() || !report.pending.is_empty() {
         return None;
     }
-    // A misplaced learner will go, so its location does not count against the new one.
     let misplaced = draft.view.members(&report.region, PeerRole::Learner).spares();
-    let vacancy = draft.vacancy(report, PeerRole::Learner, misplaced.first().copied());
-    let mut in_the_way = voters.places.iter().filter(|it| can_hold(draft, &vacancy, it.store));
+    let mut in_the_way = voters.places.iter().filter(|it| may_demote(draft, report, it.store));
     let is_free = |store| report.region.peer_on(store).is_none() || misplaced.contains(&store);
     let store = in_the_way.find_map(|place| {
         let vacancy = draft.vacancy(report, PeerRole::Voter, Some(place.store));
@@ -48,8 +45,14 @@ fn make_room(draft: &Draft<'_>, report: &RegionReport) -> Option<OperatorRequest
     Some(OperatorRequest::AddPeer { store })
 }
 
-fn can_hold(draft: &Draft<'_>, vacancy: &Vacancy<'_>, store: StoreId) -> bool {
+/// Returns whether the rule allows the voter on `store` to become the missing learner.
+fn may_demote(draft: &Draft<'_>, report: &RegionReport, store: StoreId) -> bool {
+    let members = |role| draft.view.members(&report.region, role);
+    // A misplaced learner will go, so its location does not count against the new one.
+    let misplaced = members(PeerRole::Learner).spares().first().copied();
+    let vacancy = draft.vacancy(report, PeerRole::Learner, misplaced);
     draft.store(store).is_some_and(|it| it.is_usable && vacancy.crowding(it).is_some())
+        && !members(PeerRole::Voter).without(Some(store)).breaks_isolation()
 }
 
 /// Returns a surplus voter that could be the missing learner, which saves a snapshot.
@@ -58,10 +61,7 @@ fn demotable(draft: &Draft<'_>, report: &RegionReport) -> Option<StoreId> {
     if voters.matched() < voters.wanted() || !report.down.is_empty() || !report.pending.is_empty() {
         return None;
     }
-    let vacancy = draft.vacancy(report, PeerRole::Learner, None);
-    let is_allowed = |store: &StoreId| {
-        can_hold(draft, &vacancy, *store) && !voters.without(Some(*store)).breaks_isolation()
-    };
+    let is_allowed = |store: &StoreId| may_demote(draft, report, *store);
     voters.spares().into_iter().filter(is_allowed).min_by_key(|store| *store == report.leader.store)
 }
 
