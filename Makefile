@@ -36,7 +36,7 @@ CRATES := types config storage actors pd-actor http-api server tests bench
 UNOPTIMISED := $(CRATES:%=--config profile.dev.package.troupe-%.opt-level=0)
 
 .PHONY: help setup run test test-ui check fmt fmt-check lint unit integration mutants scenarios scenario \
-	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle crash replace golden-update doctor deny
+	sim sim-one placement bench bench-txn bench-quick bench-split bench-idle bench-trace crash replace golden-update doctor deny
 
 help: ## print this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -135,6 +135,12 @@ bench-split: ## measure a load before, while and after its Region splits into ei
 bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (three minutes)
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" idle --dir "$(BENCH_DIR)" $(ARGS)
+
+bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (five minutes)
+	$(BUILD) --features troupe-actors/untraced
+	cp "$(TROUPE)" "$(TROUPE)-untraced"
+	$(BUILD_WITH_BENCH)
+	"$(TROUPE_BENCH)" trace --untraced "$(TROUPE)-untraced" --dir "$(BENCH_DIR)" $(ARGS)
 
 crash: ## kill, pause and partition real nodes, fill their disks, interrupt snapshots: make crash EVENTS=300 SEED=7
 	$(BUILD) --bin nemesis

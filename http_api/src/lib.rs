@@ -32,6 +32,7 @@ pub mod metrics;
 pub mod openapi;
 pub mod pd;
 pub mod precondition;
+pub mod profile;
 pub mod range;
 pub mod routes;
 pub mod rows;

@@ -233,15 +233,12 @@ const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 10] = [
         it.refused
     }),
     ("troupe_actor_restarts_total", "Restarts.", SampleKind::Counter, |it| it.restarts),
+    ("troupe_actor_busy_seconds_total", "Time spent in handlers.", SampleKind::Counter, |it| {
+        it.busy_us
+    }),
     (
-        "troupe_actor_busy_microseconds_total",
-        "Time spent in handlers, in microseconds.",
-        SampleKind::Counter,
-        |it| it.busy_us,
-    ),
-    (
-        "troupe_actor_wait_microseconds_total",
-        "Time that handled messages spent in mailboxes, in microseconds.",
+        "troupe_actor_wait_seconds_total",
+        "Time that handled messages spent in mailboxes.",
         SampleKind::Counter,
         |it| it.wait_us,
     ),
@@ -250,12 +247,14 @@ const ACTOR_METRICS: [(&str, &str, SampleKind, ActorMetric); 10] = [
 fn actors(kinds: &BTreeMap<&'static str, Totals>) -> Vec<Sample> {
     let mut samples = Vec::new();
     for (name, help, kind, value_of) in ACTOR_METRICS {
+        // The registry counts microseconds.
+        let scale = if name.ends_with("_seconds_total") { 1e6 } else { 1.0 };
         samples.extend(kinds.iter().map(|(actor_kind, totals)| Sample {
             name,
             help,
             kind,
             labels: vec![("kind", (*actor_kind).to_owned())],
-            value: to_f64(value_of(totals)),
+            value: to_f64(value_of(totals)) / scale,
         }));
     }
     samples

@@ -4,6 +4,7 @@ use crate::gate::connection::Connections;
 use crate::gate::host::HostRule;
 use crate::gate::record::{self, Finished};
 use crate::metrics::{Metrics, Sample};
+use crate::profile::Profiler;
 use crate::scrapes::Scrapes;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -38,6 +39,7 @@ pub struct HttpParts {
     pub ready: ReadyChecks,
     pub extra_metrics: ExtraMetrics,
     pub exporter: Option<Exporter>,
+    pub profiler: Profiler,
 }
 
 /// State shared by all of a node's HTTP workers.
@@ -48,6 +50,7 @@ pub struct HttpState {
     /// Limits the requests for lists that PD is working on.
     pub(crate) pd_lists: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) profiles: Arc<Semaphore>,
     /// Becomes true when the server stops, which ends its streams.
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) to_gather: mpsc::Sender<Finished>,
@@ -76,6 +79,7 @@ impl HttpState {
         let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
         Ok(Arc::new(Self {
             streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
+            profiles: Arc::new(Semaphore::new(1)),
             stopping: watch::Sender::new(false),
             to_gather,
             gather_queue: Mutex::new(Some(gather_queue)),

@@ -128,9 +128,9 @@ export function Action({ label, title = label, request, primary, onDone }) {
   const [asked, setAsked] = useState();
   const run = async () => {
     setAsked({ ...asked, isBusy: true });
-    const { problem } = await send(asked.request);
+    const { problem, data } = await send(asked.request);
     setAsked(problem && { ...asked, problem });
-    if (!problem) onDone?.();
+    if (!problem) onDone?.(data);
   };
   return html`<button class=${primary && "primary"} aria-label=${title} onClick=${() => setAsked({ title, request })}>${label}</button>
     ${asked && html`<${Dialog} title=${asked.title} onClose=${() => setAsked()}>

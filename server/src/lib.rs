@@ -8,6 +8,7 @@
 //! | [`txn`] | `troupe txn`: transactions |
 //! | [`ctl`] | `troupe ctl`: cluster, Stores, Regions, locks, old versions, actors, traces, configuration |
 //! | [`top`] | `troupe top`: live figures in the terminal |
+//! | [`debug`], [`profile`] | `troupe debug`: recordings and profiles; the sampling behind profiles |
 //! | [`start`] | `troupe start`: loads the configuration, sets up logging, then calls [`boot`] |
 //! | [`boot`] | runs a node on real disks and sockets |
 //! | [`node`] | assembles a node from its ports; shared with the simulator |
@@ -23,6 +24,7 @@ pub mod boot;
 pub mod cli;
 pub mod clock;
 pub mod ctl;
+pub mod debug;
 pub mod demo;
 pub mod doctor;
 mod error;
@@ -33,6 +35,7 @@ pub mod lease;
 pub mod logs;
 pub mod node;
 pub mod output;
+pub mod profile;
 pub mod scenario;
 pub mod start;
 mod sys;
@@ -64,6 +67,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Lease(args) => in_runtime(lease::run(&cli.client, &args)),
         Command::Ctl(args) => in_runtime(ctl::run(&cli.client, &args)),
         Command::Top(args) => in_runtime(top::run(&cli.client, &args)),
+        Command::Debug(command) => in_runtime(debug::run(&cli.client, &command)),
         Command::Scenario(args) => scenario::run(&args),
         Command::Doctor(args) => doctor::run(&args, cli.client.output),
         Command::Completions { shell } => completions(shell).map(|()| ExitCode::SUCCESS),

@@ -1,10 +1,9 @@
 //! The `troupe` binary. All logic is in the library, where tests can reach it.
-use mimalloc::MiMalloc;
 use std::process::ExitCode;
+use troupe_server::profile::SampledAllocator;
 
-/// Requests are allocated on one thread and freed on another, which is slow with libc's allocator.
 #[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
+static ALLOCATOR: SampledAllocator = SampledAllocator;
 
 fn main() -> ExitCode {
     troupe_server::main()

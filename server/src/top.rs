@@ -80,6 +80,7 @@ fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 }
 
 fn screen(nodes: &Value, hot: &Value, limit: usize) -> String {
+    let total = nodes["total"].as_u64().unwrap_or(0);
     let (nodes, hot) = (list(nodes, "/items"), list(hot, "/items"));
     let disks: Vec<Value> =
         nodes.iter().flat_map(|node| list(node, "/figures/disks")).cloned().collect();
@@ -95,5 +96,7 @@ fn screen(nodes: &Value, hot: &Value, limit: usize) -> String {
     actors.truncate(limit);
     let tables = [(NODES, nodes), (DISKS, &disks), (ACTORS, &actors), (REGIONS, hot)];
     let filled = tables.into_iter().filter(|(_, rows)| !rows.is_empty());
-    filled.map(|(columns, rows)| table(columns, rows)).collect::<Vec<_>>().join("\n")
+    let note = (total > nodes.len() as u64)
+        .then(|| format!("Showing {} of {total} nodes.\n", nodes.len()));
+    filled.map(|(columns, rows)| table(columns, rows)).chain(note).collect::<Vec<_>>().join("\n")
 }

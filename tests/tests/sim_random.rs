@@ -19,6 +19,11 @@ fn one(options: RunOptions) {
         Ok(report) => println!("\n{report}"),
         Err(violation) => {
             println!("\n{violation}");
+            if let Some(recording) = &violation.recording {
+                let file = format!("{}/seed-{}.rec", env!("CARGO_TARGET_TMPDIR"), violation.seed);
+                std::fs::write(&file, recording).expect("the recording can be written");
+                println!("to repeat the panic alone, run: troupe debug replay {file}");
+            }
             std::process::exit(1);
         }
     }

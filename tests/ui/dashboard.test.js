@@ -145,6 +145,13 @@ describe("a shop on three nodes", () => {
     await page.getByRole("row", { name: /gc.life-time not set 2h/ }).waitFor();
   });
 
+  test("an actor's recording is saved", async () => {
+    const page = await open(cluster, "actors");
+    await page.getByRole("button", { name: "Save a recording" }).click();
+    await page.getByRole("button", { name: "Send the request" }).click();
+    assert.ok(fs.existsSync((await page.getByText(/^troupe debug replay/).textContent()).split(" ").at(-1)));
+  });
+
   test("a traced put accounts for its time within 10%", async () => {
     const shares = [];
     for (let i = 0; i < 21; i++) {
@@ -163,7 +170,11 @@ describe("a shop on three nodes", () => {
     const lock = (txn, key) => cluster.request("POST", `/v1/txns/${txn}/ops?timeout=30s`, { ops: [{ put: { key, value: "1" } }] });
     const [first, second] = [await begin(), await begin()];
     await Promise.all([lock(first, "account/ada"), lock(second, "account/bob")]);
-    await Promise.all([lock(first, "account/bob"), lock(second, "account/ada")]);
+    const transactions = await open(cluster, "transactions");
+    const waiting = lock(first, "account/bob");
+    await heading(transactions, "1 transaction is waiting for a lock");
+    await transactions.close();
+    await Promise.all([waiting, lock(second, "account/ada")]);
     for (const [width, colorScheme] of [[1024, "light"], [1024, "dark"], [1920, "light"], [1920, "dark"], [1440, "light"]]) {
       const [trace, other] = [await tracedPut(), await tracedPut()];
       const details = { trace: `trace/${trace.id}`, waterfall: `trace/${trace.id}?view=waterfall&with=${other.id}`, region: `region/${region}`, keyspace: "keyspace?last=2m", settings: "settings?find=schedule." };
@@ -205,6 +216,24 @@ describe("a shop on three nodes", () => {
     await heading(page, /^This request waited .* for the disk of Store 2$/);
     await picture(page, "slow-trace");
     cluster.slowDisk(0);
+  });
+
+  test("a crash and a quarantine are shown", async () => {
+    // Nothing outside a node can crash an actor, so this changes a real response on its way to the page.
+    const nodes = await cluster.get("/v1/nodes?actors=96");
+    const { figures } = nodes.items[0];
+    const actor = Object.assign(figures.kinds.find(({ kind }) => kind === "region_peer").actors[0], { state: "quarantined", restarts: 3 });
+    figures.crashes.push({ ...actor, actor: actor.id, at: new Date().toISOString(), verdict: "quarantine", panic: "a write became durable twice" });
+    const context = await newWindow();
+    await context.addInitScript((body) => {
+      const { get } = Object.getOwnPropertyDescriptor(MessageEvent.prototype, "data");
+      const changed = (data) => (data?.topic === "nodes?actors=96" ? { ...data, body } : data);
+      Object.defineProperty(MessageEvent.prototype, "data", { get() { return changed(get.call(this)); } });
+    }, nodes);
+    const page = await show(await context.newPage(), cluster, "actors");
+    await heading(page, `${actor.name} is out of service`);
+    await page.getByRole("row", { name: /Quarantine a write became durable twice/ }).waitFor();
+    assert.deepEqual(await flaws(page), []);
   });
 
   test("a silent node and a lost connection are shown", async () => {

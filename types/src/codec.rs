@@ -67,10 +67,27 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),
-        Some((&FORMAT, body)) => postcard::from_bytes(body)
-            .map_err(|source| CodecError::Malformed { what: std::any::type_name::<T>(), source }),
+        Some((&FORMAT, body)) => postcard::from_bytes(body).map_err(malformed::<T>),
         Some((&found, _)) => Err(CodecError::UnknownFormat { found }),
     }
+}
+
+/// Appends `value` to `buffer`, without a format byte. Fails on a path that is not UTF-8, and then
+/// leaves the buffer empty.
+pub fn append<T: Serialize>(value: &T, buffer: &mut Vec<u8>) -> Option<()> {
+    *buffer = postcard::serialize_with_flavor(value, Output(std::mem::take(buffer))).ok()?;
+    Some(())
+}
+
+/// Removes a value that [`append`] wrote from the start of `bytes`.
+pub fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, CodecError> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(malformed::<T>)?;
+    *bytes = rest;
+    Ok(value)
+}
+
+fn malformed<T>(source: postcard::Error) -> CodecError {
+    CodecError::Malformed { what: std::any::type_name::<T>(), source }
 }
 
 #[cfg(test)]

@@ -130,6 +130,8 @@ pub struct CellOptions {
     pub yield_after_messages: u32,
     /// Number of inputs kept by each actor's flight recorder.
     pub recorder_inputs: usize,
+    /// Memory for the tapes of all actors.
+    pub recorder_bytes: usize,
 }
 
 impl Default for CellOptions {
@@ -139,6 +141,7 @@ impl Default for CellOptions {
             mailbox_bytes: 64 << 20,
             yield_after_messages: 64,
             recorder_inputs: 64,
+            recorder_bytes: 64 << 20,
         }
     }
 }

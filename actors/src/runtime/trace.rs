@@ -30,6 +30,8 @@ use std::future::Future;
 use std::time::Duration;
 use troupe_types::TraceTags;
 
+const IS_COMPILED_OUT: bool = cfg!(feature = "untraced");
+
 /// Converts `duration` to whole microseconds, saturating on overflow.
 #[must_use]
 pub fn micros(duration: Duration) -> u64 {
@@ -52,6 +54,9 @@ thread_local! {
 /// Returns this thread's trace context.
 #[must_use]
 pub fn current() -> Current {
+    if IS_COMPILED_OUT {
+        return Current::default();
+    }
     CURRENT.with(|current| current.borrow().clone())
 }
 
@@ -66,6 +71,9 @@ pub fn with<T>(current: Current, act: impl FnOnce() -> T) -> T {
             }
         }
     }
+    if IS_COMPILED_OUT {
+        return act();
+    }
     let outer = CURRENT.with(|slot| slot.replace(current));
     let _restore = Restore(Some(outer));
     act()
@@ -73,6 +81,9 @@ pub fn with<T>(current: Current, act: impl FnOnce() -> T) -> T {
 
 /// Runs `act` with `tags`, keeping the current actor.
 pub fn with_tags<T>(tags: TraceTags, act: impl FnOnce() -> T) -> T {
+    if IS_COMPILED_OUT {
+        return act();
+    }
     let actor = CURRENT.with(|current| current.borrow().actor);
     with(Current { actor, tags }, act)
 }

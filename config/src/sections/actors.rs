@@ -20,6 +20,9 @@ section! {
         network_threads: usize = 1,
         /// Number of recent inputs to keep per actor for crash reports. 0 keeps none.
         recorder_inputs: usize = 64,
+        /// Memory for recording the last steps of all Region replicas on a node, so that they can be
+        /// replayed. Such recordings contain keys and values. 0 turns them off.
+        recorder_bytes: ByteSize = ByteSize::mib(64),
         /// Number of trace spans that a node keeps; the oldest are overwritten. 0 keeps none.
         trace_spans: usize = 65_536,
         /// Trace one in this many requests, and a few more each second while some are slow. 0 traces

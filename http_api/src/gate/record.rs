@@ -71,7 +71,9 @@ impl Finished {
             observer.requests.add_traced(record);
         }
         let is_wanted = self.trace.is_some() && (is_slow || state.parts.exporter.is_some());
-        if is_wanted && state.to_gather.try_send(self).is_err() {
+        // Clients may sample every request, which must not crowd out the slow ones.
+        let has_room = is_slow || state.to_gather.capacity() > MAX_WAITING / 2;
+        if is_wanted && !(has_room && state.to_gather.try_send(self).is_ok()) {
             state.metrics.skipped_traces.inc();
         }
     }

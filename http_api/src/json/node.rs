@@ -85,6 +85,19 @@ pub struct ActorDetail {
     pub recording: Vec<String>,
 }
 
+/// A saved recording.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RecordingOut {
+    /// Id of the node that has the file.
+    pub node: u64,
+    /// Name of the actor.
+    pub actor: String,
+    /// Path of the file on that node.
+    pub file: String,
+    /// Whether it holds steps to replay. Otherwise it only lists the inputs.
+    pub replayable: bool,
+}
+
 /// An actor crash.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RestartOut {

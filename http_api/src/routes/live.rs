@@ -130,9 +130,10 @@ fn count(call: &Call, name: &str, default: usize) -> Result<usize, Problem> {
 async fn ask(call: &Call, node: NodeId, query: Query) -> Result<Report, String> {
     let parts = &call.state.parts;
     if node == parts.node.id {
-        return observe::ask(&parts.env, node, query)
-            .await
-            .ok_or_else(|| "the query crashed".into());
+        return tokio::select! {
+            report = observe::ask(&parts.env, node, query) => report.ok_or_else(|| "the query crashed".into()),
+            () = parts.env.spawner.sleep(call.deadline().since(parts.env.now())) => Err("timed out".into()),
+        };
     }
     let deadline = call.deadline().min(parts.env.now().after(PATIENCE));
     call.service().inspect(node, query, deadline).await.map_err(|error| error.to_string())

@@ -24,6 +24,7 @@
 //! | [`boundaries`] | `/v1/boundaries`, `/v1/keep-together` |
 //! | [`check`] | `/v1/regions/{id}/consistency-check` |
 //! | [`node`], [`traces`] | `/v1/actors`, `/v1/traces` |
+//! | [`debug`] | `/v1/actors/{id}/recording`, `/v1/profile` |
 //! | [`live`], [`stream`] | `/v1/nodes`, `/v1/requests`, `/v1/log`, `/v1/heatmap`, `/v1/stream` |
 //! | [`system`], [`docs`], [`ui`] | health, metrics, limits, documentation, the dashboard |
 pub mod batch;
@@ -31,6 +32,7 @@ pub mod boundaries;
 pub mod cas;
 pub mod check;
 pub mod cluster;
+pub mod debug;
 pub mod docs;
 pub mod gc;
 pub mod history;
@@ -109,6 +111,7 @@ pub fn all() -> Vec<&'static Operation> {
         placement::OPERATIONS,
         check::OPERATIONS,
         node::OPERATIONS,
+        debug::OPERATIONS,
         traces::OPERATIONS,
         live::OPERATIONS,
         stream::OPERATIONS,

@@ -395,6 +395,12 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         ready: Arc::new(|| vec![("store-1".to_owned(), Ok(()))]),
         extra_metrics: Arc::new(move || vec![sample()]),
         exporter: None,
+        profiler: |_, _| {
+            let mut profile = crate::profile::Profile::default();
+            profile.add(["core::mem::swap", "step", "main"].map(String::from), 30);
+            profile.add(["main".to_owned()], 10);
+            Ok(profile)
+        },
     };
     (parts, fake)
 }

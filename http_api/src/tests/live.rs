@@ -1,9 +1,12 @@
 //! Tests for live figures, the slow log, the event stream, the heat map and the dashboard's files.
 use super::fake::{app, gateway, request, send};
+use crate::gate::record::Finished;
+use crate::gate::traceparent::TraceParent;
 use crate::json::bytes::Enc;
 use crate::json::heat::HeatOut;
 use crate::routes::stream::MAX_STREAMS;
 use actix_web::body::MessageBody;
+use actix_web::http::StatusCode;
 use actix_web::test::call_service;
 use serde_json::{Value, json};
 use std::pin::Pin;
@@ -126,4 +129,34 @@ async fn a_request_that_is_not_admitted_counts_as_failed() {
     assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "SERVER_BUSY");
     drop(other);
     assert_eq!(send!(app, request("GET", "/v1/requests")).json()["items"][0]["status"], 503);
+}
+
+#[actix_web::test]
+async fn a_profile_is_a_summary_or_folded_stacks_and_runs_alone() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let folded = send!(app, request("POST", "/v1/profile/cpu?format=folded"));
+    assert_eq!(folded.body, "main 10\nmain;step;core::mem::swap 30\n");
+    let top = send!(app, request("POST", "/v1/profile/cpu"));
+    assert!(top.body.ends_with(b"  75.0     75.0  step\n  25.0    100.0  main\n"));
+    let _running = state.profiles.try_acquire().unwrap();
+    assert_eq!(send!(app, request("POST", "/v1/profile/heap")).code(), "SERVER_BUSY");
+}
+
+/// Regression: traces for export filled the queue, and slow requests lost theirs.
+#[actix_web::test]
+async fn sampled_requests_leave_room_for_the_traces_of_slow_ones() {
+    let (mut parts, _fake) = super::fake::parts(Config::default());
+    parts.exporter = Some(std::sync::Arc::new(|_| true));
+    let state = crate::state::HttpState::new(parts).unwrap();
+    let operation = crate::routes::all().into_iter().find(|it| it.data).unwrap();
+    let finish = |took| {
+        let (status, trace) = (StatusCode::OK, Some((TraceParent::root(1), 1)));
+        Finished { id: 1, operation, status, took, at: state.parts.env.now(), trace }
+            .record(&state);
+        state.metrics.skipped_traces.get()
+    };
+    let skipped = (0..100).map(|_| finish(Duration::ZERO)).max().unwrap();
+    assert!(skipped > 0);
+    assert_eq!(finish(Duration::from_secs(60)), skipped);
 }

@@ -1,8 +1,9 @@
 // Who is working, who is waiting, and who has crashed?
+import { useState } from "../vendor/hooks.js";
 import { disksOf, isSlow, recentCrashes } from "../findings.js";
 import { capital, count, most, ms, plural, ranked, rate, size, sum, time, words } from "../format.js";
 import { useTopic } from "../live.js";
-import { Bar, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
+import { Action, Bar, Card, Choice, Facts, Field, Heading, Legend, Pending, Problem, Table, html } from "../parts.js";
 import { change, changed, query } from "../route.js";
 
 const ACTORS_PER_KIND = 96;
@@ -88,6 +89,12 @@ function Node({ node, disks, chosen }) {
   </div>`;
 }
 
+function Recording({ node, id }) {
+  const [saved, setSaved] = useState();
+  return html`<div class="row"><${Action} label="Save a recording" request=${{ method: "POST", path: `/v1/actors/${id}/recording?node=${node}` }} onDone=${setSaved} /></div>
+    ${saved && html`<p role="status">To read it, run this on node ${node}: <code>troupe debug replay ${saved.file}</code></p>`}`;
+}
+
 function Detail({ node, id }) {
   const topic = useTopic(`actors/${id}?node=${node}`);
   const actor = topic.data;
@@ -106,6 +113,7 @@ function Detail({ node, id }) {
         ["Dropped, refused", `${count(actor.dropped)}, ${count(actor.refused)}`],
         ["Restarts", count(actor.restarts)],
       ]} />
+      <${Recording} key="${node}/${id}" node=${node} id=${id} />
     </div>
     <${Table} rows=${inputs} empty="It has no recorded inputs." columns=${[
       ["Last inputs", (parts) => html`<code>${parts[4]}</code>`],

@@ -16,6 +16,8 @@ const status = ({ status }) => (status >= 500 ? html`<b class="trouble">✕ ${st
 
 export function Traces() {
   const [slow, traced] = [useTopic("requests?limit=25"), useTopic("requests?traced&limit=25")];
+  const nodes = useTopic("nodes").data;
+  const scope = nodes?.total > nodes?.items.length ? ` on the first ${nodes.items.length} of ${nodes.total} nodes` : "";
   const columns = [
     ["Time", (it) => time(it.at), "nowrap"],
     ["Request", traceLink],
@@ -27,7 +29,7 @@ export function Traces() {
   const causes = [...Map.groupBy(recent?.filter((it) => it.delay) ?? [], (it) => cause(it.delay))].sort((a, b) => b[1].length - a[1].length);
   const title = !recent ? "Traces" : causes.length ? `Slow requests spend their time on ${causes[0][0]}` : recent.length ? "Some requests were slow in the last minute" : "No request was slow in the last minute";
   return html`
-    <${Heading} title=${title} lead="A trace shows every message that a request caused, on all nodes. Nodes trace a sample of requests, and more while some are slow." />
+    <${Heading} title=${title + scope} lead="A trace shows every message that a request caused, on all nodes. Nodes trace a sample of requests, and more while some are slow." />
     <div class="split halves">
       <${Card} title="Slow or failed" note=${slow.data?.silent.length > 0 && `No response from node ${slow.data.silent.join(", ")}`}>
         <${Table} source=${slow} rows=${slow.data?.items} steadyBy=${(it) => it.id} empty="No request has been slow or has failed."

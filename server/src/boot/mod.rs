@@ -12,7 +12,9 @@
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
 //! | `settings.rs` | the cluster's settings |
+//! | `archive.rs`, `otlp.rs` | where recordings and traces go |
 //! | `options.rs` | each component's options |
+mod archive;
 mod disks;
 mod health;
 mod identity;
@@ -187,7 +189,9 @@ async fn clear_marks_when_healthy(folder: Option<PathBuf>, env: Env) {
 #[must_use]
 pub fn environment(config: &Config) -> Env {
     let spawner = Arc::new(ThreadSpawner::new(options::actor_threads(config)));
-    let observer = Arc::new(Observer::with_log(crate::logs::recent()));
+    let archive =
+        config.node.data.first().map(|data| Arc::new(archive::FileArchive::new(data)) as _);
+    let observer = Arc::new(Observer::new(crate::logs::recent(), archive));
     let env = real_env(options::cells(config), config.actors.trace_spans);
     env.with(|it| (it.spawner, it.observer) = (spawner, observer))
 }

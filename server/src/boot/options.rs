@@ -25,6 +25,7 @@ pub(super) fn cells(config: &Config) -> CellOptions {
         mailbox_bytes: config.actors.mailbox_bytes.as_usize(),
         yield_after_messages: config.actors.yield_after_messages,
         recorder_inputs: config.actors.recorder_inputs,
+        recorder_bytes: config.actors.recorder_bytes.as_usize(),
     }
 }
 

@@ -77,6 +77,7 @@ impl Server {
             ready: health::checks(stores.clone(), progress.clone()),
             extra_metrics: Arc::new(move || health::figures(&stores, &gc)),
             exporter: otlp::exporter(),
+            profiler: crate::profile::take,
         };
         let http = troupe_http_api::start(listeners.http, http).map_err(BootError::Network)?;
         Ok(Self { settings: settings::watch(boot, &node), node, progress, http, grpc })
@@ -172,3 +173,6 @@ impl Network {
         serve(&self.runtime, listener, parts).map_err(BootError::Network)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,6 +2,7 @@
 //! of the same name.
 mod client;
 mod ctl;
+mod debug;
 mod kv;
 mod lease;
 mod node;
@@ -16,6 +17,7 @@ pub use ctl::{
     KeyRangeArgs, LockListArgs, LocksArgs, LocksCommand, OperatorsArgs, PeerTarget, RegionCommand,
     RegionTarget, RegionsArgs, SpaceArgs, StoreCommand,
 };
+pub use debug::DebugCommand;
 pub use kv::{
     CasArgs, DelArgs, DeleteRangeArgs, ExportArgs, GetArgs, HistoryArgs, KvArgs, KvCommand,
     PutArgs, RangeArgs, ScanArgs, SpaceName, TouchArgs,
@@ -80,6 +82,9 @@ pub enum Command {
     Ctl(CtlArgs),
     /// Watch the nodes, disks, actors and hot Regions
     Top(TopArgs),
+    /// Replay an actor's last inputs, or profile a node
+    #[command(subcommand)]
+    Debug(DebugCommand),
     /// Run test scripts against fresh clusters
     Scenario(ScenarioArgs),
     /// Check whether this machine is suitable for a node

@@ -25,6 +25,8 @@ pub enum Command {
     Split(SplitArgs),
     /// Measure what idle Regions cost, and how fast they wake, fail over and restart
     Idle(IdleArgs),
+    /// Measure what tracing and a dashboard cost
+    Trace(TraceArgs),
     /// Compare two results, and fail if a metric has regressed beyond noise
     Compare {
         /// Baseline result file
@@ -179,4 +181,18 @@ pub struct IdleArgs {
 fn first_url(list: &str) -> Result<String, &'static str> {
     let url = list.split(',').next().unwrap_or_default().trim();
     if url.is_empty() { Err("an address cannot be empty") } else { Ok(url.to_owned()) }
+}
+
+/// Measure what tracing and a dashboard cost.
+#[derive(Clone, Debug, Args)]
+pub struct TraceArgs {
+    /// A `troupe` binary built with the feature `troupe-actors/untraced`
+    #[arg(long)]
+    pub untraced: PathBuf,
+    /// Number of times that each cluster is measured
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..))]
+    pub rounds: u16,
+    /// Directory for the servers' data [default: the temporary directory]
+    #[arg(long)]
+    pub dir: Option<PathBuf>,
 }

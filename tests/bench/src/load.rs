@@ -43,7 +43,26 @@ pub struct Data {
     pub origin: Instant,
 }
 
+impl LoadSetup {
+    /// Returns the setup for one thread whose clients use all of `servers`.
+    pub fn plain(servers: &crate::targets::Servers) -> Self {
+        let (protocol, addresses) = (servers.protocol, servers.addresses.clone());
+        Self { protocol, addresses, routes: None, threads: 1, grpc_connections: 1, seed: 1 }
+    }
+}
+
 impl Data {
+    /// Returns this many keys and accounts, with values of 256 bytes.
+    pub fn plain(keys: u32) -> Arc<Self> {
+        Arc::new(Self {
+            keys: Keys::new("", keys),
+            accounts: Accounts::new(Keys::others("", keys), Vec::new()),
+            values: Values::new(1, 256),
+            next_write: AtomicU64::new(1),
+            origin: troupe_server::clock::now(),
+        })
+    }
+
     /// Returns the nanoseconds elapsed since the origin.
     #[must_use]
     pub fn now(&self) -> u64 {

@@ -16,6 +16,7 @@
 //! | `routes.rs` | which server leads which keys |
 //! | `split.rs` | a load measured while its Region splits |
 //! | `idle.rs` | the cost of many idle Regions, and how fast they wake |
+//! | `trace.rs` | the cost of tracing and of a dashboard |
 //! | `table.rs`, `progress.rs` | terminal output |
 //! | `groups.rs`, `compare.rs`, `report/` | grouping measurements, comparing results, reports |
 //! | `echo/` | the server that the load generator is measured against |
@@ -50,6 +51,7 @@ mod schedule;
 mod split;
 mod table;
 mod targets;
+mod trace;
 
 use clap::Parser;
 use cli::{Cli, Command, RunArgs};
@@ -81,6 +83,9 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
         }
         Command::Idle(args) => {
             in_runtime(until_stopped(idle::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Trace(args) => {
+            in_runtime(until_stopped(trace::run(&args, cli.output))).map(|()| ExitCode::SUCCESS)
         }
         Command::Compare { before, after } => {
             compare::run(&before, &after, cli.output).map(|()| ExitCode::SUCCESS)

@@ -2,10 +2,9 @@
 //!
 //! Automatic splits are off, so that the first measurement has none. The second halves every Region
 //! three times, as splits by load would.
-use crate::accounts::Accounts;
 use crate::books::Books;
 use crate::cli::SplitArgs;
-use crate::data::{Keys, Values};
+use crate::data::Keys;
 use crate::groups::number;
 use crate::load::{Data, LoadSetup};
 use crate::measure::measure;
@@ -18,17 +17,13 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use troupe_server::CliError;
 use troupe_server::cli::OutputFormat;
-use troupe_server::clock::now;
 use troupe_server::output::{self, Column, column, print_list};
 
 const ROUNDS: u32 = 3;
 const WARM_UP: Duration = Duration::from_secs(1);
-const VALUE_BYTES: usize = 256;
 /// Number of keys read back after each workload.
 const VERIFIED: u32 = 2000;
 /// One workload for each key space, because a key space has one Region only once.
@@ -82,21 +77,7 @@ fn summary(Row { phase, cell }: &Row) -> Value {
 }
 
 async fn measure_all(args: &SplitArgs, servers: &Servers) -> Result<Vec<Row>, CliError> {
-    let setup = LoadSetup {
-        protocol: servers.protocol,
-        addresses: servers.addresses.clone(),
-        routes: None,
-        threads: 1,
-        grpc_connections: 1,
-        seed: 1,
-    };
-    let data = Arc::new(Data {
-        keys: Keys::new("", args.keys),
-        accounts: Accounts::new(Keys::others("", args.keys), Vec::new()),
-        values: Values::new(setup.seed, VALUE_BYTES),
-        next_write: AtomicU64::new(1),
-        origin: now(),
-    });
+    let (setup, data) = (LoadSetup::plain(servers), Data::plain(args.keys));
     let (mut books, mut rows) = (Books::new(args.keys), Vec::new());
     let mut steps = Steps::new(WORKLOADS.len() * PHASES.len());
     for workload in WORKLOADS {

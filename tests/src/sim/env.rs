@@ -4,6 +4,7 @@ use super::clock::SimClock;
 use super::disk::Disk;
 use super::gate::Gate;
 use super::holds::Holds;
+use super::panics::FirstCrash;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use troupe_actors::runtime::env::{
     CellOptions, Env, EnvParts, Faults, Job, Rng, Rngs, Spawner, Worker,
 };
+use troupe_actors::runtime::observe::Observer;
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_actors::runtime::registry::Registry;
 use troupe_actors::runtime::trace::TraceRing;
@@ -54,7 +56,7 @@ pub fn sim_env(parts: LifeParts) -> Env {
     let spawner = Arc::new(SimSpawner { gate, clock: clock.clone(), pace, holds });
     let traces = Arc::new(TraceRing::new(TRACE_SPANS, rngs.rng("traces").next_u64()));
     let registry = Arc::new(Registry::new());
-    let observer = Arc::default();
+    let observer = Arc::new(Observer::new(Arc::default(), Some(Arc::new(FirstCrash))));
     EnvParts { clock, rngs, spawner, registry, traces, observer, faults, cells, power }.into()
 }
 

@@ -49,6 +49,7 @@ pub mod holds;
 pub mod log;
 pub mod net;
 pub mod node;
+mod panics;
 pub mod plan;
 pub mod planted;
 pub mod rage;

@@ -137,6 +137,8 @@ pub struct Plan {
     pub outdated: Vec<NodeId>,
     /// Whether PD balances, its rules and weights change at random, and Stores resolve timestamps.
     pub balances: bool,
+    /// Whether replicas write tapes, which takes time and changes no event.
+    pub records: bool,
 }
 
 impl Plan {
@@ -180,6 +182,7 @@ impl Plan {
             apply_threads: 1,
             outdated: Vec::new(),
             balances: false,
+            records: true,
         }
     }
 
@@ -266,6 +269,7 @@ impl Plan {
             mailbox_messages: self.mailbox_messages,
             yield_after_messages: self.yield_after_messages,
             recorder_inputs: 32,
+            recorder_bytes: if self.records { 64 << 20 } else { 0 },
             ..CellOptions::default()
         }
     }
@@ -376,6 +380,8 @@ impl Plan {
 
     pub(super) fn pd(&self) -> PdOptions {
         let mut options = PdOptions::for_tick(TICK);
+        // A deposed leader must still have timestamps left when its successor begins.
+        options.tso_window = Duration::from_secs(3);
         options.schedule.cooldown = options.learner_grace;
         if self.ailing.is_some() || self.has_full_disks {
             options.schedule.replace_down_after = REPLACE_DOWN_AFTER;

@@ -9,6 +9,8 @@ use super::clients::{Clients, KEYS};
 use super::faults::Kind;
 use super::log::Place;
 use super::net::millis;
+pub use super::panics::quiet_panics;
+use super::panics::{OWN_PANIC, RECORDING, check_replays, verdict_of};
 use super::plan::Plan;
 use super::rage::FaultInjector;
 use super::reshape::{Reshaper, Reshaping};
@@ -24,7 +26,6 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
-use troupe_actors::runtime::supervision::life::panic_message;
 use troupe_types::request::Consistency;
 use troupe_types::{NodeId, RegionId, SYSTEM_REGION};
 
@@ -44,6 +45,8 @@ pub struct RunOptions {
     pub is_mostly_idle: bool,
     /// See [`Plan::balances`].
     pub balances: bool,
+    /// Whether to replay every replica's tape once a second.
+    pub checks_replays: bool,
     /// Whether to print each event.
     pub is_printing: bool,
 }
@@ -61,6 +64,7 @@ impl RunOptions {
             is_mostly_idle: false,
             // Such a seed takes more than twice as long.
             balances: seed.is_multiple_of(4),
+            checks_replays: false,
             is_printing: false,
         }
     }
@@ -96,6 +100,7 @@ pub struct Report {
     pub terms: usize,
     /// The share of the time that replicas slept, until the last fault was healed.
     pub percent_asleep: usize,
+    pub replayed_steps: usize,
     /// Faults, by kind.
     pub faults: BTreeMap<String, u64>,
     /// Milliseconds of virtual time.
@@ -148,6 +153,8 @@ pub struct Violation {
     pub plan: Plan,
     /// The most recent events, one per line.
     pub tail: String,
+    /// If an actor panicked, its recording as the content of a file.
+    pub recording: Option<Vec<u8>>,
 }
 
 /// Number of events shown in a violation report.
@@ -155,13 +162,14 @@ const TAIL: usize = 60;
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, verdict, faults, plan, tail } = self;
+        let Self { seed, verdict, faults, plan, tail, .. } = self;
         writeln!(f, "last events for seed {seed}:\n{tail}\n")?;
         writeln!(f, "plan for seed {seed}: {plan:?}\n")?;
         writeln!(f, "faults for seed {seed}, in order:\n{faults}\n")?;
         writeln!(f, "VIOLATION in seed {seed}: {verdict}\n")?;
         let idle = if plan.pause_factor > 1 { " IDLE=1" } else { "" };
-        write!(f, "to see all events, run: make sim-one SEED={seed}{idle}")
+        let balance = if plan.balances { " BALANCE=1" } else { "" };
+        write!(f, "to see all events, run: make sim-one SEED={seed}{idle}{balance}")
     }
 }
 
@@ -186,35 +194,14 @@ pub fn run(options: RunOptions) -> Report {
     })
 }
 
-thread_local! {
-    /// Location of this thread's last panic.
-    static LAST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
-    /// The first panic on this thread that the simulator did not cause. Supervision would hide it.
-    static OWN_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
-}
-
-/// Silences panic output for this process, since panics are injected as faults. Violation reports
-/// still include the panic location.
-pub fn quiet_panics() {
-    std::panic::set_hook(Box::new(|info| {
-        LAST_PANIC.set(info.location().map(ToString::to_string));
-        if info.location().is_some_and(|place| !place.file().starts_with("tests/")) {
-            OWN_PANIC.set(OWN_PANIC.take().or_else(|| Some(info.to_string())));
-        }
-    }));
-}
-
-fn verdict_of(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic_message(panic);
-    LAST_PANIC.take().map_or_else(|| text.clone(), |place| format!("{text} ({place})"))
-}
-
 /// Runs one seed, returning any violation as an error.
 pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
     simulate(async move {
         OWN_PANIC.set(None);
+        RECORDING.set(None);
         let mut plan = Plan::wild(options.seed);
         plan.balances = options.balances;
+        plan.records = options.is_printing || options.checks_replays;
         plan.reshaping = options.reshaping.unwrap_or(plan.reshaping);
         let plan = if options.is_mostly_idle { plan.mostly_idle() } else { plan };
         let world = Rc::new(World::new(plan, options.is_printing));
@@ -235,6 +222,7 @@ pub fn try_run(options: RunOptions) -> Result<Report, Box<Violation>> {
                 faults: ledger.lines.iter().map(line).collect::<Vec<_>>().join("\n"),
                 plan: world.plan.clone(),
                 tail: world.log.tail(TAIL),
+                recording: RECORDING.take(),
             })
         })
     })
@@ -247,7 +235,7 @@ async fn inside(world: &Rc<World>, rage: &Rc<FaultInjector>, options: RunOptions
     tokio::select! {
         biased;
         report = under_load(world, rage, options, &watch) => report,
-        () = watch_invariants(world, &watch) => unreachable!("the watcher never returns"),
+        () = watch_invariants(world, &watch, options.checks_replays) => unreachable!("the watcher never returns"),
     }
 }
 
@@ -300,6 +288,7 @@ async fn under_load(
         timestamps: clients.given().len(),
         terms,
         percent_asleep,
+        replayed_steps: watch.borrow().replayed_steps,
         faults: faults(world, rage),
         virtual_ms: world.log.now_ms(),
     }
@@ -313,6 +302,7 @@ struct Watch {
     /// How often a replica of a data Region was seen, and how often it was asleep.
     seen: usize,
     seen_asleep: usize,
+    replayed_steps: usize,
 }
 
 impl Watch {
@@ -355,8 +345,11 @@ impl Watch {
 }
 
 /// Checks leadership continuously, and the logs less often.
-async fn watch_invariants(world: &World, watch: &RefCell<Watch>) {
-    loop {
+async fn watch_invariants(world: &World, watch: &RefCell<Watch>, checks_replays: bool) {
+    for round in 0_u64.. {
+        if checks_replays && round.is_multiple_of(10) {
+            watch.borrow_mut().replayed_steps += check_replays(world);
+        }
         watch.borrow_mut().check_logs(world);
         watch.borrow_mut().count_sleepers(world);
         for _ in 0..10 {

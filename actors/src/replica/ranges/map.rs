@@ -3,6 +3,7 @@
 //! All Regions of a Store share one engine, so a key must never have two holders: one would
 //! overwrite or delete the other's data.
 use super::MapChange;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub enum Phase {
 }
 
 /// The replicas next to a Region on one Store, as far as they have applied their logs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbours {
     pub left: Option<Region>,
     pub right: Option<Region>,

@@ -1,6 +1,7 @@
 //! The actor shell around [`super::core::RegionCore`]. See `mod.rs` for an overview and
 //! `core/io.rs` for the messages.
 use super::core::{Delegate, Input, Output, RegionCore};
+use super::replay::StepRecorder;
 use super::{PeerMessage, PeerParts, Waiter};
 use crate::replica::apply::ApplyMessage;
 use crate::replica::apply::executor::Task;
@@ -50,6 +51,7 @@ pub struct RegionPeer {
     serves: Option<Tenure>,
     hand_overs: HandOvers,
     traces: EntryTraces,
+    recorder: StepRecorder,
     out: Vec<Output<Waiter>>,
 }
 
@@ -76,6 +78,7 @@ impl RegionPeer {
             serves,
             hand_overs: HandOvers::default(),
             traces: EntryTraces::default(),
+            recorder: StepRecorder::default(),
             out: Vec::new(),
         }
     }
@@ -90,7 +93,7 @@ impl RegionPeer {
         cx.env().faults.hit(point, self.region);
         let mut out = std::mem::take(&mut self.out);
         self.core.set_support_view(&self.parts.support_view.load());
-        self.core.step(cx.now(), input, &mut out);
+        self.recorder.step(&mut self.core, input, &mut out, cx);
         let step_tags = self.trace_proposed_step(&out, cx);
         self.traces.note(&out, cx.now());
         let mut perform = || out.drain(..).for_each(|output| self.perform(output, cx));
@@ -159,7 +162,7 @@ impl RegionPeer {
                 let tell = || self.parts.store.tell(message).is_err();
                 // Retry early, or a report rejected at the same point of every period never arrives.
                 if trace::with_tags(TraceTags::NONE, tell) {
-                    self.core.report_again();
+                    self.recorder.step(&mut self.core, Input::ReportNow, &mut Vec::new(), cx);
                 }
             }
             Output::Tombstone(to) => self.send_tombstone(to),

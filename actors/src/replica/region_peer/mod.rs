@@ -17,10 +17,12 @@
 //! |---|---|
 //! | order of outputs in a Ready | `core/ready.rs`, the list at its top |
 //! | the rules for voting or lease reads | `core/lease.rs`, `../router.rs` |
+//! | what the core reads besides its input | `replay/mod.rs` |
 //! | a message to Apply or LogWriter | their fences in `spec.rs`: a restart waits for both |
 mod actor;
 pub mod core;
 mod messages;
+pub mod replay;
 mod spec;
 
 pub use actor::RegionPeer;

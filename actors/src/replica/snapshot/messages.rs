@@ -3,6 +3,7 @@ use super::core::{Input, Receivers};
 use crate::runtime::cell::Delivery::{self, Ask, Must};
 use crate::runtime::cell::{Message, ReplyTo};
 use crate::transport::OutgoingSnapshot;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::{LogIndex, RegionId, StoreId};
@@ -74,7 +75,7 @@ pub struct GeneratedSnapshot {
 }
 
 /// Why no snapshot was generated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoSnapshot {
     /// No receiver has enough free space for the snapshot.
     TooLarge {

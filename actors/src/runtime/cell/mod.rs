@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`mailbox`] | admission control by depth and bytes, delivery classes, waking, ports |
 //! | [`shell`] | tracing, deadlines, recording, end-of-batch flush, yielding |
-//! | [`recorder`] | a record of recent inputs, for crash reports |
+//! | [`recorder`], [`tape`] | a record of recent inputs, for crash reports and replays |
 //!
 //! ```text
 //! sender ─ Mailbox::tell ─ admission ─► actix mailbox ─► Cell::handle ─► ActorBehavior::on ┐
@@ -20,6 +20,7 @@ pub mod mailbox;
 pub mod recorder;
 pub mod shell;
 pub mod slot;
+pub mod tape;
 
 pub use mailbox::{Mailbox, Port, Refused};
 pub use shell::{Cell, Cx};
@@ -122,6 +123,13 @@ impl<T> Drop for Call<T> {
 impl<T> std::fmt::Debug for ReplyTo<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ReplyTo")
+    }
+}
+
+/// A replay has nobody to reply to, so the slot is recorded as `()`.
+impl<T> serde::Serialize for ReplyTo<T> {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_unit()
     }
 }
 

@@ -8,24 +8,27 @@
 //! | [`histogram`] | counts durations |
 //! | [`pulse`] | a node's figures over the last few seconds |
 //! | [`requests`] | recent slow, failed and traced requests |
+//! | [`recording`] | an actor's last inputs, as a file |
 //! | [`log`] | the most recent log lines |
 pub mod histogram;
 pub mod log;
 pub mod pulse;
+pub mod recording;
 pub mod requests;
 
 use super::env::Env;
-use super::registry::ActorId;
+use super::registry::{ActorEntry, ActorId};
 use super::trace::{WireSpan, to_wire};
 use histogram::Histogram;
 use log::{LogLine, LogRing};
 use parking_lot::Mutex;
 use pulse::{ActorPulse, Pulse, Window};
+use recording::{Archive, Cause, Recording};
 use requests::{RequestLog, RequestRecord, Selection};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use troupe_types::NodeId;
 
 /// A question to a node.
@@ -41,6 +44,8 @@ pub enum Query {
     Requests(Selection),
     /// Returns [`Report::Log`], with the last `limit` lines of at least this severity.
     Log { level: log::Level, limit: usize },
+    /// Saves the recording of this actor, and returns [`Report::Saved`].
+    SaveRecording(u64),
 }
 
 /// A node's answer to a [`Query`].
@@ -54,6 +59,16 @@ pub enum Report {
     Requests(Vec<RequestRecord>),
     /// Oldest first.
     Log(Vec<LogLine>),
+    /// `None` if the actor does not exist.
+    Saved(Option<Result<Saved, String>>),
+}
+
+/// A recording that was saved on request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    pub actor: String,
+    pub file: String,
+    pub is_replayable: bool,
 }
 
 /// A node's measurements.
@@ -67,16 +82,21 @@ pub struct Observer {
     pub requests: RequestLog,
     /// Shared by all nodes in a process.
     pub log: Arc<LogRing>,
+    pub archive: Option<Arc<dyn Archive>>,
+    /// The memory that the tapes of all actors take.
+    pub tape_bytes: Arc<AtomicUsize>,
     syncs: Mutex<BTreeMap<String, Arc<Histogram>>>,
     window: Mutex<Window>,
     turn: Arc<tokio::sync::Mutex<()>>,
+    /// A stalled disk must not hold up the other queries.
+    turn_to_save: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Observer {
-    /// Creates an observer that reports the lines in `log`.
+    /// Creates an observer that reports the lines in `log`, and saves recordings to `archive`.
     #[must_use]
-    pub fn with_log(log: Arc<LogRing>) -> Self {
-        Self { log, ..Self::default() }
+    pub fn new(log: Arc<LogRing>, archive: Option<Arc<dyn Archive>>) -> Self {
+        Self { log, archive, ..Self::default() }
     }
 
     /// Returns the histogram for the Raft log syncs of the Store called `store`.
@@ -94,7 +114,9 @@ impl Observer {
 
 /// Runs [`answer`] on a thread that may block, one query at a time. Returns `None` if it panics.
 pub async fn ask(env: &Env, node: NodeId, query: Query) -> Option<Report> {
-    let (env, turn) = (env.clone(), env.observer.turn.clone().lock_owned().await);
+    let Observer { turn, turn_to_save, .. } = &*env.observer;
+    let turn = if matches!(query, Query::SaveRecording(_)) { turn_to_save } else { turn };
+    let (env, turn) = (env.clone(), turn.clone().lock_owned().await);
     // The work goes on if the caller gives up, so it holds the turn itself.
     tokio::task::spawn_blocking(move || (answer(&env, node, &query), turn).0).await.ok()
 }
@@ -118,6 +140,25 @@ pub fn answer(env: &Env, node: NodeId, query: &Query) -> Report {
         })),
         Query::Requests(selection) => Report::Requests(observer.requests.list(selection)),
         Query::Log { level, limit } => Report::Log(observer.log.last(level, limit)),
+        Query::SaveRecording(id) => Report::Saved(
+            env.registry.get(ActorId(id)).map(|actor| save(env, &actor, Cause::Request)),
+        ),
+    }
+}
+
+/// Saves the recording of `actor`. May block.
+pub fn save(env: &Env, actor: &ActorEntry, cause: Cause) -> Result<Saved, String> {
+    let archive = env.observer.archive.as_ref().ok_or("it has no data directory")?;
+    let recording = Recording::of(env, actor, cause);
+    let is_replayable = recording.tape.is_some();
+    let file = archive.save(recording).map_err(|error| error.to_string())?;
+    Ok(Saved { actor: actor.name.to_string(), file: file.display().to_string(), is_replayable })
+}
+
+/// Saves the recording of `actor` without blocking.
+pub fn save_later(env: &Env, actor: &ActorEntry, cause: Cause) {
+    if let Some(archive) = &env.observer.archive {
+        archive.save_later(Recording::of(env, actor, cause));
     }
 }
 

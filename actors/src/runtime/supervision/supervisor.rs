@@ -3,6 +3,7 @@ use super::core::{Decision, Policy, RestartPolicy};
 use super::life::{Exit, Life, panic_message};
 use crate::runtime::cell::{ActorBehavior, Cell, Mailbox};
 use crate::runtime::env::{Env, Rng};
+use crate::runtime::observe::{self, recording::Cause};
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState, RestartRecord};
 use actix::dev::channel::AddressReceiver;
 use actix::{Addr, AsyncContext, Context};
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
+use troupe_storage::failure::redact;
 use troupe_types::Generation;
 
 /// A failure to build a child from durable state.
@@ -188,7 +190,9 @@ impl<S: ChildSpec> Supervisor<S> {
         loop {
             let end = self.incarnation().await;
             self.fence();
-            let wait = match self.judge(end) {
+            let next = self.judge(end);
+            self.entry.recorder.discard_tape();
+            let wait = match next {
                 ControlFlow::Continue(wait) => wait,
                 ControlFlow::Break(verdict) => return verdict,
             };
@@ -281,6 +285,7 @@ impl<S: ChildSpec> Supervisor<S> {
                 let decision = policy.on_crash(env.now(), jitter.next_u64());
                 let verdict = if decision == Decision::GiveUp { "quarantine" } else { "restart" };
                 record(env, entry, verdict, &panic);
+                observe::save_later(env, entry, Cause::Crash(redact(&panic)));
                 spec.crashed(&panic);
                 match decision {
                     Decision::RestartAfter(wait) => ControlFlow::Continue(wait),
@@ -305,7 +310,7 @@ impl<S: ChildSpec> Supervisor<S> {
 
 fn record(env: &Env, entry: &ActorEntry, verdict: &'static str, panic: &str) {
     // A panic message may contain a key.
-    let panic = troupe_storage::failure::redact(panic);
+    let panic = redact(panic);
     let panic = panic.as_str();
     tracing::error!(
         actor = %entry.name, kind = entry.kind, generation = %entry.generation(), verdict,
@@ -361,6 +366,7 @@ pub fn start_essential_as<A: ActorBehavior>(
             Exit::Stopped => entry.set_state(ActorState::Stopped),
             Exit::Panicked(panic) => {
                 record(&env, &entry, "escalate", &panic);
+                let _ = observe::save(&env, &entry, Cause::Crash(redact(&panic)));
                 troupe_storage::failure::abort_process(&format!("{} crashed: {panic}", entry.name));
             }
         }

@@ -116,7 +116,12 @@ pub struct TraceRing {
     /// Its lower 32 bits form the upper half of every span id issued here.
     origin: u64,
     given: AtomicU64,
-    spans: Mutex<VecDeque<Arc<Span>>>,
+    /// Each span with the [`bit_of`] each of its traces, so that a search reads few of them.
+    spans: Mutex<VecDeque<(u64, Arc<Span>)>>,
+}
+
+fn bit_of(trace: u64) -> u64 {
+    1 << crate::runtime::env::spread(trace, 64)
 }
 
 impl TraceRing {
@@ -136,7 +141,8 @@ impl TraceRing {
         if self.capacity == 0 {
             return;
         }
-        let span = Arc::new(span);
+        let span =
+            (span.causes.tags().iter().fold(0, |bits, tag| bits | bit_of(tag.id)), Arc::new(span));
         if let Ok(mut spans) = self.spans.lock() {
             if spans.len() >= self.capacity {
                 spans.pop_front();
@@ -149,21 +155,20 @@ impl TraceRing {
     #[must_use]
     pub fn trace(&self, id: u64) -> Vec<Arc<Span>> {
         let is_in = |span: &Span| span.causes.tags().iter().any(|tag| tag.id == id);
-        self.newest(MAX_TRACE_SPANS, is_in)
+        self.newest(MAX_TRACE_SPANS, |bits, span| bits & bit_of(id) != 0 && is_in(span))
     }
 
     /// Returns all retained spans, in order of completion.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Span>> {
-        self.newest(usize::MAX, |_| true)
+        self.newest(usize::MAX, |_, _| true)
     }
 
     /// Clones only `Arc`s while holding the lock, because actors block on it.
-    fn newest(&self, limit: usize, wanted: impl Fn(&Span) -> bool) -> Vec<Arc<Span>> {
-        let mut found: Vec<_> = match self.spans.lock() {
-            Ok(spans) => spans.iter().rev().filter(|s| wanted(s)).take(limit).cloned().collect(),
-            Err(_) => Vec::new(),
-        };
+    fn newest(&self, limit: usize, wanted: impl Fn(u64, &Span) -> bool) -> Vec<Arc<Span>> {
+        let Ok(spans) = self.spans.lock() else { return Vec::new() };
+        let newest = spans.iter().rev().filter(|(bits, span)| wanted(*bits, span)).take(limit);
+        let mut found: Vec<_> = newest.map(|(_, span)| span.clone()).collect();
         found.reverse();
         found
     }
@@ -186,7 +191,7 @@ impl OpenSpan {
         name: impl Into<Cow<'static, str>>,
         to: impl Into<Place>,
     ) -> Option<Self> {
-        if causes.is_empty() {
+        if super::IS_COMPILED_OUT || causes.is_empty() {
             return None;
         }
         let now = env.now();

@@ -17,7 +17,7 @@ use super::client::Protocol;
 use super::options::TargetName;
 use super::process::{Disk, Usage};
 use crate::cli::RunArgs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use troupe_server::CliError;
 
@@ -86,7 +86,17 @@ impl Servers {
         settings: &[String],
         folder: &Path,
     ) -> Result<Self, CliError> {
-        troupe::start(size, settings, folder).await
+        Self::troupe_from(None, size, settings, folder).await
+    }
+
+    /// Like [`Servers::troupe`], optionally with another `binary` than the one next to this program.
+    pub async fn troupe_from(
+        binary: Option<PathBuf>,
+        size: (u32, u32),
+        settings: &[String],
+        folder: &Path,
+    ) -> Result<Self, CliError> {
+        troupe::start(binary, size, settings, folder).await
     }
 
     /// Samples the usage so far. Returns `None` if the process ids are unknown.

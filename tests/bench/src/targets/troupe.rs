@@ -9,13 +9,15 @@ use troupe_server::scenario::Cluster;
 pub(super) const SYNCS: &[&str] = &["troupe_raft_log_syncs_total"];
 
 pub(super) async fn start(
+    binary: Option<PathBuf>,
     (nodes, regions): (u32, u32),
     settings: &[String],
     folder: &Path,
 ) -> Result<Servers, CliError> {
     let mut options = vec!["--fixed-regions".to_owned()];
     options.extend(settings.iter().map(|setting| format!("--set={setting}")));
-    let mut cluster = Cluster::start(program()?, (nodes, regions), &options, folder)?;
+    let mut cluster =
+        Cluster::start(binary.map_or_else(program, Ok)?, (nodes, regions), &options, folder)?;
     cluster.ready().await?;
     let addresses = cluster.urls().iter().map(|url| address(url)).collect();
     Ok(Servers {

@@ -27,7 +27,7 @@ impl<W> RegionCore<W> {
         let refused = match command {
             _ if is_stale => Some("the Region has changed since the command was planned"),
             AdminCommand::Report => {
-                self.report_again();
+                self.report_due = true;
                 return out
                     .push(Output::Reply(waiter, Ok(RegionReply::Admin(self.region().clone()))));
             }

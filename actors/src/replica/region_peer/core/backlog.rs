@@ -16,6 +16,7 @@ use super::storage::entry_bytes;
 use super::{Output, RegionCore};
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{GetEntriesContext, Progress, ProgressState, Storage};
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use troupe_types::{LogIndex, PeerId};
@@ -31,6 +32,7 @@ const MESSAGES_AHEAD: u64 = 4;
 const MAX_BACKLOG_FACTOR: u64 = 16;
 
 /// Tracks committed entries from their release by raft-rs until they are applied.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Backlog {
     /// Last entry that raft-rs has released.
     released: u64,
@@ -85,7 +87,7 @@ impl<W> RegionCore<W> {
     /// Charges this replica's entries to the Store-wide budget. Call before the first step.
     pub fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
         self.node.mut_store().share_memory(memory);
-        self.backlog.held = Held::empty(memory);
+        self.backlog.held.move_to(memory);
     }
 
     /// Passes the entries that raft-rs has released to Apply, or holds them back.

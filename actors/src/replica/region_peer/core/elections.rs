@@ -2,10 +2,12 @@
 use super::{RegionCore, is_response};
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
+use serde::{Deserialize, Serialize};
 use troupe_types::support::Pledge;
 use troupe_types::{PeerId, PeerRole, Term};
 
 /// Steele, Lea, Flood: "Fast splittable pseudorandom number generators" (2014), the finaliser.
+#[derive(Serialize, Deserialize)]
 pub(super) struct SplitMix(pub(super) u64);
 
 impl SplitMix {
@@ -139,7 +141,8 @@ impl<W> RegionCore<W> {
             return;
         }
         if self.time_since_contact(PeerId(leader)) >= self.options.election_timeout() * 2 {
-            self.node.raft.become_follower(self.node.raft.term, raft::INVALID_ID);
+            let term = self.term().get();
+            self.node.raft.become_follower(term, raft::INVALID_ID);
         }
     }
 

@@ -1,12 +1,13 @@
 //! Tracks the liveness and progress of the other replicas.
 use super::RegionCore;
 use raft::eraftpb::Message;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use troupe_types::raft_message::DiskRoom;
 use troupe_types::{Moment, PeerId};
 
 /// The state that another replica last reported.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LastContact {
     pub at: Moment,
     pub is_halted: bool,

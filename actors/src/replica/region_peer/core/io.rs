@@ -1,8 +1,10 @@
 //! Inputs and outputs of a replica's core. See `mod.rs` for an overview.
+use super::serde_raft;
 use crate::replica::ranges::Neighbours;
 use crate::replica::snapshot::{NoSnapshot, Receivers};
 use crate::replica::support::Backing;
 use raft::eraftpb::Message;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use troupe_storage::raft_log::RegionLogWrite;
@@ -15,7 +17,7 @@ use troupe_types::{
 };
 
 /// The result of applying a batch of this replica's entries.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ApplyOutcome {
     pub applied: LogIndex,
     pub applied_term: Term,
@@ -28,8 +30,9 @@ pub struct ApplyOutcome {
 }
 
 /// An applied membership change.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AppliedConfChange {
+    #[serde(with = "serde_raft")]
     pub change: raft::eraftpb::ConfChangeV2,
     /// The Region descriptor after the change.
     pub region: Region,
@@ -37,7 +40,7 @@ pub struct AppliedConfChange {
 
 /// An input to the core, and the message type of a RegionPeer. `W` is an opaque handle for replying
 /// to a request.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum Input<W> {
     /// Store → RegionPeer: advance the Raft clock. Best effort; the next tick follows soon.
     PeerTick,
@@ -51,12 +54,14 @@ pub enum Input<W> {
         /// Free disk space on the sender's Store.
         room: DiskRoom,
         note: PledgeNote,
+        #[serde(with = "serde_raft")]
         message: Box<Message>,
     },
     /// Store → RegionPeer: a snapshot's files have arrived. Raft retries if it is dropped.
     SnapshotReceived {
         from: Peer,
         /// The `MsgSnapshot`.
+        #[serde(with = "serde_raft")]
         message: Message,
         manifest: Box<SnapshotManifest>,
         folder: PathBuf,
@@ -203,7 +208,7 @@ pub struct CommittedEntry<W> {
 }
 
 /// The state that a replica publishes, readable without sending it a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delegate {
     /// The applied Region descriptor.
     pub region: Arc<Region>,

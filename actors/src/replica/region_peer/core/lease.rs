@@ -14,12 +14,13 @@
 //!   taking its snapshot of the data, not just before.
 use super::pledges::Collected;
 use crate::replica::support::Backing;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::{Moment, Term};
 
 /// Lease of one leader in one term.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     term: Term,
     until: Moment,

@@ -11,11 +11,12 @@
 //!
 //! None of these makes one Region wait for another: a replica's usage shrinks as its own entries
 //! are persisted and applied, and a replica that holds little can always proceed.
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The total bytes of entries held by a Store's replicas, and the limit on that total.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EntryMemory {
     limit: u64,
     held: AtomicU64,
@@ -25,7 +26,11 @@ impl EntryMemory {
     /// Creates an unused budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> Arc<Self> {
-        Arc::new(Self { limit, held: AtomicU64::new(0) })
+        Self::holding(limit, 0)
+    }
+
+    pub(super) fn holding(limit: u64, held: u64) -> Arc<Self> {
+        Arc::new(Self { limit, held: AtomicU64::new(held) })
     }
 
     /// Returns the bytes held by all replicas.
@@ -42,8 +47,9 @@ impl EntryMemory {
 }
 
 /// The bytes that one replica's cache or backlog has charged to the budget. Released on drop.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Held {
+    #[serde(skip)]
     memory: Arc<EntryMemory>,
     bytes: u64,
 }
@@ -51,6 +57,11 @@ pub(super) struct Held {
 impl Held {
     pub(super) fn empty(memory: &Arc<EntryMemory>) -> Self {
         Self { memory: memory.clone(), bytes: 0 }
+    }
+
+    /// Switches to `memory`, which must already count these bytes.
+    pub(super) fn move_to(&mut self, memory: &Arc<EntryMemory>) {
+        self.memory = memory.clone();
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -30,6 +30,7 @@
 //! | `heard.rs` | liveness and progress of other replicas |
 //! | `room.rs` | replicas that are low on disk space |
 //! | `report.rs` | reports to PD and status queries |
+//! | `node.rs`, `log_reader.rs`, `recording.rs`, `serde_raft.rs` | saving and restoring the core for a replay |
 //! | `lease.rs`, `members.rs`, `storage.rs`, `outline.rs` | pure helpers |
 mod io;
 pub mod lease;
@@ -43,6 +44,8 @@ mod backlog;
 mod elections;
 mod halted;
 mod heard;
+mod log_reader;
+mod node;
 mod outline;
 mod plausible;
 mod pledges;
@@ -50,25 +53,31 @@ mod propose;
 mod ranges;
 mod read;
 mod ready;
+mod recording;
 mod report;
 mod room;
+mod serde_raft;
 mod snapshots;
 
 pub use io::{AppliedConfChange, ApplyOutcome, CommittedEntry, Delegate, Input, Output};
+pub use log_reader::LogRead;
 
 use crate::replica::support::SupportView;
 use backlog::Backlog;
 use elections::SplitMix;
 use heard::LastContact;
 use lease::Lease;
+use log_reader::LogReader;
 use memory::EntryMemory;
+use node::RaftNode;
 use pledges::Pledged;
 use propose::Proposals;
+use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use raft::{RawNode, StateRole};
 use ranges::Steps;
 use read::{Reader, Reads};
 use room::Throttle;
+use serde::{Deserialize, Serialize};
 use sleep::Rest;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
@@ -83,7 +92,7 @@ use troupe_types::{
 };
 
 /// A replica's limits and timeouts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CoreOptions {
     /// Interval between ticks.
     pub tick: Duration,
@@ -147,20 +156,23 @@ impl CoreOptions {
 }
 
 /// The deterministic state machine of one replica.
+#[derive(Serialize, Deserialize)]
 pub struct RegionCore<W> {
     options: CoreOptions,
     me: Peer,
-    node: RawNode<PeerStorage>,
+    node: RaftNode,
     rng: SplitMix,
     now: Moment,
     started: Moment,
     /// Until then, a timed lease may rely on what an earlier incarnation acknowledged.
     votes_from: Moment,
+    #[serde(skip)]
     support: Arc<SupportView>,
     pledged: Pledged,
     rest: Rest,
     /// Randomised election timeout in ticks, and the term and role it was drawn for.
     election_ticks: usize,
+    #[serde(with = "serde_raft")]
     last_timeout_key: (u64, StateRole),
     lease: Lease,
     applied: LogIndex,
@@ -181,6 +193,7 @@ pub struct RegionCore<W> {
     /// Until when a new child or a former leader asks for votes with every tick.
     campaigns_until: Moment,
     /// A former leader's vote requests, kept for resending.
+    #[serde(with = "serde_raft")]
     vote_requests: Vec<Message>,
     /// Readies whose writes are not yet durable, oldest first.
     unpersisted: VecDeque<ready::Unpersisted>,
@@ -201,6 +214,7 @@ pub struct RegionCore<W> {
     led_since: Moment,
     /// The peer that transferred leadership to this replica, and the resulting term.
     received_lead_from: Option<(PeerId, Term)>,
+    #[serde(with = "serde_raft")]
     role: StateRole,
 }
 
@@ -216,38 +230,17 @@ impl<W> RegionCore<W> {
         log: Arc<dyn RaftLog>,
         (now, seed): (Moment, u64),
     ) -> Result<Self, raft::Error> {
-        let election = usize::try_from(options.election_ticks).unwrap_or(usize::MAX);
-        let config = raft::Config {
-            id: me.id.get(),
-            election_tick: election,
-            heartbeat_tick: usize::try_from(options.heartbeat_ticks).unwrap_or(1),
-            min_election_tick: election,
-            max_election_tick: election * 2,
-            applied: state.applied.get(),
-            max_size_per_msg: options.max_message_bytes,
-            max_inflight_msgs: options.max_inflight_messages,
-            check_quorum: true,
-            pre_vote: true,
-            // With batching, raft-rs 0.7 adds re-sent entries to a queued empty append, however far
-            // ahead that append's index is. The follower then acknowledges an entry it does not
-            // have, and the leader commits it.
-            batch_append: false,
-            skip_bcast_commit: true,
-            max_uncommitted_size: options.max_uncommitted_bytes,
-            max_committed_size_per_ready: options.max_message_bytes * 4,
-            ..raft::Config::default()
-        };
         let is_newborn =
             state.hard_state.vote == 0 && state.hard_state.term <= RAFT_INIT_TERM.get();
         let pledge = state.pledge.filter(|pledge| pledge.term.get() == state.hard_state.term);
         let may_vote = is_newborn || pledge.is_some();
         let memory = EntryMemory::new(options.log_memory);
-        let storage = PeerStorage::new(log, state, &memory, options.log_keep_bytes / 16);
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let storage =
+            PeerStorage::new(LogReader::new(log), state, &memory, options.log_keep_bytes / 16);
         let mut core = Self {
             options,
             me,
-            node: RawNode::new(&config, storage, &logger)?,
+            node: RaftNode::new(options, me.id.get(), state.applied.get(), storage)?,
             rng: SplitMix(seed),
             now,
             started: now,
@@ -255,7 +248,7 @@ impl<W> RegionCore<W> {
             support: Arc::default(),
             pledged: Pledged::recovered(state.pledge),
             rest: Rest::default(),
-            election_ticks: election,
+            election_ticks: 0,
             last_timeout_key: (u64::MAX, StateRole::Follower),
             lease: Lease::default(),
             applied: state.applied,
@@ -349,8 +342,8 @@ impl<W> RegionCore<W> {
             Input::LogMayBeCut { durable, is_nearly_full } => {
                 self.on_cut_log(durable, is_nearly_full, out);
             }
-            Input::LogIsLarge => self.node.mut_store().shorten_retention(),
-            Input::ReportNow => self.report_again(),
+            Input::LogIsLarge => self.node.mut_store().shorten_retention(true),
+            Input::ReportNow => self.report_due = true,
             Input::StepAside { require_free_space } => self.on_step_aside(require_free_space, out),
             Input::Expelled { epoch } => self.on_expelled(epoch, out),
             Input::NeighboursSeen(neighbours) => self.on_neighbours(&neighbours, out),
@@ -516,6 +509,7 @@ impl<W> RegionCore<W> {
     fn on_cut_log(&mut self, durable: LogIndex, is_nearly_full: bool, out: &mut Vec<Output<W>>) {
         let durable = durable.min(self.applied);
         let kept = self.kept_after(durable);
+        self.node.mut_store().shorten_retention(false);
         let for_snapshots = if is_nearly_full { 0 } else { self.options.log_after_snapshot };
         let oldest = self.node.store().before_last(for_snapshots, durable);
         let needed = self.needed_after_snapshots(kept, oldest, out);
@@ -531,9 +525,9 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns the index after which entries up to `end` are kept for slow replicas.
-    fn kept_after(&mut self, end: LogIndex) -> LogIndex {
+    fn kept_after(&self, end: LogIndex) -> LogIndex {
         let CoreOptions { log_keep_entries, log_keep_bytes, .. } = self.options;
-        self.node.mut_store().keeping(log_keep_entries, log_keep_bytes, end)
+        self.node.store().keeping(log_keep_entries, log_keep_bytes, end)
     }
 
     /// Returns the last entry that every replica is known to have.

@@ -2,11 +2,12 @@
 //! Covers only the entries that the current incarnation has appended or measured.
 use super::storage::entry_bytes;
 use raft::eraftpb::Entry;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use troupe_types::{LogIndex, Term};
 
 /// Provides terms and sizes of entries without reading the log.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Outline {
     /// First index and term of each run of entries of one term.
     terms: VecDeque<(u64, u64)>,

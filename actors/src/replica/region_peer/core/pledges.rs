@@ -1,16 +1,18 @@
 //! Pledges: how followers bind their votes, and how a leader gets a lease from that.
 //! `docs/LEASES.md` gives the rules and the reason for each.
+use super::serde_raft;
 use super::{Output, RegionCore, is_vote_request};
 use crate::replica::support::core::{Backing, SupportView, is_quorum};
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use troupe_types::support::{Pledge, PledgeNote, SupportEpoch};
 use troupe_types::{Moment, Peer, PeerId, StoreId, Term};
 
 /// A replica's own pledge.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Pledged {
     pub(super) current: Option<Pledge>,
     /// The latest pledge that was handed to the log writer, and the latest that is durable.
@@ -19,9 +21,10 @@ pub(super) struct Pledged {
     /// There is reason to think that the leader no longer leads, so it is reminded of the pledge.
     pub(super) has_doubts: bool,
     /// The latest request for a vote that the pledge has ruled out. The pledge may be about to end.
+    #[serde(with = "serde_raft")]
     refused: Option<Box<Message>>,
     /// The Store of the leader whose support was withdrawn, until there is another leader.
-    lost: Option<StoreId>,
+    pub(super) lost: Option<StoreId>,
     /// When to campaign for the lost leader's place, and how often that was tried.
     campaign: Option<(Moment, u32)>,
     last_note: Moment,

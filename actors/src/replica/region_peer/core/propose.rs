@@ -10,12 +10,14 @@
 use super::storage::{CHECK, entry_context};
 use super::{Output, RegionCore};
 use raft::eraftpb::Entry;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use troupe_types::command::EntryPayload;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
 use troupe_types::{LogIndex, Moment, RegionEpoch, RegionError, Term, WriteCommand, codec};
 
 /// An uncommitted entry proposed by this replica.
+#[derive(Serialize, Deserialize)]
 struct Proposal<W> {
     term: Term,
     index: LogIndex,
@@ -24,6 +26,7 @@ struct Proposal<W> {
 }
 
 /// A write waiting for the next flush.
+#[derive(Serialize, Deserialize)]
 struct Pending<W> {
     command: WriteCommand,
     /// The version that the command was checked against.
@@ -34,6 +37,7 @@ struct Pending<W> {
 }
 
 /// Writes waiting for the next flush, and proposed entries whose outcome is not yet known.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Proposals<W> {
     pending: Vec<Pending<W>>,
     /// In the order proposed: terms never decrease, and indexes grow within a term.
@@ -94,6 +98,10 @@ impl<W> Proposals<W> {
 
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.outstanding.is_empty()
+    }
+
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.pending.iter().map(|it| it.command.approximate_bytes() as u64).sum()
     }
 
     pub(super) fn take_all(&mut self) -> Vec<W> {

@@ -7,13 +7,14 @@ use super::storage::RANGE_STEP;
 use super::{Output, RegionCore};
 use crate::replica::ranges::{Neighbours, change};
 use raft::StateRole;
+use serde::{Deserialize, Serialize};
 use troupe_types::command::EntryPayload;
 use troupe_types::error::NotReadyReason;
 use troupe_types::range_change::{Handover, RangeChange};
 use troupe_types::{LogIndex, Merge, Moment, Peer, Region, RegionError, codec};
 
 /// A leader's progress with the current split or merge.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Steps {
     /// The index of the step that is proposed but not applied.
     pub(super) pending: Option<LogIndex>,

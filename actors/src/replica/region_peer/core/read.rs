@@ -7,15 +7,18 @@
 //! the index from the leader with an ordinary request.
 use super::{Output, RegionCore};
 use raft::ReadState;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use troupe_types::{LogIndex, Moment, RegionError, Term};
 
 /// A pending read and its deadline.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Reader<W> {
     pub deadline: Moment,
     pub waiter: W,
 }
 
+#[derive(Serialize, Deserialize)]
 struct Round<W> {
     term: Term,
     number: u64,
@@ -24,6 +27,7 @@ struct Round<W> {
 }
 
 /// Reads in progress.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Reads<W> {
     /// Waiting for the next flush, or for the first commit of a new term.
     unsent: Vec<Reader<W>>,

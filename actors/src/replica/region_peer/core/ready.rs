@@ -12,11 +12,13 @@
 //! A commit index is normally not worth a write, unless it may commit a step of a split or merge.
 //! That write is queued before the step is applied, and so before anything that a child logs. After a
 //! crash, the Store can therefore repeat the step without a leader.
+use super::serde_raft;
 use super::{
     ApplyOutcome, CommittedEntry, Delegate, Input, Output, RegionCore, Steps, lease::Lease,
 };
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use troupe_storage::raft_log::RegionLogWrite;
 use troupe_types::error::UnknownReason;
@@ -24,12 +26,14 @@ use troupe_types::support::Pledge;
 use troupe_types::{Moment, PeerId, RegionError, Term};
 
 /// A Ready whose write is not durable yet.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Unpersisted {
     number: u64,
     /// The term that this write persists.
     term: Term,
     needs_sync: bool,
     pledge: Option<Pledge>,
+    #[serde(with = "serde_raft")]
     messages: Vec<Message>,
     /// When the write was issued.
     since: Moment,
@@ -72,9 +76,8 @@ impl<W> RegionCore<W> {
 
     fn on_ready(&mut self, out: &mut Vec<Output<W>>) {
         self.node.store().leave_unread(self.leaves_entries_unread());
-        let mut ready = self.node.ready();
+        let (number, mut ready) = self.node.ready();
         self.node.store().leave_unread(false);
-        let number = ready.number();
         let has_snapshot = !ready.snapshot().is_empty();
         let mut answers = ready.take_persisted_messages();
         if self.durable_term == self.term() {

@@ -27,7 +27,8 @@ pub(super) fn plain(region: Region, leader: Peer, term: Term) -> RegionReport {
 }
 
 impl<W> RegionCore<W> {
-    pub(super) fn status(&self) -> PeerStatus {
+    /// Returns the reply to a status query.
+    pub fn status(&self) -> PeerStatus {
         let log = &self.node.raft.raft_log;
         let matched = if self.is_leader() { self.matched() } else { Vec::new() };
         PeerStatus {
@@ -72,11 +73,6 @@ impl<W> RegionCore<W> {
         let leader = self.region().peer(self.me.id).unwrap_or(self.me);
         let plain = plain(self.region().clone(), leader, self.term());
         out.push(Output::Report(RegionReport { down, without_room, pending, lacks_room, ..plain }));
-    }
-
-    /// Makes the next report due immediately.
-    pub fn report_again(&mut self) {
-        self.report_due = true;
     }
 
     fn down(&self, without_room: &[PeerId]) -> Vec<PeerId> {

@@ -24,12 +24,13 @@ use super::RegionCore;
 use crate::replica::support::core::is_quorum;
 use raft::eraftpb::Message;
 use raft::{Progress, ProgressState};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use troupe_types::raft_message::{DiskRoom, Room};
 use troupe_types::{LogIndex, Moment, Peer, PeerId, PeerRole, SYSTEM_REGION, StoreId};
 
 /// The send limit for a replica that is low on disk space or catching up afterwards.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Throttle {
     /// Maximum number of messages with entries in flight: 0 or 1.
     messages: usize,

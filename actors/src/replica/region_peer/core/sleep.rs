@@ -9,6 +9,7 @@ use super::lease::Lease;
 use super::{Delegate, Output, RegionCore};
 use crate::replica::support::core::{Backing, SupportView};
 use raft::StateRole;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use troupe_types::pd::RegionReport;
 use troupe_types::raft_message::{DiskRoom, Room};
@@ -170,7 +171,7 @@ fn trouble(followers: &[Follower]) -> (Vec<PeerId>, Vec<PeerId>) {
 }
 
 /// How far a replica is on its way to sleep.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Rest {
     pub(super) last_used: Moment,
     /// On a leader: when it announced that it will rest, and its last index at the time.
@@ -424,7 +425,7 @@ impl<W> RegionCore<W> {
     }
 
     /// Returns the replica's slot if it may sleep now. Call after a flush.
-    pub fn slot(&mut self) -> Option<Slot> {
+    pub fn slot(&self) -> Option<Slot> {
         if self.is_empty_and_idle() {
             return Some(Slot { role: Sleeper::Empty, last_used: self.rest.last_used, cut: None });
         }

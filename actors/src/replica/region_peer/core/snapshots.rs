@@ -18,6 +18,7 @@ use super::{LastContact, Output, RegionCore};
 use crate::replica::snapshot::{NoSnapshot, Receivers};
 use raft::SnapshotStatus;
 use raft::eraftpb::{Message, MessageType, SnapshotMetadata};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use troupe_types::error::UnknownReason;
@@ -28,12 +29,14 @@ use troupe_types::{LogIndex, Moment, Peer, PeerId, RAFT_INIT_TERM, RegionError, 
 type Files = (SnapshotManifest, PathBuf);
 
 /// A snapshot that has been generated but not yet sent.
+#[derive(Serialize, Deserialize)]
 struct UnsentSnapshot {
     files: Files,
     at: Moment,
 }
 
 /// A replica that was sent a snapshot and is still far behind.
+#[derive(Serialize, Deserialize)]
 struct Receiver {
     /// The index of its snapshot, or the later index it has acknowledged since.
     has: LogIndex,
@@ -45,6 +48,7 @@ struct Receiver {
 }
 
 /// The state of the next snapshot that this leader will send.
+#[derive(Serialize, Deserialize)]
 enum NextSnapshot {
     /// `not_before` is the backoff after a failed generation.
     Idle {
@@ -91,6 +95,7 @@ impl NextSnapshot {
     }
 }
 
+#[derive(Serialize, Deserialize)]
 pub(super) struct Snapshots<W> {
     next: NextSnapshot,
     /// Size of the last snapshot, or of one that was too large for every receiver.
@@ -105,6 +110,7 @@ pub(super) struct Snapshots<W> {
     /// Snapshots received in this batch; raft-rs accepts at most one.
     incoming: Vec<Files>,
     /// `Some` during an installation, holding the outputs that wait for it.
+    #[serde(skip, default = "Option::default")]
     pub(super) installing: Option<Vec<Output<W>>>,
     /// When the last heartbeat response was sent during an installation.
     answered: Moment,

@@ -3,15 +3,17 @@
 //!
 //! Invariant: the cache is contiguous; it is empty, or ends at `last_index`. It holds at least every
 //! entry that is not yet durable, so that raft-rs can proceed before the log sync returns.
+use super::log_reader::LogReader;
 use super::members::conf_state;
 use super::memory::{EntryMemory, Held};
 use super::outline::Outline;
+use super::serde_raft;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use troupe_storage::raft_log::RaftLog;
 use troupe_types::raft_message::SnapshotManifest;
 use troupe_types::support::Pledge;
 use troupe_types::{LogIndex, PeerId, Region, RegionId, Term, codec};
@@ -31,9 +33,12 @@ pub struct DurableState {
 }
 
 /// One replica's implementation of raft-rs's [`Storage`].
+#[derive(Serialize, Deserialize)]
 pub struct PeerStorage {
-    log: Arc<dyn RaftLog>,
+    #[serde(skip)]
+    pub(super) log: LogReader,
     region: Arc<Region>,
+    #[serde(with = "serde_raft")]
     hard_state: HardState,
     truncated: (LogIndex, Term),
     last_index: LogIndex,
@@ -43,6 +48,7 @@ pub struct PeerStorage {
     last_step: LogIndex,
     /// The last argument of [`PeerStorage::measure_after`], which need not be tried again.
     measured_after: Option<LogIndex>,
+    #[serde(with = "serde_raft")]
     cache: VecDeque<Entry>,
     held: Held,
     outline: Outline,
@@ -104,7 +110,7 @@ impl PeerStorage {
     /// Creates the storage from durable state. Cached entries are charged to `memory`, and entry
     /// sizes are tracked to within about `size_step` bytes.
     pub(super) fn new(
-        log: Arc<dyn RaftLog>,
+        log: LogReader,
         state: &DurableState,
         memory: &Arc<EntryMemory>,
         size_step: u64,
@@ -127,6 +133,21 @@ impl PeerStorage {
             wanted: RefCell::default(),
             leaves_unread: Cell::new(false),
         }
+    }
+
+    /// Returns a storage with the same members, whose log is empty and ends at `index`.
+    pub(super) fn emptied_at(&self, index: u64) -> Self {
+        let (applied, applied_term) = (LogIndex(index), Term(self.hard_state.term));
+        let state = DurableState {
+            region: Region::clone(&self.region),
+            hard_state: HardState::default(),
+            pledge: None,
+            truncated: (applied, applied_term),
+            last_index: applied,
+            applied,
+            applied_term,
+        };
+        Self::new(LogReader::default(), &state, &Arc::default(), 0)
     }
 
     /// Returns the applied Region descriptor.
@@ -183,6 +204,9 @@ impl PeerStorage {
         let Some(first) = entries.first() else { return };
         assert!(first.index <= self.last_index.get() + 1, "gap before the new entries");
         assert!(first.index > self.truncated.0.get(), "new entries overlap the truncated prefix");
+        if planted!(OverwritePanics) {
+            assert!(first.index > self.last_index.get(), "entry {} is overwritten", first.index);
+        }
         while self.cache.back().is_some_and(|last| last.index >= first.index) {
             if let Some(gone) = self.cache.pop_back() {
                 self.held.remove(entry_bytes(&gone));
@@ -218,8 +242,7 @@ impl PeerStorage {
 
     /// Charges cached entries to `memory` from now on.
     pub(super) fn share_memory(&mut self, memory: &Arc<EntryMemory>) {
-        assert!(self.cache.is_empty(), "the memory is shared before anything is cached");
-        self.held = Held::empty(memory);
+        self.held.move_to(memory);
     }
 
     /// Returns the memory used by cached entries.
@@ -227,16 +250,15 @@ impl PeerStorage {
         &self.held
     }
 
-    /// Makes the next truncation keep only a few entries for slow replicas.
-    pub(super) fn shorten_retention(&mut self) {
-        self.keeps_less = true;
+    /// Sets whether a truncation keeps only a few entries for slow replicas.
+    pub(super) fn shorten_retention(&mut self, is_short: bool) {
+        self.keeps_less = is_short;
     }
 
     /// Returns the truncation point that keeps at most `entries` entries, and about `bytes` bytes,
     /// through `end`.
-    pub(super) fn keeping(&mut self, entries: u64, bytes: u64, end: LogIndex) -> LogIndex {
-        let few = std::mem::take(&mut self.keeps_less);
-        let entries = if few { entries.min(FEW_ENTRIES) } else { entries };
+    pub(super) fn keeping(&self, entries: u64, bytes: u64, end: LogIndex) -> LogIndex {
+        let entries = if self.keeps_less { entries.min(FEW_ENTRIES) } else { entries };
         let by_count = LogIndex(end.get().saturating_sub(entries));
         by_count.max(self.outline.keeping(bytes, end))
     }
@@ -334,7 +356,7 @@ impl PeerStorage {
         }
         match self.outline.term(index) {
             Some(term) => Ok(term),
-            None => self.log.term(self.region_id(), index).map_err(other),
+            None => self.log.term(self.region_id(), index),
         }
     }
 
@@ -361,10 +383,6 @@ impl PeerStorage {
     }
 }
 
-fn other(error: troupe_storage::StorageError) -> StorageError {
-    StorageError::Other(Box::new(error))
-}
-
 impl Storage for PeerStorage {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState::new(self.hard_state.clone(), conf_state(&self.region)))
@@ -389,7 +407,7 @@ impl Storage for PeerStorage {
         let cached_from = self.cache.front().map_or(u64::MAX, |first| first.index);
         if low < cached_from {
             let end = LogIndex(high.min(cached_from));
-            out = self.log.entries(self.region_id(), LogIndex(low), end, max).map_err(other)?;
+            out = self.log.entries(self.region_id(), LogIndex(low), end, max)?;
         }
         let next = low + out.len() as u64;
         if next >= cached_from {

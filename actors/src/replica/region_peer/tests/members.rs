@@ -382,7 +382,7 @@ fn a_rejected_report_is_resent_immediately() {
     cluster.node(1).reports.clear();
     cluster.tick(&[1], 1);
     assert!(cluster.node(1).reports.is_empty());
-    cluster.node(1).core.report_again();
+    cluster.step(1, Input::ReportNow);
     cluster.tick(&[1], 1);
     assert_eq!(cluster.node(1).reports.len(), 1);
 }

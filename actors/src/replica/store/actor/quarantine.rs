@@ -10,6 +10,7 @@ use crate::replica::log_writer::LogMessage;
 use crate::replica::region_peer::Origin;
 use crate::replica::store::{chores, recovery};
 use crate::runtime::cell::{Cx, ReplyTo};
+use crate::runtime::observe::{self, recording::Cause};
 use crate::runtime::trace;
 use bytes::Bytes;
 use troupe_storage::region_state::ReplicaState;
@@ -54,6 +55,9 @@ impl Store {
         };
         let (store, reason) = (self.parts.ident.store, &order.reason);
         tracing::error!(%region, %store, reason, "a replica failed a consistency check");
+        if let Some(actor) = self.parts.env.registry.get(child.id) {
+            observe::save_later(&self.parts.env, &actor, Cause::Quarantine(reason.clone()));
+        }
         child.stop();
         self.diverged.insert(region, order);
     }

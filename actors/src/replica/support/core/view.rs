@@ -2,6 +2,7 @@
 //!
 //! A stale view is always safe: support only ends earlier in it, and a withdrawal only comes later.
 use crate::runtime::env::spread;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_types::raft_message::{DiskRoom, Room};
@@ -9,7 +10,7 @@ use troupe_types::support::SupportEpoch;
 use troupe_types::{Moment, Peer, PeerRole, StoreId};
 
 /// The support that one Store gives and gets.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportView {
     /// How long support lasts. Zero if this Store takes no part, as an older build does not.
     pub length: Duration,
@@ -22,7 +23,7 @@ pub struct SupportView {
 }
 
 /// What another Store has answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supporter {
     /// 0 until it has answered, and for a build that knows nothing of support.
     pub epoch: SupportEpoch,
@@ -43,7 +44,7 @@ pub struct Supporter {
 }
 
 /// This Store's promise to another.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supported {
     /// The durable epoch; 0 if no support was ever granted.
     pub epoch: SupportEpoch,
@@ -52,7 +53,7 @@ pub struct Supported {
 }
 
 /// The pledges that a leader has collected. It has a lease while enough of them are supported.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backing {
     pub leader: StoreId,
     /// Every member, with the epoch of its pledge if it has given one in the leader's term.
@@ -75,6 +76,17 @@ pub fn is_quorum(members: impl Iterator<Item = (PeerRole, bool)>) -> bool {
 }
 
 impl SupportView {
+    /// Returns what the view says about `stores`.
+    #[must_use]
+    pub fn narrowed_to(&self, stores: &[StoreId]) -> Self {
+        fn narrow<T: Clone>(all: &BTreeMap<StoreId, T>, to: &[StoreId]) -> BTreeMap<StoreId, T> {
+            to.iter().filter_map(|store| Some((*store, all.get(store)?.clone()))).collect()
+        }
+        let mut supporters = narrow(&self.supporters, stores);
+        supporters.values_mut().for_each(|it| it.misses.retain(|store| stores.contains(store)));
+        Self { supporters, supported: narrow(&self.supported, stores), ..*self }
+    }
+
     /// Returns whether this Store takes part in support.
     #[must_use]
     pub fn is_on(&self) -> bool {
