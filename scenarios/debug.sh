@@ -28,7 +28,7 @@ expect_line replay secret/
 
 step "a CPU profile names the functions at work"
 debug profile cpu --seconds 3 --folded >"$TROUPE_SCRATCH/cpu"
-expect_line cpu ';troupe_actors::.* [0-9]+$'
+expect_line cpu ';[a-z_]+ \(actors/src/.* [0-9]+$'
 stop_load
 
 step "a heap profile finds the writes that an open transaction holds in memory"
@@ -43,4 +43,4 @@ done
 wait "$profile"
 head -n 6 "$TROUPE_SCRATCH/heap"
 expect_line heap '^[1-9][0-9]* KiB allocated'
-expect_line heap troupe_
+expect_line heap '/src/'

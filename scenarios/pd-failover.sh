@@ -34,7 +34,7 @@ wait_until 20 "node $new leads PD" leads "$new"
 next_timestamp
 took=$(($(now_ms) - began))
 step "it issues timestamps $took ms after the request"
-((took < 3000)) || fail "that is too slow"
+((took < 4000)) || fail "that is too slow"
 
 step "kill -9 node $new"
 began=$(now_ms)

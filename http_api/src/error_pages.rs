@@ -85,7 +85,7 @@ const fn advice_on(code: Code) -> Advice {
         Code::NotFound => advice(
             "Nothing exists at this path. Either it is mistyped, or the resource, such as an old \
              operator or trace, is gone.",
-            "Check the path. GET / lists the main resources.",
+            "Check the name, id or path. GET / lists the main resources.",
         ),
         Code::MethodNotAllowed => advice(
             "The path exists, but does not support this method.",

@@ -57,15 +57,12 @@ impl Profile {
         self.stacks.iter().map(|(stack, amount)| format!("{stack} {amount}\n")).collect()
     }
 
-    /// Lists the functions with the largest amounts. The standard library counts towards its callers.
+    /// Lists the functions with the largest amounts.
     pub(crate) fn summary(&self, kind: ProfileKind, seconds: u64) -> String {
         let mut functions: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
         for (stack, amount) in &self.stacks {
-            let inside_out = || stack.rsplit(';');
-            let owner =
-                inside_out().find(|name| !is_standard(name)).or_else(|| inside_out().next());
-            functions.entry(owner.unwrap_or_default()).or_default().0 += amount;
-            for function in inside_out().collect::<BTreeSet<_>>() {
+            functions.entry(stack.rsplit(';').next().unwrap_or_default()).or_default().0 += amount;
+            for function in stack.split(';').collect::<BTreeSet<_>>() {
                 functions.entry(function).or_default().1 += amount;
             }
         }
@@ -86,9 +83,4 @@ impl Profile {
         }
         text
     }
-}
-
-fn is_standard(function: &str) -> bool {
-    let path = function.trim_start_matches(['<', '&']).split("::").next().unwrap_or_default();
-    matches!(path.rsplit(' ').next(), Some("core" | "alloc" | "std" | "hashbrown"))
 }

@@ -397,7 +397,7 @@ pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
         exporter: None,
         profiler: |_, _| {
             let mut profile = crate::profile::Profile::default();
-            profile.add(["core::mem::swap", "step", "main"].map(String::from), 30);
+            profile.add(["step", "main"].map(String::from), 30);
             profile.add(["main".to_owned()], 10);
             Ok(profile)
         },

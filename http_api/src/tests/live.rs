@@ -136,7 +136,7 @@ async fn a_profile_is_a_summary_or_folded_stacks_and_runs_alone() {
     let (state, _fake) = gateway(Config::default());
     let app = app!(state);
     let folded = send!(app, request("POST", "/v1/profile/cpu?format=folded"));
-    assert_eq!(folded.body, "main 10\nmain;step;core::mem::swap 30\n");
+    assert_eq!(folded.body, "main 10\nmain;step 30\n");
     let top = send!(app, request("POST", "/v1/profile/cpu"));
     assert!(top.body.ends_with(b"  75.0     75.0  step\n  25.0    100.0  main\n"));
     let _running = state.profiles.try_acquire().unwrap();

@@ -87,6 +87,7 @@ fn is_a(kind: &Value, value: &Value) -> bool {
         Some("string") => value.is_string(),
         Some("boolean") => value.is_boolean(),
         Some("integer") => value.is_i64() || value.is_u64(),
+        Some("number") => value.is_number(),
         Some("null") => value.is_null(),
         Some(other) => panic!("unsupported schema type {other}"),
     }

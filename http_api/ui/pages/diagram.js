@@ -6,7 +6,7 @@ import { isWaiting, tookUs } from "../sequence.js";
 
 const ROW = 26;
 const [TOP, LEFT] = [66, 44];
-const MIN_LANE = 74;
+const MIN_LANE = 68;
 export const MAX_ROWS = 500;
 
 function useWidth() {
@@ -25,7 +25,7 @@ const moveBy = (spans, chosen, onChoose) => (event) => {
   if (!step) return;
   event.preventDefault();
   const distinct = [...new Set(spans)];
-  onChoose(distinct[distinct.indexOf(chosen) + step] ?? chosen);
+  onChoose(distinct[Math.max(0, distinct.indexOf(chosen)) + step] ?? chosen);
 };
 
 /** Rows are evenly spaced, so time runs at a different speed between each two of them. */

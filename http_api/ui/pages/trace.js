@@ -27,7 +27,7 @@ export function Traces() {
   ];
   const recent = slow.data?.items.filter((it) => Date.now() - new Date(it.at) < 60_000);
   const causes = [...Map.groupBy(recent?.filter((it) => it.delay) ?? [], (it) => cause(it.delay))].sort((a, b) => b[1].length - a[1].length);
-  const title = !recent ? "Traces" : causes.length ? `Slow requests spend their time on ${causes[0][0]}` : recent.length ? "Some requests were slow in the last minute" : "No request was slow in the last minute";
+  const title = !recent ? "Traces" : causes[0]?.[1].length > 1 ? `Slow requests spend their time on ${causes[0][0]}` : recent.length ? "Some requests were slow in the last minute" : "No request was slow in the last minute";
   return html`
     <${Heading} title=${title + scope} lead="A trace shows every message that a request caused, on all nodes. Nodes trace a sample of requests, and more while some are slow." />
     <div class="split halves">

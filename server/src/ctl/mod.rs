@@ -11,7 +11,7 @@ pub use request::request;
 use crate::api::{ApiRequest, Client, curl_line};
 use crate::cli::{
     ClientArgs, ConfigCommand, CtlArgs, CtlCommand, GcCommand, OutputFormat, PeerTarget,
-    RegionCommand, StoreCommand,
+    RegionCommand, RuleCommand, StoreCommand,
 };
 use crate::error::CliError;
 use crate::kv::{fetch, require_confirmation};
@@ -49,7 +49,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     }
     let answer = fetch(client, &request).await?;
     print(client.output, &args.command, &answer)?;
-    if let Some(note) = safe_point_note(&answer) {
+    if let Some(note) = safe_point_note(&answer).or_else(|| next_step(&args.command)) {
         eprintln!("{note}");
     }
     if let CtlCommand::Region(RegionCommand::Check { .. }) = args.command {
@@ -157,6 +157,22 @@ fn safe_point_note(answer: &Value) -> Option<&'static str> {
         }
         Ordering::Less => Some("a barrier is holding the safe point back: see `troupe ctl gc`"),
         Ordering::Equal => None,
+    }
+}
+
+/// Says where to see the effect of a command whose response does not show it.
+fn next_step(command: &CtlCommand) -> Option<&'static str> {
+    match command {
+        CtlCommand::Store(StoreCommand::Set { .. }) => {
+            Some("see the result with `troupe ctl store show ID`")
+        }
+        CtlCommand::Scatter { .. } => {
+            Some("watch its progress with `troupe ctl scheduler show scatter-range`")
+        }
+        CtlCommand::Rule(RuleCommand::Set(rule)) if !rule.preview.dry_run => {
+            Some("see whether the rule can be met with `troupe ctl rule check`")
+        }
+        _ => None,
     }
 }
 

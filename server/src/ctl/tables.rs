@@ -19,6 +19,8 @@ const STORES: &[Column] = &[
     column("FREE", "/available_bytes", Cell::Bytes),
     column("WRITES", "/writes", Cell::Plain),
     column("READS", "/reads", Cell::Plain),
+    column("WEIGHT", "/schedule/region_weight", Cell::Plain),
+    column("LEADER WEIGHT", "/schedule/leader_weight", Cell::Plain),
     column("SCORE", "/schedule/region_score", Cell::Plain),
     column("TROUBLES", "/schedule/troubles", Cell::Plain),
     column("LABELS", "/labels", Cell::Pairs),

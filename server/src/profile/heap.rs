@@ -3,6 +3,7 @@
 //! The allocator must not allocate or wait, so samples go into a fixed table, in which an address can
 //! only be in one small group of slots.
 #![allow(unsafe_code, reason = "an allocator implements an unsafe trait")]
+use super::names::label;
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use troupe_actors::runtime::env::spread;
 use troupe_http_api::profile::Profile;
 
-/// A thread takes one sample for each such number of bytes that it allocates.
+/// Bytes that a thread allocates between samples.
 const INTERVAL: usize = 512 << 10;
 /// The table has room for several GiB of small allocations.
 const SLOTS: usize = 1 << 14;
@@ -120,11 +121,10 @@ pub(super) fn profile(wait: impl FnOnce()) -> Profile {
         for address in sample.stack.iter().map(|it| it.load(Relaxed)).take_while(|it| *it != 0) {
             let address = std::ptr::without_provenance_mut(address);
             backtrace::resolve(address, |it| {
-                names.extend(it.name().map(|name| format!("{name:#}")))
+                names.extend(it.name().and_then(|name| label(&format!("{name:#}"), it.filename())));
             });
         }
-        let is_allocator = |name: &String| super::is_sampler(name) || name.contains("__rust_");
-        profile.add(names.into_iter().skip_while(is_allocator), sample.bytes.load(Relaxed) as u64);
+        profile.add(names, sample.bytes.load(Relaxed) as u64);
     }
     profile
 }

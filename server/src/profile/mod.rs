@@ -1,5 +1,6 @@
 //! CPU and heap profiles of this process. Nothing is sampled until one is requested.
 mod heap;
+mod names;
 
 pub use heap::SampledAllocator;
 
@@ -40,8 +41,8 @@ fn cpu(wait: impl FnOnce()) -> pprof::Result<Profile> {
     for (stack, count) in report.data {
         let stack = pprof::Frames::from(stack);
         let ms = count.unsigned_abs() as u64 * 1000 / u64::from(FREQUENCY);
-        let functions = stack.frames.iter().flatten().map(pprof::Symbol::name);
-        let functions = functions.skip_while(|name| is_sampler(name));
+        let symbols = stack.frames.iter().flatten();
+        let functions = symbols.filter_map(|it| names::label(&it.name(), it.filename.as_deref()));
         profile.add(functions.chain([format!("(thread {})", stack.thread_name_or_id())]), ms);
         rest = rest.saturating_sub(ms);
     }
@@ -52,9 +53,4 @@ fn cpu(wait: impl FnOnce()) -> pprof::Result<Profile> {
 fn cpu_ms() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     (time.tv_sec * 1000 + time.tv_nsec / 1_000_000).unsigned_abs()
-}
-
-/// Returns whether a function at the top of a stack is there only because a sample was taken.
-fn is_sampler(name: &str) -> bool {
-    ["backtrace::", "pprof::", "profile::heap::"].iter().any(|part| name.contains(part))
 }

@@ -1,8 +1,9 @@
 //! Runs PD's core and its planners, keeps its rows in memory, and measures the time that they take.
 use bytes::Bytes;
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use troupe_actors::node::Directory;
 use troupe_pd_actor::core::{Core, Input, Output, Planner, Task, Turn, WriteOutcome};
 use troupe_pd_actor::{BootstrapPlan, PdOptions};
@@ -87,11 +88,10 @@ impl Pd {
         all
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this measures real time")]
     fn timed<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let began = Instant::now();
+        let began = cpu_time();
         let result = work(self);
-        let took = began.elapsed();
+        let took = cpu_time() - began;
         (self.busy, self.longest) = (self.busy + took, self.longest.max(took));
         result
     }
@@ -149,4 +149,9 @@ impl Pd {
         }
         None
     }
+}
+
+/// Unlike elapsed time, this does not grow while other programs have the CPU.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }

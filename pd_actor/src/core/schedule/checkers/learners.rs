@@ -65,7 +65,7 @@ fn demotable(draft: &Draft<'_>, report: &RegionReport) -> Option<StoreId> {
     voters.spares().into_iter().filter(is_allowed).min_by_key(|store| *store == report.leader.store)
 }
 
-/// A learner that has had no operator for a while has lost it. While a voter is down the learner may
+/// A learner that has had no operator for a while is abandoned. While a voter is down the learner may
 /// replace it, so it is removed only if its Store is out of space.
 fn remove_idle(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let (view, region) = (draft.view, &report.region);
