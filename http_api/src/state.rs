@@ -50,6 +50,10 @@ pub struct HttpState {
     /// Limits the requests for lists that PD is working on.
     pub(crate) pd_lists: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
+    /// The bytes of events that their clients have yet to read.
+    pub(crate) stream_bytes: Arc<Semaphore>,
+    /// A large trace takes seconds and many times its size to render, so they take turns.
+    pub(crate) trace_views: Arc<Semaphore>,
     pub(crate) profiles: Arc<Semaphore>,
     /// Becomes true when the server stops, which ends its streams.
     pub(crate) stopping: watch::Sender<bool>,
@@ -79,6 +83,8 @@ impl HttpState {
         let (to_gather, gather_queue) = mpsc::channel(record::MAX_WAITING);
         Ok(Arc::new(Self {
             streams: Arc::new(Semaphore::new(crate::routes::stream::MAX_STREAMS)),
+            stream_bytes: Arc::new(Semaphore::new(crate::routes::stream::MAX_UNREAD_BYTES)),
+            trace_views: Arc::new(Semaphore::new(1)),
             profiles: Arc::new(Semaphore::new(1)),
             stopping: watch::Sender::new(false),
             to_gather,

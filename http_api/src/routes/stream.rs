@@ -21,14 +21,15 @@ use futures::future::LocalBoxFuture;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use std::convert::Infallible;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
-use troupe_actors::client::memory::MemoryShare;
 use troupe_types::{Code, RegionId};
 
 /// The most streams that a node serves at a time.
 pub const MAX_STREAMS: usize = 16;
+/// The limit for all streams together. It is separate from the memory for requests, which a client that
+/// stops reading must not use up.
+pub const MAX_UNREAD_BYTES: usize = 32 << 20;
 const MAX_TOPICS: usize = 24;
 /// Lets the client notice a dead connection, and the node a client that has left.
 const HEARTBEAT: Duration = Duration::from_secs(2);
@@ -125,19 +126,20 @@ impl Topic {
         Call::internal(&self.state, self.operation, query, TIMEOUT)
     }
 
-    /// Runs the request, and charges its response to the memory share that it returns.
-    async fn respond(&self) -> Result<(HttpResponse, Arc<MemoryShare>), Problem> {
-        let call = self.call()?;
-        let memory = call.context.memory.clone();
-        let response = (self.handler)(call, self.id).await?;
-        if let BodySize::Sized(bytes) = response.body().size() {
-            memory.resize(bytes).map_err(|_| self.state.admission.refuse_bytes())?;
-        }
-        Ok((response, memory))
+    /// Runs the request, and reserves the memory for its response.
+    async fn respond(&self) -> Result<(HttpResponse, OwnedSemaphorePermit), Problem> {
+        let response = (self.handler)(self.call()?, self.id).await?;
+        let bytes = match response.body().size() {
+            BodySize::Sized(bytes) => u32::try_from(bytes).unwrap_or(u32::MAX),
+            BodySize::None | BodySize::Stream => 0,
+        };
+        let busy =
+            |_| Problem::new(Code::ServerBusy, "too many events are waiting for slow clients");
+        Ok((response, self.state.stream_bytes.clone().try_acquire_many_owned(bytes).map_err(busy)?))
     }
 
     /// Returns the response as an event, and the memory that it holds until it is sent.
-    async fn fetch(self: Rc<Self>) -> Option<(Bytes, Option<Arc<MemoryShare>>)> {
+    async fn fetch(self: Rc<Self>) -> Option<(Bytes, Option<OwnedSemaphorePermit>)> {
         let (response, memory) = match self.respond().await {
             Ok((response, memory)) => (response, Some(memory)),
             Err(problem) => (problem.response(&Hex64(0).to_string(), Effect::ReadOnly), None),

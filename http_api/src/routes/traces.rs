@@ -1,22 +1,22 @@
 //! `/v1/traces`: the messages and work that a request caused.
 use super::operation::{Content, Operation, ParamType, READ, Reply, path, query, schema};
-use super::{HandlerResult, accepts, json_offloaded, json_rows, ui};
+use super::{HandlerResult, accepts, json_body, json_offloaded, ui};
 use crate::error::Problem;
-use crate::gate::answer;
 use crate::gate::call::{Call, trace_id};
 use crate::gate::traceparent::TraceParent;
-use crate::json::reply::Hex64;
+use crate::json::reply::{Hex64, to_body};
 use crate::json::trace::{TraceOut, TraceSummary, TracesOut};
 use crate::trace_view::mermaid::to_mermaid;
 use crate::trace_view::otlp::to_otlp;
 use crate::trace_view::perfetto::to_perfetto;
 use crate::trace_view::text::to_text;
 use actix_web::{HttpRequest, HttpResponse, web};
+use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use troupe_actors::runtime::env::Clock;
-use troupe_actors::runtime::trace::{Span, Trace, micros};
+use troupe_actors::runtime::trace::{Span, Trace, assemble, micros};
 use troupe_types::Code;
 
 const LIMIT_DEFAULT: u64 = 100;
@@ -129,23 +129,35 @@ async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     if format.is_empty() && accepts(&request, "text/html") {
         return Ok(ui::redirect(&format!("#/trace/{id:016x}")));
     }
-    let trace = call.service().trace(id, call.deadline()).await?;
-    if trace.spans.is_empty() {
+    let (env, deadline) = (&call.state.parts.env, call.deadline());
+    let turn = tokio::select! {
+        biased;
+        turn = call.state.trace_views.clone().acquire_owned() => turn,
+        () = env.spawner.sleep(deadline.since(env.now())) => {
+            return Err(Problem::new(Code::ServerBusy, "other traces kept the node busy until the deadline"));
+        }
+    };
+    let (spans, silent) = call.service().gather(id, deadline).await?;
+    if spans.is_empty() {
         let detail = "no reachable node has spans for this trace; nodes keep only recent traces";
         return Err(Problem::new(Code::NotFound, detail));
     }
+    // The work goes on if the client leaves, so it holds the turn itself.
+    let work = move || (render(id, &assemble(id, spans, silent), format, all), turn).0;
+    let body =
+        web::block(work).await.map_err(|_| Problem::internal("rendering the trace crashed"))??;
     if matches!(format, "" | "json") {
-        let show = move |trace: Trace| TraceOut::new(id, &trace);
-        return json_rows(&call, HttpResponse::Ok(), trace, show).await;
+        return Ok(json_body(HttpResponse::Ok(), body));
     }
-    let show = move |trace: Trace| {
-        Ok(match format {
-            "mermaid" => to_mermaid(&trace, all),
-            "perfetto" => to_perfetto(&trace).to_string(),
-            "otlp" => to_otlp(TraceParent::root(id), &trace).to_string(),
-            _ => to_text(id, &trace, all),
-        })
-    };
-    let text = answer::make(&call, trace, show).await?;
-    Ok(HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(text))
+    Ok(HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(body))
+}
+
+fn render(id: u64, trace: &Trace, format: &str, all: bool) -> Result<Bytes, Problem> {
+    match format {
+        "text" => Ok(to_text(id, trace, all).into()),
+        "mermaid" => Ok(to_mermaid(trace, all).into()),
+        "perfetto" => to_body(&to_perfetto(trace)),
+        "otlp" => to_body(&to_otlp(TraceParent::root(id), trace)),
+        _ => to_body(&TraceOut::new(id, trace)),
+    }
 }

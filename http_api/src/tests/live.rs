@@ -160,3 +160,29 @@ async fn sampled_requests_leave_room_for_the_traces_of_slow_ones() {
     assert!(skipped > 0);
     assert_eq!(finish(Duration::from_secs(60)), skipped);
 }
+
+/// Regression: many downloads of a large trace took the threads and memory of data requests.
+#[actix_web::test]
+async fn traces_are_rendered_one_at_a_time() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let get = || request("GET", "/v1/traces/00000000000000ab?timeout=50ms");
+    let other = state.trace_views.try_acquire().unwrap();
+    assert_eq!(send!(app, get()).code(), "SERVER_BUSY");
+    drop(other);
+    assert_eq!(send!(app, get()).code(), "NOT_FOUND");
+}
+
+/// Regression: unread events used up the memory for requests.
+#[actix_web::test]
+async fn events_have_their_own_memory_limit() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let all = u32::try_from(state.stream_bytes.available_permits()).unwrap();
+    let unread = state.stream_bytes.try_acquire_many(all).unwrap();
+    let open = request("GET", "/v1/stream?topics=log").to_request();
+    let mut body = Box::pin(call_service(&app, open).await.into_body());
+    assert_eq!(next_event(&mut body).await.unwrap()["body"]["code"], "SERVER_BUSY");
+    drop(unread);
+    assert_eq!(next_event(&mut body).await.unwrap()["status"], 200);
+}

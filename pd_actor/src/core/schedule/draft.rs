@@ -179,8 +179,10 @@ impl<'a> Draft<'a> {
             } else {
                 format!(" and {} more", others.len())
             };
-            self.plan.verdict =
-                Some(format!("changing Region {}{more}: {}", first.region, first.purpose));
+            self.plan.verdict = Some(format!(
+                "last proposal, for Region {}{more}: {}",
+                first.region, first.purpose
+            ));
         }
         self.plan
     }

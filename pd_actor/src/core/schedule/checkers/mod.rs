@@ -115,7 +115,7 @@ fn with_target<S>(
         None => {
             let rule = &view.rule(&report.region).name;
             Finding::Obstacle(format!(
-                "{purpose}, but no other node is up, has space and meets rule {rule}"
+                "{purpose}, but no other live node with free space meets rule {rule}"
             ))
         }
     }
