@@ -82,16 +82,23 @@ impl Layers {
             return Ok(Combined { loaded, ignored });
         }
         let (mut loaded, mut usable) = (self.with_settings([])?, Vec::new());
-        for setting in settings {
-            match self.with_settings(usable.iter().copied().chain([setting])) {
-                Ok(with_it) => {
-                    loaded = with_it;
-                    usable.push(setting);
+        // One setting may be valid only together with a later one.
+        loop {
+            let before = usable.len();
+            ignored.clear();
+            for setting in settings.iter().filter(|it| !usable.contains(it)).collect::<Vec<_>>() {
+                match self.with_settings(usable.iter().copied().chain([setting])) {
+                    Ok(with_it) => {
+                        loaded = with_it;
+                        usable.push(setting);
+                    }
+                    Err(error) => _ = ignored.insert(setting.0.clone(), error.to_string()),
                 }
-                Err(error) => _ = ignored.insert(setting.0.clone(), error.to_string()),
+            }
+            if usable.len() == before {
+                return Ok(Combined { loaded, ignored });
             }
         }
-        Ok(Combined { loaded, ignored })
     }
 
     fn with_settings<'a>(

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_tests::placement::{Cluster, ModelRegion, ModelStore, spread, story};
-use troupe_types::pd::PdRequest;
 use troupe_types::pd::rules::{PlacementRule, ReplicaSet};
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
+use troupe_types::pd::{PdReply, PdRequest};
 use troupe_types::{KeyRange, PeerRole, RegionId, StoreId};
 
 const REGIONS: u64 = 300;
@@ -193,6 +193,47 @@ fn a_slow_store_loses_its_leaders_within_seconds_and_gets_some_back_later() {
     assert_even(&cluster);
 }
 
+/// Returns three Stores that lead equal shares of this many Regions.
+fn even(regions: u64) -> Cluster {
+    let mut cluster = Cluster::new(Cluster::options(), plain(3));
+    cluster.fill(regions, |number| (MIB, (0..3).map(|at| (number + at) % 3 + 1).collect()));
+    cluster.settle(QUIET);
+    cluster
+}
+
+fn last_leaders(cluster: &Cluster, store: u64, count: usize) -> Vec<RegionId> {
+    cluster.stores[&StoreId(store)].leaders.iter().rev().take(count).copied().collect()
+}
+
+/// Regression: busy leaders waited for their turn among thousands of idle ones.
+#[test]
+fn a_slow_store_loses_its_busy_leaders_first() {
+    let mut cluster = even(15_000);
+    let busy = last_leaders(&cluster, 1, 200);
+    busy.iter().for_each(|id| cluster.set_load(*id, 0, 20));
+    cluster.run(1);
+    cluster.store(StoreId(1)).slow_score = 100;
+    cluster.run(4);
+    assert_eq!(cluster.loads(&busy)[0], 0);
+}
+
+/// Regression: PD kept the last load that a Region had reported before it fell asleep.
+#[test]
+fn the_load_of_a_region_that_has_gone_quiet_is_forgotten() {
+    let mut cluster = even(30);
+    let region = Cluster::id(7);
+    let writes = |cluster: &mut Cluster| match cluster.pd.ask(PdRequest::RegionById { region }) {
+        Ok(PdReply::Routes(routes)) => routes[0].load.writes,
+        other => panic!("unexpected {other:?}"),
+    };
+    cluster.set_load(region, 0, 50);
+    cluster.run(1);
+    assert_eq!(writes(&mut cluster), 50);
+    cluster.regions.get_mut(&region).unwrap().load.writes = 0;
+    cluster.run(100);
+    assert_eq!(writes(&mut cluster), 0);
+}
+
 #[test]
 fn replicas_spread_over_zones_without_a_rule() {
     let cluster = balanced(zoned("a a a b b c"));
@@ -327,6 +368,19 @@ fn hot_keys_do_not_keep_other_stores_from_being_relieved() {
     assert!(loads.iter().all(|load| *load <= 2000), "{loads:?}");
 }
 
+/// Regression: only a Store's 32 hottest replicas were examined, whoever led them.
+#[test]
+fn hot_followers_do_not_hide_the_leaders_that_could_move() {
+    let mut cluster = even(9000);
+    let hottest = [2, 3].map(|store| last_leaders(&cluster, store, 16)).concat();
+    let movable = last_leaders(&cluster, 1, 150);
+    hottest.iter().for_each(|id| cluster.set_load(*id, 1000, 0));
+    movable.iter().for_each(|id| cluster.set_load(*id, 300, 0));
+    cluster.settle(QUIET);
+    let loads = cluster.loads(&[hottest, movable].concat());
+    assert!(spread(&loads) < 20, "{loads:?}");
+}
+
 #[test]
 fn a_lost_zone_is_replaced_in_the_others_unless_the_rule_demands_isolation() {
     for (isolation, is_replaced) in [(None, true), (Some("zone".to_owned()), false)] {
@@ -374,6 +428,44 @@ fn a_range_is_scattered_although_the_stores_are_balanced() {
     assert!(
         cluster.each(|store| inside(&store.leaders)).iter().all(|count| (4..=6).contains(count))
     );
+}
+
+/// Found by the simulator: balancing took replicas off the Store as fast as they arrived.
+#[test]
+fn a_scatter_that_outlasts_the_cooldown_comes_to_an_end() {
+    let mut cluster = lopsided(plain(6));
+    tune(&mut cluster, 4, 10, 100);
+    cluster.settle(QUIET);
+    cluster.pd.schedule(ScheduleRequest::Scatter(KeyRange::raw_space()));
+    cluster.settle(QUIET);
+}
+
+/// Regression: balancing left the range alone for the whole pause.
+#[test]
+fn a_paused_scatter_does_not_hold_up_balancing() {
+    let mut cluster = lopsided(plain(6));
+    let (scheduler, length) = (Scheduler::ScatterRange, Duration::from_secs(36_000));
+    cluster.pd.schedule(ScheduleRequest::PauseScheduler { scheduler, length });
+    cluster.pd.schedule(ScheduleRequest::Scatter(KeyRange::raw_space()));
+    cluster.settle(QUIET);
+    assert_even(&cluster);
+}
+
+/// Found by the simulator: the learner was removed, and the same move was interrupted again.
+#[test]
+fn an_interrupted_move_to_another_zone_goes_on_with_its_learner() {
+    let mut options = Cluster::options();
+    options.schedule.balance = false;
+    let mut cluster = Cluster::new(options, zoned("a a b c"));
+    cluster.fill(1, |_| (1000 * MIB, vec![1, 2, 3]));
+    while cluster.regions[&Cluster::id(0)].region.peers.len() == 3 {
+        cluster.step();
+    }
+    let learner = cluster.regions[&Cluster::id(0)].region.peer_on(StoreId(4)).unwrap();
+    cluster.pd.fail_over();
+    cluster.settle(QUIET * 2);
+    assert_eq!(layouts(&cluster, PeerRole::Voter), ["abc".to_owned()].into());
+    assert!(cluster.regions[&Cluster::id(0)].region.peer(learner.id).is_some());
 }
 
 /// Regression: a page held up PD for as long as its searches took.

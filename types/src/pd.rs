@@ -123,7 +123,7 @@ pub struct ClusterView {
     pub stores: Vec<StoreView>,
     /// Number of Regions, including the system Region.
     pub regions: u64,
-    /// Target number of replicas for the system Region.
+    /// Number of voters that the system Region needs before a node is ready.
     pub pd_replicas: u32,
 }
 

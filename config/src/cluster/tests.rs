@@ -28,6 +28,19 @@ fn a_node_leaves_out_only_the_settings_that_it_cannot_use() {
     assert!(!combined.loaded.config.schedule.balance);
 }
 
+/// Regression: a setting was tried only once, before the one that it depends on.
+#[test]
+fn settings_that_depend_on_each_other_survive_an_unknown_one() {
+    let all = [
+        ("a.b", "1"),
+        ("limits.import-line", "17MiB"),
+        ("limits.value", "8MiB"),
+        ("raft.max-entry-bytes", "9MiB"),
+    ];
+    let combined = Layers::new().combine(&settings(&all)).unwrap();
+    assert_eq!(combined.ignored.keys().collect::<Vec<_>>(), ["a.b"]);
+}
+
 #[test]
 fn dangerous_settings_are_refused() {
     let check = |key, text| Layers::new().check_settings(&settings(&[(key, text)]));

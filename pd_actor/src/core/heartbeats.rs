@@ -8,7 +8,7 @@ use troupe_types::pd::{
     StoreStats,
 };
 use troupe_types::request::AdminCommand;
-use troupe_types::{Moment, PeerId, RegionId, StoreId};
+use troupe_types::{Moment, PeerId, Region, RegionId, StoreId};
 
 /// The orphans in each Store's latest heartbeat, and when each was first reported.
 pub type Orphans = BTreeMap<StoreId, BTreeMap<(RegionId, PeerId), Moment>>;
@@ -72,14 +72,15 @@ impl Serving {
         }
     }
 
-    /// Returns whether the orphan's Region has been absorbed. Only the history can tell for a
-    /// replica that never got a snapshot, because it knows no range.
+    /// Returns whether the orphan's Region has been absorbed. Only the history can tell for a replica
+    /// that never got a snapshot and knows no range, or if the new owner of its keys has no leader. That
+    /// owner may need a vote from the very Store on which the orphan is in its way.
     fn was_merged(&self, orphan: &Orphan) -> bool {
-        if orphan.version == 0 {
-            return self.routes.get(orphan.region).is_none() && self.remembers_merge(orphan.region);
-        }
-        let owner = self.routes.by_key(&orphan.start).map(|route| &route.region);
-        owner.is_some_and(|it| it.id != orphan.region && it.epoch.version > orphan.version)
+        let owner = self.routes.by_key(&orphan.start).filter(|_| orphan.version > 0);
+        let is_successor =
+            |it: &Region| it.id != orphan.region && it.epoch.version > orphan.version;
+        owner.is_some_and(|route| is_successor(&route.region))
+            || (self.routes.get(orphan.region).is_none() && self.remembers_merge(orphan.region))
     }
 
     /// Returns an expulsion if the orphan is no longer a member: the Region's route omits it, and no

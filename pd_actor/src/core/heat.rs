@@ -11,7 +11,7 @@ use troupe_types::{Key, KeyRange, Moment, SYSTEM_REGION};
 const COLUMN_TICKS: u32 = 10;
 /// An hour, with the default tick.
 const COLUMNS_KEPT: usize = 360;
-const REGIONS_PER_COLUMN: usize = 128;
+pub(super) const REGIONS_PER_COLUMN: usize = 128;
 const COLUMNS_PER_REPLY: usize = 60;
 const MAX_KEY_BYTES: usize = 48;
 

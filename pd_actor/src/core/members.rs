@@ -158,7 +158,7 @@ impl Serving {
 
     /// Checks that, without Store `id`, each replica of a Region can still have its own node.
     fn check_nodes_without(&self, id: StoreId) -> Result<(), PdError> {
-        let needed = self.rules.most_replicas();
+        let needed = self.rules.most_replicas(&self.state.stores);
         let others = self.state.stores.values().filter(|s| s.id != id && s.state == StoreState::Up);
         let nodes: BTreeSet<NodeId> = others.map(|store| store.node).collect();
         if nodes.len() >= needed {

@@ -2,6 +2,7 @@
 //!
 //! An idle Region sends no reports. So each tick takes a fixed number of routes, in turn, passes the
 //! suspect ones to the checkers, and asks for a report where PD's knowledge is out of date.
+use super::heat::REGIONS_PER_COLUMN;
 use super::serving::Serving;
 use super::view::View;
 use super::{Output, Turn};
@@ -18,6 +19,8 @@ const URGENT_ROUTES_PER_TICK: usize = 4096;
 const LOST_ROUTES_PER_TICK: usize = 1024;
 /// A hot Region is asked for its load this often. By itself, it reports only large changes.
 const LOAD_INTERVAL: Duration = Duration::from_secs(3);
+/// A leader that is awake reports more often than this. One that is silent has no load any more.
+const LOAD_EXPIRY: Duration = Duration::from_secs(90);
 /// The most reports that a tick asks for.
 const REQUESTS_PER_TICK: usize = 256;
 /// A Region that has reported within this many ticks is not asked.
@@ -141,8 +144,10 @@ impl Serving {
         let next = self.routes.hot().range((Excluded(self.patrol.hot), Unbounded));
         let page: Vec<_> = next.take(REQUESTS_PER_TICK).copied().collect();
         self.patrol.hot = page.get(REQUESTS_PER_TICK - 1).copied().unwrap_or_default();
-        for (_, region) in page {
-            if self.routes.reported(region).is_some_and(|at| turn.now.since(at) >= LOAD_INTERVAL) {
+        let hot = page.into_iter().map(|(_, region)| (region, LOAD_INTERVAL));
+        let busiest = self.routes.busy().iter().rev().take(REGIONS_PER_COLUMN);
+        for (region, age) in hot.chain(busiest.map(|(_, region)| (*region, LOAD_EXPIRY))) {
+            if self.routes.reported(region).is_some_and(|at| turn.now.since(at) >= age) {
                 self.request_report(region, turn);
             }
         }

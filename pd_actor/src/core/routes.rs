@@ -1,7 +1,7 @@
 //! Maps keys to Regions and their leaders. Rebuilt from reports and never persisted.
 mod index;
 
-pub use index::{HotSet, StoreRegions};
+pub use index::{BusySet, HotSet, StoreRegions};
 
 use super::tally::{Figures, Tally};
 use index::{Index, fingerprint};
@@ -363,7 +363,7 @@ impl Routes {
 
     /// Returns all Regions that get requests, by requests per second.
     #[must_use]
-    pub fn busy(&self) -> &std::collections::BTreeSet<(u64, RegionId)> {
+    pub fn busy(&self) -> &BusySet {
         &self.index.busy
     }
 

@@ -284,8 +284,8 @@ impl Serving {
             nodes,
             stores: stores.map(|store| self.heard.view(store, now)).collect(),
             regions: self.routes.len() as u64,
-            // Nodes wait for this many before they are ready.
-            pd_replicas: cluster.pd_replicas.min(u32::try_from(pd_voters).unwrap_or(u32::MAX)),
+            // Three survive a failure. A dead node could keep the cluster from ever having more.
+            pd_replicas: cluster.pd_replicas.min(u32::try_from(pd_voters).unwrap_or(3)).min(3),
         })))
     }
 

@@ -210,9 +210,14 @@ impl Serving {
         let Some(operator) = self.operators.get(region) else { return };
         let Some((new, from)) = operator.new_replica() else { return };
         let role = |store| report.region.peer_on(store).map(|peer| peer.role);
-        if role(new.store) != Some(PeerRole::Learner)
-            || !self.troubles.is_down_for((region, new.id), self.options.silent_after, turn.now)
-        {
+        let is_promoted = role(new.store) == Some(PeerRole::Voter);
+        // A new voter has its data, so it gets as long to return as any other.
+        let patience = match role(new.store) {
+            Some(PeerRole::Learner) => self.options.silent_after,
+            Some(PeerRole::Voter) => self.options.schedule.replace_down_after,
+            _ => return,
+        };
+        if !self.troubles.is_down_for((region, new.id), patience, turn.now) {
             return;
         }
         let is_repair = operator.origin.priority() > Priority::Low;
@@ -221,6 +226,7 @@ impl Serving {
             _ => from.and_then(role).unwrap_or_default(),
         };
         if is_repair
+            && !is_promoted
             && Draft::hypothetical(self.view(turn.now)).target(report, wanted, from).is_none()
         {
             return;

@@ -171,6 +171,8 @@ impl<'a> View<'a> {
     pub(super) fn is_surplus(self, region: &Region, store: StoreId) -> bool {
         let voters = self.members(region, PeerRole::Voter);
         voters.places.len() > voters.wanted()
+            // A mistyped rule must leave the Region enough voters to survive a failure.
+            && (voters.matched() >= voters.wanted() || voters.places.len() > 3)
             && voters.spares().contains(&store)
             && !self.spans_rules(region)
     }

@@ -8,12 +8,16 @@ use troupe_types::{KeyRange, RegionId, StoreId};
 /// Hot Regions by load.
 pub type HotSet = BTreeSet<(i64, RegionId)>;
 
+/// Regions that get any requests, by their rate.
+pub type BusySet = BTreeSet<(u64, RegionId)>;
+
 /// The Regions that have a replica on one Store.
 #[derive(Clone, Debug, Default)]
 pub struct StoreRegions {
     pub tally: Tally,
     pub replicas: BTreeSet<RegionId>,
     pub leaders: BTreeSet<RegionId>,
+    pub busy_leaders: BusySet,
     pub hot: HotSet,
 }
 
@@ -22,8 +26,7 @@ pub struct StoreRegions {
 pub(super) struct Index {
     pub stores: BTreeMap<StoreId, StoreRegions>,
     pub hot: HotSet,
-    /// All Regions that get requests, by their rate.
-    pub busy: BTreeSet<(u64, RegionId)>,
+    pub busy: BusySet,
     /// The number of routes that no leader has reported.
     pub inferred: usize,
     /// The XOR of [`fingerprint`] over all routes.
@@ -41,11 +44,16 @@ fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, is_member: bool) {
 }
 
 impl Index {
-    /// Like [`Index::update`], but only for `busy`, which changes far more often than the rest.
+    /// Like [`Index::update`], but only for the [`BusySet`]s, which change far more often than the rest.
     pub fn update_busy(&mut self, Entry { route, .. }: &Entry, is_added: bool) {
         let requests = route.load.reads.saturating_add(route.load.writes);
-        if requests > 0 {
-            set(&mut self.busy, (requests, route.region.id), is_added);
+        if requests == 0 {
+            return;
+        }
+        set(&mut self.busy, (requests, route.region.id), is_added);
+        if let Some(leader) = route.leader {
+            let store = self.stores.entry(leader.store).or_default();
+            set(&mut store.busy_leaders, (requests, route.region.id), is_added);
         }
     }
 

@@ -17,12 +17,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, OnceLock};
-use troupe_types::pd::PdError;
 use troupe_types::pd::rules::{
-    MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, MAX_RULE_TERMS,
+    Constraint, MAX_PLACEMENT_RULE_BYTES, MAX_PLACEMENT_RULES, MAX_RULE_REPLICAS, MAX_RULE_TERMS,
     PlacementRule, ReplicaSet, RuleName,
 };
-use troupe_types::{Code, Key, KeyRange, PeerRole, codec};
+use troupe_types::pd::{PdError, StoreInfo};
+use troupe_types::{Code, Key, KeyRange, PeerRole, StoreId, codec};
 
 /// The group of the rules that `cluster.replicas` and `cluster.pd-replicas` stand for.
 const DEFAULT_GROUP: &str = "default";
@@ -125,14 +125,19 @@ impl Rules {
         later.map(|(key, _)| key).take_while(|key| range.contains(key))
     }
 
-    /// Returns the largest number of replicas that any Region should have.
+    /// Returns the largest number of replicas that any Region should have, without the learners that
+    /// none of `stores` may hold.
     #[must_use]
-    pub fn most_replicas(&self) -> usize {
+    pub fn most_replicas(&self, stores: &BTreeMap<StoreId, StoreInfo>) -> usize {
         let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
         let keys = spaces.iter().flat_map(|it| self.boundaries_in(it).chain([&it.start]));
+        let is_needed = |set: &&ReplicaSet| {
+            set.role == PeerRole::Voter
+                || stores.values().any(|it| Constraint::all_hold(&set.constraints, &it.labels))
+        };
         let count =
-            |rule: &PlacementRule| rule.count(PeerRole::Voter) + rule.count(PeerRole::Learner);
-        keys.map(|key| count(self.at(key))).max().unwrap_or_default()
+            |key| self.at(key).replicas.iter().filter(is_needed).map(|it| it.count as usize).sum();
+        keys.map(count).max().unwrap_or_default()
     }
 }
 

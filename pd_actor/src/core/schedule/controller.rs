@@ -91,6 +91,8 @@ pub struct Controller {
     suspects: Backlog,
     mergeable: Backlog,
     is_planning: bool,
+    /// Whether `scatter-range` can act in the current round.
+    pub(super) is_scattering: bool,
     next_round: Moment,
     next_comparison: Moment,
     /// Until then, comparisons only serve evictions.
@@ -196,6 +198,8 @@ impl Serving {
                 .then(|| Task { scheduler, regions: regions.clone() })
         };
         let tasks: Vec<Task> = Scheduler::ALL.into_iter().filter_map(task).collect();
+        self.controller.is_scattering = !self.controller.repairs_wait(now)
+            && tasks.iter().any(|task| task.scheduler == Scheduler::ScatterRange);
         if !tasks.is_empty() {
             self.controller.is_planning = true;
             turn.out.push(Output::Plan(tasks));

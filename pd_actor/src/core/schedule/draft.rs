@@ -2,11 +2,11 @@
 use super::{Candidate, Plan, Proposal};
 use crate::core::plan::{Influence, PlanError, influence, plan};
 use crate::core::view::View;
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use troupe_types::pd::schedule::{Origin, Priority, Scheduler};
 use troupe_types::pd::{OperatorRequest, RegionReport, StoreState};
-use troupe_types::{Key, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
+use troupe_types::{Key, KeyRange, PeerId, PeerRole, RegionId, SYSTEM_REGION, StoreId};
 
 /// The most operators that one scheduler proposes in a round.
 const MAX_PROPOSALS: usize = 128;
@@ -21,6 +21,8 @@ pub struct Draft<'a> {
     pub(super) scheduler: Option<Scheduler>,
     stores: BTreeMap<StoreId, Candidate<'a>>,
     taken: BTreeSet<RegionId>,
+    /// The keys that `scatter-range` is working on.
+    pub(super) scattering: OnceCell<Option<KeyRange>>,
     effort: Cell<usize>,
     plan: Plan,
 }
@@ -55,8 +57,8 @@ impl<'a> Draft<'a> {
     pub(in crate::core) fn hypothetical(view: View<'a>) -> Self {
         let present = view.state.stores.values().filter(|it| it.state != StoreState::Removed);
         let stores = present.map(|info| (info.id, Candidate::new(view, info))).collect();
-        let (taken, effort, plan) = Default::default();
-        Self { view, scheduler: None, stores, taken, effort, plan }
+        let (taken, scattering, effort, plan) = Default::default();
+        Self { view, scheduler: None, stores, taken, scattering, effort, plan }
     }
 
     pub(super) fn store(&self, id: StoreId) -> Option<&Candidate<'a>> {

@@ -85,13 +85,22 @@ impl<'a> Draft<'a> {
         vacancy.limit += breaches * BREACH;
         self.best(report, &vacancy, |_, _| true).or_else(|| {
             let spares = self.view.members(&report.region, peer.role).spares();
-            spares.contains(&peer.store).then(|| self.anywhere(report, vacancy))?
+            vacancy.sets.clear();
+            spares.contains(&peer.store).then(|| self.best(report, &vacancy, |_, _| true))?
         })
     }
 
-    /// Returns the best Store for `vacancy`, whatever the rule's constraints are.
-    pub(super) fn anywhere(&self, report: &RegionReport, vacancy: Vacancy<'_>) -> Option<StoreId> {
-        self.best(report, &Vacancy { sets: Vec::new(), ..vacancy }, |_, _| true)
+    /// Returns the best Store for another voter, ignoring the parts of the rule that the present
+    /// voters break as well.
+    pub(super) fn fallback(&self, report: &RegionReport) -> Option<StoreId> {
+        let mut vacancy = self.vacancy(report, PeerRole::Voter, None);
+        if vacancy.others.matched() == 0 {
+            vacancy.sets.clear();
+        }
+        if vacancy.others.breaks_isolation() {
+            vacancy.limit = u64::MAX;
+        }
+        self.best(report, &vacancy, |_, _| true)
     }
 
     /// Returns the best Store for `vacancy` among those that pass `accept`, which also gets their

@@ -1,6 +1,8 @@
 //! Tests automatic placement when disks are full.
 use super::operators::{Group, cluster, views};
-use super::placement::{begin_move, data, send_heartbeats, settle, settle_after};
+use super::placement::{
+    begin_move, data, send_heartbeats, settle, settle_after, with_halted_replica,
+};
 use super::*;
 use std::collections::BTreeSet;
 use troupe_types::PeerRole;
@@ -183,6 +185,7 @@ fn a_halted_replica_stays_if_its_full_disk_could_not_take_it_again() {
 #[test]
 fn a_halted_replica_on_a_draining_store_stays_until_it_can_move() {
     let mut pd = cluster(4);
+    pd.stats.insert(StoreId(3), with_halted_replica());
     pd.stats.insert(StoreId(4), full_disk());
     let mut groups = [data(10, &[1, 2, 3], 1)];
     groups[0].down = vec![groups[0].region.peer_on(StoreId(3)).unwrap().id];
@@ -199,6 +202,7 @@ fn a_halted_replica_on_a_draining_store_stays_until_it_can_move() {
 #[test]
 fn a_learner_without_space_does_not_block_rebuilding_a_halted_replica() {
     let mut pd = cluster(4);
+    pd.stats.insert(StoreId(3), with_halted_replica());
     pd.stats.insert(StoreId(4), full_disk());
     let learner = Peer::learner(PeerId(999), StoreId(4));
     let mut groups = [data(10, &[1, 2, 3], 1)];

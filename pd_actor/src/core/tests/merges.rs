@@ -212,6 +212,10 @@ fn orphans_of_an_absorbed_region_are_confirmed() {
     let child = world.at("c");
     let of_child = orphan(&mut world, child);
     assert!(!merged(&mut world, &of_child));
+
+    // Found by the simulator: the new owner could elect no leader to report it.
+    world.fail_over();
+    assert!(merged(&mut world, &of_source));
 }
 
 #[test]

@@ -32,6 +32,10 @@ pub(super) fn send_heartbeats(pd: &mut Bench, stores: std::ops::RangeInclusive<u
     stores.for_each(|store| drop(pd.heartbeat(store, true)));
 }
 
+pub(super) fn with_halted_replica() -> StoreStats {
+    StoreStats { halted: 1, ..StoreStats::default() }
+}
+
 /// Advances time by `seconds`, then calls [`settle`].
 pub(super) fn settle_after(seconds: u64, pd: &mut Bench, groups: &mut [Group]) {
     pd.pass(Duration::from_secs(seconds));
@@ -47,12 +51,11 @@ pub(super) fn settle_after(seconds: u64, pd: &mut Bench, groups: &mut [Group]) {
 pub(super) fn begin_move(pd: &mut Bench, group: &mut Group, stores: u64) -> Peer {
     send_heartbeats(pd, 1..=stores);
     pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
-    loop {
+    let learner = (0..10).find_map(|_| {
         group.report(pd);
-        if let Some(new) = group.region.peers.iter().find(|p| p.role == PeerRole::Learner) {
-            return *new;
-        }
-    }
+        group.region.peers.iter().find(|peer| peer.role == PeerRole::Learner).copied()
+    });
+    learner.expect("PD adds a learner")
 }
 
 pub(super) fn data(id: u64, stores: &[u64], leader: u64) -> Group {
@@ -325,6 +328,29 @@ fn a_move_whose_new_replica_dies_goes_to_another_store() {
     assert_eq!(views(&mut pd).last().unwrap().state, OperatorState::Cancelled);
 }
 
+/// Found by the simulator: the move held up the repair until it timed out.
+#[test]
+fn a_move_whose_new_voter_dies_makes_way_for_the_repair() {
+    let mut pd = cluster(5);
+    let mut options = PdOptions { round_gap: Duration::ZERO, ..PdOptions::for_tick(TICK) };
+    options.schedule.replace_down_after = Duration::from_secs(60);
+    pd.step(Input::Configure(options.into()));
+    let mut groups = [data(10, &[1, 2, 3], 1)];
+    let new = begin_move(&mut pd, &mut groups[0], 5);
+    groups[0].pending.clear();
+    let is_promoted = (0..5).any(|_| {
+        groups[0].report(&mut pd);
+        groups[0].region.peer(new.id).unwrap().role == PeerRole::Voter
+    });
+    assert!(is_promoted);
+    groups[0].down = vec![new.id];
+    groups[0].report(&mut pd);
+    settle_after(40, &mut pd, &mut groups);
+    assert_eq!(views(&mut pd)[0].state, OperatorState::Running, "it may still come back");
+    (0..2).for_each(|_| settle_after(40, &mut pd, &mut groups));
+    assert_eq!(groups[0].region.peer(new.id), None);
+}
+
 /// Regression: whenever the new replica had been down for 30 s, PD put yet another Store at risk.
 #[test]
 fn a_region_that_kills_its_new_replicas_is_tried_on_few_stores() {
@@ -388,6 +414,9 @@ fn a_halted_replica_is_rebuilt_in_place_if_no_other_store_is_available() {
     groups[0].down = vec![old];
     settle(&mut pd, &mut groups);
     settle_after(1801, &mut pd, &mut groups);
+    assert!(groups[0].region.peer(old).is_some(), "it may only be cut off from its leader");
+    pd.stats.insert(StoreId(3), with_halted_replica());
+    settle(&mut pd, &mut groups);
     assert_eq!(groups[0].stores(), [1, 2, 3]);
     assert_eq!(groups[0].region.peer(old), None, "a new replica");
 }

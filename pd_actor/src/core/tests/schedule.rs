@@ -250,7 +250,7 @@ fn whole_space(count: u32, constraint: &str) -> PlacementRule {
 #[test]
 fn a_rule_that_no_store_meets_does_not_stop_a_drain() {
     let isolated = PlacementRule { isolation: Some("zone".to_owned()), ..whole_space(3, "!ssd") };
-    for typo in [whole_space(3, "zone=nowhere"), isolated] {
+    for typo in [whole_space(3, "zone=nowhere"), whole_space(1, "typo"), isolated] {
         let mut world = World::new();
         world.pd.schedule(ScheduleRequest::SetRule(typo));
         world.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap();
@@ -258,6 +258,45 @@ fn a_rule_that_no_store_meets_does_not_stop_a_drain() {
         let stores = world.group(world.at("a")).stores();
         assert!(stores.len() == 3 && !stores.contains(&3), "{stores:?}");
     }
+}
+
+/// Regression: the spare voter could neither move nor go.
+#[test]
+fn a_rule_that_no_store_meets_does_not_keep_a_fourth_voter_on_a_leaving_store() {
+    let (mut pd, mut groups) = (cluster(4), [data(10, &[1, 2, 3, 4], 1)]);
+    pd.schedule(ScheduleRequest::SetRule(whole_space(3, "typo")));
+    pd.ask(PdRequest::DrainStore { store: StoreId(4) }).unwrap();
+    super::placement::settle(&mut pd, &mut groups);
+    assert_eq!(groups[0].stores(), [1, 2, 3]);
+}
+
+/// Regression: the learner counted as a fourth replica, for which too few nodes would remain.
+#[test]
+fn a_learner_that_no_store_may_hold_does_not_stop_a_drain() {
+    let (mut pd, mut rule) = (cluster(4), whole_space(3, "!ssd"));
+    let constraints = vec!["typo".parse().unwrap()];
+    rule.replicas.push(ReplicaSet { role: PeerRole::Learner, count: 1, constraints });
+    pd.schedule(ScheduleRequest::SetRule(rule));
+    assert_eq!(pd.code(PdRequest::DrainStore { store: StoreId(4) }), "ok");
+}
+
+/// Regression: after an interrupted rebuild, the Region stayed at two voters.
+#[test]
+fn an_isolation_level_that_no_store_has_does_not_stop_a_repair() {
+    let (mut pd, mut groups) = (cluster(3), [data(10, &[1, 2], 1)]);
+    let isolated = PlacementRule { isolation: Some("zone".to_owned()), ..whole_space(3, "!ssd") };
+    pd.schedule(ScheduleRequest::SetRule(isolated));
+    super::placement::settle(&mut pd, &mut groups);
+    assert_eq!(groups[0].stores(), [1, 2, 3]);
+}
+
+/// Regression: with one of five nodes dead, no node that restarted became ready.
+#[test]
+fn nodes_wait_for_at_most_three_of_pds_replicas() {
+    let mut pd = cluster(5);
+    let changes = [("cluster.pd-replicas".to_owned(), Some("5".to_owned()))].into();
+    pd.schedule(ScheduleRequest::ChangeSettings { version: 0, changes });
+    assert!(matches!(pd.ask(PdRequest::Cluster), Ok(PdReply::Cluster(it)) if it.pd_replicas == 3));
 }
 
 /// Regression: all replicas counted as spare, and a lost voter was never added again.
@@ -295,6 +334,7 @@ fn a_rule_for_the_system_region_lowers_the_number_that_nodes_wait_for() {
 #[test]
 fn a_replica_whose_store_has_just_returned_is_not_rebuilt() {
     let (mut pd, mut group) = (cluster(3), data(10, &[1, 2, 3], 1));
+    pd.stats.insert(StoreId(3), super::placement::with_halted_replica());
     group.down = vec![group.region.peers[2].id];
     for _ in 0..2 {
         pd.pass(Duration::from_secs(1801));

@@ -6,7 +6,7 @@ use crate::core::schedule::Draft;
 use troupe_types::pd::OperatorRequest;
 use troupe_types::{RegionId, SYSTEM_REGION, StoreId};
 
-/// The number of hot Regions, and of others, that a round considers on one Store.
+/// The number of busy Regions, and of others, that a round considers on one Store.
 const REGIONS_PER_STORE: usize = 64;
 
 pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Cursors) {
@@ -16,9 +16,8 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
     let stores: Vec<StoreId> = stores.filter(is_evicted).collect();
     for &from in cursors.sources(&stores) {
         let Some(on_store) = view.routes.on(from) else { continue };
-        let hot = on_store.hot.iter().rev().take(REGIONS_PER_STORE).map(|(_, region)| *region);
-        let hot = hot.filter(|region| on_store.leaders.contains(region));
-        for region in hot.chain(cursors.page(from, &on_store.leaders, REGIONS_PER_STORE)) {
+        let busiest = on_store.busy_leaders.iter().rev().take(REGIONS_PER_STORE).map(|it| it.1);
+        for region in busiest.chain(cursors.page(from, &on_store.leaders, REGIONS_PER_STORE)) {
             evict(draft, region, from);
         }
     }

@@ -17,49 +17,48 @@ const WRITE_LOAD: Measure = Measure { score: |_, tally| tally.write_load, tolera
 /// A round looks at this many of the busiest Stores. Their load may be single keys that cannot be
 /// spread, so it also looks at as many others, in turn.
 const GROUP: usize = 8;
-/// The number of Regions that it looks at on each.
+/// The number of Regions that it tries to move from each, and of hot replicas that it searches for them.
 const HOTTEST_REGIONS: usize = 32;
+const SEARCHED_REPLICAS: usize = 1024;
 
 pub(in crate::core::schedule) fn plan_reads(draft: &mut Draft<'_>, cursors: &mut Cursors) {
-    let is_mine = |it: Figures| it.reads >= it.writes;
+    let is_mine = |it: Figures, is_leader| is_leader && it.reads >= it.writes;
     if !has_hot_regions(draft) {
         return;
     }
     cursors.round += 1;
     let targets = LEADER_LOAD.rank(draft, |store| store.is_steady);
-    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine, cursors.round) {
-        let led = reports.iter().filter(|report| report.leader.store == from);
-        if !led.clone().any(|report| transfer(draft, report)) {
-            copy_one(draft, led, |draft, report| send_follower_ahead(draft, report, &targets));
+    for (_, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine, cursors.round) {
+        if !reports.iter().any(|report| transfer(draft, report)) {
+            copy_one(draft, &reports, |draft, report| send_follower_ahead(draft, report, &targets));
         }
     }
     draft.explain(|| "no move would spread the reads more evenly".to_owned());
 }
 
 pub(in crate::core::schedule) fn plan_writes(draft: &mut Draft<'_>, cursors: &mut Cursors) {
-    let is_mine = |it: Figures| it.writes > it.reads;
+    let is_mine = |it: Figures, _| it.writes > it.reads;
+    let is_led = |it: Figures, is_leader| is_leader && it.writes > it.reads;
     if !has_hot_regions(draft) {
         return;
     }
     cursors.round += 1;
     let targets = LEADER_LOAD.rank(draft, |store| store.is_steady);
-    for (from, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_mine, cursors.round) {
-        let _ = reports.iter().any(|report| report.leader.store == from && transfer(draft, report));
+    for (_, reports) in hot_spots(draft, (LEADER_LOAD, &targets), is_led, cursors.round) {
+        let _ = reports.iter().any(|report| transfer(draft, report));
     }
     let targets = WRITE_LOAD.rank(draft, |store| store.is_steady);
     for (from, reports) in hot_spots(draft, (WRITE_LOAD, &targets), is_mine, cursors.round) {
-        copy_one(draft, reports.iter(), |draft, report| {
-            move_replica(draft, report, from, &targets)
-        });
+        copy_one(draft, &reports, |draft, report| move_replica(draft, report, from, &targets));
     }
     draft.explain(|| "no move would spread the writes more evenly".to_owned());
 }
 
 /// Tries `copy` on one Region after another, until it succeeds. Once the round has searched enough,
 /// a Store gets only one attempt.
-fn copy_one<'r>(
+fn copy_one(
     draft: &mut Draft<'_>,
-    reports: impl Iterator<Item = &'r RegionReport>,
+    reports: &[RegionReport],
     copy: impl Fn(&mut Draft<'_>, &RegionReport) -> bool,
 ) {
     for report in reports {
@@ -79,19 +78,23 @@ fn has_hot_regions(draft: &mut Draft<'_>) -> bool {
 }
 
 /// Returns this round's Stores, each with its hottest Regions whose load has been steady.
+/// `is_mine` gets a Region's figures, and whether the Store leads it.
 fn hot_spots(
     draft: &Draft<'_>,
     (measure, targets): (Measure, &[StoreId]),
-    is_mine: fn(Figures) -> bool,
+    is_mine: fn(Figures, bool) -> bool,
     round: usize,
 ) -> Vec<(StoreId, Vec<RegionReport>)> {
     let routes = draft.view.routes;
     let spot = |store: StoreId| {
-        let hottest =
-            routes.on(store)?.hot.iter().rev().take(HOTTEST_REGIONS).map(|(_, region)| *region);
-        let mine = hottest
-            .filter(|region| routes.is_load_known(*region) && is_mine(routes.figures(*region)));
-        Some((store, mine.filter_map(|region| draft.movable(region)).collect()))
+        let on_store = routes.on(store)?;
+        let hottest = on_store.hot.iter().rev().take(SEARCHED_REPLICAS).map(|(_, region)| *region);
+        let mine = hottest.filter(|region| {
+            is_mine(routes.figures(*region), on_store.leaders.contains(region))
+                && routes.is_load_known(*region)
+        });
+        let reports = mine.filter_map(|region| draft.movable(region));
+        Some((store, reports.take(HOTTEST_REGIONS).collect()))
     };
     let sources = measure.sources(draft, targets.first());
     let mut groups = sources.chunks(GROUP);

@@ -142,9 +142,12 @@ impl<'a> Draft<'a> {
         is_whole.then(|| as_report(route))?
     }
 
-    /// Like [`Draft::whole`], unless the Region was placed on request a short while ago.
+    /// Like [`Draft::whole`], unless the Region is being placed on request, or was a short while ago.
     fn movable(&self, id: RegionId) -> Option<RegionReport> {
-        self.whole(id).filter(|_| !self.is_held(id))
+        let scattering = self.scattering.get_or_init(|| scatter::current_range(self.view));
+        let is_scattering = |range| scattering.iter().any(|it| it.intersect(range).is_some());
+        let report = self.whole(id).filter(|_| !self.is_held(id))?;
+        (!is_scattering(&report.region.range)).then_some(report)
     }
 
     /// Like [`crate::core::view::View::burden`], including this draft's proposals.

@@ -4,10 +4,21 @@
 //! the window more even. A Region that needs a repair stays where it is.
 use crate::core::schedule::Draft;
 use crate::core::tally::{Figures, Tallies};
+use crate::core::view::View;
 use troupe_types::pd::{OperatorRequest, RegionReport, RegionRoute};
 use troupe_types::{KeyRange, StoreId};
 
 const WINDOW: usize = 256;
+
+/// Returns the keys that are being scattered now. Balancing must leave them alone, or it could undo
+/// the first moves before the last are made.
+pub(in crate::core::schedule) fn current_range(view: View<'_>) -> Option<KeyRange> {
+    let (start, end) =
+        view.state.scatters.first_key_value().filter(|_| view.controller.is_scattering)?;
+    let range = KeyRange::new(start.clone(), end.clone());
+    let last = view.routes.within(&range).nth(WINDOW - 1).map(|route| &route.region.range.end);
+    Some(KeyRange::new(start.clone(), last.unwrap_or(end).clone()))
+}
 
 pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>) {
     let view = draft.view;

@@ -17,10 +17,14 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
         return super::most_useful(leaving);
     }
     let unmatched = members.iter().filter_map(|members| meet_constraints(draft, report, members));
-    let is_whole = members.iter().all(Members::is_exact)
+    // A spare learner may be left from an interrupted move, which can go on from there.
+    let [voters, learners] = &members;
+    let is_whole = voters.is_exact()
+        && learners.matched() == learners.wanted()
         && report.down.is_empty()
         && report.pending.is_empty();
-    let crowded = members.iter().filter(|_| is_whole && !draft.is_held(region.id));
+    let crowded =
+        members.iter().filter(|it| is_whole && it.is_exact() && !draft.is_held(region.id));
     let crowded = crowded.filter_map(|members| spread(draft, report, members));
     super::most_useful(leaving.chain(unmatched).chain(crowded))
 }
@@ -68,13 +72,14 @@ fn spread(draft: &Draft<'_>, report: &RegionReport, members: &Members<'_>) -> Op
     }
     let mut stores: Vec<_> = members.places.iter().map(|place| place.store).collect();
     stores.sort_by_key(|store| *store == report.leader.store);
+    let spares = draft.view.spare_learners(&report.region);
     let route = stores.into_iter().find_map(|from| {
         let vacancy = draft.vacancy(report, members.role, Some(from));
         let now = vacancy.crowding_now(draft);
         let is_better = |store: &Candidate<'_>, crowding| {
             crowding < now
                 && store.is_steady
-                && report.region.peer_on(store.id).is_none()
+                && report.region.peer_on(store.id).is_none_or(|peer| spares.contains(&peer))
                 && (is_breach || draft.keeps_preferred(report, from, store.id))
         };
         Some((from, draft.best(report, &vacancy, is_better)?))

@@ -26,11 +26,8 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
     let addition = (voters.places.len() < voters.wanted()).then(|| {
         let purpose = format!("it has {} of {} voters", voters.places.len(), voters.wanted());
         // A mistyped rule must not keep a Region from surviving a failure.
-        let is_exposed = voters.matched() == 0 && voters.places.len() < 3;
-        let store = draft.target(report, PeerRole::Voter, None).or_else(|| {
-            is_exposed
-                .then(|| draft.anywhere(report, draft.vacancy(report, PeerRole::Voter, None)))?
-        });
+        let store = draft.target(report, PeerRole::Voter, None);
+        let store = store.or_else(|| (voters.places.len() < 3).then(|| draft.fallback(report))?);
         with_target(draft, report, store, purpose, |store| OperatorRequest::AddPeer { store })
     });
     super::most_useful(replacements.chain(addition)).or_else(|| {
@@ -51,6 +48,11 @@ fn can_rebuild_in_place(draft: &Draft<'_>, report: &RegionReport, peer: Peer) ->
     // A Store that has just returned may hold a good replica, which its leader has not heard from yet.
     let known_from = view.heard.get(store).map(|it| it.returned.after(view.options.warm_up));
     if view.routes.reported(report.region.id) < known_from || has_successor(draft, report, peer) {
+        return false;
+    }
+    // A replica that is only cut off from its leader is healthy, and a new one could get no snapshot.
+    let may_be_halted = view.heard.stats(store).is_some_and(|stats| stats.halted > 0);
+    if !may_be_halted && !report.without_room.contains(&peer.id) {
         return false;
     }
     if !report.pending.contains(&peer.id) {
