@@ -50,6 +50,8 @@ use_node 1
 wait_until 10 "node 2 has kept the trace" slow_request_is_explained
 
 step "the Grafana board and the alert rules use only metrics that exist"
+BODY=$(<"$HERE/../config/monitoring/grafana.json")
+expect '.panels | length > 0 and all(.targets | length > 0 and all(.expr | contains("troupe_")))'
 get /metrics
 for metric in $(grep -oh 'troupe_[a-z_]*' "$HERE"/../config/monitoring/* | sort -u); do
     grep -q "^$metric[{ ]" <<<"$BODY" || fail "no metric is called $metric"

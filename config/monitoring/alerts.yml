@@ -9,7 +9,7 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} does not respond.
       - alert: TroupeRequestsFailing
-        expr: sum by (instance) (rate(troupe_http_requests_total{status="5xx"}[5m])) > 0.01 * sum by (instance) (rate(troupe_http_requests_total[5m]))
+        expr: sum by (instance) (rate(troupe_http_requests_total{status="5xx"}[5m]) or rate(troupe_http_refused_total{status=~"5.."}[5m])) > 0.01 * sum by (instance) (rate(troupe_http_requests_total[5m]))
         for: 5m
         labels: { severity: critical }
         annotations:

@@ -5,6 +5,7 @@ use actix_web::http::StatusCode;
 use prometheus::{Histogram, HistogramOpts, IntCounter, IntCounterVec, Opts, Registry};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use troupe_actors::runtime::observe::histogram::Counts;
 use troupe_actors::runtime::registry::Totals;
@@ -68,6 +69,8 @@ impl Metrics {
             ),
             &["status"],
         )?;
+        // A rate needs a sample from before the first failure.
+        ["500", "503"].iter().for_each(|status| _ = refused.with_label_values(&[status]));
         let options = HistogramOpts::new(
             "troupe_http_request_seconds",
             "Time from receiving the request headers to sending the response headers.",
@@ -210,6 +213,12 @@ fn gate(state: &HttpState) -> Vec<Sample> {
             "Data requests that failed, or took longer than http.slow-request.",
             SampleKind::Counter,
             state.parts.env.observer.requests.slow_total(),
+        ),
+        sample(
+            "troupe_recorder_bytes",
+            "Memory for replicas' recordings. At actors.recorder-bytes, further replicas are not recorded.",
+            SampleKind::Gauge,
+            state.parts.env.observer.tape_bytes.load(Ordering::Relaxed) as u64,
         ),
     ]
 }

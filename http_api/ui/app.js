@@ -80,7 +80,7 @@ function Page({ component, route }) {
 function App() {
   const [route, setRoute] = useState(currentRoute);
   const [hasHelp, setHelp] = useState(false);
-  const { lostSince, isHeld } = useConnection();
+  const { lostSince, stale, isHeld } = useConnection();
   useEffect(() => addEventListener("hashchange", () => setRoute(currentRoute())), []);
   useShortcuts(() => setHelp(true));
   const [section, component] = DETAILS.get(route.page) ?? [route.page, PAGES.find(([page]) => page === route.page)?.[3]];
@@ -92,11 +92,12 @@ function App() {
         ${PAGES.map(([page, name]) => html`<a href="#/${page}" aria-current=${page === section ? "page" : null}>${name}</a>`)}
       </nav>
       <${Field} label="Key, Region, actor, trace" onEnter=${(text) => text && (location.hash = search(text))} />
-      <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : "● Live"}</button>
+      <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : stale ? "▲ Stale" : "● Live"}</button>
       <button aria-label="Switch between light and dark" onClick=${toggleTheme}>◐</button>
       <button aria-label="Keyboard shortcuts" onClick=${() => setHelp(true)}>?</button>
     </header>
     ${lostSince && html`<p class="lost" role="alert">✕ No connection since ${time(lostSince)}. Trying again.</p>`}
+    ${!lostSince && stale && html`<p class="stale" role="alert">▲ Some figures have not been updated since ${time(stale.failedAt)}: ${stale.problem.detail}</p>`}
     <main tabindex="-1"><${Page} key=${route.page + route.id} component=${component} route=${route} /></main>
     ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
     <svg class="unseen" aria-hidden="true">

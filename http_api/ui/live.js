@@ -8,7 +8,8 @@ const port = window.SharedWorker ? new SharedWorker("worker.js").port : new Work
 /** For each topic: its latest result, and the functions that want to hear of a new one. */
 const topics = new Map();
 const watchers = new Set();
-let connection = { lostSince: null, isHeld: false };
+/** `stale` is a topic whose figures are still shown although its updates fail. */
+let connection = { lostSince: null, stale: null, isHeld: false };
 let pending;
 
 const result = (status, body) => (status < 400 ? { data: body } : { problem: body });
@@ -34,13 +35,20 @@ function publish(topic) {
   topic.listeners.forEach((listener) => listener());
 }
 
+function findStale() {
+  const stale = [...topics.values()].find(({ listeners, latest }) => listeners.size && latest?.data && latest.failedAt)?.latest ?? null;
+  if (stale !== connection.stale) setConnection({ stale });
+}
+
 port.onmessage = ({ data: event }) => {
   if (!event.topic) return event.lostSince !== connection.lostSince && setConnection(event);
   const topic = topics.get(event.topic);
   if (!topic) return;
   // Figures stay on the page when an update fails.
-  topic.latest = { data: topic.latest?.data, ...result(event.status, event.body) };
+  const failedAt = event.status >= 500 && (topic.latest?.failedAt || Date.now());
+  topic.latest = { data: topic.latest?.data, failedAt, ...result(event.status, event.body) };
   publish(topic);
+  findStale();
 };
 document.addEventListener("visibilitychange", announce);
 addEventListener("pagehide", () => port.postMessage([]));
@@ -77,6 +85,7 @@ export function useTopic(name) {
       setTimeout(() => {
         if (listeners.size || topics.get(name)?.listeners !== listeners) return;
         topics.delete(name);
+        findStale();
         announce();
       }, 200);
     };

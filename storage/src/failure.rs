@@ -47,18 +47,20 @@ pub fn fatal(error: &crate::StorageError) -> ! {
     abort_process(&crate::error::with_causes(error))
 }
 
-/// Writes the panic mark, prints one line to stderr and aborts. `reason` must contain no user data.
+/// Writes the panic mark, prints one line to stderr and aborts. The mark is logged at the next start,
+/// so keys and values are removed from `reason`.
 pub fn abort_process(reason: &str) -> ! {
     if stand_in::takes_over(reason) {
         std::panic::resume_unwind(Box::new(Ended));
     }
+    let reason = redact(reason);
     if DYING.swap(true, Ordering::SeqCst) {
         // An abort is already in progress, possibly on this thread while it was writing the mark.
         std::thread::sleep(std::time::Duration::from_secs(1));
         std::process::abort();
     }
     let marked = MARK_DIR.get().map(|folder| {
-        write_mark(folder, &AbortRecord { at: wall_clock(), reason: reason.to_owned() })
+        write_mark(folder, &AbortRecord { at: wall_clock(), reason: reason.clone() })
     });
     let mut stderr = std::io::stderr();
     // Ignore errors: the process is about to abort and has nowhere else to report them.

@@ -3,12 +3,14 @@ import assert from "node:assert/strict";
 import fs from "node:fs";
 import path from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import { chromium } from "playwright-core";
 import { Cluster, PREFIXES, until } from "./cluster.js";
 
 const ROOT = process.env.TROUPE_ROOT;
 const IMAGES = process.env.TROUPE_IMAGES;
+const REGIONS = Number(process.env.UI_REGIONS ?? 10_000);
 const LISTS = ["overview", "actors", "traces", "keyspace", "regions", "placement", "transactions", "data", "settings", "logs"];
 
 let browser;
@@ -201,6 +203,30 @@ describe("a shop on three nodes", () => {
     await show(tabs[0], cluster, "settings");
   });
 
+  test("closed tabs leave no stream behind", async () => {
+    const page = await open(cluster, "actors");
+    const freeStreams = async () => {
+      const streams = await Promise.all(Array.from({ length: 16 }, () => fetch(`${cluster.url}/v1/stream?topics=log`)));
+      await Promise.all(streams.map((stream) => stream.body.cancel()));
+      // The node notices that a client has left with its next heartbeat or two.
+      await sleep(5000);
+      return streams.filter((stream) => stream.ok).length;
+    };
+    await until("the tab has the only stream", async () => (await freeStreams()) === 15);
+    await page.close();
+    await until("all streams are free", async () => (await freeStreams()) === 16);
+  });
+
+  test("a binary key in the heat map leads to its Region", async () => {
+    const [first] = (await cluster.get("/v1/regions?space=raw&key=a")).items;
+    await cluster.request("POST", `/v1/regions/${first.id}/split?wait=20s`, { keys: [{ hex: "80" }, { hex: "90" }] });
+    const page = await open(cluster, "keyspace?last=2m");
+    const row = page.locator('a[href*="start=80&kenc=hex"]');
+    await until("its row appears", async () => (await cluster.request("PUT", "/v1/raw/keys/81?kenc=hex", "1")) && row.count());
+    await row.dispatchEvent("click");
+    assert.equal(await page.locator("tbody code").first().textContent(), "\\x80");
+  });
+
   test("a slow disk is found in four looks", async () => {
     await moveLeader("order/7", 2);
     const page = await open(cluster, "overview");
@@ -247,12 +273,16 @@ describe("a shop on three nodes", () => {
     await page.getByText("No connection since").waitFor();
     cluster.signal(1, "SIGCONT");
     await page.getByText("No connection since").waitFor({ state: "detached" });
+    await show(page, cluster, "regions");
+    await page.getByRole("button", { name: "● Live" }).waitFor();
+    cluster.signal(2, "SIGKILL");
+    await page.getByText("Some figures have not been updated since").waitFor();
   });
 });
 
-describe("10,000 Regions", () => {
+describe(`${REGIONS} Regions`, () => {
   const cluster = new Cluster();
-  before(() => cluster.start("--regions", "5000", "--fixed-regions"));
+  before(() => cluster.start("--regions", String(REGIONS / 2), "--fixed-regions"));
   after(() => cluster.stop());
 
   test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
@@ -260,12 +290,12 @@ describe("10,000 Regions", () => {
   test("pages stay small, and let the replicas sleep", async () => {
     const awake = async () => (await cluster.get("/v1/nodes")).items.flatMap((node) => node.figures?.kinds ?? [])
       .filter(({ kind }) => kind === "region_peer").reduce((sum, kind) => sum + kind.count - kind.asleep, 0);
-    await until("the replicas sleep", async () => (await awake()) < 100, 120);
+    await until("the replicas sleep", async () => (await awake()) < 100, REGIONS / 80);
     const page = await (await newWindow()).newPage();
     for (const route of LISTS.filter((name) => name !== "data")) {
       assert.deepEqual(await flaws(await show(page, cluster, route)), [], route);
       assert.ok((await page.locator("main *").count()) < 4000, route);
-      if (route === "actors") await picture(page, "actors-10000");
+      if (route === "actors") await picture(page, `actors-${REGIONS}`);
     }
     assert.ok((await awake()) < 100);
   });

@@ -1,10 +1,12 @@
 //! The identity, state and statistics of every actor on a node. Cells update it with a few relaxed
 //! atomic operations per message; the actors page and the metrics read it.
+use super::trace::micros;
 use crate::runtime::cell::recorder::Recorder;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use troupe_types::{Generation, UnixMillis};
 
 /// An actor's id in its node's registry. 0 means outside any actor, e.g. a gateway or a test.
@@ -74,7 +76,7 @@ pub struct ActorEntry {
     pub depth: AtomicUsize,
     /// Bytes in the mailbox.
     pub bytes: AtomicUsize,
-    /// Messages handled.
+    /// Messages taken from the mailbox, including those that had expired.
     pub handled: AtomicU64,
     /// Droppable messages dropped because the mailbox was full or the actor down.
     pub dropped: AtomicU64,
@@ -82,7 +84,7 @@ pub struct ActorEntry {
     pub refused: AtomicU64,
     /// Longest time any message has spent in the mailbox, in microseconds.
     pub max_wait_us: AtomicU64,
-    /// Time spent in handlers, in microseconds.
+    /// Time spent working, in microseconds.
     pub busy_us: AtomicU64,
     /// Total time that handled messages have spent in the mailbox, in microseconds.
     pub wait_us: AtomicU64,
@@ -125,6 +127,11 @@ impl ActorEntry {
     #[must_use]
     pub fn last_message(&self) -> &'static str {
         *self.last_message.lock()
+    }
+
+    /// Counts time that the actor has worked, on its own thread or another.
+    pub(crate) fn add_busy(&self, time: Duration) {
+        self.busy_us.fetch_add(micros(time), Ordering::Relaxed);
     }
 
     pub(crate) fn set_last_message(&self, name: &'static str) {
@@ -283,8 +290,9 @@ impl Registry {
 
     /// Removes the quarantined actor called `name`, which will restart under a new id.
     pub fn forget_quarantined(&self, name: &str) {
-        let awake = &mut self.actors.write().awake;
-        awake.retain(|_, entry| *entry.name != *name || entry.state() != ActorState::Quarantined);
+        let mut all = self.list(0).into_iter();
+        let old = all.find(|it| *it.name == *name && it.state() == ActorState::Quarantined);
+        old.inspect(|entry| self.remove(entry.id));
     }
 
     /// Returns the entry for `id`.
@@ -320,6 +328,9 @@ impl Registry {
         for (kind, retired) in &actors.retired {
             let totals = all.entry(kind).or_default();
             totals.handled += retired.handled;
+            totals.dropped += retired.dropped;
+            totals.refused += retired.refused;
+            totals.restarts += retired.restarts;
             totals.busy_us += retired.busy_us;
             totals.wait_us += retired.wait_us;
         }

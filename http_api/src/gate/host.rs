@@ -15,8 +15,8 @@ use troupe_types::pd::NodeInfo;
 
 /// Set by browsers: how the requesting page's origin relates to this server.
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-/// Set by browsers: distinguishes navigation from a fetch by the page.
-static SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
+/// Set by browsers: `document` if the response becomes the page itself, and not a frame or part of one.
+static SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 
 /// The standard loopback names.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
@@ -80,7 +80,7 @@ fn check_page(head: &RequestHead, host: &str) -> Result<(), Problem> {
 }
 
 fn follows_link(head: &RequestHead) -> bool {
-    head.method == Method::GET && text(head, &SEC_FETCH_MODE) == Some("navigate")
+    head.method == Method::GET && text(head, &SEC_FETCH_DEST) == Some("document")
 }
 
 /// Returns whether `origin` (scheme, host and port) is the origin of `http://host/`.

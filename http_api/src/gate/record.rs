@@ -30,6 +30,7 @@ pub struct Finished {
     pub id: u64,
     pub operation: &'static Operation,
     pub status: StatusCode,
+    /// Zero if the request was not admitted.
     pub took: Duration,
     pub at: Moment,
     /// Its trace, and the id of its own span within the cluster.
@@ -49,7 +50,10 @@ impl Finished {
         if !self.operation.data {
             return;
         }
-        if self.operation.writes { &observer.writes } else { &observer.reads }.record(self.took);
+        if !self.took.is_zero() {
+            if self.operation.writes { &observer.writes } else { &observer.reads }
+                .record(self.took);
+        }
         if self.status.is_server_error() {
             observer.failures.fetch_add(1, Ordering::Relaxed);
         }
@@ -82,11 +86,7 @@ impl Finished {
 /// Gathers the trace of `request` from all nodes, to keep or to export it. Returns `None` if it is lost.
 async fn gather(state: &HttpState, request: &Finished) -> Option<()> {
     let (env, service, (context, root)) = (&state.parts.env, &state.parts.service, request.trace?);
-    if env.now().since(request.at) > MAX_AGE {
-        return None;
-    }
-    let pause = PAUSE * u32::try_from(service.nodes().len()).ok()?;
-    env.spawner.sleep(request.at.after(SETTLE).since(env.now()).max(pause)).await;
+    env.spawner.sleep(request.at.after(SETTLE).since(env.now())).await;
     let gathered = service.gather(context.id(), env.now().after(GATHER_TIMEOUT)).await;
     let (mut spans, silent) = gathered.ok()?;
     retain_effects(&mut spans, context.id(), root);
@@ -104,9 +104,14 @@ async fn gather(state: &HttpState, request: &Finished) -> Option<()> {
 
 /// Handles the traces that are `waiting`, for as long as the server runs.
 pub async fn gather_traces(state: Arc<HttpState>, mut waiting: mpsc::Receiver<Finished>) {
+    let (env, service) = (&state.parts.env, &state.parts.service);
     while let Some(request) = waiting.recv().await {
-        if gather(&state, &request).await.is_none() {
+        let is_recent = env.now().since(request.at) <= MAX_AGE;
+        if !is_recent || gather(&state, &request).await.is_none() {
             state.metrics.skipped_traces.inc();
+        }
+        if is_recent {
+            env.spawner.sleep(PAUSE * u32::try_from(service.nodes().len()).unwrap_or(1)).await;
         }
     }
 }

@@ -129,6 +129,7 @@ async fn a_request_that_is_not_admitted_counts_as_failed() {
     assert_eq!(send!(app, request("GET", "/v1/raw/keys/a")).code(), "SERVER_BUSY");
     drop(other);
     assert_eq!(send!(app, request("GET", "/v1/requests")).json()["items"][0]["status"], 503);
+    assert_eq!(state.parts.env.observer.reads.counts().total(), 0, "it was not served");
 }
 
 #[actix_web::test]

@@ -305,8 +305,20 @@ async fn allowed_hosts_and_origins_are_accepted() {
     assert_eq!(send!(app, short).status, 200);
     let proxied = put().insert_header(("origin", "https://db.example"));
     assert_eq!(send!(app, proxied.insert_header(("sec-fetch-site", "same-origin"))).status, 200);
-    let link = request("GET", "/docs/").insert_header(("sec-fetch-site", "cross-site"));
-    assert_eq!(send!(app, link.insert_header(("sec-fetch-mode", "navigate"))).status, 200);
+}
+
+/// Regression: hidden frames on another site could take up all of a node's streams.
+#[actix_web::test]
+async fn another_site_may_link_to_a_page_but_not_embed_it() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    for (destination, status) in [("document", 200), ("iframe", 421), ("object", 421)] {
+        let link = request("GET", "/docs/")
+            .insert_header(("sec-fetch-site", "cross-site"))
+            .insert_header(("sec-fetch-mode", "navigate"))
+            .insert_header(("sec-fetch-dest", destination));
+        assert_eq!(send!(app, link).status, status, "{destination}");
+    }
 }
 
 #[actix_web::test]

@@ -10,6 +10,8 @@ const ACTORS_PER_KIND = 96;
 const TOP = 8;
 /** A message should not wait this long on average. */
 const LONG_WAIT_US = 10_000;
+/** With few messages, one hiccup would exceed that. */
+const STUCK_US = 500_000;
 /** Kinds that get one row for all their actors. */
 const GROUPS = { scheduler: "scheduler", peer_link: "link", txn_session: "open transaction", region_peer: "replica" };
 const ORDERS = {
@@ -33,7 +35,7 @@ const ROLES = {
 };
 
 const isOut = (actor) => ["quarantined", "backing_off"].includes(actor.state);
-const isLate = ({ recent }) => recent.wait_us >= LONG_WAIT_US && recent.messages_per_second >= 5;
+const isLate = ({ recent }) => recent.wait_us >= (recent.messages_per_second >= 5 ? LONG_WAIT_US : STUCK_US);
 const actorsOf = (node) => node.figures?.kinds.flatMap((kind) => kind.actors.map((actor) => ({ ...actor, node: node.id }))) ?? [];
 const actorLink = (node, id) => changed({ node, actor: id });
 const fullName = (actor) => (actor.name.startsWith("store-") ? actor.name : `node-${actor.node}/${actor.name}`);
@@ -44,7 +46,7 @@ function Line({ label, href, work, isChild, isBad, isChosen }) {
     ${href ? html`<a href=${href} class=${isBad && "trouble"}>${isBad && "▲ "}${label}</a>` : html`<span>${label}</span>`}
     <span class="number soft">${rate(messages_per_second)}</span>
     <span title="${busy_percent}% of a core"><${Bar} value=${Math.sqrt(busy_percent)} max="10" fill="work" width="64" /></span>
-    <span class="number">${messages_per_second ? ms(wait_us, 2) : html`<span class="soft">–</span>`}</span>
+    <span class="number">${messages_per_second || wait_us ? ms(wait_us, 2) : html`<span class="soft">–</span>`}</span>
   </li>`;
 }
 
@@ -117,7 +119,7 @@ function Detail({ node, id }) {
     </div>
     <${Table} rows=${inputs} empty="It has no recorded inputs." columns=${[
       ["Last inputs", (parts) => html`<code>${parts[4]}</code>`],
-      ["Earlier by, ms", (parts) => ms((inputs[0][0] - parts[0]) / 1000, 2), "number"],
+      ["Earlier by, ms", (parts) => ms((inputs[0][0] - parts[0]) * 1000, 2), "number"],
     ]} />
   <//>`;
 }

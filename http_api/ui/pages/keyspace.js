@@ -30,7 +30,7 @@ function HeatMap({ heat: { times, rows }, metric }) {
   const format = metric === "bytes" ? size : count;
   const every = Math.ceil(rows.length / LABELS);
   const name = (row, max) => `${row.space === "kv" ? "" : `${row.space}: `}${bytes(row.start, max) || "(start)"}`;
-  const regionsAt = (row) => `#/regions?space=${row.space === "raw" ? "raw" : "kv"}&start=${encodeKey(row.start)}`;
+  const regionsAt = (row) => `#/regions?space=${row.space === "raw" ? "raw" : "kv"}&start=${row.start.b64 ? `${encodeKey(row.start).replaceAll("%", "")}&kenc=hex` : encodeKey(row.start)}`;
   return html`<div class="body stack tight">
     <svg class="wide" height=${HEIGHT + 20} role="group" aria-label="Load over time, by range of keys">
       <svg x="14%" width="86%" height=${HEIGHT} viewBox="0 0 ${times.length} ${rows.length}" preserveAspectRatio="none" shape-rendering="crispEdges">

@@ -13,9 +13,9 @@ const FAR_BEHIND = 500;
 
 const isTroubled = (region) => region.down.length > 0 || region.pending.length > 0;
 
-export function Regions({ params: { start, store, cursor, space } }) {
+export function Regions({ params: { start, kenc, store, cursor, space } }) {
   space = space === "raw" ? "raw" : "kv";
-  const list = `regions${query({ limit: PAGE, space, start, store, cursor })}`;
+  const list = `regions${query({ limit: PAGE, space, start, kenc, store, cursor })}`;
   // Filtering by Store makes PD list thousands of Regions, which should not be repeated.
   const [live, filtered] = [useTopic(!store && list), useFetch(store && `/v1/${list}`)];
   const topic = store ? filtered : live;
@@ -24,7 +24,7 @@ export function Regions({ params: { start, store, cursor, space } }) {
   return html`
     <${Heading} title=${store ? `Regions with a replica on Store ${store}` : cluster ? `The keys are divided into ${plural(cluster.regions, "Region")}` : "Regions"} lead="They are listed in key order.">
       <${Choice} label="Key space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ space, cursor: null })} />
-      <${Field} label="Start at a key" value=${start} onEnter=${(start) => change({ start, cursor: null })} />
+      <${Field} label="Start at a key" value=${start} onEnter=${(start) => change({ start, kenc: null, cursor: null })} />
     <//>
     <${Card} footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>
       <${Table} source=${topic} rows=${topic.data?.items} empty="No Region on this page matches." mark=${(it) => isTroubled(it) && "troubled"} columns=${[

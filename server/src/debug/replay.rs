@@ -45,7 +45,9 @@ pub fn report(file: &[u8], shows_data: bool) -> Result<Report, String> {
     let Some(tape) = &recording.tape else {
         let verdict = "There is nothing to replay. Only Region replicas record their steps, while they are awake \
                        and `actors.recorder-bytes` has room. Steps of several MiB interrupt the recording.";
-        return Ok(Report { text: text(&recording.inputs), verdict: Ok(verdict.to_owned()) });
+        let lines =
+            [&["Its last inputs, oldest first:".to_owned()], &recording.inputs[..]].concat();
+        return Ok(Report { text: text(&lines), verdict: Ok(verdict.to_owned()) });
     };
     let replayed = std::panic::catch_unwind(|| replay(tape, shows_data)).ok().and_then(Result::ok);
     let replayed = replayed.ok_or_else(|| {

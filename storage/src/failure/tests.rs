@@ -101,6 +101,16 @@ fn a_fatal_error_names_its_causes() {
     assert_fatal(NAME, "reading failed on x: the cable is out");
 }
 
+/// Regression: an essential actor's panic reached the log, and so the dashboard, with its keys.
+#[test]
+fn the_reason_for_an_abort_contains_no_keys() {
+    if let Some(folder) = child_dir() {
+        set_mark_dir(folder);
+        abort_process("apply crashed: b\"secret\" has two owners");
+    }
+    assert_fatal("failure::tests::the_reason_for_an_abort_contains_no_keys", "b\"…\" has two");
+}
+
 #[test]
 fn storage_panics_are_recognised_by_their_location() {
     let registry = "registry/src/index-1949cf8c6b5b557f";

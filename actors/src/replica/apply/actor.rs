@@ -191,7 +191,9 @@ impl Apply {
             let engine = (me.entry().as_ref(), "engine");
             let write = OpenSpan::begin(me.env(), &traces, SpanKind::EngineWrite, "write", engine)
                 .map(|write| write.queued_at(queued));
+            let began = me.env().now();
             executor.run(tasks, |done| {
+                me.entry().add_busy(me.env().now().since(began));
                 let tags = trace::tags_of(write.as_ref());
                 drop(write);
                 let told =

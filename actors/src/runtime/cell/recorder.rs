@@ -90,8 +90,8 @@ impl Recorder {
     pub fn lines(&self) -> Vec<String> {
         let inputs = self.content.lock().as_ref().map(|it| it.inputs.clone());
         let line = |r: Recorded| {
-            let [a, b] = r.detail;
-            format!("{:>14} ns  generation {}  {} {a} {b}", r.at.0, r.generation, r.input)
+            let ([a, b], millis) = (r.detail, r.at.since(Moment(0)).as_secs_f64() * 1e3);
+            format!("{millis:>14.3} ms  generation {}  {} {a} {b}", r.generation, r.input)
         };
         inputs.unwrap_or_default().into_iter().map(line).collect()
     }

@@ -65,9 +65,10 @@ impl<A: ActorBehavior> Cell<A> {
         Self { actor, frame, mailbox: mailbox.downgrade() }
     }
 
+    /// Runs `act` on the actor, and counts the time since `began` as busy.
     fn enter(
         &mut self,
-        tags: TraceTags,
+        (began, tags): (Moment, TraceTags),
         ctx: &mut Context<Self>,
         act: impl FnOnce(&mut A, &mut Cx<'_, A>),
     ) {
@@ -75,6 +76,7 @@ impl<A: ActorBehavior> Cell<A> {
         let mut cx = Cx { ctx, frame: &mut self.frame, mailbox: &self.mailbox };
         let actor = &mut self.actor;
         trace::with(current, || act(actor, &mut cx));
+        self.frame.entry.add_busy(self.frame.env.now().since(began));
     }
 
     fn record(&self, at: Moment, input: &'static str, detail: [u64; 2]) {
@@ -86,8 +88,9 @@ impl<A: ActorBehavior> Cell<A> {
         self.frame.is_dirty = false;
         self.frame.batch = 0;
         let tags = std::mem::take(&mut self.frame.batch_tags);
-        self.record(self.frame.env.now(), "flush", [0, 0]);
-        self.enter(tags, ctx, |actor, cx| actor.flush(cx));
+        let now = self.frame.env.now();
+        self.record(now, "flush", [0, 0]);
+        self.enter((now, tags), ctx, |actor, cx| actor.flush(cx));
     }
 
     /// Schedules a flush, and periodically yields to the other actors on the arbiter.
@@ -125,7 +128,7 @@ impl<A: ActorBehavior> Actor for Cell<A> {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.enter(TraceTags::NONE, ctx, |actor, cx| actor.started(cx));
+        self.enter((self.frame.env.now(), TraceTags::NONE), ctx, |actor, cx| actor.started(cx));
         self.after_input(ctx);
     }
 }
@@ -139,6 +142,10 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
         entry.depth.fetch_sub(1, Ordering::Relaxed);
         entry.bytes.fetch_sub(message.bytes(), Ordering::Relaxed);
         let began = self.frame.env.now();
+        let waited = micros(began.since(header.sent));
+        entry.handled.fetch_add(1, Ordering::Relaxed);
+        entry.wait_us.fetch_add(waited, Ordering::Relaxed);
+        entry.max_wait_us.fetch_max(waited, Ordering::Relaxed);
         if header.deadline <= began {
             message.expire();
             self.after_input(ctx);
@@ -150,14 +157,8 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
         let span = self.span(name, &message, &header);
         let tags = trace::tags_of(span.as_ref());
         self.frame.batch_tags.merge(&tags);
-        self.enter(tags, ctx, |actor, cx| actor.on(message, cx));
+        self.enter((began, tags), ctx, |actor, cx| actor.on(message, cx));
         drop(span);
-        let ended = self.frame.env.now();
-        entry.handled.fetch_add(1, Ordering::Relaxed);
-        let waited = micros(began.since(header.sent));
-        entry.wait_us.fetch_add(waited, Ordering::Relaxed);
-        entry.max_wait_us.fetch_max(waited, Ordering::Relaxed);
-        entry.busy_us.fetch_add(micros(ended.since(began)), Ordering::Relaxed);
         self.after_input(ctx);
     }
 }
@@ -225,8 +226,9 @@ impl<A: ActorBehavior> Cx<'_, A> {
         self.frame.pending += 1;
         self.ctx.spawn(timer.map(move |(), cell: &mut Cell<A>, ctx| {
             cell.frame.pending -= 1;
-            cell.record(cell.frame.env.now(), "wake", [token, 0]);
-            cell.enter(TraceTags::NONE, ctx, |actor, cx| actor.wake(token, cx));
+            let now = cell.frame.env.now();
+            cell.record(now, "wake", [token, 0]);
+            cell.enter((now, TraceTags::NONE), ctx, |actor, cx| actor.wake(token, cx));
             cell.after_input(ctx);
         }));
     }
@@ -244,7 +246,7 @@ impl<A: ActorBehavior> Cx<'_, A> {
         self.frame.pending += 1;
         self.ctx.spawn(future.map(move |result, cell: &mut Cell<A>, ctx| {
             cell.frame.pending -= 1;
-            cell.enter(tags, ctx, |actor, cx| then(actor, result, cx));
+            cell.enter((cell.frame.env.now(), tags), ctx, |actor, cx| then(actor, result, cx));
             cell.after_input(ctx);
         }));
     }

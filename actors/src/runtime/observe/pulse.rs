@@ -29,7 +29,8 @@ pub struct Work {
     pub handled: u64,
     /// Time spent in handlers.
     pub busy_us: u64,
-    /// Total time that the handled messages spent in mailboxes.
+    /// Total time that the handled messages spent in mailboxes. If none was handled, the time for
+    /// which one is known to have been waiting.
     pub wait_us: u64,
 }
 
@@ -55,7 +56,7 @@ impl Work {
     /// Returns the average time that a message spent in the mailbox.
     #[must_use]
     pub fn mean_wait_us(self) -> u64 {
-        self.wait_us.checked_div(self.handled).unwrap_or(0)
+        self.wait_us / self.handled.max(1)
     }
 }
 
@@ -163,7 +164,8 @@ struct Sample {
     failures: u64,
     syncs: BTreeMap<String, Counts>,
     kinds: BTreeMap<&'static str, Totals>,
-    actors: BTreeMap<ActorId, Work>,
+    /// Each actor's work so far, and the number of messages in its mailbox.
+    actors: BTreeMap<ActorId, (Work, usize)>,
 }
 
 impl Sample {
@@ -176,7 +178,10 @@ impl Sample {
             failures: observer.failures.load(Relaxed),
             syncs: observer.syncs(),
             kinds: env.registry.totals(),
-            actors: actors.iter().map(|entry| (entry.id, Work::of(entry))).collect(),
+            actors: actors
+                .iter()
+                .map(|it| (it.id, (Work::of(it), it.depth.load(Relaxed))))
+                .collect(),
         }
     }
 }
@@ -211,9 +216,16 @@ impl Window {
 
     /// An actor that has just woken counts from the first sample that includes it.
     fn recent_work(&self, entry: &ActorEntry, now: Moment) -> Work {
-        let mut samples = self.samples.iter().filter(|sample| now.since(sample.at) <= WINDOW);
-        let first = samples.find_map(|sample| sample.actors.get(&entry.id));
-        first.map(|first| Work::of(entry).since(*first)).unwrap_or_default()
+        let recent = self.samples.iter().filter(|sample| now.since(sample.at) <= WINDOW);
+        let mut samples = recent.filter_map(|it| Some((it.at, *it.actors.get(&entry.id)?)));
+        let Some((_, (first, _))) = samples.clone().next() else { return Work::default() };
+        let work = Work::of(entry).since(first);
+        // Waits are counted when they end, which would hide an actor that is stuck.
+        let is_stuck = work.handled == 0 && entry.depth.load(Relaxed) > 0;
+        match samples.find(|(_, (_, depth))| is_stuck && *depth > 0) {
+            Some((at, _)) => Work { wait_us: micros(now.since(at)), ..work },
+            None => work,
+        }
     }
 
     fn compare(&self, env: &Env, entries: &[Arc<ActorEntry>]) -> Pulse {
@@ -252,7 +264,8 @@ impl Window {
         entries.sort_by_cached_key(|entry| {
             let is_out = matches!(entry.state(), ActorState::BackingOff | ActorState::Quarantined);
             let (depth, work) = (entry.depth.load(Relaxed), self.recent_work(entry, now));
-            Reverse((is_out, work.wait_us, depth, entry.state() != ActorState::Asleep))
+            let is_stuck = work.handled == 0 && work.wait_us > 0;
+            Reverse((is_out, is_stuck, work.wait_us, depth, entry.state() != ActorState::Asleep))
         });
         entries.into_iter().take(MAX_ACTORS).map(|entry| self.actor(entry, now)).collect()
     }

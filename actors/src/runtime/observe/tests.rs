@@ -71,6 +71,24 @@ fn a_pulse_lists_the_actors_that_matter_among_many_sleepers() {
     });
 }
 
+/// Regression: an actor that handled nothing had no waits, and looked healthy.
+#[test]
+fn a_stuck_actor_is_listed_first_with_the_wait_so_far() {
+    run(async |env| {
+        let [busy, stuck] = ["busy", "stuck"]
+            .map(|name| env.registry.register("region_peer", name.to_owned(), ActorId(0), 0));
+        pulse(&env, 0);
+        busy.handled.store(10_000, Relaxed);
+        busy.wait_us.store(10_000_000, Relaxed);
+        stuck.depth.store(1, Relaxed);
+        for expected in [("busy", 1000), ("stuck", 1_000_000), ("stuck", 2_000_000)] {
+            sleep(SECOND).await;
+            let first = pulse(&env, 1).kinds.remove(0).first.remove(0);
+            assert_eq!((&*first.name, first.recent.mean_wait_us()), expected);
+        }
+    });
+}
+
 fn record(trace: Option<u64>) -> RequestRecord {
     let (at, operation) = (UnixMillis(0), "put".to_owned());
     RequestRecord { id: 1, at, operation, status: 200, took_us: 1, trace, delay: None }

@@ -70,6 +70,21 @@ fn forget_quarantined_removes_only_the_matching_entry() {
     assert_eq!(left, [new.id, other.id]);
 }
 
+/// Regression: Prometheus took the drop for a restart of the node, and raised a false alert.
+#[test]
+fn totals_do_not_fall_when_an_actor_leaves() {
+    let registry = Registry::new();
+    let [moved, quarantined] = ["a", "b"].map(|name| {
+        let entry = registry.register("kind", name.to_owned(), ActorId(0), 4);
+        registry.record_restart(record(entry.id, "restart"));
+        entry
+    });
+    quarantined.set_state(ActorState::Quarantined);
+    registry.remove(moved.id);
+    registry.forget_quarantined("b");
+    assert_eq!(registry.totals()["kind"], Totals { restarts: 2, ..Totals::default() });
+}
+
 #[test]
 fn a_recorder_keeps_the_last_inputs_up_to_its_capacity() {
     for (capacity, expected) in [(0, vec![]), (2, vec!["c", "d"]), (9, vec!["a", "b", "c", "d"])] {

@@ -8,6 +8,7 @@ use crate::transport::TransportError;
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::time::Duration;
 use troupe_types::pd::NodeInfo;
 use troupe_types::{Code, Moment, NodeId};
 
@@ -25,6 +26,9 @@ impl Deref for TracedCall {
         &self.options
     }
 }
+
+/// How long a node may take to send its spans. Other traces wait meanwhile.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 impl KvService {
     /// Gathers trace `id` from all nodes, with at most [`trace::MAX_TRACE_SPANS`] spans from each.
@@ -75,11 +79,9 @@ impl KvService {
             }
         };
         let directory = client.directory.load();
-        let is_here = |node: &NodeId| {
-            let mut stores = directory.stores.iter().filter(|(_, of)| *of == node);
-            stores.any(|(store, _)| client.local.has_store(*store))
-        };
-        let here = directory.nodes.keys().find(|node| is_here(node)).copied().unwrap_or_default();
+        let local = directory.stores.iter().find(|(store, _)| client.local.has_store(**store));
+        let here = local.map(|(_, node)| *node).unwrap_or_default();
+        let deadline = deadline.min(client.env.now().after(PATIENCE));
         let others = directory.nodes.keys().filter(|node| **node != here);
         let fetch = async |node| (node, self.inspect(node, Query::Trace(id), deadline).await);
         let mut reports = join_all(others.copied().map(fetch)).await;
