@@ -2,7 +2,7 @@
 # title: PD's leader is moved and then killed, with the timers of production; timestamps keep increasing
 # nodes: 3
 # regions: 8
-# options: --set raft.tick=1s --set raft.support=3s
+# options: --set raft.tick=1s --set raft.support=2500ms
 # timeout: 3m
 source "$(dirname "$0")/lib.sh"
 
@@ -41,5 +41,5 @@ began=$(now_ms)
 kill_node "$new"
 next_timestamp
 took=$(($(now_ms) - began))
-step "another node issues timestamps after $took ms, which includes the rest of raft.support (3 s)"
+step "another node issues timestamps after $took ms, which includes the rest of raft.support (2.5 s)"
 ((took < 6000)) || fail "that is too slow"

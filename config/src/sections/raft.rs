@@ -18,7 +18,7 @@ section! {
         /// How long one Store supports the leaders on another at a time. The leaders of a Store that
         /// is silent for this long are replaced. 500ms to 1m.
         #[serde(with = "crate::units::duration")]
-        support: Duration = Duration::from_secs(3),
+        support: Duration = Duration::from_millis(2500),
         /// How long a replica must be idle before it is put to sleep.
         #[serde(with = "crate::units::duration")]
         sleep_after: Duration = Duration::from_secs(10),
