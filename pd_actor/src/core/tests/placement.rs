@@ -344,10 +344,18 @@ fn a_move_whose_new_voter_dies_makes_way_for_the_repair() {
     });
     assert!(is_promoted);
     groups[0].down = vec![new.id];
-    groups[0].report(&mut pd);
-    settle_after(40, &mut pd, &mut groups);
+    let mut run = |pd: &mut Bench, seconds| {
+        for _ in 0..seconds {
+            send_heartbeats(pd, 1..=5);
+            groups[0].report(pd);
+            pd.pass(Duration::from_secs(1));
+        }
+    };
+    run(&mut pd, 40);
     assert_eq!(views(&mut pd)[0].state, OperatorState::Running, "it may still come back");
-    (0..2).for_each(|_| settle_after(40, &mut pd, &mut groups));
+    run(&mut pd, 30);
+    assert!(views(&mut pd).iter().any(|view| view.state == OperatorState::Cancelled));
+    settle(&mut pd, &mut groups);
     assert_eq!(groups[0].region.peer(new.id), None);
 }
 
