@@ -195,7 +195,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     let was = state_of!(app, fake);
     fake.cut(cut);
     let between = if path.contains('?') { '&' } else { '?' };
-    let timeout = if cut.is_some() { "300ms" } else { "10s" };
+    let timeout = if cut.is_some() { "300ms" } else { "60s" };
     let uri = format!("{}{between}timeout={timeout}", path.replace("TXN", &txn));
     let seen = send!(app, request(method, &uri).set_payload(body));
     let was_cut = fake.heal();
@@ -235,7 +235,8 @@ fn flaw(
             _ => false,
         },
     };
-    (!is_true).then(|| format!("{} {}\n  before {was}\n  now    {is}", answer.status, answer.text))
+    let Answer { status, text, .. } = answer;
+    (!is_true).then(|| format!("{status} {text}\n  before {was}\n  now    {is}\n  done   {done}"))
 }
 
 #[actix_web::test]

@@ -355,7 +355,8 @@ fn a_move_whose_new_voter_dies_makes_way_for_the_repair() {
     assert_eq!(views(&mut pd)[0].state, OperatorState::Running, "it may still come back");
     run(&mut pd, 30);
     assert!(views(&mut pd).iter().any(|view| view.state == OperatorState::Cancelled));
-    settle(&mut pd, &mut groups);
+    // PD waits before it puts another Store at risk.
+    settle_after(120, &mut pd, &mut groups);
     assert_eq!(groups[0].region.peer(new.id), None);
 }
 
