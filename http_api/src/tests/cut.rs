@@ -195,7 +195,7 @@ async fn run(operation: &str, cut: Option<Cut>) -> Option<(Value, Answer, Value)
     let was = state_of!(app, fake);
     fake.cut(cut);
     let between = if path.contains('?') { '&' } else { '?' };
-    let timeout = if cut.is_some() { "300ms" } else { "60s" };
+    let timeout = if cut.is_some() { "300ms" } else { "10s" };
     let uri = format!("{}{between}timeout={timeout}", path.replace("TXN", &txn));
     let seen = send!(app, request(method, &uri).set_payload(body));
     let was_cut = fake.heal();
