@@ -17,7 +17,7 @@ heat_is_shown() {
     expect 'any(.rows[].load[]; . > 0)'
 }
 slow_request_is_explained() {
-    get /v1/requests
+    ctl slow
     expect 'any(.items[]; .node == 2 and .operation == "txns_ops" and .delay != null)'
 }
 is_exported() {

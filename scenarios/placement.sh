@@ -61,6 +61,10 @@ ctl region transfer-leader "$(jq '.items[0].id' <<<"$BODY")" --store "$(jq '.ite
 expect_json .state planned
 ctl scatter --prefix eu/
 
+step "a mistyped name removes no rule"
+request DELETE /v1/placement/rules/shop/ue
+expect_status 404
+
 step "an invalid setting is refused with a reason"
 put /v1/config '{"settings": {"schedule.cooldwon": "1m"}}'
 expect_status 400

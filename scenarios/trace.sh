@@ -44,6 +44,11 @@ step "as a sequence diagram, for https://mermaid.live"
 get "$url?format=mermaid"
 printf '%s' "$BODY"
 
+step "as a file for Perfetto, from the command line alone"
+url=$("$TROUPE_BIN" --url "$BASE" kv put --trace hello again 2>&1 | awk '$1 == "trace:" { print $2 }')
+ctl traces "${url##*/}" --format perfetto
+expect '.traceEvents | length > 0'
+
 step "a transaction over several Regions is one trace, too"
 url=$(traced POST /v1/txn --data-binary '{"then":[{"put":{"key":"a","value":"1"}},{"put":{"key":"z","value":"2"}}]}')
 get "$url"

@@ -25,6 +25,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The storage engine of Store {{ $labels.store }} has stopped writes.
+      - alert: TroupeReplicasHalted
+        expr: troupe_replicas_halted > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Store {{ $labels.store }} has replicas that are halted or quarantined. See /v1/actors/restarts.
+      - alert: TroupeLowDiskSpace
+        expr: troupe_store_available_bytes < 0.2 * troupe_store_capacity_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of Store {{ $labels.store }} is over 80% full.
       - alert: TroupeSlowDisk
         expr: histogram_quantile(0.99, rate(troupe_raft_log_sync_duration_seconds_bucket[5m])) > 0.1
         for: 5m

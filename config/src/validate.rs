@@ -209,7 +209,8 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     let problem = "must be at most raft.max-entry-bytes: a batch is one entry";
     let fits = raft.batch_bytes <= raft.max_entry_bytes;
     findings.require(fits, "raft.batch-bytes", problem);
-    findings.at_least_one("raft.max-inflight-messages", raft.max_inflight_messages);
+    // Every leader allocates this many slots for each follower.
+    findings.within("raft.max-inflight-messages", raft.max_inflight_messages, 1..=65_536);
     findings.at_least_one("raft.batch-commands", raft.batch_commands);
     findings.at_least_one("raft.proposals-per-region", raft.proposals_per_region);
 }
@@ -305,7 +306,11 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
 
 fn actors(actors: &ActorsConfig, findings: &mut Findings) {
     findings.at_least_one("actors.mailbox-messages", actors.mailbox_messages);
-    findings.size("actors.mailbox-bytes", actors.mailbox_bytes, ByteSize(1)..=ByteSize(1 << 50));
+    findings.size(
+        "actors.mailbox-bytes",
+        actors.mailbox_bytes,
+        ByteSize::mib(1)..=ByteSize(1 << 50),
+    );
     findings.at_least_one("actors.yield-after-messages", actors.yield_after_messages as usize);
     findings.within("actors.threads", actors.threads, 0..=64);
     findings.within("actors.network-threads", actors.network_threads, 0..=64);

@@ -121,7 +121,7 @@ pub async fn add_operator(
 
 /// Sends a request about scheduling.
 pub async fn schedule(call: &Call, request: ScheduleRequest) -> Result<ScheduleReply, Problem> {
-    let reply = match request.is_change() {
+    let reply = match request.is_change() && !request.is_costly() {
         true => ask(call, request.into()).await?,
         false => list(call, request.into(), call.deadline()).await?,
     };

@@ -91,7 +91,7 @@ function App() {
       <nav aria-label="Pages">
         ${PAGES.map(([page, name]) => html`<a href="#/${page}" aria-current=${page === section ? "page" : null}>${name}</a>`)}
       </nav>
-      <${Field} label="Key, Region, actor, trace" onEnter=${(text) => text && (location.hash = search(text))} />
+      <${Field} label=${innerWidth < 1250 ? "Search" : "Key, Region, actor, trace"} onEnter=${(text) => text && (location.hash = search(text))} />
       <button title="Hold the page still (Space)" aria-pressed=${String(isHeld)} onClick=${toggleHold}>${isHeld ? "Held" : lostSince ? "✕ Lost" : stale ? "▲ Stale" : "● Live"}</button>
       <button aria-label="Switch between light and dark" onClick=${toggleTheme}>◐</button>
       <button aria-label="Keyboard shortcuts" onClick=${() => setHelp(true)}>?</button>
@@ -108,4 +108,5 @@ function App() {
 }
 
 if (localStorage.theme) document.documentElement.dataset.theme = localStorage.theme;
+document.body.replaceChildren();
 render(html`<${App} />`, document.body);

@@ -5,6 +5,8 @@ import { duration, ms, plural, ranked, rate, time } from "./format.js";
 const SLOW_SYNC_US = 10_000;
 const SLOW_FACTOR = 4;
 const RECENT_MS = 300_000;
+/** The problems of a Store, the worst first. */
+const SEVERITY = ["Down", "Disconnected", "Disk full", "Stalled", "Slow disk", "Replicas halted", "Low on space"];
 
 /** Returns the syncs of each Store's disk, by Store id. */
 export function disksOf(nodes) {
@@ -78,7 +80,8 @@ export function recentCrashes(nodes) {
 export function findings(nodes, stores) {
   const items = nodes.data?.items ?? [];
   const disks = disksOf(items);
-  const found = (stores.data?.items ?? []).map((store) => storeFinding(store, disks)).filter(Boolean);
+  const ofStores = (stores.data?.items ?? []).map((store) => storeFinding(store, disks)).filter(Boolean);
+  const found = ranked(ofStores, ({ label }) => -SEVERITY.indexOf(label));
   if (stores.problem?.code === "SERVER_BUSY") {
     found.unshift({ title: "This node is overloaded", why: `${stores.problem.detail}.`, effect: "It rejects some requests, including those of this page.", advice: "Spread the clients over more nodes, or lower their concurrency." });
   } else if (stores.problem) {

@@ -62,7 +62,7 @@ export function cause({ activity, node, place }) {
     gateway: `the gateway of node ${node}`,
     pd: "the Placement Driver",
   };
-  return causes[activity] ?? `node ${node}`;
+  return causes[activity] ?? `untraced work on node ${node}`;
 }
 
 /** Returns the shell command that sends the same request. */

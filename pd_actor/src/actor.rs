@@ -6,7 +6,7 @@ use crate::schedulers::{Schedulers, SharedCore};
 use crate::system_region::SystemRegionClient;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,12 +18,33 @@ use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
 use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term};
 
+/// The tokens of the two timers.
+const TICK: u64 = 0;
+const BACKLOG: u64 = 1;
+/// The pause before each costly request. An actor's timers and futures run only while its mailbox is
+/// empty, and the timestamp bound depends on them.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
+const MAX_BACKLOG: usize = 256;
+/// A heartbeat with more reports than this is costly.
+const FEW_REPORTS: usize = 64;
+
 /// [`crate::PdHandle`] → PdActor: handle a PD request. Replies with an error on expiry.
 /// Retry safety depends on the request; every request that changes state may be retried.
 #[derive(Debug)]
 pub struct PdCall {
     pub request: PdRequest,
     pub reply: ReplyTo<PdResult>,
+}
+
+impl PdCall {
+    /// Returns whether the request may keep PD busy for milliseconds.
+    fn is_costly(&self) -> bool {
+        match &self.request {
+            PdRequest::Schedule(request) => request.is_costly(),
+            PdRequest::RegionHeartbeat { reports } => reports.len() > FEW_REPORTS,
+            _ => false,
+        }
+    }
 }
 
 impl Message for PdCall {
@@ -66,6 +87,8 @@ pub struct PdActor {
     region: SystemRegionClient,
     waiting: BTreeMap<RequestId, ReplyTo<PdResult>>,
     next_request: RequestId,
+    /// Costly requests, which are served one at a time between the others.
+    backlog: VecDeque<PdCall>,
     /// Stores with a status query in flight.
     asked: BTreeSet<StoreId>,
     outputs: Vec<Output>,
@@ -103,6 +126,7 @@ impl PdActor {
             region,
             waiting: BTreeMap::new(),
             next_request: 1,
+            backlog: VecDeque::new(),
             asked: BTreeSet::new(),
             outputs: Vec::new(),
         }
@@ -110,6 +134,27 @@ impl PdActor {
 
     fn lease(&self) -> Option<(StoreId, Term)> {
         self.parts.regions.leaseholder(SYSTEM_REGION, self.parts.env.now())
+    }
+
+    fn serve(&mut self, call: PdCall, cx: &mut Cx<'_, Self>) {
+        let id = self.next_request;
+        self.next_request += 1;
+        self.waiting.insert(id, call.reply);
+        self.step(Input::Request { id, request: call.request }, cx);
+        if self.lease().is_none() {
+            // The caller retries, and should then be sent to the right node.
+            self.ask_status(cx);
+        }
+    }
+
+    fn serve_backlog(&mut self, cx: &mut Cx<'_, Self>) {
+        self.backlog.retain(|call| !call.reply.is_abandoned());
+        if let Some(call) = self.backlog.pop_front() {
+            self.serve(call, cx);
+        }
+        if !self.backlog.is_empty() {
+            cx.wake_after(BACKLOG_PAUSE, BACKLOG);
+        }
     }
 
     fn step(&mut self, input: Input, cx: &mut Cx<'_, Self>) {
@@ -155,6 +200,11 @@ impl PdActor {
                         actor.step(Input::Reporting { store, asked }, cx);
                     }
                 });
+            }
+            Output::CopyRoutes { address, routes } => {
+                let deadline = cx.now().after(self.parts.options.tick * 4);
+                let request = PdRequest::CopyRoutes { routes };
+                cx.spawn(self.parts.transport.call_pd(&address, request, deadline), |_, _, _| {});
             }
             Output::Plan(tasks) => {
                 let plans = self.schedulers.plan(tasks, &self.core);
@@ -209,23 +259,29 @@ impl ActorBehavior for PdActor {
     type Message = PdCall;
 
     fn on(&mut self, call: PdCall, cx: &mut Cx<'_, Self>) {
-        let id = self.next_request;
-        self.next_request += 1;
-        self.waiting.insert(id, call.reply);
-        self.step(Input::Request { id, request: call.request }, cx);
-        if self.lease().is_none() {
-            // The caller retries, and should then be sent to the right node.
-            self.ask_status(cx);
+        if !call.is_costly() {
+            return self.serve(call, cx);
         }
+        if self.backlog.len() >= MAX_BACKLOG {
+            let why = "too many requests are waiting".to_owned();
+            return call.reply.send(Err(PdError::Unavailable { why }));
+        }
+        if self.backlog.is_empty() {
+            cx.wake_after(BACKLOG_PAUSE, BACKLOG);
+        }
+        self.backlog.push_back(call);
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {
         self.ask_status(cx);
-        cx.wake_after(self.parts.options.tick, 0);
+        cx.wake_after(self.parts.options.tick, TICK);
     }
 
-    fn wake(&mut self, _token: u64, cx: &mut Cx<'_, Self>) {
-        cx.wake_after(self.parts.options.tick, 0);
+    fn wake(&mut self, token: u64, cx: &mut Cx<'_, Self>) {
+        if token == BACKLOG {
+            return self.serve_backlog(cx);
+        }
+        cx.wake_after(self.parts.options.tick, TICK);
         self.waiting.retain(|_, reply| !reply.is_abandoned());
         if self.options.has_changed().unwrap_or_default() {
             let options = Box::new(self.options.borrow_and_update().clone());

@@ -247,6 +247,33 @@ fn the_fourth_panic_quarantines_the_replica_until_it_is_released() {
     });
 }
 
+/// Regression: the release spent all its time waiting for PD, which could not return without it.
+#[test]
+fn the_system_region_is_released_while_pd_is_down() {
+    in_cluster(12, |cluster| async move {
+        for node in cluster.world.ids() {
+            cluster.quarantine(node, troupe_types::SYSTEM_REGION).await;
+        }
+        for node in cluster.world.ids() {
+            cluster.world.crash(node, 0);
+            cluster.world.start(node);
+        }
+        let runs = |node| cluster.world.service(node).is_some();
+        cluster
+            .until("the nodes to start", 10 * SECOND, || cluster.world.ids().into_iter().all(runs))
+            .await;
+        for node in cluster.world.ids() {
+            let (service, store) = (cluster.service(node), StoreId(node.get()));
+            let options = cluster.world.options(&service, 5 * SECOND);
+            assert_eq!(
+                service.release(troupe_types::SYSTEM_REGION, store, false, &options).await,
+                Ok(())
+            );
+        }
+        assert!(cluster.put(NodeId(1), VICTIM).await < 20 * SECOND);
+    });
+}
+
 impl Cluster {
     async fn quarantine(&self, node: NodeId, region: RegionId) {
         self.planted[&node].plan(FaultPoint::PeerTick, region, 4);

@@ -283,6 +283,34 @@ fn a_voter_makes_way_for_a_learner_that_has_nowhere_else_to_go() {
     }
 }
 
+/// Regression: the drain was accepted, although the Regions kept three voters.
+#[test]
+fn a_drain_that_a_mistyped_rule_would_block_is_rejected() {
+    let mut cluster = lopsided(plain(3));
+    for (name, range) in [
+        ("test/raw", KeyRange::raw_space()),
+        ("test/pd", KeyRange::system()),
+        ("test/kv", KeyRange::txn_space()),
+    ] {
+        let rule = rule(&[(PeerRole::Voter, 1, "typo")]);
+        let rule = PlacementRule { name: name.parse().unwrap(), range, ..rule };
+        cluster.pd.schedule(ScheduleRequest::SetRule(rule));
+    }
+    let refusal = cluster.pd.ask(PdRequest::DrainStore { store: StoreId(3) }).unwrap_err();
+    assert!(refusal.to_string().contains("a Region needs 3"), "{refusal}");
+}
+
+/// Regression: the rule whose name sorted first took over, and could remove replicas.
+#[test]
+fn two_rules_cannot_share_a_range_and_a_priority() {
+    let mut cluster = lopsided(plain(3));
+    cluster.pd.schedule(ScheduleRequest::SetRule(rule(&[(PeerRole::Voter, 3, "")])));
+    let other = PlacementRule { name: "a/b".parse().unwrap(), ..rule(&[(PeerRole::Voter, 1, "")]) };
+    let refusal = cluster.pd.ask(ScheduleRequest::SetRule(other.clone()).into()).unwrap_err();
+    assert!(refusal.to_string().contains("rule test/raw already covers"), "{refusal}");
+    cluster.pd.schedule(ScheduleRequest::SetRule(PlacementRule { priority: 1, ..other }));
+}
+
 /// Regression: the wrong voter made way, or none did because the Region already had a learner.
 #[test]
 fn making_way_for_a_learner_keeps_the_isolation_and_replaces_a_misplaced_learner() {

@@ -63,7 +63,8 @@ const flaws = (page) =>
 async function assertPaintsQuickly(cluster) {
   const page = await open(cluster, "overview");
   const millis = await until("the page is painted", () => page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime));
-  console.log(`first paint after ${Math.round(millis)} ms`);
+  const loaded = await page.evaluate(() => performance.getEntriesByType("navigation")[0].domContentLoadedEventEnd);
+  console.log(`first paint after ${Math.round(millis)} ms, scripts running after ${Math.round(loaded)} ms`);
   assert.ok(millis < 1000);
 }
 
@@ -227,7 +228,8 @@ describe("a shop on three nodes", () => {
     assert.equal(await page.locator("tbody code").first().textContent(), "\\x80");
   });
 
-  test("a slow disk is found in four looks", async () => {
+  test("a slow disk is found in four looks", async (t) => {
+    t.after(() => cluster.slowDisk(0));
     await moveLeader("order/7", 2);
     const page = await open(cluster, "overview");
     cluster.slowDisk(40);
@@ -241,7 +243,6 @@ describe("a shop on three nodes", () => {
     await page.getByRole("row", { name: "the disk of Store 2" }).first().getByRole("link").click();
     await heading(page, /^This request waited .* for the disk of Store 2$/);
     await picture(page, "slow-trace");
-    cluster.slowDisk(0);
   });
 
   test("a crash and a quarantine are shown", async () => {

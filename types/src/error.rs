@@ -198,7 +198,7 @@ impl Code {
             Self::BadEncoding => "A key or value is not encoded correctly",
             Self::BadRange => "The key range is inverted or incomplete",
             Self::BadCursor => "The cursor is not valid for this request",
-            Self::BadConsistency => "Unknown consistency level",
+            Self::BadConsistency => "The consistency parameters are invalid",
             Self::BadParameter => "A parameter has an invalid value",
             Self::BadHost => "The request's Host or Origin is not allowed",
             Self::IdempotencyUnsupported => "This operation does not support Idempotency-Key",

@@ -355,6 +355,8 @@ pub enum PdRequest {
     AuditReplicas { replicas: Vec<Orphan> },
     /// Returns [`PdReply::Schedule`].
     Schedule(Box<schedule::ScheduleRequest>),
+    /// Gives a page of the leader's routes to a node that may succeed it. Returns [`PdReply::Done`].
+    CopyRoutes { routes: Vec<RegionRoute> },
 }
 
 impl PdRequest {
@@ -379,6 +381,7 @@ impl PdRequest {
             | Self::StoreHeartbeat { .. }
             | Self::AuditReplicas { .. }
             | Self::RegionHeartbeat { .. }
+            | Self::CopyRoutes { .. }
             | Self::RegionByKey { .. }
             | Self::RegionById { .. }
             | Self::Regions { .. }

@@ -8,7 +8,7 @@ section! {
     ActorsConfig as "actors" {
         /// Maximum number of messages in an actor's mailbox; further ones are rejected as busy.
         mailbox_messages: usize = 16_384,
-        /// Maximum total size of the messages in a mailbox; further ones are rejected as busy.
+        /// Maximum total size of the messages in a mailbox; further ones are rejected as busy. At least 1MiB.
         mailbox_bytes: ByteSize = ByteSize::mib(64),
         /// Number of messages an actor handles before yielding to others on its thread. At least 1.
         yield_after_messages: u32 = 64,

@@ -34,7 +34,7 @@ section! {
         max_entry_bytes: ByteSize = ByteSize::mib(8),
         /// Maximum size of the entries in one message to a follower; a single entry may be larger.
         max_message_bytes: ByteSize = ByteSize::mib(1),
-        /// Maximum number of unacknowledged append messages per follower.
+        /// Maximum number of unacknowledged append messages per follower. 1 to 65,536.
         max_inflight_messages: usize = 256,
         /// Maximum size of a Region's uncommitted entries; further ones are rejected as busy.
         max_uncommitted_bytes: ByteSize = ByteSize::mib(64),

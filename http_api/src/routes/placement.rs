@@ -89,10 +89,10 @@ pub const OPERATIONS: &[Operation] = &[
         verb: Verb::Delete,
         name: "placement_rule_delete",
         summary: "Remove a placement rule",
-        about: "Succeeds even if there is no such rule.",
+        about: "Its range then follows the next rule that covers it.",
         params: &[GROUP, ID],
-        replies: &[Reply::json::<PlacementRemoved>(200, "The rule was removed, or did not exist.")],
-        errors: &[Code::PdUnavailable],
+        replies: &[Reply::json::<PlacementRemoved>(200, "The rule was removed.")],
+        errors: &[Code::NotFound, Code::PdUnavailable],
         curl: "curl -X DELETE localhost:20180/v1/placement/rules/shop/eu",
         writes: true,
         route: || web::to(remove),
@@ -197,11 +197,14 @@ pub(super) async fn list(call: Call) -> HandlerResult {
     json_offloaded(&call, show).await
 }
 
+async fn find(call: &Call, name: &RuleName) -> Result<PlacementRule, Problem> {
+    let found = rules(call).await?.into_iter().find(|rule| rule.name == *name);
+    found.ok_or_else(|| Problem::new(Code::NotFound, format!("there is no rule {name}")))
+}
+
 async fn show(request: HttpRequest, call: Call) -> HandlerResult {
     let (name, enc) = (name_in_path(&request)?, call.enc()?.or_auto());
-    let found = rules(&call).await?.into_iter().find(|rule| rule.name == name);
-    let missing = || Problem::new(Code::NotFound, format!("there is no rule {name}"));
-    ok(&PlacementOut::new(&found.ok_or_else(missing)?, enc))
+    ok(&PlacementOut::new(&find(&call, &name).await?, enc))
 }
 
 async fn set(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
@@ -214,6 +217,8 @@ async fn set(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
 
 async fn remove(request: HttpRequest, call: Call) -> HandlerResult {
     let name = name_in_path(&request)?;
+    // PD accepts any name, so that its clients can retry. That must not hide a typo.
+    find(&call, &name).await?;
     let shown = PlacementRemoved { name: name.to_string(), removed: true };
     pd::schedule(&call, ScheduleRequest::RemoveRule(name)).await?;
     ok(&shown)

@@ -5,6 +5,7 @@ use crate::error::Problem;
 use crate::gate::call::{Call, trace_id};
 use crate::gate::traceparent::TraceParent;
 use crate::json::reply::{Hex64, to_body};
+use crate::json::strict::hex64;
 use crate::json::trace::{TraceOut, TraceSummary, TracesOut};
 use crate::trace_view::mermaid::to_mermaid;
 use crate::trace_view::otlp::to_otlp;
@@ -52,7 +53,7 @@ pub const OPERATIONS: &[Operation] = &[
             path(
                 "id",
                 ParamType::Like("^[0-9a-fA-F]{16}$"),
-                "16 hexadecimal digits, from the Kv-Trace-Url header.",
+                "16 hexadecimal digits from the Kv-Trace-Url header, or 32 from traceparent.",
             ),
             query(
                 "format",
@@ -121,8 +122,11 @@ fn summaries(spans: &[Arc<Span>], clock: &dyn Clock, limit: usize) -> Vec<TraceS
 
 async fn one(request: HttpRequest, call: Call) -> HandlerResult {
     let text = request.match_info().get("id").unwrap_or_default();
-    let bad = || Problem::bad_parameter("id", "a trace id must be 16 hexadecimal digits");
-    let id = trace_id(text).ok_or_else(bad)?;
+    let bad = || Problem::bad_parameter("id", "a trace id must be 16 or 32 hexadecimal digits");
+    // `traceparent` has the long form, whose lower half is the id within the cluster.
+    let halves =
+        text.split_at_checked(16).filter(|(high, low)| hex64(high).is_some() && !low.is_empty());
+    let id = trace_id(halves.map_or(text, |(_, low)| low)).ok_or_else(bad)?;
     let known = |name: &str| FORMATS.iter().find(|known| **known == name).copied();
     let format = call.query.choice("format", FORMATS, known)?.unwrap_or_default();
     let all = call.query.switch("all")?;

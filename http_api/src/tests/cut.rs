@@ -36,6 +36,7 @@ const OPS: Request = (
 /// Returns the setup requests and a sample request for `operation`.
 fn sample(operation: &str) -> (Vec<Request>, Request) {
     let barrier = ("PUT", "/v1/gc/barriers/backup", r#"{"at":"-1m","ttl":"1h"}"#);
+    let placement = ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#);
     let rule = ("PUT", "/v1/keep-together", r#"{"prefix":"user/","delimiter":"/"}"#);
     match operation {
         "kv_key_put" => (vec![ROWS], ("PUT", "/v1/kv/keys/a", "2")),
@@ -109,10 +110,8 @@ fn sample(operation: &str) -> (Vec<Request>, Request) {
         "scheduler_put" => (vec![], ("PUT", "/v1/schedulers/learners", r#"{"enabled":false}"#)),
         "scheduler_delete" => (vec![], ("DELETE", "/v1/schedulers/learners", "")),
         "scheduler_pause" => (vec![], ("POST", "/v1/schedulers/learners/pause?for=1m", "")),
-        "placement_rule_put" => {
-            (vec![], ("PUT", "/v1/placement/rules/a/b", r#"{"replicas":[{"count":1}]}"#))
-        }
-        "placement_rule_delete" => (vec![], ("DELETE", "/v1/placement/rules/a/b", "")),
+        "placement_rule_put" => (vec![], placement),
+        "placement_rule_delete" => (vec![placement], ("DELETE", "/v1/placement/rules/a/b", "")),
         "placement_scatter" => (vec![], ("POST", "/v1/placement/scatter", "{}")),
         other => panic!("the new operation {other} needs a sample here"),
     }

@@ -39,6 +39,7 @@ async fn bad_requests_change_nothing() {
         ("PUT", rule, json!({"replicas": [{"count": 1, "role": "witness"}]}), "BAD_PARAMETER"),
         ("PUT", rule, json!({"replicas": one, "space": "all", "prefix": "a"}), "BAD_RANGE"),
         ("PUT", rule, json!({"replicas": one, "isolation": "x".repeat(5000)}), "TOO_LARGE"),
+        ("DELETE", rule, json!({}), "NOT_FOUND"),
         ("PATCH", "/v1/stores/1", json!({}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"state": "up", "leader_weight": 2}), "BAD_PARAMETER"),
         ("PATCH", "/v1/stores/1", json!({"leader_weight": -1}), "BAD_PARAMETER"),

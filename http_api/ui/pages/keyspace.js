@@ -1,6 +1,6 @@
 // Which keys are busy, and since when?
 import { useMemo } from "../vendor/hooks.js";
-import { bytes, capital, count, encodeKey, most, plural, range, size, sum, time } from "../format.js";
+import { bytes, capital, count, encodeKey, most, plural, range, ranked, size, sum, time } from "../format.js";
 import { useTopic } from "../live.js";
 import { Card, Choice, Heading, Legend, Pending, Table, html, percent, regionLink } from "../parts.js";
 import { change } from "../route.js";
@@ -80,7 +80,7 @@ export function KeySpace({ params }) {
   const last = Object.hasOwn(PERIODS, params.last) ? params.last : "10m";
   const [heat, hot] = [useTopic(`heatmap?metric=${metric}&last=${last}`), useTopic("regions/hot?limit=10")];
   const [regions, history, { data: cluster }] = [useTopic(`regions?limit=${STRIP}`), useTopic("regions/history?limit=8"), useTopic("cluster")];
-  const hottest = hot.data?.items[0];
+  const hottest = hot.data && ranked(hot.data.items, requests)[0];
   return html`
     <${Heading} title=${hottest ? `Region ${hottest.id} is the busiest, with ${count(requests(hottest))} requests a second` : hot.data ? "No Region is hot" : "Key space"}
       lead=${hottest ? `It holds ${range(hottest.range)}. A Region that stays busy splits, and PD spreads the parts over the Stores.` : "Keys run from top to bottom, and time from left to right."} />

@@ -58,7 +58,7 @@ const replicas = (rule) => rule.replicas.map(({ count, role, constraints }) => `
 export function Placement() {
   const [operators, schedulers, rules] = [useTopic(`operators?limit=${SHOWN}`), useTopic("schedulers"), useTopic("placement/rules")];
   const running = Math.max(sum(schedulers.data?.items ?? [], (it) => it.running), sum(operators.data?.items ?? [], (it) => it.state === "running"));
-  const title = operators.problem ? "Nothing can be moved until PD responds" : running ? `PD is changing ${plural(running, "Region")}` : operators.data ? "PD is moving nothing" : "Placement";
+  const title = operators.problem ? "Nothing can be moved until PD responds" : running ? `PD is changing ${plural(running, "Region")}` : operators.data ? "No Regions are moving" : "Placement";
   return html`
     <${Heading} title=${title} lead="The Placement Driver's schedulers compare the cluster with its rules. Each change that they make is an operator." />
     <${Card} title="Operators" note="Newest first"><${Operators} topic=${operators} /><//>

@@ -23,7 +23,7 @@ export function Regions({ params: { start, kenc, store, cursor, space } }) {
   const next = topic.data?.next_cursor;
   return html`
     <${Heading} title=${store ? `Regions with a replica on Store ${store}` : cluster ? `The keys are divided into ${plural(cluster.regions, "Region")}` : "Regions"} lead="They are listed in key order.">
-      <${Choice} label="Key space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ space, cursor: null })} />
+      ${start && html`<${Choice} label="Key space" options=${{ kv: "kv", raw: "raw" }} value=${space} onChange=${(space) => change({ space, cursor: null })} />`}
       <${Field} label="Start at a key" value=${start} onEnter=${(start) => change({ start, kenc: null, cursor: null })} />
     <//>
     <${Card} footer=${(next || cursor) && html`<div class="row">${cursor && html`<a href=${changed({ cursor: null })}>First page</a>`}${next && html`<a href=${changed({ cursor: next })}>Next page</a>`}</div>`}>
@@ -32,7 +32,7 @@ export function Regions({ params: { start, kenc, store, cursor, space } }) {
         ["Space", (it) => it.range.space],
         ["Starts at", (it) => (it.range.start == null ? html`<span class="soft">the first key</span>` : html`<code>${bytes(it.range.start, 40)}</code>`)],
         ["Leader", (it) => (it.leader ? `Store ${it.leader.store}` : "–")],
-        ["Replicas on", (it) => html`${it.peers.map((peer) => peer.store).join(", ")}${isTroubled(it) && html` <b class="trouble">▲ ${it.down.length ? `${it.down.length} down` : `${it.pending.length} behind`}</b>`}`],
+        ["Replicas on", (it) => html`${it.peers.map((peer) => peer.store).sort((a, b) => a - b).join(", ")}${isTroubled(it) && html` <b class="trouble">▲ ${it.down.length ? `${it.down.length} down` : `${it.pending.length} behind`}</b>`}`],
         ["Size", (it) => size(it.approximate_bytes), "number"],
         ["Keys", (it) => count(it.approximate_keys), "number"],
         ["Reads/s", (it) => count(it.load.reads_per_second), "number"],

@@ -33,11 +33,11 @@ export function Settings({ params: { find = "", show } }) {
   const [settings, history] = [useFetch("/v1/config/explain", !edited), useFetch("/v1/config/history?limit=10", !edited)];
   const all = settings.data?.items;
   const isSet = (it) => it.source !== "default";
-  const waiting = all?.filter((it) => it.needs_restart).length;
+  const waiting = all?.filter((it) => it.needs_restart);
   show = show === "all" || (find && !show) ? "all" : "set";
   const rows = all?.filter((it) => (show === "all" || isSet(it)) && `${it.key} ${it.about}`.toLowerCase().includes(find.toLowerCase()));
   return html`
-    <${Heading} title=${!all ? "Settings" : waiting ? `${plural(waiting, "change waits", "changes wait")} for a restart` : `${all.filter(isSet).length} of ${all.length} settings have been set`}
+    <${Heading} title=${!all ? "Settings" : waiting.length ? `${waiting.length === 1 ? waiting[0].key : plural(waiting.length, "change")} will take effect after a restart` : `${all.filter(isSet).length} of ${all.length} settings have been set`}
       lead="These are the values on the node that serves this page. Flags override the environment, the cluster's settings and the file, in that order.">
       <${Choice} label="Show" options=${{ set: "Set", all: "All" }} value=${show} onChange=${(show) => change({ show })} />
       <${Field} label="Find a setting" value=${find} onEnter=${(find) => change({ find, show: "all" })} />

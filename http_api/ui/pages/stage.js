@@ -1,6 +1,6 @@
 // One real request in slow motion: the actors that it passed, and the way that its response waited for.
 import { useEffect, useMemo, useRef, useState } from "../vendor/hooks.js";
-import { cause, ms, plural, time } from "../format.js";
+import { cause, ms, plural, ranked, time } from "../format.js";
 import { useConnection, useFetch, useTopic } from "../live.js";
 import { Card, Curl, Pending, html } from "../parts.js";
 import { sequence, tookUs } from "../sequence.js";
@@ -10,6 +10,8 @@ const STEP_MS = 700;
 const NEXT_REQUEST_MS = 30_000;
 /** Followers finish after the response. */
 const SETTLE_MS = 300;
+/** While something is wrong, the stage shows the most common delay among this many slow requests. */
+const TYPICAL_OF = 7;
 const MAX_NODES = 5;
 
 export const FIRST_TRACE = { method: "PUT", path: "/v1/kv/keys/hello", headers: { "Kv-Trace": "1" }, body: "world" };
@@ -70,9 +72,12 @@ export function Stage({ wantsSlow }) {
   const [traced, slow] = [useTopic("requests?traced&limit=20"), useTopic(wantsSlow && "requests?limit=20")];
   const usable = (topic) => topic.data?.items.filter((it) => it.trace && Date.now() - new Date(it.at) > SETTLE_MS) ?? [];
   const isWrite = (it) => /put|txn/.test(it.operation);
-  const newest = usable(slow).find((it) => it.delay) ?? usable(traced).find(isWrite) ?? traced.data?.items[0];
+  const causeOf = (it) => it?.delay && cause(it.delay);
+  const explained = usable(slow).filter((it) => it.delay && Date.now() - new Date(it.at) < NEXT_REQUEST_MS).slice(0, TYPICAL_OF);
+  const typical = ranked([...Map.groupBy(explained, causeOf).values()], (same) => same.length)[0]?.[0];
+  const newest = typical ?? usable(traced).find(isWrite) ?? traced.data?.items[0];
   const shown = useRef({ at: 0 });
-  const isDue = Date.now() - shown.current.at > NEXT_REQUEST_MS || (newest?.delay && !shown.current.request?.delay);
+  const isDue = Date.now() - shown.current.at > NEXT_REQUEST_MS || (typical && causeOf(typical) !== causeOf(shown.current.request));
   if (newest && isDue) shown.current = { at: Date.now(), request: newest };
   const { request } = shown.current;
   const trace = useFetch(request && `/v1/traces/${request.trace}`);

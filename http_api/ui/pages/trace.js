@@ -92,7 +92,7 @@ function headline(trace) {
   const { delay } = trace;
   if (!delay) return `${trace.spans[0].name} took ${ms(tookUs(trace))} ms`;
   const part = `${ms(delay.took_us)} of ${ms(tookUs(trace))} ms`;
-  return isWaiting(delay.activity) ? `This request waited ${part} for ${cause(delay)}` : `This request spent ${part} on ${cause(delay)}`;
+  return isWaiting(delay.activity) && delay.activity !== "unknown" ? `This request waited ${part} for ${cause(delay)}` : `This request spent ${part} on ${cause(delay)}`;
 }
 
 export function Trace({ id, params }) {

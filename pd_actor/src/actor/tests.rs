@@ -262,6 +262,22 @@ fn leadership_follows_the_system_region() {
     });
 }
 
+/// Regression: a few clients that kept checking rules delayed every transaction by a second.
+#[test]
+fn costly_requests_do_not_hold_up_the_others() {
+    run(|_| async {
+        let node = Node::start(1, &SystemRegion::new());
+        node.timestamp().await;
+        let (rules, deadline) =
+            (troupe_types::pd::schedule::ScheduleRequest::Rules, node.env.now().after(TICK * 10));
+        let mut costly: Vec<_> =
+            (0..20).map(|_| node.pd.call(rules.clone().into(), deadline)).collect();
+        node.ask(PdRequest::Cluster).await.unwrap();
+        assert!((&mut costly[1]).now_or_never().is_none(), "it is still waiting");
+        assert!(futures::future::join_all(costly).await.iter().all(Result::is_ok));
+    });
+}
+
 #[test]
 fn a_crash_revokes_the_window_and_the_restarted_actor_starts_above_it() {
     run(|_| async {

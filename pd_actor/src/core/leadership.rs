@@ -9,6 +9,7 @@
 use super::bootstrap::BootstrapPlan;
 use super::rows::{self, Claim, LEADER, State};
 use super::serving::Serving;
+use super::standby::Standby;
 use super::tso::Tso;
 use super::view::View;
 use super::writer::Writer;
@@ -17,7 +18,7 @@ use crate::oracle::TsoOracle;
 use bytes::Bytes;
 use std::sync::Arc;
 use troupe_types::codec;
-use troupe_types::pd::{NodeInfo, PdError, PdRequest};
+use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest};
 use troupe_types::{Key, KeyRange, Moment, StoreId, Term};
 
 /// The status of the system Region's replica on a local Store.
@@ -54,6 +55,7 @@ pub struct Core {
     plan: Option<BootstrapPlan>,
     oracle: Arc<TsoOracle>,
     tenure: Option<Tenure>,
+    standby: Standby,
     leader: Option<String>,
     next_effect: EffectId,
     /// Set on stepping down; delays the next attempt until the next tick.
@@ -76,6 +78,7 @@ impl Core {
             plan,
             oracle,
             tenure: None,
+            standby: Standby::default(),
             leader: None,
             next_effect: 1,
             is_backing_off: false,
@@ -133,6 +136,8 @@ impl Core {
     }
 
     fn on_tick(&mut self, turn: &mut Turn<'_>) {
+        let is_replaced = self.serving().is_some_and(|serving| serving.knows_all_routes());
+        self.standby.on_tick(is_replaced, turn.now);
         if let Some(serving) = self.serving() {
             serving.on_tick(turn);
         }
@@ -283,13 +288,19 @@ impl Core {
     }
 
     fn on_request(&mut self, id: RequestId, request: PdRequest, turn: &mut Turn<'_>) {
-        match self.tenure.as_mut().map(|tenure| &mut tenure.stage) {
-            Some(Stage::Serving(serving)) => serving.on_request(id, request, turn),
-            Some(Stage::ReadClaim { .. } | Stage::WriteClaim { .. } | Stage::Load { .. }) => {
+        match (self.tenure.as_mut().map(|tenure| &mut tenure.stage), request) {
+            (Some(Stage::Serving(serving)), request) => {
+                serving.on_request(id, request, &self.standby, turn)
+            }
+            (_, PdRequest::CopyRoutes { routes }) => {
+                self.standby.add(routes, turn.now);
+                turn.reply(id, Ok(PdReply::Done));
+            }
+            (Some(Stage::ReadClaim { .. } | Stage::WriteClaim { .. } | Stage::Load { .. }), _) => {
                 let why = "this node is still taking over as leader".to_owned();
                 turn.reply(id, Err(PdError::Unavailable { why }));
             }
-            None => {
+            (None, _) => {
                 turn.reply(id, Err(PdError::NotLeader { leader: self.leader.clone() }));
             }
         }
@@ -306,7 +317,8 @@ impl Core {
         if let Some(Tenure { stage: Stage::Serving(serving), .. }) = self.tenure.take() {
             self.next_effect = serving.next_effect();
             turn.note("this node no longer leads the Placement Driver");
-            serving.abandon(&refusal, is_unknown, turn);
+            let routes = serving.abandon(&refusal, is_unknown, turn);
+            self.standby.keep(routes, turn.now);
         }
     }
 }

@@ -13,6 +13,7 @@
 //! | [`heartbeats`] | Store and Region reports, and the instructions sent in reply |
 //! | [`stores`] | what Stores have reported, their scores and their weights |
 //! | [`routes`], [`tally`] | which Region holds a key, and the sums for each Store |
+//! | `standby` | a copy of the routes, for the time after a failover |
 //! | [`troubles`] | since when replicas have been down or left over |
 //! | [`rules`] | placement rules, and how well a Region meets its own |
 //! | [`view`] | all of the above, read-only |
@@ -51,6 +52,7 @@ pub mod schedule;
 pub mod serving;
 mod settings;
 pub mod splits;
+mod standby;
 pub mod stores;
 pub mod tally;
 pub mod troubles;
@@ -67,7 +69,7 @@ use rows::RowChange;
 use std::time::Duration;
 use troupe_config::ScheduleConfig;
 use troupe_types::pd::schedule::Scheduler;
-use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
+use troupe_types::pd::{NodeInfo, PdRequest, PdResult, RegionRoute};
 use troupe_types::request::RegionTarget;
 use troupe_types::{Key, KeyRange, Moment, StoreId, Term, UnixMillis};
 
@@ -155,6 +157,11 @@ pub enum Output {
     },
     /// Ask every leader on the Store to report now. Repeated until [`Input::Reporting`].
     RequestAllReports(StoreId),
+    /// Send [`PdRequest::CopyRoutes`] to the node at `address`. Best effort.
+    CopyRoutes {
+        address: String,
+        routes: Vec<RegionRoute>,
+    },
     /// Let each of these schedulers make a plan.
     Plan(Vec<Task>),
     /// Publish the current nodes and their Stores.

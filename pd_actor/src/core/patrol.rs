@@ -23,6 +23,9 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(3);
 const LOAD_EXPIRY: Duration = Duration::from_secs(90);
 /// The most reports that a tick asks for.
 const REQUESTS_PER_TICK: usize = 256;
+/// The most Stores that a tick asks for all their reports. Those of a thousand Stores at once would
+/// queue up for seconds, ahead of lookups and timestamps.
+const STORES_PER_TICK: usize = 32;
 /// A Region that has reported within this many ticks is not asked.
 const FRESH_TICKS: u32 = 5;
 
@@ -39,6 +42,8 @@ pub(super) struct Patrol {
     hot: (i64, RegionId),
     /// The Stores that have agreed to send the reports of all their leaders.
     reporting: BTreeSet<StoreId>,
+    /// The Stores that are next to be asked.
+    to_ask: BTreeSet<StoreId>,
     /// When this leader first asked for them.
     began: Option<Moment>,
     has_all_routes: bool,
@@ -162,15 +167,17 @@ impl Serving {
         self.patrol.began.get_or_insert(turn.now);
         let ticks = self.patrol.ticks;
         if ticks >= FIRST_DOUBT && ticks.is_power_of_two() && !self.patrol.has_all_routes {
-            let is_bootstrapped = self.state.cluster.as_ref().is_some_and(|it| it.bootstrapped);
-            self.patrol.has_all_routes = self.routes.are_complete(is_bootstrapped);
+            self.patrol.has_all_routes = self.knows_all_routes();
             self.patrol.reporting.retain(|_| self.patrol.has_all_routes);
         }
-        if ticks.is_multiple_of(LONGEST_WAIT) || ticks.is_power_of_two() {
+        let is_due = ticks.is_multiple_of(LONGEST_WAIT) || ticks.is_power_of_two();
+        if is_due && self.patrol.to_ask.is_empty() {
             let stores = self.state.stores.values().filter(|it| it.state != StoreState::Removed);
             let silent = stores.map(|it| it.id).filter(|id| !self.patrol.reporting.contains(id));
-            turn.out.extend(silent.map(Output::RequestAllReports));
+            self.patrol.to_ask = silent.collect();
         }
+        let next = std::iter::from_fn(|| self.patrol.to_ask.pop_first()).take(STORES_PER_TICK);
+        turn.out.extend(next.map(Output::RequestAllReports));
     }
 
     /// Records that `store` will send the reports of all its leaders. If it was `asked` in an earlier

@@ -110,17 +110,19 @@ impl Step {
     #[must_use]
     pub fn text(&self) -> String {
         match self {
-            Self::AddLearner(p) => format!("add learner {} on Store {}", p.id, p.store),
-            Self::CatchUp(p) => format!("wait until {} on Store {} has caught up", p.id, p.store),
-            Self::Promote(p) => format!("make {} on Store {} a voter", p.id, p.store),
+            Self::AddLearner(p) => format!("add a learner on Store {}", p.store),
+            Self::CatchUp(p) => {
+                format!("wait until the learner on Store {} has caught up", p.store)
+            }
+            Self::Promote(p) => format!("make the learner on Store {} a voter", p.store),
             Self::LeaveLead(p) => format!("move leadership away from Store {}", p.store),
             Self::Lead(p) => format!("move leadership to Store {}", p.store),
             Self::Swap(new, old) => format!(
-                "make {} on Store {} a voter and {} on Store {} a learner",
-                new.id, new.store, old.id, old.store
+                "promote the replica on Store {} and demote the one on Store {}",
+                new.store, old.store
             ),
-            Self::Demote(p) => format!("make {} on Store {} a learner", p.id, p.store),
-            Self::Remove(p) => format!("remove {} from Store {}", p.id, p.store),
+            Self::Demote(p) => format!("make the voter on Store {} a learner", p.store),
+            Self::Remove(p) => format!("remove the replica on Store {}", p.store),
             Self::LeaveJoint(_) => "leave the joint configuration".to_owned(),
             Self::Split(children) => format!("split into {} Regions", children + 1),
             Self::Gather(source) => format!("move Region {source} to the same Stores"),

@@ -19,7 +19,7 @@ const LOAD_SETTLES_AFTER: Duration = Duration::from_secs(6);
 struct Entry {
     route: RegionRoute,
     term: Term,
-    /// `None` if PD only inferred the route, from the bootstrap plan or from a split.
+    /// `None` if PD only inferred the route from the bootstrap plan or a split, or copied it.
     times: Option<Times>,
     is_surveyed: bool,
     /// Unlike the route's own figures, these do not collapse when the leader changes.
@@ -99,6 +99,18 @@ impl Routes {
     /// Adds an initial Region, with no known leader.
     pub fn seed(&mut self, region: &Region) {
         self.insert(Entry::inferred(region.clone(), None));
+    }
+
+    /// Adds a route from another node's table.
+    pub fn copy(&mut self, route: RegionRoute) {
+        let entry = Entry::inferred(route.region.clone(), None);
+        self.insert(Entry { route, ..entry });
+    }
+
+    /// Forgets the first `count` Regions.
+    pub fn drop_first(&mut self, count: usize) {
+        let ids: Vec<RegionId> = self.regions.keys().take(count).copied().collect();
+        ids.into_iter().for_each(|id| self.remove(id));
     }
 
     /// Adds all `parts` of a split at once, so that no key is without a route until the last of

@@ -10,6 +10,7 @@ use super::rows::{ClusterRow, State};
 use super::rules::Rules;
 use super::rules::layout::Layout;
 use super::schedule::Controller;
+use super::standby::{CopyProgress, Standby};
 use super::stores::StoreReports;
 use super::troubles::Troubles;
 use super::tso::Tso;
@@ -47,6 +48,7 @@ pub struct Serving {
     pub(super) heat: Heat,
     pub(super) controller: Controller,
     pub(super) patrol: Patrol,
+    pub(super) copying: CopyProgress,
     /// When this leader took over.
     pub(super) began: Moment,
     /// The latest round reported by this node's garbage collector.
@@ -95,6 +97,7 @@ impl Serving {
             heat: Heat::default(),
             controller: Controller::default(),
             patrol: Patrol::default(),
+            copying: CopyProgress::default(),
             began: Moment(0),
             gc_round: None,
             directory_version: 0,
@@ -159,6 +162,7 @@ impl Serving {
             self.note_late_replica(region, store, turn.now);
         }
         self.patrol(turn);
+        self.copy_routes(turn);
         self.request_reports(turn);
         self.on_schedule_tick(turn.now);
         self.heat.on_tick(&self.routes, self.options.tick, turn);
@@ -177,7 +181,13 @@ impl Serving {
     }
 
     /// Handles a request. The reply waits until any pending rows are durable.
-    pub fn on_request(&mut self, id: RequestId, request: PdRequest, turn: &mut Turn<'_>) {
+    pub(super) fn on_request(
+        &mut self,
+        id: RequestId,
+        request: PdRequest,
+        standby: &Standby,
+        turn: &mut Turn<'_>,
+    ) {
         let result = match request {
             _ if turn.lease.is_none() => {
                 let why = "the system Region has no majority, or is changing its leader".to_owned();
@@ -200,9 +210,10 @@ impl Serving {
             PdRequest::RegionById { region } => {
                 Ok(PdReply::Routes(self.routes.get(region).cloned().into_iter().collect()))
             }
-            PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE).map(|limit| {
-                PdReply::Routes(self.routes.within(&range).take(limit).cloned().collect())
-            }),
+            PdRequest::Regions { range, limit } => check_limit(limit, MAX_PAGE)
+                .map(|limit| PdReply::Routes(self.look_up(&range, limit, standby))),
+            // It comes from an earlier leader, and is late.
+            PdRequest::CopyRoutes { .. } => Ok(PdReply::Done),
             PdRequest::Cluster => self.on_cluster(turn.now),
             PdRequest::AddOperator { region, request } => {
                 self.on_add_operator(region, request, turn)
@@ -313,9 +324,10 @@ impl Serving {
         self.writer.next_id()
     }
 
-    /// Ends the leadership term and fails every waiting request.
-    pub fn abandon(self, refusal: &PdError, is_unknown: bool, turn: &mut Turn<'_>) {
+    /// Ends the leadership term and fails every waiting request. Returns the routes.
+    pub fn abandon(self, refusal: &PdError, is_unknown: bool, turn: &mut Turn<'_>) -> Routes {
         self.tso.abandon(refusal, turn);
         self.writer.abandon(refusal, is_unknown, turn);
+        self.routes
     }
 }

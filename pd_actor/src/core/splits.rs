@@ -105,7 +105,7 @@ impl Serving {
             SplitCause::Load(_) => (Origin::Store, "it is too busy"),
             SplitCause::Rule => (
                 Origin::Scheduler(Scheduler::RuleBoundaries),
-                "another placement rule takes over inside it",
+                "a placement rule begins or ends inside it",
             ),
         };
         check_keys(region, &keys)?;

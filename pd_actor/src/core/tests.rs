@@ -16,6 +16,7 @@ mod routes;
 mod schedule;
 mod settings;
 mod splits;
+mod standby;
 mod timestamps;
 mod world;
 
@@ -33,7 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{
-    NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
+    NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, RegionRoute, StoreInstructions,
+    StoreStats,
 };
 use troupe_types::range_change::RegionLoad;
 use troupe_types::{
@@ -94,6 +96,8 @@ struct Bench {
     woken: BTreeSet<RegionId>,
     /// The Stores that were asked for all their reports, in order.
     polled: Vec<StoreId>,
+    /// The pages of routes that were sent to other nodes, with their addresses.
+    copied: Vec<(String, Vec<RegionRoute>)>,
 }
 
 fn node(id: u64) -> NodeInfo {
@@ -145,6 +149,7 @@ impl Bench {
             stats: BTreeMap::new(),
             woken: BTreeSet::new(),
             polled: Vec::new(),
+            copied: Vec::new(),
         }
     }
 
@@ -181,6 +186,7 @@ impl Bench {
                         self.woken.insert(target.region);
                     }
                     Output::RequestAllReports(store) => self.polled.push(store),
+                    Output::CopyRoutes { address, routes } => self.copied.push((address, routes)),
                     Output::Plan(tasks) => {
                         let plan = |Task { scheduler, regions }| {
                             let planner = self.planners.get_mut(&scheduler).unwrap();

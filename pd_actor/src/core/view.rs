@@ -4,9 +4,9 @@ use super::operators::Operators;
 use super::plan::LeaderCost;
 use super::routes::Routes;
 use super::rows::State;
-use super::rules::Rules;
 use super::rules::fit::Members;
 use super::rules::layout::{Layout, is_spread};
+use super::rules::{Rules, SAFE_VOTERS};
 use super::schedule::Controller;
 use super::serving::Serving;
 use super::stores::StoreReports;
@@ -172,7 +172,7 @@ impl<'a> View<'a> {
         let voters = self.members(region, PeerRole::Voter);
         voters.places.len() > voters.wanted()
             // A mistyped rule must leave the Region enough voters to survive a failure.
-            && (voters.matched() >= voters.wanted() || voters.places.len() > 3)
+            && (voters.matched() >= voters.wanted() || voters.places.len() > SAFE_VOTERS)
             && voters.spares().contains(&store)
             && !self.spans_rules(region)
     }

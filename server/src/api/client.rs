@@ -174,6 +174,12 @@ impl Client {
         };
         let sent =
             builder.send().await.map_err(|error| self.transport_error(node, request, &error))?;
+        // The node also traces a sample of the requests that did not ask for it.
+        if request.headers.iter().any(|(name, _)| *name == "Kv-Trace")
+            && let Some(Ok(path)) = sent.headers().get("Kv-Trace-Url").map(|it| it.to_str())
+        {
+            eprintln!("trace: {node}{path}");
+        }
         let status = sent.status().as_u16();
         if status < 400 {
             return Ok(sent);

@@ -198,6 +198,7 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
         let commands = store.figures.commands.load(Ordering::Relaxed);
         let batches = store.figures.batches.load(Ordering::Relaxed);
         let reads = store.reads.load(Ordering::Relaxed);
+        let stats = **store.stats.load();
         let rows = [
             (("troupe_raft_log_syncs_total", "Syncs of the Raft log.", counter), log.syncs),
             (
@@ -225,6 +226,18 @@ pub(super) fn figures(stores: &LocalStores, collector: &GcHandle) -> Vec<Sample>
             ),
             (("troupe_replicas", "Replicas that accept messages.", gauge), replicas),
             (("troupe_leaders", "Leaders that sleep or have a valid lease.", gauge), leaders),
+            (
+                ("troupe_replicas_halted", "Replicas that are halted or quarantined.", gauge),
+                stats.halted,
+            ),
+            (
+                ("troupe_store_capacity_bytes", "Size of the Store's disk.", gauge),
+                stats.capacity_bytes,
+            ),
+            (
+                ("troupe_store_available_bytes", "Free space on the Store's disk.", gauge),
+                stats.available_bytes,
+            ),
         ];
         samples.extend(rows.into_iter().map(|(meta, value)| sample(&id, meta, value)));
         samples.extend(consistency_checks(&id, &store.checker.stats));

@@ -78,13 +78,15 @@ pub enum CtlCommand {
     },
     /// List actor crashes on the node at --url
     Restarts,
+    /// List recent requests that were slow or failed, on all nodes
+    Slow,
     /// List recent traces, or show one request's steps and timings across all nodes
     Traces {
         /// Trace id; omit it to list recent traces
         id: Option<String>,
-        /// Print a Mermaid sequence diagram
-        #[arg(long, requires = "id")]
-        mermaid: bool,
+        /// Print the trace for another tool
+        #[arg(long, requires = "id", value_parser = ["mermaid", "perfetto", "otlp"])]
+        format: Option<String>,
         /// Include forwarding messages, which are hidden by default
         #[arg(long, requires = "id")]
         all: bool,

@@ -32,6 +32,9 @@ pub struct KvArgs {
     /// Key space to use: transactional, or raw (plain values without versions)
     #[arg(long, global = true, value_enum, default_value_t)]
     pub space: SpaceName,
+    /// Trace the request, and print the trace's URL
+    #[arg(long, global = true)]
+    pub trace: bool,
     /// The subcommand to run.
     #[command(subcommand)]
     pub command: KvCommand,

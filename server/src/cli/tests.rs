@@ -60,7 +60,7 @@ fn invalid_command_lines_are_usage_errors() {
         "troupe kv get k --timeout fast",
         "troupe ctl region move-peer 1 --from 2",
         "troupe ctl boundary unpin",
-        "troupe ctl traces --mermaid",
+        "troupe ctl traces --format mermaid",
         "troupe kv get k --space other",
         "troupe txn",
         "troupe txn run",

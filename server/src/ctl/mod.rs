@@ -44,7 +44,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
     if let Some(question) = question(&args.command) {
         require_confirmation(client, &question)?;
     }
-    if is_text || matches!(args.command, CtlCommand::Traces { mermaid: true, .. }) {
+    if is_text || matches!(args.command, CtlCommand::Traces { format: Some(_), .. }) {
         return write_stdout(&Client::new(client)?.send(&request).await?.body);
     }
     let answer = fetch(client, &request).await?;
@@ -62,7 +62,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
 fn is_text(format: OutputFormat, command: &CtlCommand) -> bool {
     matches!(
         (format, command),
-        (OutputFormat::Table, CtlCommand::Traces { id: Some(_), mermaid: false, .. })
+        (OutputFormat::Table, CtlCommand::Traces { id: Some(_), format: None, .. })
     )
 }
 
@@ -108,6 +108,7 @@ fn question(command: &CtlCommand) -> Option<Cow<'static, str>> {
         | CtlCommand::Actors { .. }
         | CtlCommand::Actor { .. }
         | CtlCommand::Restarts
+        | CtlCommand::Slow
         | CtlCommand::Traces { .. }
         | CtlCommand::Operators(_)
         | CtlCommand::Hot { .. }

@@ -34,10 +34,11 @@ pub fn request(command: &CtlCommand) -> Option<ApiRequest> {
             .with_optional("limit", *limit),
         CtlCommand::Actor { id } => ApiRequest::get(format!("/v1/actors/{}", path_segment(id))),
         CtlCommand::Restarts => ApiRequest::get("/v1/actors/restarts"),
+        CtlCommand::Slow => ApiRequest::get("/v1/requests"),
         CtlCommand::Traces { id: None, .. } => ApiRequest::get("/v1/traces"),
-        CtlCommand::Traces { id: Some(id), mermaid, all } => {
+        CtlCommand::Traces { id: Some(id), format, all } => {
             ApiRequest::get(format!("/v1/traces/{}", path_segment(id)))
-                .with_optional("format", mermaid.then_some("mermaid"))
+                .with_optional("format", format.as_ref())
                 .with_optional("all", all.then_some("true"))
         }
         CtlCommand::Operators(args) => operators(args),

@@ -84,6 +84,17 @@ const RESTARTS: &[Column] = &[
     column("PANIC", "/panic", Cell::Plain),
 ];
 
+const SLOW: &[Column] = &[
+    column("AT", "/at", Cell::Plain),
+    column("NODE", "/node", Cell::Plain),
+    column("REQUEST", "/operation", Cell::Plain),
+    column("STATUS", "/status", Cell::Plain),
+    column("TOOK MS", "/took_us", Cell::Micros),
+    column("TRACE", "/trace", Cell::Plain),
+    column("LONGEST PART", "/delay/activity", Cell::Plain),
+    column("WHERE", "/delay/place", Cell::Plain),
+];
+
 const TRACES: &[Column] = &[
     column("ID", "/id", Cell::Plain),
     column("STARTED MS", "/started_ms", Cell::Plain),
@@ -99,8 +110,8 @@ const OPERATORS: &[Column] = &[
     column("AGE MS", "/age_ms", Cell::Plain),
     column("REQUEST", "/request", Cell::Pairs),
     column("ORIGIN", "/origin", Cell::Plain),
-    column("PURPOSE", "/purpose", Cell::Plain),
-    column("REASON", "/reason", Cell::Plain),
+    column("WHY", "/purpose", Cell::Plain),
+    column("ERROR", "/reason", Cell::Plain),
 ];
 
 const SCHEDULERS: &[Column] = &[
@@ -233,6 +244,7 @@ pub(super) fn columns(command: &CtlCommand) -> Option<&'static [Column]> {
         CtlCommand::KeepTogether(_) => Some(RULES),
         CtlCommand::Actors { .. } => Some(ACTORS),
         CtlCommand::Restarts => Some(RESTARTS),
+        CtlCommand::Slow => Some(SLOW),
         CtlCommand::Traces { id: None, .. } => Some(TRACES),
         CtlCommand::Operators(OperatorsArgs { id: None, .. }) => Some(OPERATORS),
         CtlCommand::Schedulers => Some(SCHEDULERS),

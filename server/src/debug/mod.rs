@@ -26,5 +26,11 @@ pub async fn run(client: &ClientArgs, command: &DebugCommand) -> Result<(), CliE
     if matches!(command, DebugCommand::Profile { .. }) {
         return write_stdout(&reply.body);
     }
-    print_object(client.output, &reply.json()?)
+    let recording = reply.json()?;
+    if recording["replayable"] == false {
+        eprintln!(
+            "only a Region replica that is awake can be replayed; this file lists the actor's inputs"
+        );
+    }
+    print_object(client.output, &recording)
 }

@@ -23,6 +23,7 @@ const NOT_AS_EXPECTED: &str = "the current value is not as expected; nothing was
 /// Runs a `troupe kv` command.
 pub async fn run(client: &ClientArgs, args: &KvArgs) -> Result<(), CliError> {
     let request = request(args)?.with_timeout(client.timeout);
+    let request = if args.trace { request.with_header("Kv-Trace", "1") } else { request };
     if client.show_curl {
         return write_line(&curl_line(client.url(), &request));
     }

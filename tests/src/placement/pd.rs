@@ -14,6 +14,8 @@ use troupe_types::{Key, Moment, NodeId, RegionId, StoreId, Term, UnixMillis};
 /// PD's leader.
 pub struct Pd {
     core: Core,
+    /// The node that takes over in a failover.
+    successor: Core,
     options: PdOptions,
     planners: BTreeMap<Scheduler, Planner>,
     rows: BTreeMap<Key, Bytes>,
@@ -36,6 +38,10 @@ pub(super) fn node(id: u64) -> NodeInfo {
     NodeInfo { id: NodeId(id), grpc_address, http_address, version: "model".to_owned() }
 }
 
+fn follower(id: u64, options: &PdOptions) -> Core {
+    Core::new(node(id), options.clone(), None, Arc::default())
+}
+
 fn planners() -> BTreeMap<Scheduler, Planner> {
     Scheduler::ALL.map(|it| (it, Planner::new(it))).into()
 }
@@ -44,6 +50,7 @@ impl Pd {
     pub(super) fn new(options: PdOptions, plan: BootstrapPlan) -> Self {
         let mut pd = Self {
             core: Core::new(node(1), options.clone(), Some(plan), Arc::default()),
+            successor: follower(2, &options),
             options,
             planners: planners(),
             rows: BTreeMap::new(),
@@ -59,9 +66,9 @@ impl Pd {
         pd
     }
 
-    /// Replaces the leader by one that knows only the rows.
+    /// Replaces the leader by one that knows only the rows and its copy of the routes.
     pub fn fail_over(&mut self) {
-        self.core = Core::new(node(2), self.options.clone(), None, Arc::default());
+        self.core = std::mem::replace(&mut self.successor, follower(2, &self.options));
         self.planners = planners();
         self.step(Input::Tick);
     }
@@ -96,11 +103,14 @@ impl Pd {
         result
     }
 
+    fn unix(&self) -> UnixMillis {
+        UnixMillis(1_800_000_000_000 + self.now.0 / 1_000_000)
+    }
+
     pub(super) fn step(&mut self, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let (mut out, unix) =
-                (Vec::new(), UnixMillis(1_800_000_000_000 + self.now.0 / 1_000_000));
+            let (mut out, unix) = (Vec::new(), self.unix());
             let turn =
                 Turn { now: self.now, unix, lease: Some((StoreId(1), Term(6))), out: &mut out };
             self.timed(|pd| pd.core.step(input, turn));
@@ -144,8 +154,14 @@ impl Pd {
             Output::Reply { result, .. } => self.reply = Some(result),
             Output::RequestReport { store, target } => self.asked.push((target.region, store)),
             Output::RequestAllReports(store) => self.polled.push(store),
+            Output::CopyRoutes { address, routes } if address == node(2).grpc_address => {
+                let input = Input::Request { id: 0, request: PdRequest::CopyRoutes { routes } };
+                let turn =
+                    Turn { now: self.now, unix: self.unix(), lease: None, out: &mut Vec::new() };
+                self.successor.step(input, turn);
+            }
             Output::UpdateDirectory(list) => self.directory = Directory::from_list(&list).version,
-            Output::Note(_) => {}
+            Output::CopyRoutes { .. } | Output::Note(_) => {}
         }
         None
     }

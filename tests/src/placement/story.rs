@@ -7,12 +7,13 @@ use std::time::Duration;
 use troupe_actors::runtime::env::{Rng, Rngs};
 use troupe_actors::runtime::real_env::SeededRngs;
 use troupe_types::pd::{PdReply, PdRequest};
-use troupe_types::{RegionId, StoreId};
+use troupe_types::{KeyRange, RegionId, StoreId};
 
 const ZONES: u64 = 5;
 const STORES_PER_RACK: u64 = 10;
 /// At full size, the slow zone takes about 50 minutes to get its 200,000 leaders back.
 const MINUTES: u64 = 200;
+const LOOKUPS: u64 = 1000;
 
 /// What happens at the start of a minute.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +76,17 @@ fn place(stores: u64, rng: &mut dyn Rng) -> (u64, Vec<u64>) {
     };
     let picked = vec![pick(), pick(), pick()];
     (rng.between(64 << 20, 256 << 20), picked)
+}
+
+/// Looks up keys all over the raw space, and returns how many have a route.
+fn count_routes(cluster: &mut Cluster) -> usize {
+    let has_route = |number: &u64| {
+        let key = Cluster::key(number * cluster.regions.len() as u64 / LOOKUPS);
+        let range = KeyRange::new(key.clone(), Vec::new());
+        let reply = cluster.pd.ask(PdRequest::Regions { range, limit: 1 });
+        matches!(reply, Ok(PdReply::Routes(all)) if all.iter().any(|it| it.region.range.contains(&key)))
+    };
+    (0..LOOKUPS).filter(has_route).count()
 }
 
 fn resident_mib() -> u64 {
@@ -175,24 +187,35 @@ impl Story {
         }
     }
 
-    /// Measures from the moment at which the system Region has a new leader.
+    /// The old leader dies. Its lease runs out, and only then does the new one start.
     fn fail_over(&mut self) {
-        let cluster = &mut self.cluster;
-        let busy = cluster.pd.busy;
+        let (cluster, timestamp) = (&mut self.cluster, || PdRequest::Timestamps { count: 1 });
+        cluster.pd.ask(timestamp()).unwrap();
+        let lease = troupe_config::Config::default().raft.support;
+        cluster.pd.now = cluster.pd.now.after(lease);
+        let (busy, began) = (cluster.pd.busy, cluster.elapsed());
         cluster.pd.fail_over();
+        cluster.pd.ask(timestamp()).unwrap();
+        let found = count_routes(cluster);
+        let cpu = cluster.pd.busy - busy;
         self.figures.push(format!(
-            "a new leader has loaded its rows after {:.1?} of CPU",
-            cluster.pd.busy - busy
+            "after a lease of {lease:.1?} and {cpu:.1?} of CPU, a new leader has issued a timestamp, \
+             and routes for {found} of {LOOKUPS} keys"
         ));
         let known = |cluster: &mut Cluster| match cluster.pd.ask(PdRequest::Cluster) {
             Ok(PdReply::Cluster(view)) => view.regions,
             _ => 0,
         };
+        let mut longest = Duration::ZERO;
         while known(cluster) < cluster.regions.len() as u64 {
+            let before = cluster.pd.busy;
             cluster.step();
+            longest = longest.max(cluster.pd.busy - before);
         }
-        let cpu = cluster.pd.busy - busy;
-        self.figures.push(format!("it knows all routes after {cpu:.1?} of CPU"));
+        let (time, cpu) = (cluster.elapsed() - began, cluster.pd.busy - busy);
+        self.figures.push(format!(
+            "it has all reports after {time:.0?} and {cpu:.1?} of CPU; at most {longest:.1?} of work arrives at once"
+        ));
     }
 
     fn sum_up(&mut self, samples: &[Sample]) {

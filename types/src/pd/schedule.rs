@@ -397,6 +397,15 @@ impl ScheduleRequest {
             | Self::SettingChanges { .. } => false,
         }
     }
+
+    /// Returns whether PD may have to go through all rules, which takes milliseconds.
+    #[must_use]
+    pub fn is_costly(&self) -> bool {
+        matches!(
+            self,
+            Self::Rules | Self::SetRule(_) | Self::RemoveRule(_) | Self::CheckRules { .. }
+        )
+    }
 }
 
 impl From<ScheduleRequest> for super::PdRequest {

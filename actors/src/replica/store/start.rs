@@ -43,6 +43,7 @@ use troupe_storage::engine::{Cf, Durability, KvEngine, WriteBatch};
 use troupe_storage::raft_log::RaftLog;
 use troupe_storage::read::Lengths;
 use troupe_storage::region_state::{ReplicaState, StoreIdent, initial_rows, upgrade_layout};
+use troupe_types::pd::StoreStats;
 use troupe_types::{ClusterId, KeyRange, PeerId, RegionEpoch, RegionId, StoreId, codec};
 
 /// Maximum checksums queued or running on a Store, since scans queue behind them.
@@ -159,6 +160,7 @@ pub struct StoreParts {
     pub(super) figures: Arc<ApplyStats>,
     pub(super) reads: Arc<AtomicU64>,
     pub(super) health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
+    pub(super) stats: Arc<ArcSwap<StoreStats>>,
     pub(super) support: Port<SupportMessage>,
     pub(super) support_view: SharedSupport,
     /// The replicas to start, and the quarantined ones; see [`Found`].
@@ -215,6 +217,8 @@ pub struct StoreHandle {
     pub garbage: Arc<GcStats>,
     /// The engine's latest health statistics.
     pub health: Arc<ArcSwap<Vec<(&'static str, u64)>>>,
+    /// The statistics in the latest heartbeat to PD.
+    pub stats: Arc<ArcSwap<StoreStats>>,
 }
 
 /// Finds the replicas on disk.
@@ -313,6 +317,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
     };
     let reads = Arc::new(AtomicU64::new(0));
     let health = Arc::new(ArcSwap::from_pointee(chores::or_fatal(disks.engine.health())));
+    let stats = Arc::<ArcSwap<StoreStats>>::default();
     let safe_point = TxnSafePoint::unknown(options.trust);
     let oracle_time = Arc::new(OracleTime::new(env.clone(), setup.pd.clone()));
     let garbage = Arc::new(GcStats::default());
@@ -400,6 +405,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         figures: figures.clone(),
         reads: reads.clone(),
         health: health.clone(),
+        stats: stats.clone(),
         support,
         support_view: support_view.clone(),
         replicas: setup.found.replicas.clone(),
@@ -447,6 +453,7 @@ pub fn start(parent: ActorId, setup: &StoreSetup) -> StoreHandle {
         figures,
         garbage,
         health,
+        stats,
     }
 }
 

@@ -73,6 +73,7 @@ impl Fake {
             | PdRequest::AllocateIds { .. }
             | PdRequest::StoreHeartbeat { .. }
             | PdRequest::AuditReplicas { .. }
+            | PdRequest::CopyRoutes { .. }
             | PdRequest::RegionHeartbeat { .. }
             | PdRequest::ReportGcRound(_)
             | PdRequest::AdvanceGcSafePoint { .. } => panic!("a gateway never sends this request"),
@@ -163,6 +164,14 @@ impl Fake {
                     totals: SchedulerTotals::default(),
                 };
                 ScheduleReply::Schedulers(Scheduler::ALL.map(view).into())
+            }
+            ScheduleRequest::Rules => {
+                let changes = self.scheduled.lock().unwrap().clone().into_iter();
+                let rules = changes.filter_map(|change| match change {
+                    ScheduleRequest::SetRule(rule) => Some(rule),
+                    _ => None,
+                });
+                ScheduleReply::Rules(rules.collect())
             }
             ScheduleRequest::Settings => ScheduleReply::Settings(settings().clone()),
             ScheduleRequest::ChangeSettings { version, changes } => {

@@ -26,6 +26,8 @@ use troupe_types::{Code, Key, KeyRange, PeerRole, StoreId, codec};
 
 /// The group of the rules that `cluster.replicas` and `cluster.pd-replicas` stand for.
 const DEFAULT_GROUP: &str = "default";
+/// The number of voters that survives a failure. A rule that cannot be met does not take them away.
+pub(super) const SAFE_VOTERS: usize = 3;
 
 /// The rule in effect for each key.
 #[derive(Clone, Debug)]
@@ -126,18 +128,23 @@ impl Rules {
     }
 
     /// Returns the largest number of replicas that any Region should have, without the learners that
-    /// none of `stores` may hold.
+    /// none of `stores` may hold. A Region whose voters cannot meet their rule keeps a safe number.
     #[must_use]
     pub fn most_replicas(&self, stores: &BTreeMap<StoreId, StoreInfo>) -> usize {
         let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
         let keys = spaces.iter().flat_map(|it| self.boundaries_in(it).chain([&it.start]));
-        let is_needed = |set: &&ReplicaSet| {
-            set.role == PeerRole::Voter
-                || stores.values().any(|it| Constraint::all_hold(&set.constraints, &it.labels))
+        let is_possible = |set: &&ReplicaSet| {
+            stores.values().any(|it| Constraint::all_hold(&set.constraints, &it.labels))
         };
-        let count =
-            |key| self.at(key).replicas.iter().filter(is_needed).map(|it| it.count as usize).sum();
-        keys.map(count).max().unwrap_or_default()
+        let count = |rule: &PlacementRule| {
+            let sets = |role| rule.replicas.iter().filter(move |set| set.role == role);
+            let least =
+                if sets(PeerRole::Voter).all(|set| is_possible(&set)) { 0 } else { SAFE_VOTERS };
+            let learners =
+                sets(PeerRole::Learner).filter(is_possible).map(|set| set.count as usize);
+            rule.count(PeerRole::Voter).max(least) + learners.sum::<usize>()
+        };
+        keys.map(|key| count(self.at(key))).max().unwrap_or_default()
     }
 }
 
@@ -163,7 +170,8 @@ impl Serving {
         defaults.into_iter().chain(self.state.placement.values()).cloned().collect()
     }
 
-    fn check_rule(&self, rule: &PlacementRule) -> Result<(), PdError> {
+    /// Checks a new or changed rule, assuming that the rule `removed` is gone.
+    fn check_rule(&self, rule: &PlacementRule, removed: Option<&RuleName>) -> Result<(), PdError> {
         check_name(&rule.name)?;
         let all = &self.state.placement;
         if all.len() >= MAX_PLACEMENT_RULES && !all.contains_key(&rule.name) {
@@ -186,6 +194,11 @@ impl Serving {
         let is_set = |set: &ReplicaSet| {
             set.count > 0 && matches!(set.role, PeerRole::Voter | PeerRole::Learner)
         };
+        let rival = all.values().find(|other| {
+            (&other.range, other.priority) == (&rule.range, rule.priority)
+                && other.name != rule.name
+                && Some(&other.name) != removed
+        });
         let detail = if rule.range.is_empty()
             || !is_edge(&rule.range.start)
             || !is_edge(&rule.range.end)
@@ -199,6 +212,10 @@ impl Serving {
             format!("a rule may have at most {most} learners")
         } else if rule.isolation.as_ref().is_some_and(|label| !levels.contains(label)) {
             format!("`isolation` must be one of schedule.location-labels: {}", levels.join(", "))
+        } else if let Some(PlacementRule { name, priority, .. }) = rival {
+            format!(
+                "rule {name} already covers this range with priority {priority}; change that rule, or use another priority"
+            )
         } else {
             return Ok(());
         };
@@ -206,7 +223,7 @@ impl Serving {
     }
 
     pub(super) fn on_set_placement_rule(&mut self, rule: PlacementRule) -> Result<(), PdError> {
-        self.check_rule(&rule)?;
+        self.check_rule(&rule, None)?;
         if self.state.placement.get(&rule.name) == Some(&rule) {
             return Ok(());
         }

@@ -23,7 +23,7 @@ impl Serving {
         remove: Option<&RuleName>,
         now: Moment,
     ) -> Result<RuleCheck, PdError> {
-        set.map(|rule| self.check_rule(rule)).transpose()?;
+        set.map(|rule| self.check_rule(rule, remove)).transpose()?;
         let is_kept = |rule: &&PlacementRule| {
             Some(&rule.name) != remove && set.is_none_or(|new| new.name != rule.name)
         };

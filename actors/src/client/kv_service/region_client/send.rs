@@ -214,9 +214,9 @@ impl RegionClient {
             let detail = format!("there is no Store {store}");
             return Err(ServiceError::with_causes(Code::StoreNotFound, detail, &causes));
         }
-        // Query the replica even if PD does not know its Region: that is when it matters most.
-        let descriptor =
-            self.route_by_id(region, options.deadline, &mut causes).await.ok().flatten();
+        // Query the replica even if PD is down or does not know its Region: that is when it matters most.
+        let halfway = self.now().after(options.deadline.since(self.now()) / 2);
+        let descriptor = self.route_by_id(region, halfway, &mut causes).await.ok().flatten();
         let epoch = descriptor.map_or(RegionEpoch::default(), |descriptor| descriptor.epoch);
         let is_write = is_write(&body);
         let target = RegionTarget { region, epoch };

@@ -95,9 +95,11 @@ impl Store {
     pub(super) fn heartbeat(&mut self, cx: &mut Cx<'_, Self>) {
         self.relieve_disk();
         self.announce_quarantines();
+        let stats = self.stats(cx.now());
+        self.parts.stats.store(stats.into());
         let request = PdRequest::StoreHeartbeat {
             store: self.parts.ident.store,
-            stats: self.stats(cx.now()),
+            stats,
             bootstrapped: self.bootstrapped,
             orphans: self.orphans(cx.now()),
             directory: self.parts.directory.load().version,

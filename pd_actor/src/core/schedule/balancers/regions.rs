@@ -35,7 +35,7 @@ pub(in crate::core::schedule) fn plan(draft: &mut Draft<'_>, cursors: &mut Curso
         (None, _) => "no Store has free space and has been up for long enough".to_owned(),
         (Some(_), None) => format!("the Stores' scores are within {tolerance}% of each other"),
         (Some(to), Some(from)) => format!(
-            "Store {from} has a higher score than Store {to}, but no replica that is free to move would even them out"
+            "Store {from} has a higher score than Store {to}, but no move would even them out without breaking a rule, bringing replicas closer together or undoing a recent move"
         ),
     });
 }

@@ -3,6 +3,7 @@
 //! A voter without disk space for the snapshot it needs also counts as down.
 use super::{Finding, with_target};
 use crate::core::plan::healthy;
+use crate::core::rules::SAFE_VOTERS;
 use crate::core::schedule::Draft;
 use troupe_config::units::duration::to_text;
 use troupe_types::pd::{OperatorRequest, RegionReport};
@@ -27,7 +28,8 @@ pub(super) fn check(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding>
         let purpose = format!("it has {} of {} voters", voters.places.len(), voters.wanted());
         // A mistyped rule must not keep a Region from surviving a failure.
         let store = draft.target(report, PeerRole::Voter, None);
-        let store = store.or_else(|| (voters.places.len() < 3).then(|| draft.fallback(report))?);
+        let store = store
+            .or_else(|| (voters.places.len() < SAFE_VOTERS).then(|| draft.fallback(report))?);
         with_target(draft, report, store, purpose, |store| OperatorRequest::AddPeer { store })
     });
     super::most_useful(replacements.chain(addition)).or_else(|| {

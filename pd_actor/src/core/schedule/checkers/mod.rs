@@ -132,7 +132,8 @@ fn joint_change(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
 fn rule_boundaries(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding> {
     let inside = draft.view.rules.boundaries_in(&report.region.range);
     let keys: Vec<Key> = inside.take(MAX_BOUNDARIES).cloned().collect();
-    let purpose = format!("rule {} takes over inside it", draft.view.rules.at(keys.first()?).name);
+    let purpose =
+        format!("rule {} applies to only a part of it", draft.view.rules.at(keys.first()?).name);
     Some(Finding::Change(OperatorRequest::Split { keys, cause: SplitCause::Rule }, purpose))
 }
 
@@ -141,7 +142,9 @@ fn leader_preference(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding
     if view.is_preferred(region, report.leader.store) || draft.is_held(region.id) {
         return None;
     }
-    let purpose = format!("rule {} wants its leader elsewhere", view.rule(region).name);
+    let rule = view.rule(region);
+    let wanted: Vec<String> = rule.leaders.iter().map(ToString::to_string).collect();
+    let purpose = format!("rule {} prefers leaders on {}", rule.name, wanted.join(","));
     let burden = |store| draft.burden(report, store);
     let next = next_leader(report, report.leader, &burden).map(|peer| peer.store).filter(|store| {
         let cost = burden(*store);
@@ -150,6 +153,6 @@ fn leader_preference(draft: &Draft<'_>, report: &RegionReport) -> Option<Finding
     });
     Some(match next {
         Some(store) => Finding::Change(OperatorRequest::TransferLeader { store }, purpose),
-        None => Finding::Obstacle(format!("{purpose}, but no healthy voter is there")),
+        None => Finding::Obstacle(format!("{purpose}, but no healthy voter matches")),
     })
 }

@@ -1,0 +1,94 @@
+//! Tests the takeover of a cluster with many Regions or Stores.
+use super::world::{World, key};
+use super::*;
+use crate::core::standby::{EXPIRY, MANY_ROUTES};
+
+const REGIONS: usize = MANY_ROUTES + 100;
+
+fn start_of(number: usize) -> Key {
+    match number {
+        0 => KeyRange::raw_space().start,
+        REGIONS => KeyRange::raw_space().end,
+        _ => key(&format!("{number:06}")),
+    }
+}
+
+/// Reports the raw Regions with these numbers, and that they are led from `leader`.
+fn report_parts(pd: &mut Bench, numbers: std::ops::Range<usize>, leader: u64) {
+    let part = |number| {
+        let range = KeyRange::new(start_of(number), start_of(number + 1));
+        let epoch = RegionEpoch { conf_ver: 9, version: 9 };
+        report(&Region { epoch, ..region(10_000 + number as u64, range, &[1, 2, 3]) }, leader)
+    };
+    pd.ask(PdRequest::RegionHeartbeat { reports: numbers.map(part).collect() }).unwrap();
+}
+
+fn leader_of(pd: &mut Bench, number: usize) -> Option<u64> {
+    let range = KeyRange::new(start_of(number), start_of(number + 1));
+    let Ok(PdReply::Routes(routes)) = pd.ask(PdRequest::Regions { range, limit: 1 }) else {
+        panic!("no reply")
+    };
+    Some(routes.first()?.leader?.store.get())
+}
+
+/// Returns the leader of a large cluster, and node 2, which has received its pages.
+fn large() -> (Bench, Bench) {
+    let mut old = World::new().pd;
+    report_parts(&mut old, 0..REGIONS, 1);
+    (0..20).for_each(|_| old.tick(true));
+    let mut new = Bench::new(2, &old.rows, None);
+    (new.now, new.unix) = (old.now, old.unix);
+    for (_, routes) in old.copied.iter().filter(|(to, _)| *to == node(2).grpc_address) {
+        new.ask(PdRequest::CopyRoutes { routes: routes.clone() }).unwrap();
+    }
+    (old, new)
+}
+
+#[test]
+fn a_new_leader_finds_regions_that_have_not_reported_yet() {
+    let (old, mut new) = large();
+    let receivers: Vec<&str> = old.copied.iter().map(|(to, _)| to.as_str()).collect();
+    assert_eq!(receivers, ["n2:1", "n3:1"].repeat(5), "one pass, to the other hosts of PD");
+    new.lead();
+    report_parts(&mut new, 7..8, 3);
+    assert_eq!([0, 7, REGIONS - 1].map(|it| leader_of(&mut new, it)), [Some(1), Some(3), Some(1)]);
+}
+
+#[test]
+fn a_leader_that_returns_still_has_its_routes() {
+    let (mut old, _) = large();
+    old.tick(false);
+    old.term = old.term.next();
+    old.lead();
+    assert_eq!(leader_of(&mut old, 7), Some(1));
+}
+
+#[test]
+fn a_copy_that_is_not_updated_is_dropped() {
+    let (_, mut new) = large();
+    new.pass(EXPIRY);
+    (0..5).for_each(|_| new.tick(false));
+    new.lead();
+    assert_eq!(leader_of(&mut new, REGIONS - 1), None);
+}
+
+#[test]
+fn a_small_cluster_copies_no_routes() {
+    let mut world = World::with(PdOptions::for_tick(TICK), 100);
+    (0..20).for_each(|_| world.pd.tick(true));
+    assert_eq!(world.pd.copied, []);
+}
+
+#[test]
+fn a_new_leader_asks_many_stores_for_their_reports_in_turn() {
+    let mut world = World::new();
+    (6..=100).for_each(|id| _ = world.pd.join(id));
+    let mut new = Bench::new(2, &world.pd.rows, None);
+    let mut asked = BTreeSet::new();
+    for _ in 0..4 {
+        new.tick(true);
+        assert!(new.polled.len() <= 64, "the takeover and one tick: {}", new.polled.len());
+        asked.extend(std::mem::take(&mut new.polled));
+    }
+    assert_eq!(asked.len(), 100);
+}
