@@ -24,7 +24,8 @@ const BACKLOG: u64 = 1;
 /// The pause before each costly request. An actor's timers and futures run only while its mailbox is
 /// empty, and the timestamp bound depends on them.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
-const MAX_BACKLOG: usize = 256;
+/// Each Store has one such request in flight at most, and each node two more.
+const MAX_BACKLOG: usize = 4096;
 /// A heartbeat with more reports than this is costly.
 const FEW_REPORTS: usize = 64;
 
@@ -201,9 +202,9 @@ impl PdActor {
                     }
                 });
             }
-            Output::CopyRoutes { address, routes } => {
+            Output::CopyRoutes { address, regions } => {
                 let deadline = cx.now().after(self.parts.options.tick * 4);
-                let request = PdRequest::CopyRoutes { routes };
+                let request = PdRequest::CopyRoutes { regions };
                 cx.spawn(self.parts.transport.call_pd(&address, request, deadline), |_, _, _| {});
             }
             Output::Plan(tasks) => {

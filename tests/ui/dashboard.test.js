@@ -65,7 +65,7 @@ async function assertPaintsQuickly(cluster) {
   const millis = await until("the page is painted", () => page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime));
   const loaded = await page.evaluate(() => performance.getEntriesByType("navigation")[0].domContentLoadedEventEnd);
   console.log(`first paint after ${Math.round(millis)} ms, scripts running after ${Math.round(loaded)} ms`);
-  assert.ok(millis < 1000);
+  assert.ok(millis < 1000 && loaded < 1000);
 }
 
 test("the scripts are within their budget", () => {
@@ -286,8 +286,6 @@ describe(`${REGIONS} Regions`, () => {
   before(() => cluster.start("--regions", String(REGIONS / 2), "--fixed-regions"));
   after(() => cluster.stop());
 
-  test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
-
   test("pages stay small, and let the replicas sleep", async () => {
     const awake = async () => (await cluster.get("/v1/nodes")).items.flatMap((node) => node.figures?.kinds ?? [])
       .filter(({ kind }) => kind === "region_peer").reduce((sum, kind) => sum + kind.count - kind.asleep, 0);
@@ -300,4 +298,7 @@ describe(`${REGIONS} Regions`, () => {
     }
     assert.ok((await awake()) < 100);
   });
+
+  // While a new cluster elects its leaders, the browser hardly gets a core.
+  test("the first paint takes under a second", () => assertPaintsQuickly(cluster));
 });

@@ -356,7 +356,7 @@ pub enum PdRequest {
     /// Returns [`PdReply::Schedule`].
     Schedule(Box<schedule::ScheduleRequest>),
     /// Gives a page of the leader's routes to a node that may succeed it. Returns [`PdReply::Done`].
-    CopyRoutes { routes: Vec<RegionRoute> },
+    CopyRoutes { regions: Vec<Region> },
 }
 
 impl PdRequest {

@@ -52,7 +52,7 @@ pub const OPERATIONS: &[Operation] = &[
         params: &[
             path(
                 "id",
-                ParamType::Like("^[0-9a-fA-F]{16}$"),
+                ParamType::Like("^([0-9a-fA-F]{16}){1,2}$"),
                 "16 hexadecimal digits from the Kv-Trace-Url header, or 32 from traceparent.",
             ),
             query(

@@ -292,8 +292,8 @@ impl Core {
             (Some(Stage::Serving(serving)), request) => {
                 serving.on_request(id, request, &self.standby, turn)
             }
-            (_, PdRequest::CopyRoutes { routes }) => {
-                self.standby.add(routes, turn.now);
+            (_, PdRequest::CopyRoutes { regions }) => {
+                self.standby.add(&regions, turn.now);
                 turn.reply(id, Ok(PdReply::Done));
             }
             (Some(Stage::ReadClaim { .. } | Stage::WriteClaim { .. } | Stage::Load { .. }), _) => {
@@ -317,8 +317,11 @@ impl Core {
         if let Some(Tenure { stage: Stage::Serving(serving), .. }) = self.tenure.take() {
             self.next_effect = serving.next_effect();
             turn.note("this node no longer leads the Placement Driver");
+            let needs_standby = serving.needs_standby();
             let routes = serving.abandon(&refusal, is_unknown, turn);
-            self.standby.keep(routes, turn.now);
+            if needs_standby {
+                self.standby.keep(routes, turn.now);
+            }
         }
     }
 }

@@ -114,6 +114,7 @@ impl Serving {
                 self.put_store(StoreInfo { labels, ..store.clone() });
             }
         }
+        self.renew_copy(node.id);
         self.put_node(node);
         self.bootstrap_regions(turn);
         Ok(PdReply::Done)

@@ -69,9 +69,9 @@ use rows::RowChange;
 use std::time::Duration;
 use troupe_config::ScheduleConfig;
 use troupe_types::pd::schedule::Scheduler;
-use troupe_types::pd::{NodeInfo, PdRequest, PdResult, RegionRoute};
+use troupe_types::pd::{NodeInfo, PdRequest, PdResult};
 use troupe_types::request::RegionTarget;
-use troupe_types::{Key, KeyRange, Moment, StoreId, Term, UnixMillis};
+use troupe_types::{Key, KeyRange, Moment, Region, StoreId, Term, UnixMillis};
 
 /// Identifies a request within one incarnation of the actor.
 pub type RequestId = u64;
@@ -160,7 +160,7 @@ pub enum Output {
     /// Send [`PdRequest::CopyRoutes`] to the node at `address`. Best effort.
     CopyRoutes {
         address: String,
-        routes: Vec<RegionRoute>,
+        regions: Vec<Region>,
     },
     /// Let each of these schedulers make a plan.
     Plan(Vec<Task>),

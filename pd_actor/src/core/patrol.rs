@@ -25,7 +25,7 @@ const LOAD_EXPIRY: Duration = Duration::from_secs(90);
 const REQUESTS_PER_TICK: usize = 256;
 /// The most Stores that a tick asks for all their reports. Those of a thousand Stores at once would
 /// queue up for seconds, ahead of lookups and timestamps.
-const STORES_PER_TICK: usize = 32;
+pub(super) const STORES_PER_TICK: usize = 32;
 /// A Region that has reported within this many ticks is not asked.
 const FRESH_TICKS: u32 = 5;
 

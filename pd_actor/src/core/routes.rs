@@ -40,18 +40,23 @@ pub struct Times {
     pub merge_tried: Option<Moment>,
 }
 
+/// Returns a route that names only the Region's range and replicas.
+pub(super) fn unreported(region: Region) -> RegionRoute {
+    RegionRoute {
+        region,
+        leader: None,
+        down: Vec::new(),
+        without_room: Vec::new(),
+        pending: Vec::new(),
+        approximate_bytes: 0,
+        approximate_keys: 0,
+        load: RegionLoad::default(),
+    }
+}
+
 impl Entry {
     fn inferred(region: Region, leader: Option<Peer>) -> Self {
-        let route = RegionRoute {
-            region,
-            leader,
-            down: Vec::new(),
-            without_room: Vec::new(),
-            pending: Vec::new(),
-            approximate_bytes: 0,
-            approximate_keys: 0,
-            load: RegionLoad::default(),
-        };
+        let route = RegionRoute { leader, ..unreported(region) };
         let (figures, load_settles) = (Figures::default(), Moment(0));
         Self { route, term: Term(0), times: None, is_surveyed: false, figures, load_settles }
     }
@@ -96,15 +101,9 @@ impl Routes {
         routes
     }
 
-    /// Adds an initial Region, with no known leader.
+    /// Adds a Region with no known leader.
     pub fn seed(&mut self, region: &Region) {
         self.insert(Entry::inferred(region.clone(), None));
-    }
-
-    /// Adds a route from another node's table.
-    pub fn copy(&mut self, route: RegionRoute) {
-        let entry = Entry::inferred(route.region.clone(), None);
-        self.insert(Entry { route, ..entry });
     }
 
     /// Forgets the first `count` Regions.

@@ -4,24 +4,25 @@
 //! its routes to the other nodes that host PD, a page per tick. After a failover, the copy answers
 //! for the keys that have no route yet. Nothing else reads it: clients must cope with a stale route
 //! anyway, but schedulers must not act on one.
-use super::routes::Routes;
+use super::patrol::STORES_PER_TICK;
+use super::routes::{Routes, unreported};
 use super::serving::Serving;
 use super::{Output, Turn};
 use std::time::Duration;
 use troupe_types::pd::RegionRoute;
-use troupe_types::{Key, KeyRange, Moment, SYSTEM_REGION};
+use troupe_types::{Key, KeyRange, Moment, NodeId, Region, SYSTEM_REGION};
 
-/// A new leader learns fewer routes than this in a fraction of a second, and needs no copy.
+/// A new leader learns fewer routes than this in a fraction of a second.
 pub(super) const MANY_ROUTES: usize = 16_384;
 /// The limits of a page.
 const PAGE_ROUTES: usize = 4096;
 const PAGE_KEY_BYTES: usize = 512 << 10;
-/// The pause between two passes over all routes.
-const PAUSE: Duration = Duration::from_secs(300);
+/// The time from the start of one pass over all routes to the next.
+const PASS_INTERVAL: Duration = Duration::from_secs(600);
 /// A node that gets no page for this long no longer hosts PD, and drops its copy.
 pub(super) const EXPIRY: Duration = Duration::from_secs(3600);
 
-/// The routes that another leader, or this node in an earlier term, knew.
+/// The Regions that another leader, or this node in an earlier term, knew.
 #[derive(Debug, Default)]
 pub(super) struct Standby {
     routes: Routes,
@@ -29,14 +30,14 @@ pub(super) struct Standby {
 }
 
 impl Standby {
-    pub(super) fn add(&mut self, page: Vec<RegionRoute>, now: Moment) {
-        page.into_iter().for_each(|route| self.routes.copy(route));
+    pub(super) fn add(&mut self, page: &[Region], now: Moment) {
+        page.iter().for_each(|region| self.routes.seed(region));
         self.updated = now;
     }
 
     /// Keeps the routes of a term that has ended, because leadership may soon return.
     pub(super) fn keep(&mut self, routes: Routes, now: Moment) {
-        if routes.len() >= MANY_ROUTES.max(self.routes.len()) {
+        if routes.len() >= self.routes.len() {
             *self = Self { routes, updated: now };
         }
     }
@@ -52,47 +53,71 @@ impl Standby {
 /// The leader's progress in copying its routes.
 #[derive(Debug, Default)]
 pub(super) struct CopyProgress {
-    next_key: Key,
+    /// `None` between two passes.
+    next_key: Option<Key>,
     next_pass: Moment,
 }
 
 impl Serving {
-    pub(super) fn copy_routes(&mut self, turn: &mut Turn<'_>) {
-        if self.routes.len() < MANY_ROUTES || turn.now < self.copying.next_pass {
-            return;
+    /// Returns whether a new leader would take seconds to collect the reports.
+    pub(super) fn needs_standby(&self) -> bool {
+        self.routes.len() >= MANY_ROUTES || self.state.stores.len() > STORES_PER_TICK
+    }
+
+    /// Returns the other nodes that host PD.
+    fn successors(&self) -> impl Iterator<Item = NodeId> {
+        let peers = self.routes.get(SYSTEM_REGION).into_iter().flat_map(|it| &it.region.peers);
+        let nodes = peers.filter_map(|peer| self.state.stores.get(&peer.store)).map(|it| it.node);
+        nodes.filter(|node| *node != self.node)
+    }
+
+    /// Schedules another pass if `node`, which has just started, should have a copy.
+    pub(super) fn renew_copy(&mut self, node: NodeId) {
+        if self.successors().any(|successor| successor == node) {
+            self.copying.next_pass = Moment(0);
         }
-        let rest = KeyRange::new(std::mem::take(&mut self.copying.next_key), Key::new());
-        let mut bytes = 0;
+    }
+
+    /// Sends the next page, if a pass is running or due.
+    pub(super) fn copy_routes(&mut self, turn: &mut Turn<'_>) {
+        let is_due = self.needs_standby() && turn.now >= self.copying.next_pass;
+        if is_due && self.copying.next_key.is_none() {
+            let next_pass = turn.now.after(PASS_INTERVAL);
+            self.copying = CopyProgress { next_key: Some(Key::new()), next_pass };
+        }
+        let Some(start) = self.copying.next_key.take() else { return };
+        let (rest, mut bytes) = (KeyRange::new(start, Key::new()), 0);
         let page = self.routes.within(&rest).take(PAGE_ROUTES).take_while(|route| {
             bytes += route.region.range.start.len() + route.region.range.end.len();
             bytes <= PAGE_KEY_BYTES
         });
-        let page: Vec<RegionRoute> = page.cloned().collect();
-        match page.last().map(|route| &route.region.range.end) {
-            Some(end) if !end.is_empty() => self.copying.next_key = end.clone(),
-            _ => self.copying.next_pass = turn.now.after(PAUSE),
-        }
-        let hosts = self.routes.get(SYSTEM_REGION).into_iter().flat_map(|it| &it.region.peers);
-        let nodes = hosts.filter_map(|peer| self.state.stores.get(&peer.store)).map(|it| it.node);
-        let others = nodes.filter(|node| *node != self.node && !page.is_empty());
-        for node in others.filter_map(|node| self.state.nodes.get(&node)) {
+        let page: Vec<&RegionRoute> = page.collect();
+        let end = page.last().map(|route| route.region.range.end.clone());
+        self.copying.next_key = end.filter(|end| !end.is_empty());
+        // An initial Region that has not reported may have split long ago.
+        let known = page.into_iter().filter(|route| route.leader.is_some());
+        let regions: Vec<Region> = known.map(|route| route.region.clone()).collect();
+        let nodes = self.successors().filter_map(|node| self.state.nodes.get(&node));
+        for node in nodes.filter(|_| !regions.is_empty()) {
             let address = node.grpc_address.clone();
-            turn.out.push(Output::CopyRoutes { address, routes: page.clone() });
+            turn.out.push(Output::CopyRoutes { address, regions: regions.clone() });
         }
     }
 
-    /// Returns up to `limit` routes in `range`, from `standby` if only that knows the first key.
+    /// Returns up to `limit` routes in `range`. If only `standby` knows the first key, they come
+    /// from there, and name no leaders: those may have changed, or failed along with PD's.
     pub(super) fn look_up(
         &self,
         range: &KeyRange,
         limit: usize,
         standby: &Standby,
     ) -> Vec<RegionRoute> {
-        let knows_start =
-            |routes: &Routes| routes.by_key(&range.start).is_some_and(|it| it.leader.is_some());
-        let needs_copy = !knows_start(&self.routes) && knows_start(&standby.routes);
-        let routes = if needs_copy { &standby.routes } else { &self.routes };
-        routes.within(range).take(limit).cloned().collect()
+        let is_known = self.routes.by_key(&range.start).is_some_and(|it| it.leader.is_some());
+        if is_known || standby.routes.by_key(&range.start).is_none() {
+            return self.routes.within(range).take(limit).cloned().collect();
+        }
+        let copied = standby.routes.within(range).take(limit);
+        copied.map(|route| unreported(route.region.clone())).collect()
     }
 
     pub(super) fn knows_all_routes(&self) -> bool {

@@ -34,8 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{
-    NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, RegionRoute, StoreInstructions,
-    StoreStats,
+    NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
 };
 use troupe_types::range_change::RegionLoad;
 use troupe_types::{
@@ -97,7 +96,7 @@ struct Bench {
     /// The Stores that were asked for all their reports, in order.
     polled: Vec<StoreId>,
     /// The pages of routes that were sent to other nodes, with their addresses.
-    copied: Vec<(String, Vec<RegionRoute>)>,
+    copied: Vec<(String, Vec<Region>)>,
 }
 
 fn node(id: u64) -> NodeInfo {
@@ -186,7 +185,7 @@ impl Bench {
                         self.woken.insert(target.region);
                     }
                     Output::RequestAllReports(store) => self.polled.push(store),
-                    Output::CopyRoutes { address, routes } => self.copied.push((address, routes)),
+                    Output::CopyRoutes { address, regions } => self.copied.push((address, regions)),
                     Output::Plan(tasks) => {
                         let plan = |Task { scheduler, regions }| {
                             let planner = self.planners.get_mut(&scheduler).unwrap();

@@ -154,8 +154,8 @@ impl Pd {
             Output::Reply { result, .. } => self.reply = Some(result),
             Output::RequestReport { store, target } => self.asked.push((target.region, store)),
             Output::RequestAllReports(store) => self.polled.push(store),
-            Output::CopyRoutes { address, routes } if address == node(2).grpc_address => {
-                let input = Input::Request { id: 0, request: PdRequest::CopyRoutes { routes } };
+            Output::CopyRoutes { address, regions } if address == node(2).grpc_address => {
+                let input = Input::Request { id: 0, request: PdRequest::CopyRoutes { regions } };
                 let turn =
                     Turn { now: self.now, unix: self.unix(), lease: None, out: &mut Vec::new() };
                 self.successor.step(input, turn);

@@ -23,12 +23,14 @@ fn report_parts(pd: &mut Bench, numbers: std::ops::Range<usize>, leader: u64) {
     pd.ask(PdRequest::RegionHeartbeat { reports: numbers.map(part).collect() }).unwrap();
 }
 
+/// Looks up a Region. Returns the Store that leads it, 0 for no leader, or `None` if it is not found.
 fn leader_of(pd: &mut Bench, number: usize) -> Option<u64> {
     let range = KeyRange::new(start_of(number), start_of(number + 1));
     let Ok(PdReply::Routes(routes)) = pd.ask(PdRequest::Regions { range, limit: 1 }) else {
         panic!("no reply")
     };
-    Some(routes.first()?.leader?.store.get())
+    let route = routes.iter().find(|it| it.region.id.get() == 10_000 + number as u64)?;
+    Some(route.leader.map_or(0, |leader| leader.store.get()))
 }
 
 /// Returns the leader of a large cluster, and node 2, which has received its pages.
@@ -38,8 +40,8 @@ fn large() -> (Bench, Bench) {
     (0..20).for_each(|_| old.tick(true));
     let mut new = Bench::new(2, &old.rows, None);
     (new.now, new.unix) = (old.now, old.unix);
-    for (_, routes) in old.copied.iter().filter(|(to, _)| *to == node(2).grpc_address) {
-        new.ask(PdRequest::CopyRoutes { routes: routes.clone() }).unwrap();
+    for (_, regions) in old.copied.iter().filter(|(to, _)| *to == node(2).grpc_address) {
+        new.ask(PdRequest::CopyRoutes { regions: regions.clone() }).unwrap();
     }
     (old, new)
 }
@@ -51,7 +53,7 @@ fn a_new_leader_finds_regions_that_have_not_reported_yet() {
     assert_eq!(receivers, ["n2:1", "n3:1"].repeat(5), "one pass, to the other hosts of PD");
     new.lead();
     report_parts(&mut new, 7..8, 3);
-    assert_eq!([0, 7, REGIONS - 1].map(|it| leader_of(&mut new, it)), [Some(1), Some(3), Some(1)]);
+    assert_eq!([0, 7, REGIONS - 1].map(|it| leader_of(&mut new, it)), [Some(0), Some(3), Some(0)]);
 }
 
 #[test]
@@ -60,7 +62,7 @@ fn a_leader_that_returns_still_has_its_routes() {
     old.tick(false);
     old.term = old.term.next();
     old.lead();
-    assert_eq!(leader_of(&mut old, 7), Some(1));
+    assert_eq!(leader_of(&mut old, 7), Some(0));
 }
 
 #[test]
@@ -70,6 +72,17 @@ fn a_copy_that_is_not_updated_is_dropped() {
     (0..5).for_each(|_| new.tick(false));
     new.lead();
     assert_eq!(leader_of(&mut new, REGIONS - 1), None);
+}
+
+#[test]
+fn a_successor_that_restarts_gets_a_new_copy() {
+    let (mut old, _) = large();
+    for (node, copies) in [(5, false), (2, true)] {
+        old.copied.clear();
+        old.register(node, StoreId(node));
+        old.tick(true);
+        assert_eq!(!old.copied.is_empty(), copies, "node {node}");
+    }
 }
 
 #[test]
@@ -83,6 +96,8 @@ fn a_small_cluster_copies_no_routes() {
 fn a_new_leader_asks_many_stores_for_their_reports_in_turn() {
     let mut world = World::new();
     (6..=100).for_each(|id| _ = world.pd.join(id));
+    world.pd.tick(true);
+    assert_ne!(world.pd.copied, [], "that takes seconds, however few Regions there are");
     let mut new = Bench::new(2, &world.pd.rows, None);
     let mut asked = BTreeSet::new();
     for _ in 0..4 {
