@@ -268,6 +268,8 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     let base64 = limits.txn_bytes.bytes().saturating_add(limits.txn_bytes.bytes() / 3);
     let fits = limits.body >= limits.batch_bytes && limits.body.bytes() >= base64;
     findings.require(fits, "limits.body", problem);
+    let problem = "must be at least 1KiB, or no request could change it back";
+    findings.require(limits.body >= ByteSize::kib(1), "limits.body", problem);
     findings.at_least_one("limits.txn-ops", limits.txn_ops);
     let problem = "must be at least limits.txn-bytes, or the largest request could never be served";
     findings.require(

@@ -281,6 +281,7 @@ impl Core {
             (turn.now, turn.unix),
         );
         let mut serving = Serving::new(&self.node, self.options.clone(), state, writer, tso);
+        serving.patrol.is_paced = self.standby.is_complete();
         serving.start(self.plan.as_ref(), turn);
         tenure.stage = Stage::Serving(Box::new(serving));
         self.leader = Some(self.node.grpc_address.clone());

@@ -23,9 +23,11 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(3);
 const LOAD_EXPIRY: Duration = Duration::from_secs(90);
 /// The most reports that a tick asks for.
 const REQUESTS_PER_TICK: usize = 256;
-/// The most Stores that a tick asks for all their reports. Those of a thousand Stores at once would
-/// queue up for seconds, ahead of lookups and timestamps.
+/// The most Stores that a tick asks for all their reports, if lookups do not depend on them. The
+/// reports of a thousand Stores at once would queue up for seconds, time out and be sent again.
 pub(super) const STORES_PER_TICK: usize = 32;
+/// Regions that have not reported to a new leader within this many ticks probably have no leader.
+pub(super) const GATHER_TICKS: u32 = 90;
 /// A Region that has reported within this many ticks is not asked.
 const FRESH_TICKS: u32 = 5;
 
@@ -42,6 +44,8 @@ pub(super) struct Patrol {
     hot: (i64, RegionId),
     /// The Stores that have agreed to send the reports of all their leaders.
     reporting: BTreeSet<StoreId>,
+    /// Whether this leader began with a complete copy of the routes.
+    pub(super) is_paced: bool,
     /// The Stores that are next to be asked.
     to_ask: BTreeSet<StoreId>,
     /// When this leader first asked for them.
@@ -176,8 +180,18 @@ impl Serving {
             let silent = stores.map(|it| it.id).filter(|id| !self.patrol.reporting.contains(id));
             self.patrol.to_ask = silent.collect();
         }
-        let next = std::iter::from_fn(|| self.patrol.to_ask.pop_first()).take(STORES_PER_TICK);
+        let count = if self.patrol.is_paced { STORES_PER_TICK } else { usize::MAX };
+        let next = std::iter::from_fn(|| self.patrol.to_ask.pop_first()).take(count);
         turn.out.extend(next.map(Output::RequestAllReports));
+    }
+
+    pub(super) fn knows_all_routes(&self) -> bool {
+        self.routes.are_complete(self.state.cluster.as_ref().is_some_and(|it| it.bootstrapped))
+    }
+
+    /// Returns whether this leader is new, and still expects reports from unknown Regions.
+    pub(super) fn is_gathering(&self, now: Moment) -> bool {
+        !self.knows_all_routes() && now.since(self.began) <= self.options.tick * GATHER_TICKS
     }
 
     /// Records that `store` will send the reports of all its leaders. If it was `asked` in an earlier

@@ -395,11 +395,15 @@ impl Routes {
     /// transactional spaces. Before bootstrap, only the system Region is required.
     #[must_use]
     pub fn are_complete(&self, is_bootstrapped: bool) -> bool {
-        let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
-        let everything = spaces.iter().fold(0, |sum, space| sum ^ fingerprint(space));
-        let is_covered =
-            self.index.coverage == everything || (!is_bootstrapped && self.regions.len() == 1);
+        let is_covered = self.cover_all_keys() || (!is_bootstrapped && self.regions.len() == 1);
         is_covered && self.index.inferred == 0 && self.reported(SYSTEM_REGION).is_some()
+    }
+
+    /// Returns whether every key has a route, reported or not.
+    #[must_use]
+    pub fn cover_all_keys(&self) -> bool {
+        let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
+        self.index.coverage == spaces.iter().fold(0, |sum, space| sum ^ fingerprint(space))
     }
 }
 

@@ -8,6 +8,7 @@ use super::patrol::STORES_PER_TICK;
 use super::routes::{Routes, unreported};
 use super::serving::Serving;
 use super::{Output, Turn};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use troupe_types::pd::RegionRoute;
 use troupe_types::{Key, KeyRange, Moment, NodeId, Region, SYSTEM_REGION};
@@ -42,6 +43,10 @@ impl Standby {
         }
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        self.routes.cover_all_keys()
+    }
+
     /// Drops a copy that is no longer needed. All at once, that would hold up PD for a second.
     pub(super) fn on_tick(&mut self, is_replaced: bool, now: Moment) {
         if is_replaced || now.since(self.updated) > EXPIRY {
@@ -56,6 +61,8 @@ pub(super) struct CopyProgress {
     /// `None` between two passes.
     next_key: Option<Key>,
     next_pass: Moment,
+    /// The nodes that have been there since the start of the latest pass.
+    receivers: BTreeSet<NodeId>,
 }
 
 impl Serving {
@@ -71,19 +78,25 @@ impl Serving {
         nodes.filter(|node| *node != self.node)
     }
 
-    /// Schedules another pass if `node`, which has just started, should have a copy.
+    /// Records that `node` has just started, and has no copy.
     pub(super) fn renew_copy(&mut self, node: NodeId) {
-        if self.successors().any(|successor| successor == node) {
-            self.copying.next_pass = Moment(0);
-        }
+        self.copying.receivers.remove(&node);
+    }
+
+    fn is_pass_due(&self, now: Moment) -> bool {
+        let CopyProgress { next_key, next_pass, receivers } = &self.copying;
+        next_key.is_none()
+            && self.needs_standby()
+            && (now >= *next_pass || self.successors().any(|node| !receivers.contains(&node)))
+            && !self.is_gathering(now)
     }
 
     /// Sends the next page, if a pass is running or due.
     pub(super) fn copy_routes(&mut self, turn: &mut Turn<'_>) {
-        let is_due = self.needs_standby() && turn.now >= self.copying.next_pass;
-        if is_due && self.copying.next_key.is_none() {
-            let next_pass = turn.now.after(PASS_INTERVAL);
-            self.copying = CopyProgress { next_key: Some(Key::new()), next_pass };
+        if self.is_pass_due(turn.now) {
+            let (next_pass, receivers) =
+                (turn.now.after(PASS_INTERVAL), self.successors().collect());
+            self.copying = CopyProgress { next_key: Some(Key::new()), next_pass, receivers };
         }
         let Some(start) = self.copying.next_key.take() else { return };
         let (rest, mut bytes) = (KeyRange::new(start, Key::new()), 0);
@@ -104,8 +117,8 @@ impl Serving {
         }
     }
 
-    /// Returns up to `limit` routes in `range`. If only `standby` knows the first key, they come
-    /// from there, and name no leaders: those may have changed, or failed along with PD's.
+    /// Returns up to `limit` routes in `range`. If only `standby` knows the first key, it fills in
+    /// for the Regions that have not reported. It names no leaders, which may have failed along with PD's.
     pub(super) fn look_up(
         &self,
         range: &KeyRange,
@@ -117,10 +130,10 @@ impl Serving {
             return self.routes.within(range).take(limit).cloned().collect();
         }
         let copied = standby.routes.within(range).take(limit);
-        copied.map(|route| unreported(route.region.clone())).collect()
-    }
-
-    pub(super) fn knows_all_routes(&self) -> bool {
-        self.routes.are_complete(self.state.cluster.as_ref().is_some_and(|it| it.bootstrapped))
+        let freshest = |RegionRoute { region, .. }: &RegionRoute| {
+            let reported = self.routes.get(region.id).filter(|it| it.region.range == region.range);
+            reported.cloned().unwrap_or_else(|| unreported(region.clone()))
+        };
+        copied.map(freshest).collect()
     }
 }

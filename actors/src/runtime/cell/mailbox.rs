@@ -230,7 +230,9 @@ fn check_alive(entry: &ActorEntry, generation: Generation) -> Result<(), Refused
 fn admit(entry: &ActorEntry, env: &Env, delivery: Delivery, bytes: usize) -> Result<(), Refused> {
     let depth = entry.depth.load(Ordering::Relaxed);
     let held = entry.bytes.load(Ordering::Relaxed);
-    let full = depth >= env.cells.mailbox_messages || held + bytes > env.cells.mailbox_bytes;
+    // A message that exceeds the limit by itself would otherwise never get in.
+    let lacks_room = held > 0 && held + bytes > env.cells.mailbox_bytes;
+    let full = depth >= env.cells.mailbox_messages || lacks_room;
     match delivery {
         Delivery::Must => Ok(()),
         Delivery::Droppable if full => {

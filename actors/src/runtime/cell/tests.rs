@@ -52,20 +52,28 @@ impl Drop for Probe {
 pub(crate) enum ProbeMessage {
     Say(&'static str),
     Poke,
-    Question { reply: ReplyTo<&'static str> },
+    /// A droppable message of this size.
+    Bulk(usize),
+    Question {
+        reply: ReplyTo<&'static str>,
+    },
 }
 
 impl Message for ProbeMessage {
     fn label(&self) -> (&'static str, Delivery) {
         match self {
             Say(_) => ("Say", Delivery::Must),
-            Poke => ("Poke", Delivery::Droppable),
+            Poke | Self::Bulk(_) => ("Poke", Delivery::Droppable),
             Question { .. } => ("Question", Delivery::Ask),
         }
     }
 
     fn bytes(&self) -> usize {
-        if let Say(word) = self { word.len() } else { 0 }
+        match self {
+            Say(word) => word.len(),
+            Self::Bulk(bytes) => *bytes,
+            Poke | Question { .. } => 0,
+        }
     }
 
     fn wakes(&self) -> bool {
@@ -86,7 +94,7 @@ impl ActorBehavior for Probe {
     fn on(&mut self, message: ProbeMessage, cx: &mut Cx<'_, Self>) {
         match message {
             Say(word) => self.obey(word, cx),
-            Poke => self.seen.note("poke"),
+            Poke | ProbeMessage::Bulk(_) => self.seen.note("poke"),
             Question { reply } => {
                 self.seen.note("question");
                 reply.send("answer");
@@ -200,6 +208,17 @@ fn a_mailbox_enforces_its_byte_limit() {
         assert!(probe.tell(Poke).is_ok(), "a poke has zero size");
         assert!(probe.tell(Say("0123456789")).is_ok(), "a Must message is always queued");
         assert!(probe.tell(Poke).is_err());
+    });
+}
+
+/// Regression: an entry that was larger than a follower's mailbox stopped its Region for good.
+#[test]
+fn an_empty_mailbox_accepts_a_message_of_any_size() {
+    let cells = CellOptions { mailbox_bytes: 10, ..CellOptions::default() };
+    run_with(cells, |env| async move {
+        let probe = idle(&env, "probe", &Seen::default()).await;
+        assert!(probe.tell(ProbeMessage::Bulk(11)).is_ok());
+        assert!(probe.tell(ProbeMessage::Bulk(1)).is_err());
     });
 }
 

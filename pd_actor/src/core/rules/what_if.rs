@@ -2,12 +2,12 @@
 use super::Rules;
 use crate::core::operators::as_report;
 use crate::core::schedule::{Draft, Finding, first_finding};
-use crate::core::serving::Serving;
+use crate::core::serving::{Serving, refuse};
 use crate::core::view::View;
 use troupe_types::pd::rules::{PlacementRule, RuleName};
 use troupe_types::pd::schedule::{Misfit, RuleCheck, Scheduler};
 use troupe_types::pd::{OperatorRequest, PdError, RegionReport};
-use troupe_types::{Key, KeyRange, Moment, Peer, PeerId, PeerRole};
+use troupe_types::{Code, Key, KeyRange, Moment, Peer, PeerId, PeerRole};
 
 /// A page ends after this many Regions, or as soon as this many break their rule.
 const MAX_EXAMINED: u64 = 4096;
@@ -24,6 +24,15 @@ impl Serving {
         now: Moment,
     ) -> Result<RuleCheck, PdError> {
         set.map(|rule| self.check_rule(rule, remove)).transpose()?;
+        if let Some(name) = remove.filter(|name| !self.state.placement.contains_key(name)) {
+            super::check_name(name)?;
+            return refuse(Code::BadParameter, format!("there is no rule {name}"));
+        }
+        // An answer for some Regions would pass for one for all.
+        if self.is_gathering(now) {
+            let why = "not all Regions have reported to its new leader yet".to_owned();
+            return Err(PdError::Unavailable { why });
+        }
         let is_kept = |rule: &&PlacementRule| {
             Some(&rule.name) != remove && set.is_none_or(|new| new.name != rule.name)
         };

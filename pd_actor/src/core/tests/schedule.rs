@@ -111,6 +111,8 @@ fn replicas_that_their_rule_keeps_together_are_not_suspect() {
 #[test]
 fn a_what_if_lists_the_changes_and_makes_none() {
     let mut world = World::new();
+    // The transactional space never reports here.
+    world.pd.pass(TICK * crate::core::patrol::GATHER_TICKS);
     let set = Some(rule("t/r", ("b", "c"), 7));
     let request = ScheduleRequest::CheckRules { range: KeyRange::raw_space(), set, remove: None };
     let ScheduleReply::RuleCheck(check) = world.pd.schedule(request) else { panic!() };

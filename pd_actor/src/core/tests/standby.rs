@@ -1,6 +1,7 @@
 //! Tests the takeover of a cluster with many Regions or Stores.
 use super::world::{World, key};
 use super::*;
+use crate::core::patrol::GATHER_TICKS;
 use crate::core::standby::{EXPIRY, MANY_ROUTES};
 
 const REGIONS: usize = MANY_ROUTES + 100;
@@ -37,6 +38,9 @@ fn leader_of(pd: &mut Bench, number: usize) -> Option<u64> {
 fn large() -> (Bench, Bench) {
     let mut old = World::new().pd;
     report_parts(&mut old, 0..REGIONS, 1);
+    old.tick(true);
+    assert_eq!(old.copied, [], "the transactional space has not reported");
+    old.pass(TICK * GATHER_TICKS);
     (0..20).for_each(|_| old.tick(true));
     let mut new = Bench::new(2, &old.rows, None);
     (new.now, new.unix) = (old.now, old.unix);
@@ -88,22 +92,51 @@ fn a_successor_that_restarts_gets_a_new_copy() {
 #[test]
 fn a_small_cluster_copies_no_routes() {
     let mut world = World::with(PdOptions::for_tick(TICK), 100);
-    (0..20).for_each(|_| world.pd.tick(true));
+    world.pd.pass(TICK * GATHER_TICKS);
+    world.pd.tick(true);
     assert_eq!(world.pd.copied, []);
 }
 
 #[test]
-fn a_new_leader_asks_many_stores_for_their_reports_in_turn() {
-    let mut world = World::new();
-    (6..=100).for_each(|id| _ = world.pd.join(id));
-    world.pd.tick(true);
-    assert_ne!(world.pd.copied, [], "that takes seconds, however few Regions there are");
-    let mut new = Bench::new(2, &world.pd.rows, None);
-    let mut asked = BTreeSet::new();
-    for _ in 0..4 {
+fn a_node_that_begins_to_host_pd_gets_a_copy() {
+    let (mut old, _) = large();
+    let mut system = region(troupe_types::SYSTEM_REGION.get(), KeyRange::system(), &[1, 2, 4]);
+    system.epoch.conf_ver += 2;
+    old.ask(PdRequest::RegionHeartbeat { reports: vec![report(&system, 1)] }).unwrap();
+    old.tick(true);
+    assert_eq!(old.copied.last().unwrap().0, node(4).grpc_address);
+}
+
+#[test]
+fn only_a_leader_with_a_copy_asks_many_stores_for_their_reports_in_turn() {
+    let mut old = World::new().pd;
+    (6..=100).for_each(|id| _ = old.join(id));
+    old.pass(TICK * GATHER_TICKS);
+    old.tick(true);
+    assert_ne!(old.copied, [], "asking in turn takes seconds, however few Regions there are");
+    let spaces = [KeyRange::system(), KeyRange::raw_space(), KeyRange::txn_space()];
+    let all: Vec<Region> = (1..).zip(spaces).map(|(id, range)| region(id, range, &[1])).collect();
+    for (regions, at_once) in [(&all[..], 32), (&all[..2], 100)] {
+        let mut new = Bench::new(2, &old.rows, None);
+        new.ask(PdRequest::CopyRoutes { regions: regions.to_vec() }).unwrap();
         new.tick(true);
-        assert!(new.polled.len() <= 64, "the takeover and one tick: {}", new.polled.len());
-        asked.extend(std::mem::take(&mut new.polled));
+        assert_eq!(new.polled.len(), at_once);
+        (0..3).for_each(|_| new.tick(true));
+        assert_eq!(BTreeSet::from_iter(new.polled).len(), 100);
     }
-    assert_eq!(asked.len(), 100);
+}
+
+/// Regression: a dry run said that nothing would move.
+#[test]
+fn a_new_leader_checks_no_rules_until_the_regions_have_reported() {
+    let mut world = World::new();
+    world.fail_over();
+    let check = ScheduleRequest::CheckRules { range: KeyRange::default(), set: None, remove: None };
+    assert_eq!(world.pd.code(check.clone().into()), "unavailable");
+    world.pd.pass(TICK * GATHER_TICKS);
+    assert_eq!(
+        world.pd.code(check.into()),
+        "ok",
+        "a Region without a leader must not block it for ever"
+    );
 }
