@@ -51,6 +51,8 @@ pub(super) struct Patrol {
     /// When this leader first asked for them.
     began: Option<Moment>,
     has_all_routes: bool,
+    /// Whether the routes have been complete at any tick. Each split briefly makes them incomplete again.
+    were_complete: bool,
     ticks: u64,
 }
 
@@ -168,6 +170,7 @@ impl Serving {
         const LONGEST_WAIT: u64 = 8;
         const FIRST_DOUBT: u64 = 64;
         self.patrol.ticks += 1;
+        self.patrol.were_complete |= self.knows_all_routes();
         self.patrol.began.get_or_insert(turn.now);
         let ticks = self.patrol.ticks;
         if ticks >= FIRST_DOUBT && ticks.is_power_of_two() && !self.patrol.has_all_routes {
@@ -191,7 +194,9 @@ impl Serving {
 
     /// Returns whether this leader is new, and still expects reports from unknown Regions.
     pub(super) fn is_gathering(&self, now: Moment) -> bool {
-        !self.knows_all_routes() && now.since(self.began) <= self.options.tick * GATHER_TICKS
+        !self.patrol.were_complete
+            && !self.knows_all_routes()
+            && now.since(self.began) <= self.options.tick * GATHER_TICKS
     }
 
     /// Records that `store` will send the reports of all its leaders. If it was `asked` in an earlier

@@ -131,7 +131,9 @@ impl Serving {
         }
         let copied = standby.routes.within(range).take(limit);
         let freshest = |RegionRoute { region, .. }: &RegionRoute| {
-            let reported = self.routes.get(region.id).filter(|it| it.region.range == region.range);
+            let reported = self.routes.get(region.id);
+            let reported =
+                reported.filter(|it| it.leader.is_some() && it.region.range == region.range);
             reported.cloned().unwrap_or_else(|| unreported(region.clone()))
         };
         copied.map(freshest).collect()

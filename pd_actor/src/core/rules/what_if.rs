@@ -30,8 +30,10 @@ impl Serving {
         }
         // An answer for some Regions would pass for one for all.
         if self.is_gathering(now) {
-            let why = "not all Regions have reported to its new leader yet".to_owned();
-            return Err(PdError::Unavailable { why });
+            // `PdError::Unavailable` would make the caller look for another leader.
+            let detail =
+                "not all Regions have reported to the new leader of the Placement Driver yet";
+            return refuse(Code::PdUnavailable, detail);
         }
         let is_kept = |rule: &&PlacementRule| {
             Some(&rule.name) != remove && set.is_none_or(|new| new.name != rule.name)

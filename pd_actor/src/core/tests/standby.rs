@@ -132,7 +132,7 @@ fn a_new_leader_checks_no_rules_until_the_regions_have_reported() {
     let mut world = World::new();
     world.fail_over();
     let check = ScheduleRequest::CheckRules { range: KeyRange::default(), set: None, remove: None };
-    assert_eq!(world.pd.code(check.clone().into()), "unavailable");
+    assert_eq!(world.pd.code(check.clone().into()), "PD_UNAVAILABLE");
     world.pd.pass(TICK * GATHER_TICKS);
     assert_eq!(
         world.pd.code(check.into()),
