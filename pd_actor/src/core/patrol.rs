@@ -52,7 +52,7 @@ pub(super) struct Patrol {
     began: Option<Moment>,
     has_all_routes: bool,
     /// Whether the routes have been complete at any tick. Each split briefly makes them incomplete again.
-    were_complete: bool,
+    pub(super) were_complete: bool,
     ticks: u64,
 }
 
@@ -170,7 +170,7 @@ impl Serving {
         const LONGEST_WAIT: u64 = 8;
         const FIRST_DOUBT: u64 = 64;
         self.patrol.ticks += 1;
-        self.patrol.were_complete |= self.knows_all_routes();
+        self.patrol.were_complete |= self.routes.are_complete(true);
         self.patrol.began.get_or_insert(turn.now);
         let ticks = self.patrol.ticks;
         if ticks >= FIRST_DOUBT && ticks.is_power_of_two() && !self.patrol.has_all_routes {

@@ -4,7 +4,7 @@
 //! its routes to the other nodes that host PD, a page per tick. After a failover, the copy answers
 //! for the keys that have no route yet. Nothing else reads it: clients must cope with a stale route
 //! anyway, but schedulers must not act on one.
-use super::patrol::STORES_PER_TICK;
+use super::patrol::{GATHER_TICKS, STORES_PER_TICK};
 use super::routes::{Routes, unreported};
 use super::serving::Serving;
 use super::{Output, Turn};
@@ -94,8 +94,10 @@ impl Serving {
     /// Sends the next page, if a pass is running or due.
     pub(super) fn copy_routes(&mut self, turn: &mut Turn<'_>) {
         if self.is_pass_due(turn.now) {
-            let (next_pass, receivers) =
-                (turn.now.after(PASS_INTERVAL), self.successors().collect());
+            // A pass over routes with gaps is repeated sooner.
+            let soon = self.options.tick * GATHER_TICKS;
+            let interval = if self.patrol.were_complete { PASS_INTERVAL } else { soon };
+            let (next_pass, receivers) = (turn.now.after(interval), self.successors().collect());
             self.copying = CopyProgress { next_key: Some(Key::new()), next_pass, receivers };
         }
         let Some(start) = self.copying.next_key.take() else { return };

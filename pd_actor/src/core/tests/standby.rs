@@ -90,6 +90,15 @@ fn a_successor_that_restarts_gets_a_new_copy() {
 }
 
 #[test]
+fn a_pass_over_incomplete_routes_is_soon_repeated() {
+    let (mut old, _) = large();
+    old.copied.clear();
+    old.pass(TICK * GATHER_TICKS);
+    old.tick(true);
+    assert_ne!(old.copied, []);
+}
+
+#[test]
 fn a_small_cluster_copies_no_routes() {
     let mut world = World::with(PdOptions::for_tick(TICK), 100);
     world.pd.pass(TICK * GATHER_TICKS);
