@@ -168,6 +168,10 @@ const BROKEN: &[Broken] = &[
     ("limits.import-line", |c| c.limits.import_line = ByteSize::mib(12)),
     ("limits.body", |c| c.limits.body = ByteSize::mib(7)),
     ("limits.body", |c| c.limits.txn_bytes = ByteSize::mib(20)),
+    ("limits.body", |c| {
+        let tiny = ByteSize(100);
+        (c.limits.body, c.limits.batch_bytes, c.limits.txn_bytes) = (tiny, tiny, ByteSize(10));
+    }),
     ("limits.read-bytes", |c| c.limits.read_bytes = ByteSize::mib(5)),
     ("limits.read-bytes", |c| c.limits.read_bytes = ByteSize::mib(65)),
     ("limits.txn-ops", |c| c.limits.txn_ops = 0),

@@ -16,7 +16,7 @@ use troupe_actors::runtime::env::Env;
 use troupe_actors::transport::Transport;
 use troupe_types::pd::{NodeInfo, PdError, PdRequest, PdResult};
 use troupe_types::request::{AdminCommand, RegionBody, RegionRequest, RegionTarget};
-use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term};
+use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term, codec};
 
 /// The tokens of the two timers.
 const TICK: u64 = 0;
@@ -26,6 +26,7 @@ const BACKLOG: u64 = 1;
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
 /// Each Store has one such request in flight at most, and each node two more.
 const MAX_BACKLOG: usize = 4096;
+const MAX_BACKLOG_BYTES: usize = 256 << 20;
 /// A heartbeat with more reports than this is costly.
 const FEW_REPORTS: usize = 64;
 
@@ -88,8 +89,8 @@ pub struct PdActor {
     region: SystemRegionClient,
     waiting: BTreeMap<RequestId, ReplyTo<PdResult>>,
     next_request: RequestId,
-    /// Costly requests, which are served one at a time between the others.
-    backlog: VecDeque<PdCall>,
+    /// Costly requests, which are served one at a time between the others, and their sizes.
+    backlog: VecDeque<(PdCall, usize)>,
     /// Stores with a status query in flight.
     asked: BTreeSet<StoreId>,
     outputs: Vec<Output>,
@@ -149,8 +150,8 @@ impl PdActor {
     }
 
     fn serve_backlog(&mut self, cx: &mut Cx<'_, Self>) {
-        self.backlog.retain(|call| !call.reply.is_abandoned());
-        if let Some(call) = self.backlog.pop_front() {
+        self.backlog.retain(|(call, _)| !call.reply.is_abandoned());
+        if let Some((call, _)) = self.backlog.pop_front() {
             self.serve(call, cx);
         }
         if !self.backlog.is_empty() {
@@ -263,14 +264,16 @@ impl ActorBehavior for PdActor {
         if !call.is_costly() {
             return self.serve(call, cx);
         }
-        if self.backlog.len() >= MAX_BACKLOG {
+        let bytes = codec::encoded_bytes(&call.request);
+        let queued: usize = self.backlog.iter().map(|(_, bytes)| bytes).sum();
+        if self.backlog.len() >= MAX_BACKLOG || queued + bytes > MAX_BACKLOG_BYTES {
             let why = "too many requests are waiting".to_owned();
             return call.reply.send(Err(PdError::Unavailable { why }));
         }
         if self.backlog.is_empty() {
             cx.wake_after(BACKLOG_PAUSE, BACKLOG);
         }
-        self.backlog.push_back(call);
+        self.backlog.push_back((call, bytes));
     }
 
     fn started(&mut self, cx: &mut Cx<'_, Self>) {

@@ -498,6 +498,14 @@ fn an_interrupted_move_to_another_zone_goes_on_with_its_learner() {
 
 /// Regression: a page held up PD for as long as its searches took.
 #[test]
+fn a_preview_cannot_remove_a_missing_rule() {
+    let (range, remove) = (KeyRange::raw_space(), Some("test/typo".parse().unwrap()));
+    let check = ScheduleRequest::CheckRules { range, set: None, remove };
+    let refusal = lopsided(plain(3)).pd.ask(check.into()).unwrap_err();
+    assert!(refusal.to_string().contains("there is no rule test/typo"), "{refusal}");
+}
+
+#[test]
 fn a_preview_in_a_large_cluster_ends_its_page_early() {
     let mut cluster = lopsided(plain(400));
     cluster.run(15);

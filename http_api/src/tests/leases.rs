@@ -1,6 +1,7 @@
 //! Leases, end to end.
 use super::fake::{app, gateway, request, send};
 use serde_json::json;
+use std::time::Duration;
 use troupe_config::Config;
 
 #[actix_web::test]
@@ -26,8 +27,12 @@ async fn keys_are_deleted_with_their_lease() {
     let page = send!(app, request("GET", &format!("{path}/keys?cursor={next}"))).json();
     assert_eq!(page, json!({"items": [{"key": "b"}]}));
     assert_eq!(send!(app, request("GET", "/v1/leases")).json()["items"][0]["lease"], id);
+    let began = state.parts.env.now();
     let kept = send!(app, request("POST", &format!("{path}/keepalive"))).json();
-    assert_eq!((&kept["lease"], &kept["ttl_ms"]), (&json!(id), &json!(30_000)));
+    assert_eq!((&kept["lease"], &kept["granted_ttl_ms"]), (&json!(id), &json!(30_000)));
+    // The time to live runs while the keepalive is written.
+    let used = Duration::from_millis(30_000 - kept["ttl_ms"].as_u64().unwrap());
+    assert!(used <= state.parts.env.now().since(began), "{kept}");
     let revoked = send!(app, request("DELETE", &path)).json();
     assert_eq!((&revoked["deleted"], &revoked["done"]), (&json!(2), &json!(true)), "{revoked}");
     for (key, found) in [("a", false), ("b", false), ("c", true)] {

@@ -204,6 +204,7 @@ const URLS: &[Row] = &[
     ("GET", "/v1/actors?sort=name", "", "BAD_PARAMETER"),
     ("GET", "/v1/actors/abc", "", "BAD_PARAMETER"),
     ("GET", "/v1/traces/xyz", "", "BAD_PARAMETER"),
+    ("GET", "/v1/traces/xxxxxxxxxxxxxxxx00000000000000ab", "", "BAD_PARAMETER"),
     ("GET", "/v1/traces/00000000000000ab?format=svg", "", "BAD_PARAMETER"),
     ("GET", "/v1/operators/x", "", "BAD_PARAMETER"),
 ];

@@ -94,6 +94,8 @@ async fn a_request_can_enable_tracing() {
     let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let parent = send!(app, request("GET", "/livez").insert_header(("traceparent", parent)));
     assert_eq!(parent.header("kv-trace-url"), "/v1/traces/8448eb211c80319c");
+    let long = url.replace("/traces/", "/traces/0af7651916cd43dd");
+    assert_eq!(send!(app, request("GET", &long)).json()["spans"][0], *first);
     let missing = send!(app, request("GET", "/v1/traces/00000000000000ff"));
     assert_eq!(missing.code(), "NOT_FOUND");
 }

@@ -14,6 +14,7 @@ use troupe_actors::runtime::real_env::real_env;
 use troupe_actors::runtime::registry::ActorId;
 use troupe_actors::testing::{FakeTransport, PausedClock, run};
 use troupe_types::command::RawRow;
+use troupe_types::pd::schedule::ScheduleRequest;
 use troupe_types::pd::{NodeInfo, PdError, PdReply, PdRequest, PdResult};
 use troupe_types::request::{PeerStatus, RegionBody, RegionReply, RegionRequest, RegionResult};
 use troupe_types::{
@@ -268,13 +269,27 @@ fn costly_requests_do_not_hold_up_the_others() {
     run(|_| async {
         let node = Node::start(1, &SystemRegion::new());
         node.timestamp().await;
-        let (rules, deadline) =
-            (troupe_types::pd::schedule::ScheduleRequest::Rules, node.env.now().after(TICK * 10));
+        let (rules, deadline) = (ScheduleRequest::Rules, node.env.now().after(TICK * 10));
         let mut costly: Vec<_> =
             (0..20).map(|_| node.pd.call(rules.clone().into(), deadline)).collect();
         node.ask(PdRequest::Cluster).await.unwrap();
         assert!((&mut costly[1]).now_or_never().is_none(), "it is still waiting");
         assert!(futures::future::join_all(costly).await.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
+fn the_backlog_of_costly_requests_is_limited_in_bytes() {
+    run(|_| async {
+        let node = Node::start(1, &SystemRegion::new());
+        node.timestamp().await;
+        let range = KeyRange::new(vec![b'r'; super::MAX_BACKLOG_BYTES / 16], Key::new());
+        let check = ScheduleRequest::CheckRules { range, set: None, remove: None };
+        let deadline = node.env.now().after(TICK * 10);
+        let calls = (0..20).map(|_| node.pd.call(check.clone().into(), deadline));
+        let replies = futures::future::join_all(calls).await;
+        let is_rejected = |reply: &&PdResult| matches!(reply, Err(PdError::Unavailable { .. }));
+        assert_eq!(replies.iter().filter(is_rejected).count(), 5);
     });
 }
 

@@ -50,7 +50,8 @@ pub(super) struct Patrol {
     to_ask: BTreeSet<StoreId>,
     /// When this leader first asked for them.
     began: Option<Moment>,
-    has_all_routes: bool,
+    /// Whether a late check has found all routes, so that there is no need to start over.
+    is_verified: bool,
     /// Whether the routes have been complete at any tick. Each split briefly makes them incomplete again.
     pub(super) were_complete: bool,
     ticks: u64,
@@ -173,9 +174,9 @@ impl Serving {
         self.patrol.were_complete |= self.routes.are_complete(true);
         self.patrol.began.get_or_insert(turn.now);
         let ticks = self.patrol.ticks;
-        if ticks >= FIRST_DOUBT && ticks.is_power_of_two() && !self.patrol.has_all_routes {
-            self.patrol.has_all_routes = self.knows_all_routes();
-            self.patrol.reporting.retain(|_| self.patrol.has_all_routes);
+        if ticks >= FIRST_DOUBT && ticks.is_power_of_two() && !self.patrol.is_verified {
+            self.patrol.is_verified = self.knows_all_routes();
+            self.patrol.reporting.retain(|_| self.patrol.is_verified);
         }
         let is_due = ticks.is_multiple_of(LONGEST_WAIT) || ticks.is_power_of_two();
         if is_due && self.patrol.to_ask.is_empty() {

@@ -189,8 +189,8 @@ pub struct TraceArgs {
     /// A `troupe` binary built with the feature `troupe-actors/untraced`
     #[arg(long)]
     pub untraced: PathBuf,
-    /// Number of times that each cluster is measured
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..))]
+    /// Number of measurements, each on fresh clusters
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(2..))]
     pub rounds: u16,
     /// Directory for the servers' data [default: the temporary directory]
     #[arg(long)]

@@ -3,6 +3,7 @@
 use super::data::Keys;
 use super::options::{Space, TargetName};
 use super::targets::{Servers, counter};
+use futures::future::try_join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -213,14 +214,37 @@ pub async fn split(base: &str, space: Space, key: &[u8]) -> Result<(), CliError>
             Some(_) | None => tokio::time::sleep(PAUSE).await,
         }
     };
-    let request =
-        reqwest::Client::new().post(format!("http://{base}/v1/regions/{id}/split?wait=30s"));
-    let answer = request.json(&json!({ "keys": [key] })).send().await.map_err(unreachable)?;
+    run_operator(base, (id, "split"), json!({ "keys": [key] })).await
+}
+
+/// Assigns the leaders of a small cluster to its servers in turn, so that clusters can be compared.
+///
+/// # Errors
+/// Fails if a Region stays without a leader, or a transfer does not succeed.
+pub async fn spread_leaders(servers: &Servers) -> Result<(), CliError> {
+    of_troupe(servers).await?;
+    let base = &servers.addresses[0];
+    let mut stores: Vec<_> = servers_by_store(servers, base).await?.into_iter().collect();
+    stores.sort_by_key(|&(_, server)| server);
+    let regions: RegionList = get(base, &format!("/v1/regions?enc=hex&limit={PAGE}")).await?;
+    let mut transfers = Vec::new();
+    for (region, &(store, _)) in regions.items.into_iter().zip(stores.iter().cycle()) {
+        if region.leader.is_none_or(|leader| leader.store != store) {
+            let body = json!({ "store": store });
+            transfers.push(run_operator(base, (region.id, "transfer-leader"), body));
+        }
+    }
+    try_join_all(transfers).await.map(drop)
+}
+
+async fn run_operator(base: &str, (id, action): (u64, &str), body: Value) -> Result<(), CliError> {
+    let url = format!("http://{base}/v1/regions/{id}/{action}?wait=30s");
+    let answer = reqwest::Client::new().post(url).json(&body).send().await.map_err(unreachable)?;
     let answer: Value = answer.json().await.map_err(unreachable)?;
     if answer["state"] == "succeeded" {
         return Ok(());
     }
-    Err(CliError::Failed(format!("cannot split Region {id}: {answer}")))
+    Err(CliError::Failed(format!("`{action}` failed for Region {id}: {answer}")))
 }
 
 /// Returns the address of etcd's leader.

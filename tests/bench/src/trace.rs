@@ -1,86 +1,126 @@
 //! `troupe-bench trace`: measures what tracing and a dashboard cost, against a build without tracing.
 //!
-//! The differences are smaller than a shared machine's drift. So all clusters stay up and take turns,
-//! and each short measurement is compared with the baseline of the same round.
+//! The differences are smaller than a shared machine's drift, so all clusters are under load at the
+//! same time. They are also smaller than the effect of where a cluster's leaders are, so every
+//! cluster gets the same placement, and every round starts fresh ones.
 use crate::books::Books;
 use crate::cli::TraceArgs;
-use crate::groups::number;
+use crate::groups::{Metric, number};
 use crate::load::{Data, LoadSetup};
 use crate::matrix;
 use crate::measure::measure;
 use crate::options::{CellPlan, Workload};
 use crate::progress::Steps;
 use crate::result::Cell;
+use crate::routes;
 use crate::targets::Servers;
+use futures::future::{join_all, try_join_all};
 use serde_json::{Value, json};
+use std::path::Path;
 use std::time::Duration;
 use troupe_server::CliError;
 use troupe_server::cli::OutputFormat;
 use troupe_server::output::{self, Column, column, print_list};
 
 const KEYS: u32 = 10_000;
-const TIMES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+const TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 const PLAN: CellPlan = CellPlan { workload: Workload::Put, clients: 64, rate: None };
 /// What the overview and the Actors page follow.
 const TOPICS: &str = "cluster,stores,nodes,requests,nodes%3Factors=96";
 
-/// The name and setting of each cluster. The first runs the build without tracing, and the last is watched.
-const CASES: [(&str, &str); 5] = [
-    ("tracing compiled out", "actors.trace-sample=0"),
-    ("no sampling, no viewer", "actors.trace-sample=0"),
-    ("1 in 1,000 sampled", "actors.trace-sample=1000"),
-    ("the same, without recordings", "actors.recorder-bytes=0"),
-    ("1 in 1,000, and a dashboard", "actors.trace-sample=1000"),
+/// How a cluster is run.
+#[derive(Clone, Copy)]
+enum Case {
+    /// The build without tracing.
+    Untraced,
+    /// Traces one request in this many, or none for 0.
+    Sampled(u32),
+    /// Traces one request in 1,000, and has a dashboard open.
+    Watched,
+}
+
+/// The first case is the baseline. The second shows the noise, and the last that a cost is detected.
+const CASES: [(&str, Case); 6] = [
+    ("tracing compiled out", Case::Untraced),
+    ("the same, as a control", Case::Untraced),
+    ("no sampling, no viewer", Case::Sampled(0)),
+    ("1 in 1,000 sampled", Case::Sampled(1000)),
+    ("1 in 1,000, and a dashboard", Case::Watched),
+    ("every request traced", Case::Sampled(1)),
 ];
 
 const COLUMNS: &[Column] = &[
     column("CASE", "/case", output::Cell::Plain),
-    column("PUTS/S", "/puts_per_second", output::Cell::Plain),
-    column("CHANGE %", "/change_percent", output::Cell::Plain),
-    column("± AT 95%", "/margin_percent", output::Cell::Plain),
+    column("PUTS/S", "/throughput/mean", output::Cell::Plain),
+    column("CHANGE %", "/throughput/change_percent", output::Cell::Plain),
+    column("± AT 95%", "/throughput/margin_percent", output::Cell::Plain),
+    column("CPU µS/PUT", "/cpu_us/mean", output::Cell::Plain),
+    column("CHANGE %", "/cpu_us/change_percent", output::Cell::Plain),
+    column("± AT 95%", "/cpu_us/margin_percent", output::Cell::Plain),
 ];
 
-/// Runs the measurements on fresh clusters and prints them.
+/// Runs the measurements and prints them.
 pub async fn run(args: &TraceArgs, format: OutputFormat) -> Result<(), CliError> {
-    let mut clusters = Vec::new();
-    for (_, setting) in CASES {
-        let folder = matrix::folder(&args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
-        let program = clusters.is_empty().then(|| args.untraced.clone());
-        clusters.push((
-            Servers::troupe_from(program, (3, 4), &[setting.to_owned()], folder.path()).await?,
-            folder,
-        ));
-    }
-    let mut rates = vec![Vec::new(); CASES.len()];
-    let (data, mut books, mut steps) =
-        (Data::plain(KEYS), Books::new(KEYS), Steps::new(args.rounds.into()));
+    let (mut rounds, mut steps) = (Vec::new(), Steps::new(args.rounds.into()));
     for round in 0..usize::from(args.rounds) {
-        for case in (round..round + CASES.len()).map(|turn| turn % CASES.len()) {
-            let servers = &clusters[case].0;
-            let setup = LoadSetup::plain(servers);
-            let Cell { ops_per_second, first_error, .. } = tokio::select! {
-                cell = measure(servers, &setup, (TIMES, PLAN), (&data, &mut books)) => cell?,
-                ended = watch(&servers.addresses[0]), if case == CASES.len() - 1 => {
-                    return Err(CliError::Failed(format!("the event stream ended: {ended:?}")));
-                }
-            };
-            if let Some(error) = first_error {
-                return Err(CliError::Failed(format!("a request failed: {error}")));
-            }
-            rates[case].push(ops_per_second);
-        }
-        steps.done(&format!("round {}", round + 1));
+        // Rotate, in case it matters which cluster starts first.
+        let (mut cases, turn) = (CASES.map(|(_, case)| case), round % CASES.len());
+        cases.rotate_left(turn);
+        let mut cells = measure_together(args, &cases).await?;
+        cells.rotate_right(turn);
+        let rates: Vec<_> = cells.iter().map(|cell| number(cell.ops_per_second)).collect();
+        steps.done(&format!("puts a second: {}", rates.join(", ")));
+        rounds.push(cells);
     }
     steps.finish();
-    futures::future::join_all(
-        clusters.into_iter().map(async |(servers, _folder)| servers.stop().await),
-    )
-    .await;
-    let rows = CASES.iter().zip(&rates).map(|((name, _), own)| row(name, own, &rates[0]));
-    print_list(format, &json!({ "items": rows.collect::<Vec<_>>() }), COLUMNS)
+    let row = |(case, (name, _)): (usize, &(&str, Case))| {
+        let of = |metric: Metric| {
+            let pair = |cells: &Vec<Cell>| metric.of(&cells[case]).zip(metric.of(&cells[0]));
+            compare(&rounds.iter().filter_map(pair).collect::<Vec<_>>())
+        };
+        json!({"case": name, "throughput": of(Metric::Throughput), "cpu_us": of(Metric::ServerCpu)})
+    };
+    let rows: Vec<_> = CASES.iter().enumerate().map(row).collect();
+    print_list(format, &json!({ "items": rows }), COLUMNS)
 }
 
-/// Every topic is answered when a stream opens, so this costs more than a dashboard that stays open.
+async fn measure_together(args: &TraceArgs, cases: &[Case]) -> Result<Vec<Cell>, CliError> {
+    let folder = matrix::folder(&args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let (mut clusters, mut folders) = (Vec::new(), Vec::new());
+    for &case in cases {
+        let own = matrix::folder(folder.path())?;
+        clusters.push((case, start(case, &args.untraced, own.path()).await?));
+        folders.push(own);
+    }
+    try_join_all(clusters.iter().map(|(_, servers)| routes::spread_leaders(servers))).await?;
+    let cells = try_join_all(clusters.iter().map(|(case, servers)| put(*case, servers))).await;
+    join_all(clusters.into_iter().map(|(_, servers)| servers.stop())).await;
+    cells
+}
+
+async fn start(case: Case, untraced: &Path, folder: &Path) -> Result<Servers, CliError> {
+    let (program, sample) = match case {
+        Case::Untraced => (Some(untraced.to_owned()), 0),
+        Case::Sampled(sample) => (None, sample),
+        Case::Watched => (None, 1000),
+    };
+    Servers::troupe_from(program, (3, 4), &[format!("actors.trace-sample={sample}")], folder).await
+}
+
+async fn put(case: Case, servers: &Servers) -> Result<Cell, CliError> {
+    let (setup, data, mut books) = (LoadSetup::plain(servers), Data::plain(KEYS), Books::new(KEYS));
+    let cell = tokio::select! {
+        cell = measure(servers, &setup, (TIMES, PLAN), (&data, &mut books)) => cell?,
+        ended = watch(&servers.addresses[0]), if matches!(case, Case::Watched) => {
+            return Err(CliError::Failed(format!("the event stream ended: {ended:?}")));
+        }
+    };
+    match cell.first_error {
+        Some(error) => Err(CliError::Failed(format!("a request failed: {error}"))),
+        None => Ok(cell),
+    }
+}
+
 async fn watch(address: &str) -> reqwest::Result<()> {
     let url = format!("http://{address}/v1/stream?topics={TOPICS}");
     let mut stream = reqwest::get(url).await?.error_for_status()?;
@@ -88,16 +128,16 @@ async fn watch(address: &str) -> reqwest::Result<()> {
     Ok(())
 }
 
-fn row(name: &str, rates: &[f64], baseline: &[f64]) -> Value {
-    let count = rates.len() as f64;
-    let mean = |all: &[f64]| all.iter().sum::<f64>() / count;
-    let percent = mean(baseline) / 100.0;
-    let changes: Vec<f64> =
-        rates.iter().zip(baseline).map(|(rate, base)| (rate - base) / percent).collect();
-    let change = mean(&changes);
+/// Summarises pairs of a case's figure and the baseline's figure from the same round.
+fn compare(pairs: &[(f64, f64)]) -> Value {
+    let count = pairs.len() as f64;
+    let mean = pairs.iter().map(|(own, _)| own).sum::<f64>() / count;
+    let percent = pairs.iter().map(|(_, base)| base).sum::<f64>() / count / 100.0;
+    let changes: Vec<f64> = pairs.iter().map(|(own, base)| (own - base) / percent).collect();
+    let change = changes.iter().sum::<f64>() / count;
     let variance = changes.iter().map(|it| (it - change).powi(2)).sum::<f64>() / (count - 1.0);
     json!({
-        "case": name, "puts_per_second": number(mean(rates)), "change_percent": format!("{change:+.1}"),
+        "mean": number(mean), "change_percent": format!("{change:+.1}"),
         "margin_percent": format!("{:.1}", 2.0 * (variance / count).sqrt()),
     })
 }

@@ -198,6 +198,7 @@ impl Story {
         cluster.pd.ask(timestamp()).unwrap();
         let found = count_routes(cluster);
         let cpu = cluster.pd.busy - busy;
+        assert_eq!(found as u64, LOOKUPS, "lookups must work before the reports arrive");
         self.figures.push(format!(
             "after a lease of {lease:.1?} and {cpu:.1?} of CPU, a new leader has issued a timestamp, \
              and routes for {found} of {LOOKUPS} keys"
