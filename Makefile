@@ -136,7 +136,7 @@ bench-idle: ## measure what 10,000 idle Regions cost, and how fast they wake (th
 	$(BUILD_WITH_BENCH)
 	"$(TROUPE_BENCH)" idle --dir "$(BENCH_DIR)" $(ARGS)
 
-bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (five minutes)
+bench-trace: ## measure what tracing and a dashboard cost, against a second build without tracing (a quarter of an hour)
 	$(BUILD) --features troupe-actors/untraced
 	cp "$(TROUPE)" "$(TROUPE)-untraced"
 	$(BUILD_WITH_BENCH)

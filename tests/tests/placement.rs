@@ -496,7 +496,6 @@ fn an_interrupted_move_to_another_zone_goes_on_with_its_learner() {
     assert!(cluster.regions[&Cluster::id(0)].region.peer(learner.id).is_some());
 }
 
-/// Regression: a page held up PD for as long as its searches took.
 #[test]
 fn a_preview_cannot_remove_a_missing_rule() {
     let (range, remove) = (KeyRange::raw_space(), Some("test/typo".parse().unwrap()));
@@ -505,6 +504,7 @@ fn a_preview_cannot_remove_a_missing_rule() {
     assert!(refusal.to_string().contains("there is no rule test/typo"), "{refusal}");
 }
 
+/// Regression: a page held up PD for as long as its searches took.
 #[test]
 fn a_preview_in_a_large_cluster_ends_its_page_early() {
     let mut cluster = lopsided(plain(400));

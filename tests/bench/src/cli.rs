@@ -190,7 +190,7 @@ pub struct TraceArgs {
     #[arg(long)]
     pub untraced: PathBuf,
     /// Number of measurements, each on fresh clusters
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(2..))]
+    #[arg(long, default_value_t = 18, value_parser = clap::value_parser!(u16).range(6..))]
     pub rounds: u16,
     /// Directory for the servers' data [default: the temporary directory]
     #[arg(long)]

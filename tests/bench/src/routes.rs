@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use troupe_server::CliError;
+use troupe_types::SYSTEM_REGION;
 use troupe_types::key::{raw_key, txn_key};
 
 /// Page size for listing Regions.
@@ -228,7 +229,9 @@ pub async fn spread_leaders(servers: &Servers) -> Result<(), CliError> {
     stores.sort_by_key(|&(_, server)| server);
     let regions: RegionList = get(base, &format!("/v1/regions?enc=hex&limit={PAGE}")).await?;
     let mut transfers = Vec::new();
-    for (region, &(store, _)) in regions.items.into_iter().zip(stores.iter().cycle()) {
+    // Moving PD's leader would interrupt the other transfers.
+    let of_users = regions.items.into_iter().filter(|region| region.id != SYSTEM_REGION.get());
+    for (region, &(store, _)) in of_users.zip(stores.iter().cycle()) {
         if region.leader.is_none_or(|leader| leader.store != store) {
             let body = json!({ "store": store });
             transfers.push(run_operator(base, (region.id, "transfer-leader"), body));

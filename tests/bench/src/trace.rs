@@ -23,7 +23,7 @@ use troupe_server::cli::OutputFormat;
 use troupe_server::output::{self, Column, column, print_list};
 
 const KEYS: u32 = 10_000;
-const TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+const TIMES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(25));
 const PLAN: CellPlan = CellPlan { workload: Workload::Put, clients: 64, rate: None };
 /// What the overview and the Actors page follow.
 const TOPICS: &str = "cluster,stores,nodes,requests,nodes%3Factors=96";
@@ -86,11 +86,12 @@ pub async fn run(args: &TraceArgs, format: OutputFormat) -> Result<(), CliError>
 
 async fn measure_together(args: &TraceArgs, cases: &[Case]) -> Result<Vec<Cell>, CliError> {
     let folder = matrix::folder(&args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
-    let (mut clusters, mut folders) = (Vec::new(), Vec::new());
-    for &case in cases {
-        let own = matrix::folder(folder.path())?;
-        clusters.push((case, start(case, &args.untraced, own.path()).await?));
-        folders.push(own);
+    let mut clusters = Vec::new();
+    for (number, &case) in cases.iter().enumerate() {
+        let own = folder.path().join(number.to_string());
+        std::fs::create_dir(&own)
+            .map_err(|source| CliError::io("cannot create a directory", source))?;
+        clusters.push((case, start(case, &args.untraced, &own).await?));
     }
     try_join_all(clusters.iter().map(|(_, servers)| routes::spread_leaders(servers))).await?;
     let cells = try_join_all(clusters.iter().map(|(case, servers)| put(*case, servers))).await;
@@ -104,7 +105,9 @@ async fn start(case: Case, untraced: &Path, folder: &Path) -> Result<Servers, Cl
         Case::Sampled(sample) => (None, sample),
         Case::Watched => (None, 1000),
     };
-    Servers::troupe_from(program, (3, 4), &[format!("actors.trace-sample={sample}")], folder).await
+    // The clusters slow each other down, and slow requests would cause more of them to be traced.
+    let settings = [format!("actors.trace-sample={sample}"), "http.slow-request=10s".to_owned()];
+    Servers::troupe_from(program, (3, 4), &settings, folder).await
 }
 
 async fn put(case: Case, servers: &Servers) -> Result<Cell, CliError> {
@@ -136,8 +139,10 @@ fn compare(pairs: &[(f64, f64)]) -> Value {
     let changes: Vec<f64> = pairs.iter().map(|(own, base)| (own - base) / percent).collect();
     let change = changes.iter().sum::<f64>() / count;
     let variance = changes.iter().map(|it| (it - change).powi(2)).sum::<f64>() / (count - 1.0);
+    // Approximates Student's t for 95%.
+    let factor = 1.96 + 3.0 / (count - 1.0);
     json!({
         "mean": number(mean), "change_percent": format!("{change:+.1}"),
-        "margin_percent": format!("{:.1}", 2.0 * (variance / count).sqrt()),
+        "margin_percent": format!("{:.1}", factor * (variance / count).sqrt()),
     })
 }
