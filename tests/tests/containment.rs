@@ -474,6 +474,20 @@ fn a_write_in_a_crashed_replica_has_an_unknown_outcome() {
     });
 }
 
+/// Regression: a write that waited in the mailbox of an absorbed replica had an unknown outcome.
+#[test]
+fn a_write_that_a_replica_never_read_had_no_effect() {
+    in_cluster(14, |cluster| async move {
+        let region = cluster.region_of(VICTIM).await;
+        let leader = cluster.wait_for_leader(region).await;
+        cluster.planted[&leader].plan(FaultPoint::PeerStep, region, 1);
+        let write = || cluster.serve(leader, region, Cluster::write(World::key(VICTIM)));
+        let (read, queued) = tokio::join!(write(), write());
+        assert_eq!(read, Err(RegionError::OutcomeUnknown { why: UnknownReason::ActorCrashed }));
+        assert_eq!(queued, Err(RegionError::StaleCommand));
+    });
+}
+
 #[test]
 fn a_message_for_an_earlier_incarnation_is_ignored() {
     in_cluster(15, |cluster| async move {

@@ -45,6 +45,25 @@ const heading = (page, name) => page.getByRole("heading", { level: 1, name }).wa
 const picture = (page, name) =>
   page.screenshot({ path: path.join(IMAGES, `${name}.png`), fullPage: true, clip: { x: 0, y: 0, width: 2000, height: 1080 } });
 
+/** Returns the cells in these columns of the page's first table that has them all, one line per row. */
+const columns = (page, ...names) =>
+  page.$$eval("table", (tables, names) => {
+    const places = ({ rows }) => names.map((name) => [...rows[0].cells].findIndex((cell) => cell.textContent === name));
+    const table = tables.find((table) => !places(table).includes(-1));
+    return [...(table?.tBodies[0].rows ?? [])].map(({ cells }) => places(table).map((i) => cells[i].textContent.trim()).join(" | "));
+  }, names);
+
+/** Waits until these columns show the rows that `expected` makes from the API's response at `path`. */
+async function assertShows(page, names, cluster, path, expected) {
+  let [shown, wanted] = [];
+  const cell = (value) => (typeof value === "number" ? value.toLocaleString("en") : value);
+  await until(`${names} match`, async () => {
+    wanted = expected(await cluster.get(path)).map((row) => row.map(cell).join(" | "));
+    shown = await columns(page, ...names);
+    return wanted.length > 0 && String(shown) === String(wanted);
+  }).catch(() => assert.deepEqual(shown, wanted.length ? wanted : ["at least one row"]));
+}
+
 /** Returns what is wrong with a page's layout and labels. */
 const flaws = (page) =>
   page.evaluate(() => {
@@ -122,11 +141,21 @@ describe("a shop on three nodes", () => {
     const keys = [...PREFIXES.slice(1), "order/4", "order/6", "order/8", "order/9", "catalog/7"];
     await cluster.request("POST", `/v1/regions/${(await cluster.regionOf("a")).id}/split?wait=20s`, { keys });
     const page = await open(cluster, "overview");
-    await until("the table of Stores matches", async () => {
-      const expected = (await cluster.get("/v1/stores")).items.map((store) => `Store ${store.id} ${store.leaders} ${store.regions}`);
-      const shown = await page.$$eval("tbody tr", (rows) => rows.map(({ cells }) => [0, 3, 5].map((i) => cells[i].textContent).join(" ")));
-      return expected.every((line) => line.endsWith(" 14")) && String(shown) === String(expected);
-    });
+    await until("every Store has all Regions", async () => (await cluster.get("/v1/stores")).items.every((store) => store.regions === 14));
+    await assertShows(page, ["Store", "Leaders", "Replicas"], cluster, "/v1/stores", ({ items }) => items.map((it) => [`Store ${it.id}`, it.leaders, it.regions]));
+    await show(page, cluster, "regions");
+    await assertShows(page, ["Space", "Leader", "Keys"], cluster, "/v1/regions", ({ items }) =>
+      items.map((it) => [it.range.space, `Store ${it.leader?.store}`, it.approximate_keys]));
+    const { id } = await cluster.regionOf("a");
+    await show(page, cluster, `region/${id}`);
+    await assertShows(page, ["Replica", "Term", "Last entry", "Applied"], cluster, `/v1/regions/${id}`, ({ replicas }) =>
+      replicas.map((it) => [`store-${it.store}/region-${id}`, Number(it.term), Number(it.last_index), Number(it.applied)]));
+    await show(page, cluster, "placement");
+    await assertShows(page, ["Name", "Running", "Done", "Failed"], cluster, "/v1/schedulers", ({ items }) =>
+      items.map((it) => [it.name, it.running, it.succeeded, it.failed]));
+    await show(page, cluster, "settings?find=schedule.cooldown");
+    await assertShows(page, ["Value"], cluster, "/v1/config", ({ items }) => items.filter((it) => it.key === "schedule.cooldown").map((it) => [it.value]));
+    await show(page, cluster, "overview");
     cluster.startLoad();
     await until("the rate of writes matches", async () => {
       const { per_second } = (await cluster.get("/v1/nodes")).traffic.writes;

@@ -345,8 +345,8 @@ pub enum RegionError {
     /// A queue is full, or the disk cannot keep up.
     #[error("{what} is busy; retry after {backoff_ms} ms")]
     ServerIsBusy { what: BusyReason, backoff_ms: u64 },
-    /// The proposal was dropped: another leader's entry took its place. It had no effect.
-    #[error("the proposal was superseded by another leader's entry")]
+    /// Another leader's entry took the proposal's place, or the replica stopped before reading it.
+    #[error("the proposal was dropped and had no effect")]
     StaleCommand,
     /// The replica is starting, installing a snapshot or changing leader.
     #[error("Region {region} is not ready: {why}")]

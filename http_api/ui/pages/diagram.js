@@ -69,6 +69,19 @@ export function Messages({ lanes, messages: all, work, chosen, onChoose }) {
   </div>`;
 }
 
+/** Up to seven lines at round times before `end` microseconds. */
+function TimeAxis({ end }) {
+  const power = 10 ** Math.floor(Math.log10(Math.max(end, 7) / 7));
+  const step = [1, 2, 5, 10].map((factor) => factor * power).find((step) => end / step <= 7);
+  // A label too close to the end would be cut off.
+  const times = Array.from({ length: Math.ceil((0.93 * end) / step) }, (_, i) => i * step);
+  const digits = Math.max(0, 3 - Math.floor(Math.log10(step)));
+  return html`<svg x="44%" width="56%" overflow="visible">
+    ${times.map((us) => html`<line class="stroke faint" x1=${percent(us, end)} x2=${percent(us, end)} y2="100%" />
+      <text x=${percent(us, end)} dx="4" y="12">${ms(us, digits)} ms</text>`)}
+  </svg>`;
+}
+
 export function Waterfall({ trace, chosen, onChoose }) {
   const spans = trace.spans.slice(0, MAX_ROWS);
   const critical = useMemo(() => new Set(trace.path.map((step) => step.span)), [trace]);
@@ -77,8 +90,9 @@ export function Waterfall({ trace, chosen, onChoose }) {
   const bar = (from, to, fill) => from < end && to > from &&
     html`<rect class="fill-${fill}" x=${percent(from, end)} y="5" width=${percent(Math.max(Math.min(to, end) - from, end / 400), end)} height="10" />`;
   return html`<div class="body">
-    <svg class="wide" height=${20 * spans.length} tabindex="0" role="group" aria-label="Spans in the order of time. The arrow keys select one." onKeyDown=${moveBy(spans, chosen, onChoose)}>
-      ${spans.map((span, row) => html`<svg y=${20 * row} height="20">
+    <svg class="wide" height=${20 * (spans.length + 1)} tabindex="0" role="group" aria-label="Spans in the order of time. The arrow keys select one." onKeyDown=${moveBy(spans, chosen, onChoose)}>
+      <${TimeAxis} end=${end} />
+      ${spans.map((span, row) => html`<svg y=${20 * (row + 1)} height="20">
         <text class=${critical.has(span.id) && "strong"} x="4" y="14">${span.name}</text>
         <text x="15%" y="14">${span.to.store ? span.to.name : `node-${span.to.node}/${span.to.name}`}</text>
         <text x="42%" y="14" text-anchor="end">${ms(span.done_us - span.sent_us, 2)}</text>

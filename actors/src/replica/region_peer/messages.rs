@@ -87,6 +87,13 @@ impl Message for PeerMessage {
     fn expire(self) {
         self.reject(RegionError::DeadlineExceeded);
     }
+
+    fn discard(self) {
+        // Without a reply, the sender would have to call the outcome unknown.
+        if matches!(self, Self::ProposeWrite { .. } | Self::AdminRequest { .. }) {
+            self.reject(RegionError::StaleCommand);
+        }
+    }
 }
 
 /// Returns a human-readable name for the message's type.

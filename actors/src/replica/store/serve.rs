@@ -226,14 +226,6 @@ impl StoreHandle {
             handle.leave_full_disk();
             return Err(RegionError::DiskFull { store: self.id });
         }
-        // A source stops once it is absorbed, and a write in its mailbox would go unanswered.
-        let is_frozen = handle.view.delegate().is_some_and(|it| it.region.is_frozen());
-        if is_frozen && !planted!(WritesBehindFreeze) {
-            return Err(RegionError::NotReady {
-                region: target.region,
-                why: NotReadyReason::Merging,
-            });
-        }
         let epoch = target.epoch;
         let request = |waiter| PeerMessage::ProposeWrite { epoch, term: None, command, waiter };
         self.ask(&handle, deadline, Outcome::Unknown, request).await

@@ -23,9 +23,20 @@ pub struct Header {
 }
 
 /// A message and its header, as delivered by actix.
-pub struct Traced<M> {
-    pub(super) message: M,
-    pub(super) header: Header,
+pub struct Traced<M: Message>(Option<(M, Header)>);
+
+impl<M: Message> Traced<M> {
+    pub(super) fn open(mut self) -> (M, Header) {
+        self.0.take().expect("only `open` and `drop` take the message")
+    }
+}
+
+impl<M: Message> Drop for Traced<M> {
+    fn drop(&mut self) {
+        if let Some((message, _)) = self.0.take() {
+            message.discard();
+        }
+    }
 }
 
 impl<M: Message> actix::Message for Traced<M> {
@@ -200,7 +211,7 @@ impl<A: ActorBehavior> Mailbox<A> {
         };
         entry.depth.fetch_add(1, Ordering::Relaxed);
         entry.bytes.fetch_add(bytes, Ordering::Relaxed);
-        addr.do_send(Traced { message, header });
+        addr.do_send(Traced(Some((message, header))));
         Ok(())
     }
 

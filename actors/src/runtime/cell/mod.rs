@@ -70,6 +70,14 @@ pub trait Message: Send + 'static {
         Self: Sized,
     {
     }
+
+    /// Called instead of the handler if the actor stopped or crashed while the message was queued.
+    /// It may run on the sender's thread, so it must not block or panic.
+    fn discard(self)
+    where
+        Self: Sized,
+    {
+    }
 }
 
 /// For actors that run on timers alone.

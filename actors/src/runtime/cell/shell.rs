@@ -137,7 +137,7 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
     type Result = ();
 
     fn handle(&mut self, traced: Traced<A::Message>, ctx: &mut Self::Context) {
-        let Traced { message, header } = traced;
+        let (message, header) = traced.open();
         let entry = self.frame.entry.clone();
         entry.depth.fetch_sub(1, Ordering::Relaxed);
         entry.bytes.fetch_sub(message.bytes(), Ordering::Relaxed);

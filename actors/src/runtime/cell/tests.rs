@@ -85,6 +85,12 @@ impl Message for ProbeMessage {
             reply.send("expired");
         }
     }
+
+    fn discard(self) {
+        if let Question { reply } = self {
+            reply.send("discarded");
+        }
+    }
 }
 
 impl ActorBehavior for Probe {

@@ -3,9 +3,9 @@ use super::core::Decision;
 use super::{
     ChildHandle, ChildSpec, CrashRateMeter, Policy, RestartPolicy, StartFailure, Verdict, supervise,
 };
-use crate::runtime::cell::tests::ProbeMessage::{Poke, Say};
+use crate::runtime::cell::tests::ProbeMessage::{Poke, Question, Say};
 use crate::runtime::cell::tests::{Probe, Seen};
-use crate::runtime::cell::{Mailbox, Refused};
+use crate::runtime::cell::{Mailbox, Refused, ReplyTo};
 use crate::runtime::env::Env;
 use crate::runtime::registry::{ActorEntry, ActorId, ActorState};
 use crate::testing::{run, until};
@@ -165,6 +165,17 @@ fn queued_messages_are_not_handled_after_a_panic() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(!child.seen.has("queued"));
         assert_eq!(child.entry.depth.load(std::sync::atomic::Ordering::SeqCst), 0);
+    });
+}
+
+#[test]
+fn a_queued_request_is_discarded_when_the_child_stops() {
+    run(|env| async move {
+        let child = Child::running(&env).await;
+        let (reply, answer) = ReplyTo::channel();
+        assert!(child.mailbox().tell(Question { reply }).is_ok());
+        child.handle.stop();
+        assert_eq!(answer.await, Ok("discarded"));
     });
 }
 
