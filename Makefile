@@ -26,8 +26,7 @@ TROUPE := $(CARGO_TARGET_DIR)/debug/troupe
 TROUPE_BENCH := $(CARGO_TARGET_DIR)/debug/troupe-bench
 SIM_TEST := $(if $(IDLE),a_mostly_idle_cluster_keeps_its_promises,a_cluster_keeps_its_promises_under_random_faults)
 # Always select all crates, so that dependencies get the same features in every command.
-FEATURES :=
-BUILD = cargo build --locked --workspace $(FEATURES) --bin troupe
+BUILD = cargo build --locked --workspace --bin troupe
 BUILD_WITH_BENCH = $(BUILD) --bin troupe-bench
 # Compiles in bugs that stay dormant until a test plants one.
 MUTANTS := --features troupe-tests/mutants
@@ -48,9 +47,9 @@ run: setup ## build, then start a three-node cluster and print its URLs (ARGS="-
 	@.ci/build $(BUILD)
 	exec "$(TROUPE)" demo $(ARGS)
 
-# Integration tests, mutants and scenarios share one optimised build.
-test: FEATURES := $(MUTANTS)
-test: setup fmt-check lint unit integration scenarios ## check formatting, then run clippy, all tests and all scenarios
+# The scenarios use the binaries that the integration tests have built.
+test: setup fmt-check lint unit integration ## check formatting, then run clippy, all tests and all scenarios
+	"$(TROUPE)" scenario run all
 
 check: ## quickly check that everything compiles
 	cargo check --locked --workspace --all-targets

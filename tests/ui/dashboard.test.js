@@ -154,7 +154,7 @@ describe("a shop on three nodes", () => {
     await assertShows(page, ["Name", "Running", "Done", "Failed"], cluster, "/v1/schedulers", ({ items }) =>
       items.map((it) => [it.name, it.running, it.succeeded, it.failed]));
     await show(page, cluster, "settings?find=schedule.cooldown");
-    await assertShows(page, ["Value"], cluster, "/v1/config", ({ items }) => items.filter((it) => it.key === "schedule.cooldown").map((it) => [it.value]));
+    await assertShows(page, ["Value"], cluster, "/v1/config/explain", ({ items }) => items.filter((it) => it.key === "schedule.cooldown").map((it) => [it.value]));
     await show(page, cluster, "overview");
     cluster.startLoad();
     await until("the rate of writes matches", async () => {
