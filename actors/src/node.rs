@@ -12,7 +12,7 @@ use troupe_types::support::{SupportAnswer, SupportRequest};
 use troupe_types::txn::session::{SessionRequest, SessionResult};
 use troupe_types::{Key, NodeId, Region, RegionError, RegionId, StoreId, Term, Timestamp};
 
-/// The cluster's nodes and their Stores, as last reported by PD.
+/// The cluster's nodes and their Stores, as last reported by PD or by the nodes themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
     pub nodes: BTreeMap<NodeId, NodeInfo>,
@@ -41,10 +41,14 @@ impl Directory {
     /// Converts the directory back to PD's node list.
     #[must_use]
     pub fn to_list(&self) -> Vec<(NodeInfo, Vec<StoreId>)> {
-        let stores_of = |id: NodeId| {
-            self.stores.iter().filter(|(_, node)| **node == id).map(|(store, _)| *store).collect()
-        };
-        self.in_order().map(|node| (node.clone(), stores_of(node.id))).collect()
+        self.order.iter().filter_map(|id| self.entry(*id)).collect()
+    }
+
+    /// Returns node `id` and its Stores.
+    #[must_use]
+    pub fn entry(&self, id: NodeId) -> Option<(NodeInfo, Vec<StoreId>)> {
+        let stores = self.stores.iter().filter(|(_, node)| **node == id).map(|(store, _)| *store);
+        Some((self.nodes.get(&id)?.clone(), stores.collect()))
     }
 
     /// Returns all nodes, starting with those that run PD.
@@ -76,6 +80,25 @@ impl SharedDirectory {
         if !list.is_empty() && *self.0.load_full() != directory {
             self.0.store(Arc::new(directory));
         }
+    }
+
+    /// Adds a node that has connected, or updates its entry, until PD sends its list again. The two
+    /// nodes may need each other to elect PD's leader, so they cannot wait for that list.
+    pub fn introduce(&self, node: NodeInfo, stores: Vec<StoreId>) {
+        let known = self.load();
+        let has_address =
+            known.nodes.get(&node.id).is_some_and(|it| it.grpc_address == node.grpc_address);
+        if has_address && stores.iter().all(|store| known.stores.contains_key(store)) {
+            return;
+        }
+        self.0.rcu(|old| {
+            let (mut list, entry) = (old.to_list(), (node.clone(), stores.clone()));
+            match list.iter_mut().find(|(other, _)| other.id == node.id) {
+                Some(known) => *known = entry,
+                None => list.push(entry),
+            }
+            Directory::from_list(&list)
+        });
     }
 }
 

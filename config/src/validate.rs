@@ -21,6 +21,10 @@ const INITIAL_REGION_BYTES: u64 = 256;
 /// long escapes.
 const LINE_OVERHEAD: u64 = 4 << 10;
 
+/// Limit on counts that have no tighter one. Semaphores and buffers are sized by them, and a node
+/// that cannot start cannot fetch a better setting.
+const MAX_COUNT: usize = 1 << 24;
+
 pub(crate) const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
 struct Findings(Vec<Finding>);
@@ -57,8 +61,9 @@ impl Findings {
         self.require(value <= YEAR, key, "must be at most 365d");
     }
 
-    fn at_least_one(&mut self, key: &'static str, count: usize) {
+    fn count(&mut self, key: &'static str, count: usize) {
         self.require(count >= 1, key, "must be at least 1");
+        self.require(count <= MAX_COUNT, key, format!("must be at most {MAX_COUNT}"));
     }
 }
 
@@ -211,8 +216,8 @@ fn raft(raft: &RaftConfig, findings: &mut Findings) {
     findings.require(fits, "raft.batch-bytes", problem);
     // Every leader allocates this many slots for each follower.
     findings.within("raft.max-inflight-messages", raft.max_inflight_messages, 1..=65_536);
-    findings.at_least_one("raft.batch-commands", raft.batch_commands);
-    findings.at_least_one("raft.proposals-per-region", raft.proposals_per_region);
+    findings.count("raft.batch-commands", raft.batch_commands);
+    findings.count("raft.proposals-per-region", raft.proposals_per_region);
 }
 
 /// PD writes all initial Regions in one entry, and would retry for ever if that is too large.
@@ -247,22 +252,23 @@ fn storage(storage: &StorageConfig, snapshot: &SnapshotConfig, findings: &mut Fi
     let problem = "must be at least snapshot.chunk, or no chunk could ever be sent";
     let passes = snapshot.rate_per_second >= snapshot.chunk;
     findings.require(passes, "snapshot.rate-per-second", problem);
-    findings.at_least_one("snapshot.concurrent-send", snapshot.concurrent_send);
-    findings.at_least_one("snapshot.concurrent-receive", snapshot.concurrent_receive);
+    findings.count("snapshot.concurrent-send", snapshot.concurrent_send);
+    findings.count("snapshot.concurrent-receive", snapshot.concurrent_receive);
     findings.positive("snapshot.stale-after", snapshot.stale_after);
 }
 
 fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.size("limits.key", limits.key, ByteSize(1)..=ByteSize::kib(64));
-    findings.at_least_one("limits.batch-keys", limits.batch_keys);
+    findings.count("limits.batch-keys", limits.batch_keys);
     // Anything larger would not fit in a message between nodes.
     let largest = ByteSize::mib(64);
     findings.size("limits.read-bytes", limits.read_bytes, limits.value..=largest);
     findings.size("limits.txn-bytes", limits.txn_bytes, ByteSize(1)..=largest);
-    findings.at_least_one("limits.scan-rows-default", limits.scan_rows_default);
+    findings.count("limits.scan-rows-default", limits.scan_rows_default);
     let problem = "must be at least limits.scan-rows-default";
     let fits = limits.scan_rows_max >= limits.scan_rows_default;
     findings.require(fits, "limits.scan-rows-max", problem);
+    findings.within("limits.scan-rows-max", limits.scan_rows_max, 0..=MAX_COUNT);
     let problem = "must be at least limits.batch-bytes and at least 4/3 of limits.txn-bytes (for \
                    base64), or the largest request could never be received";
     let base64 = limits.txn_bytes.bytes().saturating_add(limits.txn_bytes.bytes() / 3);
@@ -270,7 +276,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.require(fits, "limits.body", problem);
     let problem = "must be at least 1KiB, or no request could change it back";
     findings.require(limits.body >= ByteSize::kib(1), "limits.body", problem);
-    findings.at_least_one("limits.txn-ops", limits.txn_ops);
+    findings.count("limits.txn-ops", limits.txn_ops);
     let problem = "must be at least limits.txn-bytes, or the largest request could never be served";
     findings.require(
         limits.txn_session_bytes >= limits.txn_bytes,
@@ -280,7 +286,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.positive("limits.txn-idle", limits.txn_idle);
     let problem = "must be at least limits.txn-idle";
     findings.require(limits.txn_idle_max >= limits.txn_idle, "limits.txn-idle-max", problem);
-    findings.at_least_one("limits.txn-open", limits.txn_open);
+    findings.count("limits.txn-open", limits.txn_open);
     let problem = "must be at least limits.txn-session-bytes";
     let fits = limits.txn_open_bytes >= limits.txn_session_bytes;
     findings.require(fits, "limits.txn-open-bytes", problem);
@@ -298,7 +304,7 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
     findings.positive("limits.export-pause", limits.export_pause);
     let some = limits.body_min_rate.bytes() >= 1;
     findings.require(some, "limits.body-min-rate", "must be at least 1");
-    findings.at_least_one("limits.in-flight-requests", limits.in_flight_requests);
+    findings.count("limits.in-flight-requests", limits.in_flight_requests);
     let problem = "must be at least limits.body and at least 4/3 of limits.read-bytes, or the \
                    largest request or response would always be rejected";
     let base64 = limits.read_bytes.bytes().saturating_add(limits.read_bytes.bytes() / 3);
@@ -307,15 +313,17 @@ fn limits(limits: &LimitsConfig, findings: &mut Findings) {
 }
 
 fn actors(actors: &ActorsConfig, findings: &mut Findings) {
-    findings.at_least_one("actors.mailbox-messages", actors.mailbox_messages);
+    findings.count("actors.mailbox-messages", actors.mailbox_messages);
     findings.size(
         "actors.mailbox-bytes",
         actors.mailbox_bytes,
         ByteSize::mib(1)..=ByteSize(1 << 50),
     );
-    findings.at_least_one("actors.yield-after-messages", actors.yield_after_messages as usize);
+    findings.count("actors.yield-after-messages", actors.yield_after_messages as usize);
     findings.within("actors.threads", actors.threads, 0..=64);
     findings.within("actors.network-threads", actors.network_threads, 0..=64);
+    findings.within("actors.recorder-inputs", actors.recorder_inputs, 0..=MAX_COUNT);
+    findings.within("actors.trace-spans", actors.trace_spans, 0..=MAX_COUNT);
     findings.positive("actors.restart-window", actors.restart_window);
     findings.positive("actors.backoff-min", actors.backoff_min);
     let problem = "must be at least actors.backoff-min";
@@ -382,7 +390,7 @@ fn gc(gc: &GcConfig, pd: &PdConfig, limits: &LimitsConfig, findings: &mut Findin
 
 fn http(http: &HttpConfig, findings: &mut Findings) {
     findings.within("http.workers", http.workers, 1..=256);
-    findings.at_least_one("http.max-connections", http.max_connections);
+    findings.count("http.max-connections", http.max_connections);
     let is_enough = http.header_timeout >= Duration::from_millis(100);
     findings.require(is_enough, "http.header-timeout", "must be at least 100ms");
     for host in &http.allowed_hosts {

@@ -6,8 +6,8 @@
 //! `read at` is the timestamp shared by all pages of a transactional scan (0 if there is none).
 //! `start` and `end` are the stored keys that bound the remaining range. `question` is a hash of
 //! the original parameters, so that the cursor cannot be used with different ones. `mac` detects
-//! corruption and casual tampering. It need not be secure: a cursor only names keys that its holder
-//! could request anyway.
+//! corruption and casual tampering. It need not be secure, because the remaining range must lie
+//! within the requested one.
 use crate::error::Problem;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -130,6 +130,9 @@ pub fn decode(cluster: ClusterId, question: &ListingParams, text: &str) -> Resul
     }
     let (start, end) = keys.split_at(start_len);
     let rest = KeyRange::new(Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+    if !question.range.covers(&rest) {
+        return Err(bad("it lies outside the requested range"));
+    }
     Ok(Place { rest, read_ts })
 }
 

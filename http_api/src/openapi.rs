@@ -192,8 +192,8 @@ fn request_body(operation: &Operation, schemas: &mut Schemas) -> Option<RequestB
     let (media, content) = content(operation.takes, schemas).pop()?;
     let body = RequestBodyBuilder::new().content(media, content);
     // Other bodies are optional: a value may be empty, and an import may have no rows.
-    let is_required =
-        if operation.body == BodyKind::Json { Required::True } else { Required::False };
+    let is_json = matches!(operation.body, BodyKind::Json | BodyKind::SmallJson);
+    let is_required = if is_json { Required::True } else { Required::False };
     Some(body.required(Some(is_required)).build())
 }
 

@@ -46,8 +46,10 @@ use troupe_types::txn::WriteKind;
 use troupe_types::{KeyRange, Timestamp};
 
 mod waiting;
+mod young;
 
 pub use waiting::CleanupQueue;
+pub use young::YoungRecords;
 
 /// Length of a key's timestamp suffix.
 const TS_BYTES: usize = size_of::<u64>();
@@ -139,28 +141,27 @@ pub struct WriteFilter {
     safe_point: Timestamp,
     key: Vec<u8>,
     seen: Seen,
-    young: u64,
+    young: YoungRecords,
 }
 
 impl WriteFilter {
     /// Creates a filter for `safe_point`. A safe point of 0 keeps everything.
     #[must_use]
     pub fn new(safe_point: Timestamp) -> Self {
-        Self { safe_point, key: Vec::new(), seen: Seen::Nothing, young: 0 }
+        Self { safe_point, key: Vec::new(), seen: Seen::Nothing, young: YoungRecords::default() }
     }
 
-    /// Returns how many of the records seen may become garbage at a later safe point without any
-    /// further write: records above the current safe point, and values with a TTL.
+    /// Returns the records seen so far that lie above the safe point, or are values with a TTL.
     #[must_use]
-    pub fn young(&self) -> u64 {
-        self.young
+    pub fn young(&self) -> &YoungRecords {
+        &self.young
     }
 
     /// Returns the verdict for the next row. Never fails: unrecognised rows are kept.
     pub fn row(&mut self, row: &[u8], value: &[u8]) -> Verdict {
         let Some((key, commit_ts)) = split(row) else { return Verdict::Keep };
         if commit_ts > self.safe_point {
-            self.young += 1;
+            self.young.add(commit_ts.physical_ms() - self.safe_point.physical_ms());
             return Verdict::Keep;
         }
         if key != self.key {
@@ -190,7 +191,9 @@ impl WriteFilter {
             }
             RecordRole::Value | RecordRole::End if is_hidden => Verdict::Drop,
             RecordRole::Value => {
-                self.young += u64::from(record.expires_at.is_some());
+                if let Some(end) = record.expires_at {
+                    self.young.add(end.get().saturating_sub(self.safe_point.physical_ms()));
+                }
                 self.seen = Seen::Newest;
                 Verdict::Keep
             }

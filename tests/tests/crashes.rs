@@ -190,3 +190,24 @@ fn b15_a_leader_whose_disk_is_full_transfers_leadership_and_recovers() {
         assert_linearizable(&load);
     });
 }
+
+/// Regression: a node that had not heard of the third one dropped its replies to it. The two could
+/// not elect PD's leader, from which alone it would have learned the address.
+#[test]
+fn a_majority_recovers_although_one_node_has_lost_its_list_of_nodes() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    block_on(async {
+        let (mut cluster, load) = three_nodes(folder.path()).await;
+        let lists = [0, 1].map(|node| cluster.data(node).join("nodes.json"));
+        let deadline = Instant::now() + DEADLINE;
+        while !lists.iter().all(|list| list.exists()) {
+            assert!(Instant::now() < deadline, "the nodes save their lists");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        (0..3).for_each(|node| cluster.kill(node));
+        std::fs::write(&lists[0], "").expect("the list can be emptied");
+        (0..2).for_each(|node| cluster.start(node));
+        write_all(&load, [0, 0]).await;
+        assert_linearizable(&load);
+    });
+}

@@ -239,6 +239,8 @@ pub type StoreRegistration = (StoreId, u64, Vec<(String, String)>);
 /// Maximum number of timestamps per request. This is 1/256 of a millisecond's worth, so that a
 /// client cannot push the oracle ahead of the clock.
 pub const MAX_TIMESTAMPS: u32 = 1024;
+/// Maximum number of Stores on one node.
+pub const MAX_STORES_PER_NODE: usize = 64;
 
 /// A request to PD.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

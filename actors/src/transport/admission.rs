@@ -3,10 +3,10 @@
 //! Each request carries the sender's cluster id in a header. Non-members, such as joining nodes, may
 //! send only small messages. Connections that have never carried a member's request are limited in
 //! number, and the oldest are closed first.
-use super::runtime::Identity;
+use super::server::ServerParts;
 use super::service::NodeService;
 use super::wire::proto::node_server::NodeServer;
-use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES};
+use super::wire::{CLUSTER_HEADER, MAX_MESSAGE_BYTES, SENDER_HEADER};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{Shutdown, SocketAddr};
@@ -16,8 +16,11 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
+use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic::transport::server::TcpConnectInfo;
+use troupe_types::pd::NodeInfo;
+use troupe_types::{StoreId, codec};
 
 /// Maximum size of a message from a non-member.
 const MAX_NON_MEMBER_BYTES: usize = 64 << 10;
@@ -59,7 +62,7 @@ impl UnverifiedConnections {
 /// Wraps the node service with separate message size limits for members and non-members.
 #[derive(Clone)]
 pub(super) struct Admission {
-    identity: Identity,
+    parts: Arc<ServerParts>,
     unverified: Arc<UnverifiedConnections>,
     members: NodeServer<NodeService>,
     non_members: NodeServer<NodeService>,
@@ -67,19 +70,26 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) fn new(service: NodeService, unverified: Arc<UnverifiedConnections>) -> Self {
-        let identity = service.parts.identity.clone();
+        let parts = service.parts.clone();
         let members = NodeServer::new(service.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let non_members = NodeServer::new(service).max_decoding_message_size(MAX_NON_MEMBER_BYTES);
-        Self { identity, unverified, members, non_members }
+        Self { parts, unverified, members, non_members }
     }
 
     fn is_member(&self, request: &http::Request<Body>) -> bool {
         let cluster = request.headers().get(CLUSTER_HEADER);
         let cluster = cluster.and_then(|cluster| cluster.to_str().ok()?.parse().ok());
-        cluster.is_some_and(|cluster| self.identity.is_ours(cluster))
+        cluster.is_some_and(|cluster| self.parts.identity.is_ours(cluster))
     }
+}
+
+/// Returns the node that opens a Raft stream, and its Stores.
+fn sender_of(request: &http::Request<Body>) -> Option<(NodeInfo, Vec<StoreId>)> {
+    request.headers().get(SENDER_HEADER)?;
+    let metadata = MetadataMap::from_headers(request.headers().clone());
+    codec::decode(&metadata.get_bin(SENDER_HEADER)?.to_bytes().ok()?).ok()
 }
 
 impl NamedService for Admission {
@@ -102,6 +112,9 @@ impl Service<http::Request<Body>> for Admission {
         let connection = request.extensions().get::<TcpConnectInfo>();
         if let Some(address) = connection.and_then(TcpConnectInfo::remote_addr) {
             self.unverified.remove(address);
+        }
+        if let Some((node, stores)) = sender_of(&request) {
+            self.parts.directory.introduce(node, stores);
         }
         self.members.call(request)
     }

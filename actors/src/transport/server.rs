@@ -5,7 +5,7 @@ use super::options::ServerOptions;
 use super::receive_snapshot::{MAX_WAITING, Slots};
 use super::runtime::{Identity, NetRuntime};
 use super::service::NodeService;
-use crate::node::{LocalPd, RaftInbox, RegionService};
+use crate::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
 use crate::runtime::env::Env;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -17,6 +17,8 @@ pub struct ServerParts {
     pub env: Env,
     /// Until the identity is known, the server rejects everything except PD `Join` requests.
     pub identity: Identity,
+    /// Learns of the nodes that connect.
+    pub directory: SharedDirectory,
     /// Receives Raft messages and snapshots.
     pub inbox: Arc<dyn RaftInbox>,
     /// Serves forwarded requests.

@@ -191,6 +191,7 @@ impl Net {
         let parts = ServerParts {
             env: env.clone(),
             identity: Identity::of(theirs, NodeId(2)),
+            directory: SharedDirectory::default(),
             inbox: there.clone(),
             regions: there.clone(),
             pd: there.clone(),

@@ -30,6 +30,8 @@ const LARGE_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The request header with the sender's cluster id, which the receiver checks before reading the body.
 pub const CLUSTER_HEADER: &str = "troupe-cluster";
+/// The header of a Raft stream with the sender's entry in the directory.
+pub const SENDER_HEADER: &str = "troupe-sender-bin";
 
 /// Wraps `message` in a request with the cluster header set.
 #[must_use]

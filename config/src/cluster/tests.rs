@@ -61,6 +61,19 @@ fn dangerous_settings_are_refused() {
     check("log.level", "warn,troupe_actors::replica=debug").unwrap();
 }
 
+/// Regression: a huge `snapshot.concurrent-receive` was accepted, and no node started again.
+#[test]
+fn no_count_that_a_node_starts_with_is_unbounded() {
+    let keys = Layers::new().load().unwrap().explain().into_iter();
+    let counts = keys.filter(|it| it.value.as_ref().is_some_and(toml::Value::is_integer));
+    let accepts = |key: &String| {
+        let huge = settings(&[(key, &i64::MAX.to_string())]);
+        Scope::of(key) == Scope::Restart && Layers::new().check_settings(&huge).is_ok()
+    };
+    let unbounded: Vec<String> = counts.map(|it| it.key).filter(accepts).collect();
+    assert_eq!(unbounded, ["raft.log-keep-entries"], "a mere threshold");
+}
+
 #[test]
 fn exactly_the_online_keys_change_while_running() {
     fn other(value: &toml::Value) -> Vec<String> {

@@ -5,8 +5,8 @@ use troupe_types::{ClusterId, Code, KeyRange, Timestamp};
 
 proptest! {
     #[test]
-    fn a_cursor_round_trips(start: Vec<u8>, end: Vec<u8>, a: Vec<u8>, b: Vec<u8>, flag in 0_u8..8, ts: u64) {
-        let question = ListingParams { range: KeyRange::new(a, b), flags: flag };
+    fn a_cursor_round_trips(start: Vec<u8>, end: Vec<u8>, flag in 0_u8..8, ts: u64) {
+        let question = ListingParams { range: KeyRange::default(), flags: flag };
         let rest = Place { rest: KeyRange::new(start, end), read_ts: Timestamp(ts) };
         let cursor = encode(ClusterId(7), &question, &rest);
         prop_assert_eq!(decode(ClusterId(7), &question, &cursor).unwrap(), rest);
@@ -44,5 +44,15 @@ fn a_cursor_is_bound_to_its_parameters() {
     ];
     for other in others {
         assert_eq!(decode(ClusterId(7), &other, &cursor).unwrap_err().code, Code::BadCursor);
+    }
+}
+
+/// Regression: anyone can compute the checksum, and so could list keys outside the request's range.
+#[test]
+fn a_forged_cursor_cannot_leave_its_range() {
+    let question = ListingParams { range: KeyRange::new(&b"m"[..], &b"n"[..]), flags: 0 };
+    for (start, end) in [("a", "n"), ("m", "z"), ("m", "")] {
+        let forged = encode(ClusterId(7), &question, &Place::new(KeyRange::new(start, end)));
+        assert_eq!(decode(ClusterId(7), &question, &forged).unwrap_err().code, Code::BadCursor);
     }
 }

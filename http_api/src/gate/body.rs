@@ -232,12 +232,16 @@ impl Limit {
     }
 }
 
+const SMALL_JSON_BYTES: u64 = 64 << 10;
+
 /// The kind of request body that an operation expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyKind {
     /// The body is not read.
     None,
     Json,
+    /// JSON of at most 64 KiB, because it may take a hundred times that in memory.
+    SmallJson,
     /// The bytes of a value, unencoded.
     Value,
     /// A stream of lines, read by the handler itself.
@@ -264,6 +268,7 @@ fn limit_of(request: &HttpRequest, state: &HttpState) -> Limit {
     let limits = &state.parts.config.limits;
     let (what, max) = match placed.map(|placed| placed.operation.body) {
         Some(BodyKind::Value) => ("value_bytes", limits.value.bytes()),
+        Some(BodyKind::SmallJson) => ("body_bytes", limits.body.bytes().min(SMALL_JSON_BYTES)),
         Some(BodyKind::None | BodyKind::Json | BodyKind::Lines) | None => {
             ("body_bytes", limits.body.bytes())
         }

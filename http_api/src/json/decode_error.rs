@@ -38,7 +38,11 @@ pub(super) fn problem(error: &serde_json::Error, place: &str) -> Problem {
 
 /// Reports an unknown name. `rest` has the form ``a`, expected `b` or `c``.
 fn unknown_name(what: &'static str, rest: &str, place: &str) -> Problem {
-    let (name, rest) = rest.split_once("`, ").unwrap_or((rest, ""));
+    // Split from the right, because the client's name may contain anything.
+    let (name, rest) = match rest.strip_suffix("`, there are no fields") {
+        Some(name) => (name, ""),
+        None => rest.rsplit_once("`, expected ").unwrap_or((rest, "")),
+    };
     let known: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
     let problem = unknown(what, name, &known);
     if place.is_empty() {

@@ -113,7 +113,8 @@ async fn keep(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     let when = When::parse("at", &body.at)?;
     let ttl = body.ttl.as_deref().map(|ttl| read_duration("ttl", ttl)).transpose()?;
     let ts = moment::resolve(&call, "at", when, &call.options()).await?;
-    let now = call.state.parts.env.clock.unix().get();
+    // PD expires barriers by the oracle's clock, which may be far from this node's.
+    let now = call.service().timestamp(&call.options()).await?.physical_ms();
     let expires_at = ttl.map(|ttl| {
         let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         UnixMillis(now.saturating_add(ms))

@@ -14,7 +14,7 @@ use crate::json::txn::request::LeaseBody;
 use crate::rows::ttl_ms;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
-use troupe_types::key::txn_key;
+use troupe_actors::client::kv_service::Lease;
 use troupe_types::{Code, Key, KeyRange, Timestamp};
 
 const ID: Param = path("id", ParamType::Text, "Id of the lease.");
@@ -123,10 +123,8 @@ fn id_of(request: &HttpRequest) -> Result<Timestamp, Problem> {
     lease::id(request.match_info().get("id").unwrap_or_default())
 }
 
-/// Identifies the listing that a cursor is bound to: the keys of lease `id`, or all leases if 0.
-fn list_of(id: Timestamp) -> ListingParams {
-    let name = txn_key(0, id.to_string().as_bytes());
-    ListingParams { range: KeyRange::prefix(&name), flags: flags::LEASES }
+fn page_of(call: &Call, range: KeyRange) -> Result<Page, Problem> {
+    Page::requested(call, ListingParams { range, flags: flags::LEASES })
 }
 
 async fn grant(call: Call, body: Body) -> HandlerResult {
@@ -138,7 +136,7 @@ async fn grant(call: Call, body: Body) -> HandlerResult {
 }
 
 async fn list(call: Call) -> HandlerResult {
-    let page = Page::requested(&call, list_of(Timestamp::ZERO))?;
+    let page = page_of(&call, Lease::records())?;
     let (leases, rest) =
         call.service().leases(page.rest.clone(), page.limit, &call.options()).await?;
     ok(&LeasesOut {
@@ -165,7 +163,7 @@ async fn revoke(request: HttpRequest, call: Call) -> HandlerResult {
 
 async fn keys(request: HttpRequest, call: Call) -> HandlerResult {
     let (id, enc) = (id_of(&request)?, call.enc()?);
-    let page = Page::requested(&call, list_of(id))?;
+    let page = page_of(&call, Lease::bindings(id))?;
     let wanted = (page.rest.clone(), page.limit);
     let (keys, rest) = call.service().lease_keys(id, wanted, &call.options()).await?;
     let next_cursor = page.next_cursor(rest);

@@ -76,7 +76,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Set a placement rule",
         about: "Adds or replaces the rule. Regions split where it begins and ends, and their replicas move in \
                 the background. `/v1/placement/check` shows beforehand what would move.",
-        body: BodyKind::Json,
+        body: BodyKind::SmallJson,
         takes: Content::Json(schema::<PlacementBody>),
         errors: BODY_ERRORS,
         curl: "curl -X PUT localhost:20180/v1/placement/rules/shop/eu \
@@ -107,7 +107,7 @@ pub const OPERATIONS: &[Operation] = &[
         about: "Lists the Regions that break their rule, with the changes that the checkers would make. It \
                 changes nothing. With `set` or `remove`, it assumes that change to the rules.",
         params: &[CURSOR],
-        body: BodyKind::Json,
+        body: BodyKind::SmallJson,
         takes: Content::Json(schema::<WhatIfBody>),
         replies: &[Reply::json::<WhatIfOut>(200, "A page.")],
         errors: BODY_ERRORS,
@@ -173,7 +173,7 @@ fn rule_in(call: &Call, name: RuleName, body: PlacementBody) -> Result<Placement
         isolation,
         leaders: constraints_in("leaders", &leaders)?,
     };
-    // PD checks this too, but megabytes should not travel on its connection.
+    // PD checks this too, but large requests should not travel on its connection.
     match codec::encoded_bytes(&rule) {
         bytes if bytes > MAX_PLACEMENT_RULE_BYTES => {
             Err(Problem::too_large("rule", MAX_PLACEMENT_RULE_BYTES as u64, bytes as u64))

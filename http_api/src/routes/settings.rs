@@ -37,7 +37,7 @@ pub const OPERATIONS: &[Operation] = &[
         summary: "Change the cluster's settings",
         about: "Checks the new values, stores them, and returns the keys that the request names. Every node \
                 applies them within seconds or at its next start, depending on their `scope`.",
-        body: BodyKind::Json,
+        body: BodyKind::SmallJson,
         takes: Content::Json(schema::<SettingsBody>),
         errors: &[
             Code::BadJson,

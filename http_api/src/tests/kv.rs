@@ -172,6 +172,9 @@ async fn safe_points_and_barriers_are_shown_and_set() {
         (&set["barriers"][0]["service"], &set["barriers"][0]["at"]),
         (&json!("backup"), &json!("77"))
     );
+    let expires_at = fake.gc.lock().unwrap().barriers[0].expires_at.unwrap();
+    let oracle_ms = troupe_types::Timestamp(1 << 60).physical_ms();
+    assert_eq!(expires_at.get(), oracle_ms + 3_600_000, "the oracle's clock counts");
     assert_eq!(
         send!(app, request("DELETE", "/v1/gc/barriers/backup")).json()["barriers"],
         json!([])

@@ -458,3 +458,24 @@ async fn options_lists_the_methods() {
     );
     assert_eq!(seen.header("access-control-allow-origin"), "");
 }
+
+/// Regression: 24 MB of nested objects took 3 GB once decoded, and a constraint as long took 600 MB.
+#[actix_web::test]
+async fn bodies_that_grow_when_decoded_must_be_small() {
+    let (state, _fake) = gateway(Config::default());
+    let app = app!(state);
+    let nested = format!("{{\"settings\":{{{}\"a\":0}}}}", "\"a\":{\"\":{}},".repeat(10_000));
+    let rule = format!("{{\"replicas\":[],\"leaders\":[\"z={}a\"]}}", "a|".repeat(50_000));
+    for (method, path, body) in [
+        ("PUT", "/v1/config", nested),
+        (
+            "POST",
+            "/v1/placement/check",
+            format!("{{\"set\":{{\"name\":\"g/r\",\"rule\":{rule}}}}}"),
+        ),
+        ("PUT", "/v1/placement/rules/g/r", rule),
+    ] {
+        let problem = send!(app, request(method, path).set_payload(body)).json();
+        assert_eq!(problem["context"]["what"], "body_bytes", "{path}: {problem}");
+    }
+}

@@ -5,8 +5,13 @@ use super::rows::{State, node_key, put, store_key};
 use super::rules::layout::Layout;
 use super::serving::{Serving, refuse};
 use std::collections::BTreeSet;
-use troupe_types::pd::{NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreState};
-use troupe_types::{Code, Moment, NodeId, StoreId};
+use troupe_types::pd::{
+    MAX_STORES_PER_NODE, NodeInfo, PdError, PdReply, PdResult, StoreInfo, StoreState,
+};
+use troupe_types::{Code, Moment, NodeId, StoreId, codec};
+
+/// Anyone may ask to join, so what a node says about itself is limited.
+const MAX_NODE_INFO_BYTES: usize = 1024;
 
 impl State {
     /// Returns Store `id` unless it has been removed.
@@ -28,6 +33,9 @@ impl Serving {
     /// Admits a node. The identities of its Stores determine whether it is new.
     pub(super) fn on_join(&mut self, mut node: NodeInfo, identities: &[u64]) -> PdResult {
         let cluster = self.cluster()?.cluster;
+        if codec::encoded_bytes(&node) > MAX_NODE_INFO_BYTES {
+            return refuse(Code::BadParameter, "the node's addresses are too long");
+        }
         let distinct: BTreeSet<u64> = identities.iter().copied().collect();
         if distinct.len() != identities.len() || identities.is_empty() || distinct.contains(&0) {
             return refuse(
@@ -37,6 +45,7 @@ impl Serving {
         }
         node.id = self.joining_node(&distinct)?;
         self.check_addresses(&node)?;
+        self.check_store_count(node.id, distinct)?;
         let stores = identities.iter().map(|identity| self.join_store(node.id, *identity));
         let stores: Vec<StoreId> = stores.collect();
         self.put_node(node.clone());
@@ -59,6 +68,20 @@ impl Serving {
         }
         let next = self.state.nodes.last_key_value().map_or(NodeId(1), |(last, _)| last.next());
         Ok(node.unwrap_or(next))
+    }
+
+    fn check_store_count(
+        &self,
+        node: NodeId,
+        mut identities: BTreeSet<u64>,
+    ) -> Result<(), PdError> {
+        let stores = self.state.stores.values();
+        let own = stores.filter(|store| store.node == node && store.state != StoreState::Removed);
+        identities.extend(own.map(|store| store.identity));
+        if identities.len() <= MAX_STORES_PER_NODE {
+            return Ok(());
+        }
+        refuse(Code::BadParameter, format!("a node may have at most {MAX_STORES_PER_NODE} Stores"))
     }
 
     fn join_store(&mut self, node: NodeId, identity: u64) -> StoreId {

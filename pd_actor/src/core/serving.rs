@@ -193,6 +193,12 @@ impl Serving {
                 let why = "the system Region has no majority, or is changing its leader".to_owned();
                 return turn.reply(id, Err(PdError::Unavailable { why }));
             }
+            _ if self.writer.is_full()
+                && (request.is_change() || matches!(request, PdRequest::Join { .. })) =>
+            {
+                let why = "too many changes are waiting to be written".to_owned();
+                return turn.reply(id, Err(PdError::Unavailable { why }));
+            }
             PdRequest::Timestamps { count } => return self.tso.request(id, count, turn),
             PdRequest::Join { node, identities } => self.on_join(node, &identities),
             PdRequest::Register { node, stores } => self.on_register(node, stores, turn),

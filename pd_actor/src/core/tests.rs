@@ -19,6 +19,7 @@ mod splits;
 mod standby;
 mod timestamps;
 mod world;
+mod writes;
 
 use super::rows::RowChange;
 use super::{

@@ -5,13 +5,19 @@
 use super::rows::{LEADER, RowChange};
 use super::{EffectId, Output, RequestId, Turn};
 use bytes::Bytes;
-use troupe_types::StoreId;
+use std::collections::BTreeMap;
 use troupe_types::pd::{PdError, PdResult};
+use troupe_types::{Key, StoreId};
+
+/// Users' changes are refused while this much is staged, because a batch must fit in a Raft entry.
+const MAX_STAGED_BYTES: usize = 1 << 20;
 
 /// A batch of rows and the replies waiting for it.
 #[derive(Debug, Default)]
 struct Group {
-    rows: Vec<RowChange>,
+    /// The latest change to each row.
+    rows: BTreeMap<Key, Option<Bytes>>,
+    bytes: usize,
     replies: Vec<(RequestId, PdResult)>,
     /// The timestamp bound in this batch, if any.
     tso_ms: Option<u64>,
@@ -61,8 +67,17 @@ impl Writer {
     }
 
     /// Adds a row to the next write.
-    pub fn stage(&mut self, row: RowChange) {
-        self.open.rows.push(row);
+    pub fn stage(&mut self, (key, value): RowChange) {
+        let key_bytes = key.len();
+        let size = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
+        self.open.bytes += size(&value);
+        self.open.bytes -= self.open.rows.insert(key, value).as_ref().map_or(0, size);
+    }
+
+    /// Returns whether the next write has no room for changes that can be refused.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.open.bytes >= MAX_STAGED_BYTES
     }
 
     /// Returns whether rows are waiting for the next write.
@@ -106,7 +121,7 @@ impl Writer {
             id: in_flight.id,
             store: self.store,
             expect: vec![(LEADER.into(), Some(self.claim.clone()))],
-            rows: in_flight.group.rows.clone(),
+            rows: in_flight.group.rows.clone().into_iter().collect(),
         });
     }
 

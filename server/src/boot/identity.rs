@@ -18,6 +18,7 @@
 //! without their votes and entries, which could lose acknowledged writes.
 use super::BootError;
 use super::disks::{DATABASE, Disk};
+use super::files::{self, Saver};
 use crate::node::first_start;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -194,14 +195,9 @@ pub(super) fn mark_as_served(disks: &[Disk], idents: &[StoreIdent]) -> Result<()
     Ok(())
 }
 
-/// Replaces the `identity` file by renaming, so an interrupted write cannot corrupt the number.
 fn write_identity(folder: &Path, text: &str) -> Result<(), BootError> {
     let path = identity_file(folder);
-    let temp_path = path.with_extension("new");
-    let written = std::fs::write(&temp_path, text)
-        .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
-        .and_then(|()| std::fs::rename(&temp_path, &path))
-        .and_then(|()| std::fs::File::open(folder)?.sync_all());
+    let written = files::replace(&path, text.as_bytes());
     written.map_err(|source| BootError::Folder { folder: path, source })
 }
 
@@ -273,27 +269,19 @@ pub(super) fn remembered_directory(disks: &[Disk]) -> DirectoryList {
         return Vec::new();
     };
     serde_json::from_str(&text).unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read the list of nodes; the Placement Driver will send it again");
+        tracing::warn!(%error, "cannot read the list of nodes; waiting for other nodes to connect");
         Vec::new()
     })
 }
 
 /// Saves the list of nodes to the first data directory whenever it changes.
 pub(super) async fn remember_directory(env: Env, folder: PathBuf, shared: SharedDirectory) {
-    let mut written = None;
+    let (saver, mut saved) = (Saver::start(directory_file(&folder)), 0);
     loop {
         let directory = shared.load();
-        if directory.nodes.len() > 1 && written.as_ref() != Some(&directory) {
-            let list = directory.to_list();
-            let text = serde_json::to_string(&list).expect("invariant: a directory is plain JSON");
-            let file = directory_file(&folder);
-            let temp_path = file.with_extension("new");
-            // Renamed into place, so that a crash leaves the old list or the new one.
-            match std::fs::write(&temp_path, text).and_then(|()| std::fs::rename(&temp_path, &file))
-            {
-                Ok(()) => written = Some(directory),
-                Err(error) => tracing::warn!(%error, "cannot save the list of nodes"),
-            }
+        if directory.nodes.len() > 1 && directory.version != saved {
+            saver.save(&directory.to_list());
+            saved = directory.version;
         }
         env.spawner.sleep(Duration::from_millis(500)).await;
     }

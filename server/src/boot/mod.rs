@@ -7,7 +7,7 @@
 //! | file | subject |
 //! |---|---|
 //! | `server.rs` | the steps above |
-//! | `disks.rs` | data directories |
+//! | `disks.rs`, `files.rs` | data directories, and the small files in them |
 //! | `identity.rs` | creating and joining a cluster |
 //! | `late.rs` | the transport's handle to Stores that start after it |
 //! | `health.rs` | readiness and metrics |
@@ -16,6 +16,7 @@
 //! | `options.rs` | each component's options |
 mod archive;
 mod disks;
+mod files;
 mod health;
 mod identity;
 mod late;
@@ -194,6 +195,15 @@ pub fn environment(config: &Config) -> Env {
     let observer = Arc::new(Observer::new(crate::logs::recent(), archive));
     let env = real_env(options::cells(config), config.actors.trace_spans);
     env.with(|it| (it.spawner, it.observer) = (spawner, observer))
+}
+
+/// Raises the process's limit on open files as far as it may, and returns the limit.
+pub(crate) fn raise_open_files_limit() -> u64 {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the current limit stays.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Binds the HTTP and gRPC addresses in `config`.

@@ -192,7 +192,10 @@ pub(super) fn pd(config: &Config) -> PdOptions {
 }
 
 pub(super) fn rocks(config: &Config) -> RocksOptions {
+    // The rest is for connections and the Raft log. The demo runs three nodes in one process.
+    let files = super::raise_open_files_limit() / 4 / config.node.data.len().max(1) as u64;
     RocksOptions {
+        max_open_files: u32::try_from(files).unwrap_or(u32::MAX),
         block_cache_bytes: config.storage.block_cache.bytes(),
         write_buffer_bytes: config.storage.write_buffer.bytes(),
         max_background_jobs: u16::try_from(config.storage.background_jobs).unwrap_or(u16::MAX),

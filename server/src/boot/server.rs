@@ -164,6 +164,7 @@ impl Network {
         let parts = ServerParts {
             env: node.env.clone(),
             identity: self.identity,
+            directory: self.directory,
             inbox: Arc::new(node.stores.clone()),
             regions: Arc::new(node.stores.clone()),
             pd: Arc::new(node.pd.clone()),

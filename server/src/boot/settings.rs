@@ -1,14 +1,13 @@
 //! Applies the cluster's settings to this node: some while it runs, and all of them at its next start.
+use super::files::Saver;
 use super::{identity, options};
 use crate::logs;
 use crate::node::{Node, ROOT};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use troupe_actors::jobs::settings::{self, WatcherParts};
 use troupe_actors::runtime::supervision::ChildHandle;
 use troupe_config::{Combined, Config, ConfigError, Layers};
@@ -67,12 +66,12 @@ fn settings_file(config: &Config) -> PathBuf {
 pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
     let interval = (boot.config.raft.tick * 5).min(MAX_POLL_INTERVAL);
     let (pd, stores, applied) = (node.pd.clone(), node.stores.clone(), RefCell::new(None));
-    let saver = start_saver(settings_file(&boot.config));
+    let saver = Saver::start(settings_file(&boot.config));
     let apply = move |Settings { values, .. }| {
         if applied.replace(Some(values.clone())).as_ref() == Some(&values) {
             return;
         }
-        saver.send_replace(values.clone());
+        saver.save(&values);
         let Ok(Combined { loaded, ignored }) = boot.layers.combine(&values) else { return };
         for (key, why) in ignored {
             tracing::warn!(key, why, "ignoring a setting of the cluster");
@@ -84,24 +83,4 @@ pub(super) fn watch(boot: BootConfig, node: &Node) -> ChildHandle {
     };
     let (env, pd) = (node.env.clone(), node.pd_client.clone());
     settings::start(WatcherParts { env, pd, interval, apply: Rc::new(apply) }, ROOT)
-}
-
-/// Saves the latest values that it is sent. The disk may be stalled, so the actors' thread never waits for it.
-fn start_saver(file: PathBuf) -> watch::Sender<BTreeMap<String, String>> {
-    let (sender, mut latest) = watch::channel(BTreeMap::new());
-    std::thread::spawn(move || {
-        while futures::executor::block_on(latest.changed()).is_ok() {
-            let values = latest.borrow_and_update().clone();
-            if let Err(error) = save(&file, &values) {
-                tracing::warn!(%error, "cannot save the cluster's settings for the next start");
-            }
-        }
-    });
-    sender
-}
-
-fn save(file: &Path, values: &BTreeMap<String, String>) -> std::io::Result<()> {
-    let temporary = file.with_extension("new");
-    std::fs::write(&temporary, serde_json::to_vec_pretty(values)?)?;
-    std::fs::rename(temporary, file)
 }

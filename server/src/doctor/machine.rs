@@ -43,14 +43,7 @@ pub(super) fn port(name: &str, address: &str, flag: &str) -> Check {
 }
 
 pub(super) fn open_files() -> Check {
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let Some(limit) = soft_limit(&limits) else {
-        return Check::warn(
-            "open files",
-            "the limit cannot be determined",
-            "check with `ulimit -n`",
-        );
-    };
+    let limit = crate::boot::raise_open_files_limit();
     let found = format!("at most {limit}");
     let advice = format!(
         "`ulimit -n {RECOMMENDED_OPEN_FILES}`, or LimitNOFILE={RECOMMENDED_OPEN_FILES} in systemd"
@@ -59,15 +52,6 @@ pub(super) fn open_files() -> Check {
         0..MIN_OPEN_FILES => Check::fail("open files", found, advice),
         MIN_OPEN_FILES..RECOMMENDED_OPEN_FILES => Check::warn("open files", found, advice),
         RECOMMENDED_OPEN_FILES.. => Check::ok("open files", found),
-    }
-}
-
-/// Parses the soft limit on open files from `/proc/self/limits`.
-pub(super) fn soft_limit(limits: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    match line.split_whitespace().next()? {
-        "unlimited" => Some(u64::MAX),
-        number => number.parse().ok(),
     }
 }
 

@@ -1,5 +1,5 @@
 //! Tests the checks against a temporary directory and synthetic machine data.
-use super::machine::{available_mib, judge_clock, port, soft_limit, wanted_mib};
+use super::machine::{available_mib, judge_clock, port, wanted_mib};
 use super::{Check, Verdict, checks, disk};
 use std::net::TcpListener;
 use std::path::Path;
@@ -57,11 +57,7 @@ fn a_wrong_or_drifting_clock_fails() {
 }
 
 #[test]
-fn file_limits_and_available_memory_are_parsed() {
-    let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  524288  files\n";
-    assert_eq!(soft_limit(limits), Some(1024));
-    assert_eq!(soft_limit("Max open files unlimited unlimited files"), Some(u64::MAX));
-    assert_eq!(soft_limit(""), None);
+fn available_memory_is_parsed() {
     assert_eq!(available_mib("MemTotal: 1 kB\nMemAvailable:    2048 kB\n"), Some(2));
 }
 

@@ -150,6 +150,13 @@ impl EngineRaftLog {
         let files = AbortingFileSystem::new(dir, Arc::clone(&watch))
             .map_err(|e| StorageError::io("opening the SYNCED file", dir, e))?;
         let synced = files.synced();
+        let missing = synced.missing_file(dir);
+        if let Some(name) = missing.map_err(|e| StorageError::io("listing the files", dir, e))? {
+            let detail = format!(
+                "raft log file {name} is missing: confirmed entries or votes are lost; replace this Store"
+            );
+            return Err(StorageError::Inconsistent { detail });
+        }
         let files = Arc::new(files);
         let engine = Engine::open_with_file_system(options.to_config(dir)?, files)
             .map_err(StorageError::Log)?;

@@ -23,6 +23,8 @@ use std::path::Path;
 pub const SYNCED: &str = "SYNCED";
 
 const SLOT_BYTES: usize = 20;
+/// Length of the header that raft-engine writes to each file.
+const HEADER_BYTES: u64 = 69;
 const QUEUES: [&str; 2] = ["raftlog", "rewrite"];
 
 /// A handle to the `SYNCED` file.
@@ -51,15 +53,33 @@ impl SyncedEnds {
     /// Returns the recorded synced length of the log file `path`, or 0 if there is none.
     pub(super) fn end_of(&self, path: &Path) -> u64 {
         let Some((slot, number)) = place_of(path) else { return 0 };
-        let mut bytes = [0; SLOT_BYTES];
-        if self.file.read_exact_at(&mut bytes, slot).is_err() {
-            return 0;
+        self.read(slot).filter(|(noted, _)| *noted == number).map_or(0, |(_, end)| end)
+    }
+
+    /// Returns the name of a file in `dir` that was synced and is gone, although no later one has
+    /// replaced it. raft-engine would open the rest as if it were the whole log.
+    pub(super) fn missing_file(&self, dir: &Path) -> Result<Option<String>> {
+        let mut places = Vec::new();
+        for entry in std::fs::read_dir(dir)? {
+            places.extend(place_of(&entry?.path()));
         }
+        Ok(QUEUES.iter().zip((0..).step_by(SLOT_BYTES)).find_map(|(queue, slot)| {
+            let (newest, end) = self.read(slot).filter(|(_, end)| *end > 0)?;
+            // A new file's header is synced before its name is, so a power failure may undo it.
+            let number = newest.checked_sub(u64::from(end <= HEADER_BYTES)).filter(|it| *it > 0)?;
+            let is_there = places.iter().any(|place| place.0 == slot && place.1 >= number);
+            (!is_there).then(|| format!("{number:016}.{queue}"))
+        }))
+    }
+
+    /// Returns the file number and the synced length in a slot, if it is intact.
+    fn read(&self, slot: u64) -> Option<(u64, u64)> {
+        let mut bytes = [0; SLOT_BYTES];
+        self.file.read_exact_at(&mut bytes, slot).ok()?;
         let (noted, crc) = bytes.split_at(SLOT_BYTES - 4);
+        let numbers = (*noted.first_chunk()?, *noted.last_chunk()?);
         let is_whole = crc32c::crc32c(noted).to_le_bytes() == crc;
-        let is_for_it = noted[..8] == number.to_le_bytes();
-        let end = noted.last_chunk().map_or(0, |end| u64::from_le_bytes(*end));
-        if is_whole && is_for_it { end } else { 0 }
+        is_whole.then_some((u64::from_le_bytes(numbers.0), u64::from_le_bytes(numbers.1)))
     }
 
     /// Clears the record for `path` before a new file reuses that name.

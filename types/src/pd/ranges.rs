@@ -1,6 +1,7 @@
 //! Where users want Region boundaries, and the history of splits and merges.
 use crate::ids::{RegionId, UnixMillis};
 use crate::key::Key;
+use crate::key::{COORDINATOR_KEYSPACE, LEASE_ROWS, txn_key};
 use crate::range_change::SplitCause;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -31,8 +32,13 @@ pub struct KeepTogether {
 
 impl KeepTogether {
     /// Returns the start of the widest group that `rules` put `key` in, or else `key` itself.
+    ///
+    /// The rows of all leases always form a group. The expirer writes one of them to find out whether
+    /// keepalives can be written, which holds only if they share a Region.
     pub fn group_start<'a>(rules: impl IntoIterator<Item = &'a Self>, key: &Key) -> Key {
+        let leases = txn_key(COORDINATOR_KEYSPACE, LEASE_ROWS);
         let lengths = rules.into_iter().filter_map(|rule| rule.group_len(key));
+        let lengths = lengths.chain(key.starts_with(&leases).then_some(leases.len()));
         key.slice(..lengths.min().unwrap_or(key.len()))
     }
 

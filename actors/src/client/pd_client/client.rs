@@ -39,6 +39,8 @@ struct Inner {
 
 /// Timeout for a single attempt, since another node may have become leader in the meantime.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most nodes that host PD. The directory lists them first.
+const MAX_PD_NODES: usize = 7;
 
 /// Extra time after the deadline for a merged request to report why it failed.
 const GRACE: Duration = Duration::from_millis(10);
@@ -99,16 +101,20 @@ impl Inner {
         let env = &self.parts.env;
         let mut search = Search::new(&request, &self.parts.own_address);
         let mut step = search.begin(self.remembered());
+        // While PD's nodes elect a leader, a walk over all others would only delay finding it.
+        let ask_all_at = env.now().after(deadline.since(env.now()) / 2);
+        let addresses =
+            || self.addresses(if env.now() < ask_all_at { MAX_PD_NODES } else { usize::MAX });
         loop {
             step = match step {
                 // Even past the deadline: giving up would report a change as having had no effect.
                 Step::Answer(answer) => return answer,
                 _ if env.now() >= deadline => return Err(search.give_up()),
                 Step::Ask(target) => self.attempt(&mut search, target, &request, deadline).await,
-                Step::AskAll => search.again(self.remembered().as_ref(), &self.addresses()),
+                Step::AskAll => search.again(self.remembered().as_ref(), &addresses()),
                 Step::Wait(wait) => {
                     env.spawner.sleep(self.spread(wait).min(deadline.since(env.now()))).await;
-                    search.again(self.remembered().as_ref(), &self.addresses())
+                    search.again(self.remembered().as_ref(), &addresses())
                 }
             };
         }
@@ -169,10 +175,11 @@ impl Inner {
         }
     }
 
-    /// Returns all known addresses in the order to try them. Each dead node may cost [`ATTEMPT_TIMEOUT`].
-    fn addresses(&self) -> Vec<String> {
+    /// Returns the addresses of the first `nodes` nodes and of the bootstrap nodes, in the order to try
+    /// them. Each dead node may cost [`ATTEMPT_TIMEOUT`].
+    fn addresses(&self, nodes: usize) -> Vec<String> {
         let directory = self.parts.directory.load();
-        let known = directory.in_order().map(|node| node.grpc_address.clone());
+        let known = directory.in_order().take(nodes).map(|node| node.grpc_address.clone());
         known.chain(self.parts.bootstrap.iter().cloned()).collect()
     }
 

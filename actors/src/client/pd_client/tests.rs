@@ -193,6 +193,30 @@ async fn nodes_that_run_pd_are_tried_first() {
     assert_eq!(world.0.lock().unwrap().log, [HERE, FAR]);
 }
 
+/// Regression test: during an election, each search asked every node before it tried PD's again.
+#[test]
+fn other_nodes_are_asked_only_if_those_of_pd_stay_without_a_leader() {
+    crate::testing::run(|env| async move {
+        let node = |id: u64| {
+            let (grpc_address, http_address, version) = (format!("{id}:1"), "".into(), "".into());
+            (NodeInfo { id: NodeId(id), grpc_address, http_address, version }, vec![StoreId(id)])
+        };
+        let directory = SharedDirectory::default();
+        directory.update(&(1..=1000).map(node).collect::<Vec<_>>());
+        let world = Fake::default();
+        let client = world.client_in(env, directory);
+        let elect = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            world.0.lock().unwrap().leader = Some("2:1");
+        };
+        world.0.lock().unwrap().is_secret = true;
+        assert!(futures::join!(ask(&client, PdRequest::Operators, 10_000), elect).0.is_ok());
+        assert!(world.0.lock().unwrap().log.len() < 100);
+        world.0.lock().unwrap().leader = Some("900:1");
+        assert!(ask(&client, PdRequest::Operators, 10_000).await.is_ok(), "the list may be stale");
+    });
+}
+
 /// Regression test (issue 11, 1.4): a change was reported as not applied but took effect.
 #[actix::test]
 async fn an_unanswered_change_is_retried_then_reported_as_unknown() {

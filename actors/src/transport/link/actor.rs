@@ -88,6 +88,7 @@ impl PeerLink {
         let plan = Plan {
             address: info.grpc_address.clone(),
             cluster: self.parts.identity.cluster(),
+            sender: directory.entry(self.parts.identity.node()).as_ref().map(wire::to_bytes),
             options: self.parts.options,
             calls: self.calls.clone(),
             counters: self.parts.counters.clone(),

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use troupe_storage::error::with_causes;
 use troupe_types::command::ReadCommand;
@@ -25,6 +26,8 @@ use troupe_types::{ClusterId, KeyRange};
 pub(super) struct Plan {
     pub(super) address: String,
     pub(super) cluster: ClusterId,
+    /// This node's entry in the directory, encoded.
+    pub(super) sender: Option<bytes::Bytes>,
     pub(super) options: TransportOptions,
     pub(super) calls: Arc<Calls>,
     pub(super) counters: Arc<NetCounters>,
@@ -187,8 +190,12 @@ async fn run(
         Err(status) => return describe(&status),
     };
     events(LinkEvent::Connected);
+    let mut request = wire::request(cluster, raft);
+    if let Some(sender) = &plan.sender {
+        request.metadata_mut().insert_bin(wire::SENDER_HEADER, MetadataValue::from_bytes(sender));
+    }
     let raft = async move {
-        match raft_client.raft(wire::request(cluster, raft)).await {
+        match raft_client.raft(request).await {
             Ok(_) => "the remote node closed the Raft stream".to_owned(),
             Err(status) => describe(&status),
         }

@@ -25,6 +25,15 @@ fn an_unknown_field_suggests_the_closest_name() {
     assert_eq!(far.detail, "unknown field `zzz`; expected one of: keys");
 }
 
+/// Regression: the rest of such a name was taken for the known names, compared, and echoed in full.
+#[test]
+fn an_unknown_field_cannot_supply_its_own_suggestions() {
+    let body = format!("{{\"q`, expected `{}\":1}}", "z".repeat(10_000));
+    let problem = from_json::<KeysBody>(body.as_bytes()).unwrap_err();
+    assert!(problem.detail.len() < 500, "{} bytes", problem.detail.len());
+    assert!(problem.detail.contains("keys"), "{}", problem.detail);
+}
+
 /// Issue 11: 24 MiB of array elements used 2.3 GB of memory before any limit was checked.
 #[test]
 fn elements_are_counted_while_they_are_decoded() {

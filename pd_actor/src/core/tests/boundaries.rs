@@ -67,3 +67,12 @@ fn pins_are_bounded_and_listed_by_range() {
         assert_eq!(listed, Ok(PdReply::Pins(keys(expected))));
     }
 }
+
+/// Regression: after such a split, an outage of the leases' Region went unnoticed, and they expired.
+#[test]
+fn automatic_splits_keep_the_rows_of_leases_together() {
+    use troupe_types::key::{COORDINATOR_KEYSPACE, txn_key};
+    let row = |name: &str| txn_key(COORDINATOR_KEYSPACE, name.as_bytes());
+    assert_eq!(KeepTogether::group_start([], &row("lease/id/42")), row("lease/"));
+    assert_eq!(KeepTogether::group_start([], &row("leased/42/a")), row("leased/42/a"));
+}

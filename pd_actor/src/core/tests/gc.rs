@@ -133,3 +133,15 @@ fn the_successor_of_an_older_build_waits_before_it_advances_safe_points() {
     (0..6).for_each(|_| new.tick(true));
     assert_eq!(new.gc(gc_to(ago(60))).gc_safe_point, ago(60));
 }
+
+/// Regression: each update staged all barriers again. The batch exceeded a Raft entry, and PD stepped down.
+#[test]
+fn a_burst_of_barrier_updates_writes_their_row_once() {
+    let mut pd = Bench::first(1, 1);
+    pd.holds_writes = true;
+    let ids: Vec<_> = (0..200).map(|i| pd.send(barrier(&format!("b{i}"), ago(60), None))).collect();
+    pd.release();
+    assert_eq!(pd.held[0].2.len(), 1);
+    pd.release();
+    assert!(ids.iter().all(|id| pd.replies[id].is_ok()));
+}

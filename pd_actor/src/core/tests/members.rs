@@ -32,12 +32,18 @@ fn joining_again_gives_the_same_ids() {
 #[test]
 fn invalid_joins_are_rejected() {
     let mut pd = Bench::first(3, 4);
-    assert_eq!(pd.code(join("a:1", "a:2", &[5])), "ok");
+    assert_eq!(pd.code(join("a:1", "a:2", &[5, 6])), "ok");
     for (what, request) in [
         ("address of another node", join("a:1", "b:2", &[7])),
         ("its other address", join("b:1", "a:2", &[7])),
         ("no Store", join("b:1", "b:2", &[])),
         ("no identity", join("b:1", "b:2", &[0])),
+        ("thousands of Stores", join("b:1", "b:2", &(10_000..13_000).collect::<Vec<_>>())),
+        (
+            "65 Stores in two steps",
+            join("a:1", "a:2", &[5].into_iter().chain(200..263).collect::<Vec<_>>()),
+        ),
+        ("an endless address", join(&"b".repeat(2000), "b:2", &[7])),
         ("one disk twice", join("b:1", "b:2", &[7, 7])),
         ("disks of two nodes", join("b:1", "b:2", &[5, 1001])),
     ] {

@@ -10,14 +10,14 @@
 //! at or above the safe point could need in any snapshot.
 //!
 //! Write-heavy ranges are compacted automatically. In addition, [`RocksEngine::collect`] compacts
-//! all records, in chunks, once a large enough fraction of them is new; this also finds the keys
-//! that need cleanup. On a nearly full disk, chunks are smaller and are deferred until they fit.
+//! all records, in chunks, once a large enough fraction of them is new or has expired; this also
+//! finds the keys that need cleanup. On a nearly full disk, chunks are smaller and are deferred until they fit.
 //! The cleanup queue is lost on restart, and ingested snapshot files bypass the filter, so in both
 //! cases the records are scanned once.
 use super::RocksEngine;
 use crate::engine::{Cf, Collected, KvEngine, Modify, WriteBatch};
 use crate::error::StorageError;
-use crate::gc::{self, CleanupQueue, Verdict, WriteFilter};
+use crate::gc::{self, CleanupQueue, Verdict, WriteFilter, YoungRecords};
 use bytes::Bytes;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
@@ -49,14 +49,16 @@ pub(super) struct Garbage {
     safe_point: AtomicU64,
     /// The first safe point set since the engine was opened.
     first_safe_point: AtomicU64,
-    /// Number of records that may have become garbage since the last full compaction.
+    /// Number of records written since the last full compaction.
     fresh: AtomicU64,
     /// Safe point of the last full compaction.
     compacted_at: AtomicU64,
     /// The key at which an unfinished full compaction resumes.
     compacted_to: Mutex<Option<Bytes>>,
-    /// Largest number of records seen by a single compaction that may become garbage later.
-    young: AtomicU64,
+    /// Records that the last full compaction kept, but a later one may drop.
+    young: Mutex<YoungRecords>,
+    /// The same for its current chunk. A record passes one filter per level, so the largest count wins.
+    young_in_chunk: Mutex<YoungRecords>,
     /// Records removed since the engine was opened.
     dropped: AtomicU64,
     /// The value of `dropped` when it was last reported.
@@ -97,14 +99,14 @@ impl Garbage {
         self.keys().add(range);
     }
 
-    /// Never panics: the filter calls this from C++.
     fn keys(&self) -> MutexGuard<'_, CleanupQueue> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
+}
 
-    fn compacted_to(&self) -> MutexGuard<'_, Option<Bytes>> {
-        self.compacted_to.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// Never panics: the filter calls this from C++.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Creates a filter for each compaction.
@@ -161,7 +163,7 @@ impl CompactionFilter for Filter {
 impl Drop for Filter {
     fn drop(&mut self) {
         self.garbage.dropped.fetch_add(self.dropped, Ordering::Relaxed);
-        self.garbage.young.fetch_max(self.core.young(), Ordering::Relaxed);
+        lock(&self.garbage.young_in_chunk).merge(self.core.young(), u64::max);
     }
 }
 
@@ -205,11 +207,12 @@ impl RocksEngine {
     fn compact(&self, safe_point: Timestamp, chunk_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
         let all = KeyRange::prefix(&[TXN_PREFIX]);
-        let under_way = garbage.compacted_to().take();
+        let under_way = lock(&garbage.compacted_to).take();
         let start = match under_way {
             Some(start) => start,
             None if self.is_compaction_worth_it(safe_point)? => {
                 garbage.fresh.store(0, Ordering::Relaxed);
+                *lock(&garbage.young) = YoungRecords::default();
                 garbage.compacted_at.store(safe_point.get(), Ordering::Relaxed);
                 all.start
             }
@@ -218,23 +221,24 @@ impl RocksEngine {
         let next = self.chunk_end(&start, chunk_bytes.min(self.free_bytes() / 4))?;
         let end = next.as_ref().unwrap_or(&all.end);
         if !self.has_space_to_compact(&start, end)? {
-            *garbage.compacted_to() = Some(start);
+            *lock(&garbage.compacted_to) = Some(start);
             return Ok(false);
         }
         self.compact_records(&start, end);
         let has_more = next.is_some();
-        *garbage.compacted_to() = next;
+        *lock(&garbage.compacted_to) = next;
         Ok(has_more)
     }
 
     fn is_compaction_worth_it(&self, safe_point: Timestamp) -> Result<bool, StorageError> {
-        let fresh = self.garbage.fresh.load(Ordering::Relaxed);
-        let compacted_at = self.garbage.compacted_at.load(Ordering::Relaxed);
+        let garbage = &self.garbage;
+        let compacted_at = garbage.compacted_at.load(Ordering::Relaxed);
+        let since = compacted_at.max(garbage.first_safe_point.load(Ordering::Relaxed));
+        let waited = safe_point.physical_ms().saturating_sub(Timestamp(since).physical_ms());
+        let fresh = garbage.fresh.load(Ordering::Relaxed) + lock(&garbage.young).due_after(waited);
         if fresh == 0 || safe_point.get() <= compacted_at {
             return Ok(false);
         }
-        let since = compacted_at.max(self.garbage.first_safe_point.load(Ordering::Relaxed));
-        let waited = safe_point.physical_ms().saturating_sub(Timestamp(since).physical_ms());
         let (records, bytes) = self.records()?;
         Ok(bytes <= SMALL_BYTES
             || fresh.saturating_mul(FULL_COMPACTION_RATIO) >= records
@@ -273,15 +277,14 @@ impl RocksEngine {
     /// Compacts the records from `start` to `end`, including those in the memtable.
     fn compact_records(&self, start: &[u8], end: &[u8]) {
         let garbage = &self.garbage;
-        garbage.young.store(0, Ordering::Relaxed);
+        *lock(&garbage.young_in_chunk) = YoungRecords::default();
         let mut options = CompactOptions::default();
         // Let other compactions and flushes run concurrently.
         options.set_exclusive_manual_compaction(false);
         // Otherwise files already in the bottommost level would skip the filter.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(self.cf(Cf::Write), Some(start), Some(end), &options);
-        // Records that were too recent to drop may become garbage at the next safe point.
-        garbage.written(garbage.young.load(Ordering::Relaxed));
+        lock(&garbage.young).merge(&lock(&garbage.young_in_chunk), u64::saturating_add);
     }
 
     /// Removes a bounded amount of garbage from the queued ranges. Returns whether any remain.

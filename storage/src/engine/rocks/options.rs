@@ -31,6 +31,8 @@ pub struct RocksOptions {
     pub total_write_buffer_bytes: u64,
     /// Maximum number of concurrent flushes and compactions; at least 2.
     pub max_background_jobs: u16,
+    /// Maximum number of open table files.
+    pub max_open_files: u32,
     /// An export starts a new file once the current one reaches this size.
     pub export_file_bytes: u64,
 }
@@ -42,6 +44,7 @@ impl Default for RocksOptions {
             write_buffer_bytes: 32 * MIB,
             total_write_buffer_bytes: 128 * MIB,
             max_background_jobs: 2,
+            max_open_files: 16_384,
             export_file_bytes: 100 * MIB,
         }
     }
@@ -66,6 +69,7 @@ impl RocksOptions {
         // Apply threads take turns at the memtable. With one of them, concurrent writes only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         options.set_paranoid_checks(true);
+        options.set_max_open_files(i32::try_from(self.max_open_files).unwrap_or(i32::MAX));
         options.set_max_background_jobs(i32::from(self.max_background_jobs.max(2)));
         let buffers = usize_of(self.total_write_buffer_bytes);
         options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager(

@@ -263,6 +263,32 @@ fn corruption_of_synced_records_is_rejected() {
     assert_eq!(read(&log, 6, 15).unwrap(), [entries(6..=8, 5), entries(9..=14, 6)].concat());
 }
 
+/// Regression test: the log opened without its latest entries and votes.
+#[test]
+fn a_log_that_lost_its_newest_files_is_rejected() {
+    let (log, dir) = open();
+    for index in 6..200 {
+        append(&log, index..=index, 5);
+    }
+    drop(log);
+    for file in files(&dir).iter().rev() {
+        std::fs::remove_file(file).unwrap();
+        let error = EngineRaftLog::open(dir.path(), &small()).map(drop).unwrap_err();
+        assert!(error.to_string().contains(".raftlog is missing"), "{error}");
+    }
+}
+
+#[test]
+fn a_power_failure_may_undo_the_creation_of_a_file() {
+    let (log, dir) = open();
+    drop(log);
+    let header_bytes = std::fs::metadata(&files(&dir)[0]).unwrap().len();
+    let log = open_again(&dir);
+    append(&log, 6..=8, 5);
+    log.synced.note(&dir.path().join("0000000000000002.raftlog"), header_bytes);
+    assert_eq!(state(&reopen(log, &dir)).last_index, LogIndex(8));
+}
+
 #[test]
 fn corruption_before_the_last_file_is_rejected() {
     let (log, dir) = open();

@@ -200,6 +200,11 @@ impl Coordinator {
         let keys = plan.locked_keys();
         let primary = plan.primary.clone();
         match self.resolver.force_outcome(&primary, start_ts, options).await {
+            // It may have committed so long ago that its record has been collected.
+            Ok(Timestamp::ZERO) if error.code == Code::SnapshotGone => {
+                let cleanup = Cleanup::RollBack { keys, start_ts };
+                Finished { outcome: Err(outcome_unknown(error)), cleanup }
+            }
             Ok(Timestamp::ZERO) => {
                 Finished { outcome: Err(error), cleanup: Cleanup::RollBack { keys, start_ts } }
             }

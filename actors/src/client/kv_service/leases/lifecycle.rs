@@ -28,6 +28,20 @@ pub struct Lease {
     pub left_ms: u64,
 }
 
+impl Lease {
+    /// Returns the rows that a listing of all leases reads.
+    #[must_use]
+    pub fn records() -> KeyRange {
+        prefix_range(LEASES)
+    }
+
+    /// Returns the rows that a listing of the keys of lease `id` reads.
+    #[must_use]
+    pub fn bindings(id: Timestamp) -> KeyRange {
+        bindings_of(id)
+    }
+}
+
 /// The result of deleting an ended lease's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Revoked {
@@ -108,7 +122,7 @@ impl Leases {
         limit: u32,
         options: &CallOptions,
     ) -> Result<(Vec<Lease>, Option<KeyRange>), ServiceError> {
-        let range = range.unwrap_or_else(|| prefix_range(LEASES));
+        let range = range.unwrap_or_else(Lease::records);
         let scan = ScanOptions { keys_only: false, ..key_scan(limit) };
         let page = self.reader.scan(range, scan, None, options).await?;
         let leases =

@@ -171,7 +171,7 @@ impl LockResolver {
             self.client.send_to_store(RegionRequest { store, target, body }, false, options)
         };
         let mut found: Option<(Vec<LockInfo>, Coverage)> = None;
-        let mut replies = stream::iter(stores).map(ask).buffered(STORES_AT_ONCE);
+        let mut replies = stream::iter(stores).map(ask).buffer_unordered(STORES_AT_ONCE);
         while let Some(reply) = replies.next().await {
             let Ok(RegionReply::StoreLocks { locks, clear }) = reply else { continue };
             let (all, sum) = found.get_or_insert_default();

@@ -6,6 +6,7 @@ use crate::engine::{Durability, contract};
 use crate::mvcc::WriteRecord;
 use rocksdb::FlushOptions;
 use std::ops::ControlFlow;
+use troupe_types::UnixMillis;
 use troupe_types::key::{encode_ordered, txn_key};
 use troupe_types::txn::WriteKind;
 
@@ -15,13 +16,17 @@ fn at(ms: u64) -> Timestamp {
 
 /// Returns a record for key `number`, committed at `ms`.
 fn record(number: u32, kind: WriteKind, ms: u64) -> Modify {
+    expiring(number, kind, ms, None)
+}
+
+fn expiring(number: u32, kind: WriteKind, ms: u64, expires_at: Option<UnixMillis>) -> Modify {
     let mut row = encode_ordered(&txn_key(0, &number.to_be_bytes())).to_vec();
     row.extend_from_slice(&(!at(ms).get()).to_be_bytes());
     let record = WriteRecord {
         kind,
         start_ts: at(ms - 1),
         short_value: (kind == WriteKind::Put).then(|| "value".into()),
-        expires_at: None,
+        expires_at,
         protects_rollback: false,
         last_change: None,
     };
@@ -59,6 +64,25 @@ fn any_number_of_deleted_keys_is_collected() {
     set_and_delete(&engine, 0..150_000);
     engine.set_gc_safe_point(at(30));
     while engine.collect_garbage().unwrap().has_more {}
+    assert_eq!(records_left(&engine), 0);
+}
+
+/// Regression test: values with a TTL counted as new, so an idle Store compacted them at every safe point.
+#[test]
+fn values_are_not_compacted_again_until_they_are_about_to_expire() {
+    const DAY: u64 = 86_400_000;
+    let (engine, _dir) = open();
+    let put = |key| expiring(key, WriteKind::Put, 10, Some(UnixMillis(30 * DAY)));
+    engine
+        .write(WriteBatch { changes: (0..100).map(put).collect() }, Durability::Buffered)
+        .unwrap();
+    let mut compactions = 0;
+    for hour in 1..=30 * 24 {
+        engine.set_gc_safe_point(at(hour * DAY / 24));
+        compactions += u32::from(engine.is_compaction_worth_it(at(hour * DAY / 24)).unwrap());
+        while engine.collect_garbage().unwrap().has_more {}
+    }
+    assert!(compactions < 12, "{compactions} compactions");
     assert_eq!(records_left(&engine), 0);
 }
 

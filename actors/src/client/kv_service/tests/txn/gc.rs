@@ -1,10 +1,11 @@
 //! Resolving transactions that started below a safe point, and removing expired values.
-use super::world::{World, k, store};
+use super::session_client::meanwhile;
+use super::world::{World, begin, k, store, values};
 use super::*;
 use troupe_types::txn::session::TxnSettings;
 use troupe_types::txn::{
     Assertion, Mutation, MutationOp, PessimisticAction, PessimisticLock, Prewrite, TxnCommand,
-    WriteKind,
+    TxnError, WriteKind,
 };
 
 fn expiring(key: &str) -> TxnOp {
@@ -150,4 +151,60 @@ async fn a_value_written_between_scan_and_removal_survives() {
     assert_eq!(kinds(&service, "a", &o).await, [WriteKind::Delete, WriteKind::Put]);
     let (row, _) = service.txn_get(k("b"), None, &o).await.unwrap();
     assert_eq!(row.unwrap().value, Bytes::from("meanwhile"));
+}
+
+/// Regression: the missing record was taken for a rollback, and a write that others had read was
+/// reported as not applied.
+#[actix::test]
+async fn a_commit_whose_record_was_collected_has_an_unknown_outcome() {
+    let world = World::new();
+    let cut_off = world.of_node(1);
+    world.engine.lock().unwrap().lose = vec!["prewrite"];
+    let retry = cut_off.hold_after(1);
+    let request = OneShot { then: vec![store("a", "1")], ..OneShot::default() };
+    let running = begin(&cut_off.service(), request, 5000);
+    retry.reached.notified().await;
+    assert_eq!(values(&world.service(), &["a"]).await, [Some("1".to_owned())]);
+    meanwhile(&world, vec![store("a", "2")]).await;
+    world.pass(1);
+    world.collect();
+    world.engine.lock().unwrap().instead = Some(Box::new(|_, command| {
+        let TxnCommand::Prewrite(prewrite) = command else { return None };
+        let gone = TxnError::SnapshotGone { ts: prewrite.start_ts, safe_point: Timestamp::MAX };
+        Some(Ok(RegionReply::Txn(Box::new(Err(gone)))))
+    }));
+    retry.open.notify_one();
+    assert_eq!(running.await.unwrap().unwrap_err().code, Code::TxnOutcomeUnknown);
+}
+
+/// Regression: behind one hung Store, all but the next 63 were asked only once the time was up.
+#[test]
+fn a_hung_store_does_not_keep_the_others_from_listing_their_locks() {
+    const STORES: u64 = 200;
+    crate::testing::run(|env| async move {
+        let (asked, began) = (Arc::new(Mutex::new(0)), env.now());
+        let (count, clock) = (asked.clone(), env.clock.clone());
+        let serve = move |request: RegionRequest, _| {
+            if request.store == StoreId(100) {
+                return std::future::pending().boxed();
+            }
+            *count.lock().unwrap() += u64::from(clock.now() == began);
+            let (locks, clear) = Default::default();
+            std::future::ready(Ok(Ok(RegionReply::StoreLocks { locks, clear }))).boxed()
+        };
+        let transport = Arc::new(crate::testing::FakeTransport::to_regions(serve));
+        let parts = ServiceParts { env, transport, ..Fake::one_region().parts() };
+        let node = troupe_types::pd::NodeInfo {
+            id: NodeId(2),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            version: String::new(),
+        };
+        parts.directory.update(&[(node, (100..100 + STORES).map(StoreId).collect())]);
+        let service = KvService::new(parts);
+        let (range, o) = (KeyRange::txn_space(), options(&service, 5000));
+        let resolve = service.txn_resolve_below(range, Timestamp(1), &o);
+        let _ = tokio::time::timeout(Duration::from_secs(1), resolve).await;
+        assert_eq!(*asked.lock().unwrap(), STORES - 1);
+    });
 }

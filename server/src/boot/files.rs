@@ -1,0 +1,53 @@
+//! Small files in a data directory.
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Replaces the file at `path`. After a crash or power failure, it has the old or the new content.
+pub(super) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    let temporary = path.with_extension("new");
+    std::fs::write(&temporary, content)?;
+    File::open(&temporary)?.sync_all()?;
+    std::fs::rename(&temporary, path)?;
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+/// Keeps a JSON file up to date. The disk may be stalled, so a thread of its own does the writing.
+pub(super) struct Saver(watch::Sender<Vec<u8>>);
+
+impl Saver {
+    pub(super) fn start(path: PathBuf) -> Self {
+        let (sender, latest) = watch::channel(Vec::new());
+        std::thread::spawn(move || keep_saving(&path, latest));
+        Self(sender)
+    }
+
+    pub(super) fn save(&self, value: &impl serde::Serialize) {
+        self.0.send_replace(serde_json::to_vec_pretty(value).expect("invariant: it is plain JSON"));
+    }
+}
+
+fn keep_saving(path: &Path, mut latest: watch::Receiver<Vec<u8>>) {
+    let mut has_failed = false;
+    while futures::executor::block_on(latest.changed()).is_ok() {
+        let content = latest.borrow_and_update().clone();
+        if std::fs::read(path).is_ok_and(|saved| saved == content) {
+            continue;
+        }
+        let result = replace(path, &content);
+        if let Err(error) = &result {
+            if !has_failed {
+                tracing::warn!(%error, path = %path.display(), "cannot save a file for the next start");
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+            // Retry, unless the node has stopped.
+            if latest.has_changed().is_ok() {
+                latest.mark_changed();
+            }
+        }
+        has_failed = result.is_err();
+    }
+}
