@@ -5,8 +5,12 @@ use troupe_types::{ClusterId, Code, KeyRange, Timestamp};
 
 proptest! {
     #[test]
-    fn a_cursor_round_trips(start: Vec<u8>, end: Vec<u8>, flag in 0_u8..8, ts: u64) {
-        let question = ListingParams { range: KeyRange::default(), flags: flag };
+    fn a_cursor_round_trips(keys: [Vec<u8>; 4], is_open: bool, flag in 0_u8..8, ts: u64) {
+        let mut keys = keys;
+        keys.sort();
+        let [a, start, end, b] = keys;
+        let b = if is_open || end.is_empty() { Vec::new() } else { b };
+        let question = ListingParams { range: KeyRange::new(a, b), flags: flag };
         let rest = Place { rest: KeyRange::new(start, end), read_ts: Timestamp(ts) };
         let cursor = encode(ClusterId(7), &question, &rest);
         prop_assert_eq!(decode(ClusterId(7), &question, &cursor).unwrap(), rest);
