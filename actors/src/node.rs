@@ -174,3 +174,6 @@ pub trait RaftInbox: Send + Sync + 'static {
     /// Reports that messages could not be delivered to Store `to`.
     fn report_unreachable(&self, to: StoreId);
 }
+
+#[cfg(test)]
+mod tests;
