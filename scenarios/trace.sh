@@ -39,6 +39,7 @@ printf '%s' "$BODY"
 tree=$("$TROUPE_BIN" ctl traces "${url##*/}" --url "$BASE")
 grep -q 'committed by a majority' <<<"$BODY" || fail "the tree does not show the commit"
 grep -q 'committed by a majority' <<<"$tree" || fail "troupe ctl traces printed: $tree"
+grep -q '^longest delay: ' <<<"$tree" || fail "the longest delay is missing from: $tree"
 
 step "as a sequence diagram, for https://mermaid.live"
 get "$url?format=mermaid"

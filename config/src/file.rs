@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use toml::de::DeTable;
 use toml::{Table, Value};
 
-/// Minimum similarity (0 to 1) for a name to be suggested.
-const MIN_SIMILARITY: f64 = 0.75;
+/// Minimum similarity (0 to 1) for a name to be suggested. Short names reach 0.79 by chance, as
+/// `bar` does with `background-jobs`.
+const MIN_SIMILARITY: f64 = 0.8;
 /// An unknown key is cut to this length.
 const MAX_KEY_CHARS: usize = 64;
 

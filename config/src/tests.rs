@@ -108,6 +108,13 @@ fn an_unknown_variable_is_reported_with_a_suggestion() {
     );
 }
 
+#[test]
+fn an_unrelated_key_gets_no_suggestion() {
+    for key in ["foo.bar", "http.port", "a.b"] {
+        assert_eq!(crate::file::unknown_key(String::new(), key).suggestion, None, "{key}");
+    }
+}
+
 /// File contents, environment variables, and the expected error prefix.
 type Wrong = (&'static str, &'static [(&'static str, &'static str)], &'static str);
 

@@ -1,4 +1,5 @@
 //! Builds JSON API requests, sends them, and prints them as curl commands.
+mod advice;
 mod client;
 mod curl;
 mod problem;

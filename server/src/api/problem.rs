@@ -1,8 +1,8 @@
 //! Errors returned by the server.
+use super::advice::advice;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::fmt;
-use troupe_http_api::error_pages::remedy;
 use troupe_types::Code;
 
 /// Retry hint: the transaction has ended, but the same work may succeed in a new one.
@@ -67,9 +67,14 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.title, self.code)?;
-        if let Some(detail) = self.detail.as_ref().filter(|detail| **detail != self.title) {
-            write!(f, ": {detail}")?;
+        let known = Code::ALL.into_iter().find(|known| known.as_str() == self.code);
+        let Self { title, code, .. } = self;
+        match (known, self.detail.as_ref().filter(|detail| !detail.is_empty())) {
+            // The detail of `CONFIRMATION_NEEDED` only says which HTTP request to send.
+            (_, None) | (Some(Code::ConfirmationNeeded), _) => write!(f, "{title} ({code})")?,
+            (Some(_), Some(detail)) => write!(f, "{detail} ({code})")?,
+            // This detail may make no sense alone: it can be a proxy's error page.
+            (None, Some(detail)) => write!(f, "{title} ({code}): {detail}")?,
         }
         for (name, value) in &self.context {
             write!(f, "\n  {name}: {value}")?;
@@ -82,8 +87,8 @@ impl fmt::Display for Problem {
             let how = if how == Some(NEW_TRANSACTION) { " in a new transaction" } else { "" };
             write!(f, "\n  can be retried{how}")?;
         }
-        if let Some(code) = Code::ALL.into_iter().find(|known| known.as_str() == self.code) {
-            write!(f, "\n  what to do: {}", remedy(code))?;
+        if let Some(code) = known {
+            write!(f, "\n  what to do: {}", advice(code))?;
         }
         if let Some(node) = &self.node {
             write!(f, "\n  node: {node}")?;

@@ -1,8 +1,11 @@
 //! Tests for formatting URLs, curl commands and problems.
 use super::{ApiRequest, Body, Problem, curl_line};
+use crate::cli::Cli;
 use crate::exit::Exit;
+use clap::Parser;
 use reqwest::Method;
 use serde_json::json;
+use troupe_types::Code;
 
 const NODE: &str = "http://127.0.0.1:20180";
 
@@ -76,8 +79,9 @@ fn a_problem_is_displayed_with_its_context() {
     let problem = Problem::from_reply(412, body.to_string().as_bytes());
     assert_eq!(
         problem.to_string(),
-        "The precondition does not hold (CAS_MISMATCH): the value has another ETag\n  \
-         current: \"00ff\"\n  what to do: Read the key again, recompute your change, and send it with the ETag of that read.\n  request: r1"
+        "the value has another ETag (CAS_MISMATCH)\n  current: \"00ff\"\n  \
+         what to do: Read the key again with `troupe kv get KEY -o json`, recompute your change, \
+         and pass the version or ETag to --if-match.\n  request: r1"
     );
 }
 
@@ -87,4 +91,35 @@ fn a_non_api_error_is_still_displayed() {
     assert_eq!(problem.code, "HTTP_502");
     assert!(problem.to_string().contains("<html>bad gateway</html>"));
     assert_eq!(Exit::of_problem(&problem.code, problem.status), Exit::Failed);
+}
+
+fn displayed(code: Code, detail: &str) -> String {
+    let body = json!({"code": code.as_str(), "title": "Title", "detail": detail});
+    Problem::from_reply(400, body.to_string().as_bytes()).to_string()
+}
+
+#[test]
+fn an_error_is_stated_once() {
+    let cases = [
+        (Code::StoreNotFound, "there is no Store 9", "there is no Store 9 (STORE_NOT_FOUND)"),
+        (Code::StoreNotFound, "", "Title (STORE_NOT_FOUND)"),
+        (Code::ConfirmationNeeded, "see GET /v1/cluster", "Title (CONFIRMATION_NEEDED)"),
+    ];
+    for (code, detail, first_line) in cases {
+        assert_eq!(displayed(code, detail).lines().next(), Some(first_line));
+    }
+}
+
+#[test]
+fn advice_names_valid_commands_and_no_requests() {
+    for code in Code::ALL {
+        let text = displayed(code, "detail");
+        for http in ["/v1", "GET ", "Retry-After", "enc="] {
+            assert!(!text.contains(http), "{text}");
+        }
+        for command in text.split('`').filter(|part| part.starts_with("troupe ")) {
+            let parsed = Cli::try_parse_from(command.replace("ID", "1").split(' '));
+            assert!(parsed.is_ok(), "{command}: {parsed:?}");
+        }
+    }
 }

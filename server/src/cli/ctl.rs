@@ -84,8 +84,8 @@ pub enum CtlCommand {
     Traces {
         /// Trace id; omit it to list recent traces
         id: Option<String>,
-        /// Print the trace for another tool
-        #[arg(long, requires = "id", value_parser = ["mermaid", "perfetto", "otlp"])]
+        /// Print the trace as a tree (text), or for another tool
+        #[arg(long, requires = "id", value_parser = ["text", "mermaid", "perfetto", "otlp"])]
         format: Option<String>,
         /// Include forwarding messages, which are hidden by default
         #[arg(long, requires = "id")]

@@ -1,5 +1,6 @@
 //! Arguments of `troupe kv`.
-use clap::{Args, Subcommand, ValueEnum};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 /// One of the two independent key spaces.
@@ -21,6 +22,20 @@ impl SpaceName {
             Self::Raw => "raw",
         }
     }
+}
+
+/// Replaces the global `--space` for a command that works only in `space`. The other space is
+/// hidden but still parses, so that the command can explain why it does not work.
+fn only_in(space: SpaceName) -> Arg {
+    let names = [SpaceName::Kv, SpaceName::Raw]
+        .map(|name| PossibleValue::new(name.as_str()).hide(name != space));
+    let parser =
+        PossibleValuesParser::new(names).try_map(|name: String| SpaceName::from_str(&name, false));
+    Arg::new("space")
+        .long("space")
+        .value_name("SPACE")
+        .value_parser(parser)
+        .help("Key space to use")
 }
 
 /// Read and write keys and values.
@@ -53,6 +68,7 @@ pub enum KvCommand {
     /// List keys and values in order
     Scan(ScanArgs),
     /// Print the lock and all stored versions of a key
+    #[command(arg = only_in(SpaceName::Kv))]
     History(HistoryArgs),
     /// Write a value if the current one is as expected (compare-and-swap)
     Cas(CasArgs),
@@ -70,6 +86,7 @@ pub enum KvCommand {
     /// Export a range as NDJSON, in the format that import accepts
     Export(ExportArgs),
     /// Print the row count, size and checksum of a range (requires --space raw)
+    #[command(arg = only_in(SpaceName::Raw))]
     Checksum(RangeArgs),
     /// Delete all keys in a range
     DeleteRange(DeleteRangeArgs),

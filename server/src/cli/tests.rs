@@ -83,6 +83,15 @@ fn invalid_command_lines_are_usage_errors() {
 }
 
 #[test]
+fn help_offers_only_the_key_space_that_a_command_accepts() {
+    for (command, spaces) in [("history", "kv"), ("checksum", "raw"), ("get", "kv, raw")] {
+        let help = parse(&format!("troupe kv {command} -h")).unwrap_err().to_string();
+        let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(help.contains(&format!("[possible values: {spaces}]")), "{help}");
+    }
+}
+
+#[test]
 fn transaction_help_matches_the_golden_file() {
     let golden = include_str!("testdata/help.txt");
     let mut printed = String::new();

@@ -1,5 +1,6 @@
 //! `troupe ctl`: inspects and manages a cluster. Each command maps to one documented request,
-//! except `config check` and `config explain`, which do not contact a server.
+//! except `config check` and `config explain`, which do not contact a server, and `traces ID`,
+//! which sends a second request for the longest delay.
 mod check;
 mod config;
 mod placement;
@@ -45,7 +46,7 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
         require_confirmation(client, &question)?;
     }
     if is_text || matches!(args.command, CtlCommand::Traces { format: Some(_), .. }) {
-        return write_stdout(&Client::new(client)?.send(&request).await?.body);
+        return print_trace(&Client::new(client)?, request).await;
     }
     let answer = fetch(client, &request).await?;
     print(client.output, &args.command, &answer)?;
@@ -56,6 +57,17 @@ pub async fn run(client: &ClientArgs, args: &CtlArgs) -> Result<(), CliError> {
         return check::outcome(&answer);
     }
     outcome(&args.command, &request, &answer)
+}
+
+/// Prints a trace as the node renders it. A tree is followed by the longest delay, which only the
+/// JSON form contains.
+async fn print_trace(client: &Client, request: ApiRequest) -> Result<(), CliError> {
+    write_stdout(&client.send(&request).await?.body)?;
+    if !request.query.iter().any(|(name, value)| name == "format" && value == "text") {
+        return Ok(());
+    }
+    let trace = client.send(&ApiRequest { query: Vec::new(), ..request }).await?.json()?;
+    write_stdout(tables::longest_delay(&trace).unwrap_or_default().as_bytes())
 }
 
 /// Returns whether to request plain text: for table output, the node renders a trace as a tree.

@@ -97,9 +97,9 @@ const SLOW: &[Column] = &[
 
 const TRACES: &[Column] = &[
     column("ID", "/id", Cell::Plain),
-    column("STARTED MS", "/started_ms", Cell::Plain),
+    column("AT", "/started_ms", Cell::Time),
     column("SPANS", "/spans", Cell::Plain),
-    column("DURATION US", "/duration_us", Cell::Plain),
+    column("TOOK MS", "/duration_us", Cell::Micros),
     column("ROOT", "/root", Cell::Plain),
 ];
 
@@ -232,6 +232,15 @@ pub(super) fn misfits(answer: &Value) -> String {
     }
     let bytes = size(items.iter().filter_map(|item| item["copied_bytes"].as_u64()).sum());
     format!("{}{examined} Regions examined; about {bytes} to copy\n", table(MISFITS, &rows))
+}
+
+/// Describes what a traced request spent most of its time on, if the trace says.
+pub(super) fn longest_delay(trace: &Value) -> Option<String> {
+    let delay = &trace["delay"];
+    let ms = delay["took_us"].as_f64()? / 1000.0;
+    let (activity, place) = (cell(&delay["activity"]), cell(&delay["place"]));
+    let node = delay["node"].as_u64().map(|id| format!(" on node {id}")).unwrap_or_default();
+    Some(format!("\nlongest delay: {ms:.3} ms, {activity}, at {place}{node}\n"))
 }
 
 /// Returns the columns for `command`, or `None` if its response is not a list.

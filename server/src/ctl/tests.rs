@@ -3,6 +3,7 @@ use super::{outcome, question, request, safe_point_note, tables};
 use crate::api::curl_line;
 use crate::cli::{Cli, Command, CtlCommand};
 use crate::exit::Exit;
+use crate::output::table;
 use clap::Parser;
 use serde_json::json;
 
@@ -117,4 +118,29 @@ fn deadlocks_are_printed_with_their_cycles() {
     assert_eq!(lines[4], "recent deadlocks: 1");
     assert!(lines[6].ends_with("10->20 (a), 20->10 (hex:00ff)"), "{}", lines[6]);
     assert_eq!(tables::deadlocks(&json!({"waits": []})).unwrap_err().exit(), Exit::Failed);
+}
+
+#[test]
+fn a_trace_can_be_requested_as_text() {
+    let sent = request(&parse("traces ff --format text")).unwrap();
+    assert_eq!(sent.url("n:1"), "http://n:1/v1/traces/ff?format=text");
+}
+
+#[test]
+fn a_trace_names_its_longest_delay() {
+    let delay = json!({"activity": "disk", "node": 2, "place": "raft_log", "took_us": 2021});
+    let line = tables::longest_delay(&json!({ "delay": delay })).unwrap();
+    assert_eq!(line, "\nlongest delay: 2.021 ms, disk, at raft_log on node 2\n");
+    assert_eq!(tables::longest_delay(&json!({"delay": null})), None);
+}
+
+#[test]
+fn traces_are_listed_in_the_units_of_slow_requests() {
+    let trace =
+        json!({"id": "ff", "started_ms": 1500, "spans": 4, "duration_us": 7199, "root": "put"});
+    let printed = table(tables::columns(&parse("traces")).unwrap(), &[trace]);
+    assert_eq!(
+        printed.split_whitespace().collect::<Vec<_>>().join(" "),
+        "ID AT SPANS TOOK MS ROOT ff 1970-01-01T00:00:01.500Z 4 7.20 put"
+    );
 }

@@ -67,6 +67,8 @@ fn space_specific_options_are_rejected_in_the_other_space() {
     }
     let message = request(&parse(&["checksum"])).unwrap_err().to_string();
     assert!(message.contains("add --space raw"), "{message}");
+    assert!(request(&parse(&["--space", "raw", "checksum"])).is_ok());
+    assert!(request(&parse(&["--space", "raw", "history", "k"])).is_err());
 }
 
 #[test]

@@ -2,6 +2,8 @@
 use comfy_table::{Table, presets};
 use serde_json::Value;
 use troupe_config::ByteSize;
+use troupe_http_api::json::txn::when::WallTime;
+use troupe_types::UnixMillis;
 
 /// How a value is formatted in a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +14,8 @@ pub enum Cell {
     Bytes,
     /// Microseconds, shown as milliseconds.
     Micros,
+    /// Milliseconds since the Unix epoch, shown as an RFC 3339 time.
+    Time,
     /// A Region's replicas as `peer@store`, with `?` marking learners.
     Peers,
     /// An object as `name=value` pairs, after its `kind`.
@@ -106,6 +110,9 @@ fn text(value: &Value, cell: Cell) -> String {
             None => number.to_string(),
         },
         (Cell::Micros, Value::Number(us)) => format!("{:.2}", us.as_f64().unwrap_or(0.0) / 1000.0),
+        (Cell::Time, Value::Number(ms)) => {
+            WallTime(UnixMillis(ms.as_u64().unwrap_or(0))).to_string()
+        }
         (Cell::Peers, Value::Array(peers)) => peers.iter().map(peer).collect::<Vec<_>>().join(" "),
         (Cell::Peers, Value::Object(_)) => peer(value),
         (Cell::Pairs, Value::Object(object)) if !object.is_empty() => {

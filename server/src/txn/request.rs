@@ -7,6 +7,7 @@ use reqwest::Method;
 use serde_json::{Map, Value, json};
 use std::io::Read;
 use std::path::Path;
+use troupe_http_api::json::txn::id::parse as parse_id;
 
 /// Reads a whole file, or stdin if the name is `-`.
 pub(super) fn read(file: &Path) -> Result<String, CliError> {
@@ -25,7 +26,7 @@ pub(super) fn read(file: &Path) -> Result<String, CliError> {
 /// Builds the request for `command`, using `read` to load files.
 ///
 /// # Errors
-/// Fails if a file cannot be read or conflicts with the flags.
+/// Fails if a file cannot be read or conflicts with the flags, or if the id to commit is malformed.
 pub fn request(
     command: &TxnCommand,
     read: &dyn Fn(&Path) -> Result<String, CliError>,
@@ -41,6 +42,9 @@ pub fn request(
             .with_body(whole(file))
             .with_optional("enc", enc.as_deref()),
         TxnCommand::Commit { id, idempotency_key } => {
+            // A node that rejects a commit reports an unknown outcome, because an earlier attempt
+            // may have succeeded. No attempt can succeed with a malformed id.
+            parse_id(id).map_err(|problem| CliError::Usage(problem.detail.into_owned()))?;
             once(of(Method::POST, id, "/commit"), idempotency_key.as_deref())
         }
         TxnCommand::Rollback { id } => of(Method::DELETE, id, ""),

@@ -54,6 +54,14 @@ fn an_unreadable_file_is_named_in_the_error() {
     assert!(error.to_string().contains("no/such/file.json"), "{error}");
 }
 
+#[test]
+fn committing_a_malformed_id_is_a_usage_error() {
+    let error = request(&parse("commit abc"), &file).unwrap_err();
+    assert_eq!(error.exit(), Exit::Usage);
+    assert!(error.to_string().starts_with("`abc` is not a transaction id"), "{error}");
+    assert!(request(&parse("commit tx_1-2-3"), &file).is_ok());
+}
+
 fn exit(command: &str, answer: &Value) -> Exit {
     match outcome(&parse(command), answer) {
         Ok(()) => Exit::Ok,
