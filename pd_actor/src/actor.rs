@@ -21,8 +21,8 @@ use troupe_types::{RegionEpoch, SYSTEM_REGION, StoreId, Term, codec};
 /// The tokens of the two timers.
 const TICK: u64 = 0;
 const BACKLOG: u64 = 1;
-/// The pause before each costly request. An actor's timers and futures run only while its mailbox is
-/// empty, and the timestamp bound depends on them.
+/// The pause before each costly request. Without it, a whole turn of them would delay the timers and
+/// futures that the timestamp bound depends on.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(1);
 /// Each Store has one such request in flight at most, and each node two more.
 const MAX_BACKLOG: usize = 4096;

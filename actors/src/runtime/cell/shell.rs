@@ -6,10 +6,15 @@ use super::{ActorBehavior, Mailbox, Message};
 use crate::runtime::env::Env;
 use crate::runtime::registry::{ActorEntry, ActorId};
 use crate::runtime::trace::{self, Current, OpenSpan, Place, SpanKind, micros};
-use actix::{Actor, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, ActorFuture, ActorFutureExt, AsyncContext, Context, Handler};
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{self, Poll};
 use std::time::Duration;
 use troupe_types::{Generation, Moment, TraceTags};
 
@@ -32,14 +37,22 @@ struct Frame {
     streak: u32,
     /// Tags of all messages since the last flush.
     batch_tags: TraceTags,
-    /// Timers and futures that have yet to complete.
-    pending: usize,
+    /// Whether a [`Step::Tasks`] is running.
+    has_driver: bool,
 }
+
+/// What to do once a timer or future has completed.
+type Completion<A> = Box<dyn FnOnce(&mut Cell<A>, &mut Context<Cell<A>>)>;
+
+/// An actor's timers and futures. actix would poll all of them at every wake-up, and most of them
+/// not at all while the mailbox has messages.
+type Tasks<A> = FuturesUnordered<LocalBoxFuture<'static, Completion<A>>>;
 
 /// The generic actix actor that runs an `A`.
 pub struct Cell<A: ActorBehavior> {
     actor: A,
     frame: Frame,
+    tasks: Tasks<A>,
     mailbox: WeakMailbox<A>,
 }
 
@@ -47,6 +60,7 @@ pub struct Cell<A: ActorBehavior> {
 pub struct Cx<'a, A: ActorBehavior> {
     ctx: &'a mut Context<Cell<A>>,
     frame: &'a mut Frame,
+    tasks: &'a Tasks<A>,
     mailbox: &'a WeakMailbox<A>,
 }
 
@@ -56,13 +70,13 @@ impl<A: ActorBehavior> Cell<A> {
             env: mailbox.env().clone(),
             entry: mailbox.entry().clone(),
             generation: mailbox.entry().generation(),
-            pending: 0,
+            has_driver: false,
             is_dirty: false,
             batch: 0,
             streak: 0,
             batch_tags: TraceTags::NONE,
         };
-        Self { actor, frame, mailbox: mailbox.downgrade() }
+        Self { actor, frame, tasks: Tasks::new(), mailbox: mailbox.downgrade() }
     }
 
     /// Runs `act` on the actor, and counts the time since `began` as busy.
@@ -73,7 +87,7 @@ impl<A: ActorBehavior> Cell<A> {
         act: impl FnOnce(&mut A, &mut Cx<'_, A>),
     ) {
         let current = Current { actor: self.frame.entry.id, tags };
-        let mut cx = Cx { ctx, frame: &mut self.frame, mailbox: &self.mailbox };
+        let mut cx = Cx { ctx, frame: &mut self.frame, tasks: &self.tasks, mailbox: &self.mailbox };
         let actor = &mut self.actor;
         trace::with(current, || act(actor, &mut cx));
         self.frame.entry.add_busy(self.frame.env.now().since(began));
@@ -95,20 +109,38 @@ impl<A: ActorBehavior> Cell<A> {
 
     /// Schedules a flush, and periodically yields to the other actors on the arbiter.
     fn after_input(&mut self, ctx: &mut Context<Self>) {
-        self.frame.batch += 1;
+        self.schedule_flush(ctx);
         self.frame.streak += 1;
-        if self.frame.batch >= MAX_BATCH {
-            self.flush(ctx);
-        } else if !self.frame.is_dirty {
-            self.frame.is_dirty = true;
-            ctx.notify(FlushBatch);
-        }
         let backlog = self.frame.entry.depth.load(Ordering::Relaxed).saturating_sub(LONG_QUEUE);
         let usual = self.frame.env.cells.yield_after_messages as usize;
         let turn = if A::IS_SHARED { backlog.max(usual) } else { usual };
         if self.frame.streak as usize >= turn {
             self.frame.streak = 0;
-            ctx.wait(actix::fut::wrap_future(tokio::task::yield_now()));
+            let others = actix::fut::wrap_future::<_, Self>(tokio::task::yield_now());
+            ctx.wait(others.then(|(), _, _| Step::BetweenTurns));
+        }
+    }
+
+    fn schedule_flush(&mut self, ctx: &mut Context<Self>) {
+        self.frame.batch += 1;
+        if self.frame.batch >= MAX_BATCH {
+            self.flush(ctx);
+        } else if !std::mem::replace(&mut self.frame.is_dirty, true) {
+            ctx.spawn(Step::Flush);
+        }
+    }
+
+    /// Runs the completion of one task, if any is ready.
+    fn complete_task(&mut self, ctx: &mut Context<Self>, task: &mut task::Context<'_>) -> bool {
+        let Poll::Ready(Some(completion)) = self.tasks.poll_next_unpin(task) else { return false };
+        completion(self, ctx);
+        true
+    }
+
+    /// Completes the tasks that are ready, until the cell must yield or stop.
+    fn run_tasks(&mut self, ctx: &mut Context<Self>, task: &mut task::Context<'_>) {
+        while !ctx.waiting() && self.complete_task(ctx, task) {
+            self.after_input(ctx);
         }
     }
 
@@ -163,20 +195,49 @@ impl<A: ActorBehavior> Handler<Traced<A::Message>> for Cell<A> {
     }
 }
 
-/// Cell → itself: flush after the messages already queued.
-struct FlushBatch;
-
-impl actix::Message for FlushBatch {
-    type Result = ();
+/// The work that actix runs for a cell, besides its messages.
+enum Step {
+    /// Flush after the messages already queued.
+    Flush,
+    /// Complete tasks until none is left.
+    Tasks,
+    /// Give the tasks a turn, so that a mailbox that is never empty cannot starve them.
+    BetweenTurns,
 }
 
-impl<A: ActorBehavior> Handler<FlushBatch> for Cell<A> {
-    type Result = ();
+impl<A: ActorBehavior> ActorFuture<Cell<A>> for Step {
+    type Output = ();
 
-    fn handle(&mut self, _: FlushBatch, ctx: &mut Self::Context) {
-        if self.frame.is_dirty {
-            self.flush(ctx);
+    fn poll(
+        self: Pin<&mut Self>,
+        cell: &mut Cell<A>,
+        ctx: &mut Context<Cell<A>>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        match *self {
+            Self::Flush => {
+                if cell.frame.is_dirty {
+                    cell.flush(ctx);
+                }
+                // A task that the flush has added is not polled yet, so nothing would wake it.
+                cell.run_tasks(ctx, task);
+            }
+            Self::Tasks => {
+                cell.run_tasks(ctx, task);
+                cell.frame.has_driver = !cell.tasks.is_empty();
+                if cell.frame.has_driver {
+                    return Poll::Pending;
+                }
+            }
+            Self::BetweenTurns => {
+                let mut left = cell.frame.env.cells.yield_after_messages;
+                while left > 0 && ctx.state().alive() && cell.complete_task(ctx, task) {
+                    cell.schedule_flush(ctx);
+                    left -= 1;
+                }
+            }
         }
+        Poll::Ready(())
     }
 }
 
@@ -220,17 +281,11 @@ impl<A: ActorBehavior> Cx<'_, A> {
 
     /// Calls [`ActorBehavior::wake`] with `token` after `delay`. A crash or stop cancels it.
     pub fn wake_after(&mut self, delay: Duration, token: u64) {
-        use actix::ActorFutureExt;
-        let sleep = self.frame.env.spawner.sleep(delay);
-        let timer = actix::fut::wrap_future::<_, Cell<A>>(sleep);
-        self.frame.pending += 1;
-        self.ctx.spawn(timer.map(move |(), cell: &mut Cell<A>, ctx| {
-            cell.frame.pending -= 1;
+        self.add_task(self.frame.env.spawner.sleep(delay), move |(), cell, ctx| {
             let now = cell.frame.env.now();
             cell.record(now, "wake", [token, 0]);
             cell.enter((now, TraceTags::NONE), ctx, |actor, cx| actor.wake(token, cx));
-            cell.after_input(ctx);
-        }));
+        });
     }
 
     /// Runs `future` concurrently with this actor's handlers and passes its result to `then` as a
@@ -240,22 +295,30 @@ impl<A: ActorBehavior> Cx<'_, A> {
         future: impl Future<Output = T> + 'static,
         then: impl FnOnce(&mut A, T, &mut Cx<'_, A>) + 'static,
     ) {
-        use actix::ActorFutureExt;
         let tags = trace::current().tags;
-        let future = actix::fut::wrap_future::<_, Cell<A>>(future);
-        self.frame.pending += 1;
-        self.ctx.spawn(future.map(move |result, cell: &mut Cell<A>, ctx| {
-            cell.frame.pending -= 1;
+        self.add_task(future, move |result, cell, ctx| {
             cell.enter((cell.frame.env.now(), tags), ctx, |actor, cx| then(actor, result, cx));
-            cell.after_input(ctx);
-        }));
+        });
+    }
+
+    fn add_task<T: 'static>(
+        &mut self,
+        future: impl Future<Output = T> + 'static,
+        then: impl FnOnce(T, &mut Cell<A>, &mut Context<Cell<A>>) + 'static,
+    ) {
+        let completion =
+            |result| -> Completion<A> { Box::new(move |cell, ctx| then(result, cell, ctx)) };
+        self.tasks.push(future.map(completion).boxed_local());
+        if !std::mem::replace(&mut self.frame.has_driver, true) {
+            self.ctx.spawn(Step::Tasks);
+        }
     }
 
     /// Drops this actor until its next message, for which its supervisor builds it again. Returns
     /// `false`, and does nothing, if a message, timer or future is pending. Only for the
     /// [`ActorBehavior::flush`] of a supervised actor.
     pub fn try_sleep(&mut self) -> bool {
-        let sleeps = self.frame.pending == 0
+        let sleeps = self.tasks.is_empty()
             && self.mailbox.upgrade().is_some_and(|mailbox| mailbox.try_sleep());
         if sleeps {
             self.frame.entry.recorder.clear();
@@ -266,7 +329,6 @@ impl<A: ActorBehavior> Cx<'_, A> {
 
     /// Stops this actor after the current message.
     pub fn stop(&mut self) {
-        use actix::ActorContext;
         self.ctx.stop();
     }
 }

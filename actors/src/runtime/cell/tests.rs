@@ -139,6 +139,15 @@ impl Probe {
             }
             "sleep" => self.seen.note(if cx.try_sleep() { "asleep" } else { "kept awake" }),
             "wake" => cx.wake_after(Duration::from_millis(10), 7),
+            "five timers" => (1..=5).for_each(|token| cx.wake_after(Duration::ZERO, token)),
+            "many futures" => (0..100).for_each(|_| {
+                let seen = self.seen.clone();
+                let stuck = std::future::poll_fn(move |_| {
+                    seen.note("polled");
+                    std::task::Poll::<()>::Pending
+                });
+                cx.spawn(stuck, |_, (), _| {});
+            }),
             "relay" => {
                 let told = self.relay.as_ref().map(|port| port.tell(Say("relayed")).is_ok());
                 assert_eq!(told, Some(true));
@@ -333,6 +342,37 @@ fn a_timer_fires_on_time_with_its_token() {
         assert!(waited >= Duration::from_millis(10) && waited <= Duration::from_millis(13));
         tokio::time::sleep(Duration::from_millis(2)).await;
         assert_eq!(seen.take(), ["wake", "flush", "wake 7", "flush"]);
+    });
+}
+
+/// Regression: most timers and futures ran only once the mailbox was empty.
+#[test]
+fn timers_fire_while_the_mailbox_is_never_empty() {
+    run(|env| async move {
+        let seen = Seen::default();
+        let probe = idle(&env, "probe", &seen).await;
+        assert!(probe.tell(Say("five timers")).is_ok());
+        (0..10_000).for_each(|_| assert!(probe.tell(Say("x")).is_ok()));
+        assert!(probe.tell(Say("last")).is_ok());
+        while !seen.has("last") {
+            tokio::task::yield_now().await;
+        }
+        let early = seen.take().into_iter().take(1000).filter(|it| it.starts_with("wake"));
+        assert_eq!(early.count(), 5);
+    });
+}
+
+/// Regression: an actor with a future for each neighbour polled all of them for each reply.
+#[test]
+fn futures_are_polled_only_when_they_are_woken() {
+    run(|env| async move {
+        let seen = Seen::default();
+        let probe = idle(&env, "probe", &seen).await;
+        for word in ["many futures", "a", "b"] {
+            assert!(probe.tell(Say(word)).is_ok());
+            until("the message", || seen.has(word)).await;
+        }
+        assert_eq!(seen.take().iter().filter(|it| *it == "polled").count(), 100);
     });
 }
 
