@@ -276,5 +276,20 @@ pub fn even_raw_ranges(count: u32) -> Vec<KeyRange> {
         .collect()
 }
 
+/// Returns a key slightly below `end`, which must not be empty.
+#[must_use]
+pub fn key_just_below(end: &[u8]) -> Key {
+    let mut key = end.to_vec();
+    match key.pop() {
+        // `k` + 0 is the immediate successor of `k`.
+        None | Some(0) => {}
+        Some(last) => {
+            key.push(last - 1);
+            key.extend_from_slice(&[u8::MAX; 16]);
+        }
+    }
+    key.into()
+}
+
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,7 @@ use crate::failure::StorageCall;
 use bytes::Bytes;
 use collect::Garbage;
 use rocksdb::{
-    ColumnFamily, DB, DBPinnableSlice, DBRawIteratorWithThreadMode, FlushOptions, Range,
+    ColumnFamily, DB, DBPinnableSlice, DBRawIteratorWithThreadMode, FlushOptions, LiveFile, Range,
     ReadOptions, ReadTier, WriteOptions, properties,
 };
 use snapshot::OwnedSnapshot;
@@ -64,6 +64,8 @@ pub struct RocksEngine {
     /// Held from reading commit records until the write that depends on them completes. Contains
     /// the ranges that are being replaced, whose contents may be incomplete.
     records_lock: Mutex<Vec<KeyRange>>,
+    /// Number of calls to [`RocksEngine::list_files`].
+    listings: AtomicU64,
 }
 
 impl RocksEngine {
@@ -85,6 +87,7 @@ impl RocksEngine {
             survived_errors: AtomicU64::new(0),
             stalls_lifted: Mutex::default(),
             records_lock: Mutex::default(),
+            listings: AtomicU64::new(0),
         };
         engine.adapt_stalls()?;
         engine.expect_garbage()?;
@@ -174,6 +177,12 @@ impl RocksEngine {
             return 0;
         }
         self.db.get_approximate_sizes_cf(self.cf(cf), &[Range::new(start, end)]).iter().sum()
+    }
+
+    /// Lists all table files. This holds RocksDB's mutex, which every read needs, so do it rarely.
+    fn list_files(&self) -> Result<Vec<LiveFile>, StorageError> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
+        self.db.live_files().map_err(StorageError::engine)
     }
 
     fn property(&self, name: &properties::PropName) -> Result<u64, StorageError> {
@@ -339,6 +348,7 @@ impl KvEngine for RocksEngine {
             ("live_sst_bytes", self.property_sum(properties::LIVE_SST_FILES_SIZE)?),
             ("block_cache_bytes", self.property(properties::BLOCK_CACHE_USAGE)?),
             ("snapshots", self.property(properties::NUM_SNAPSHOTS)?),
+            ("file_listings", self.listings.load(Ordering::Relaxed)),
             ("gc_records_dropped", self.garbage.dropped()),
             ("gc_keys_waiting", self.garbage.waiting()),
         ])

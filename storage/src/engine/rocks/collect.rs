@@ -22,6 +22,7 @@ use bytes::Bytes;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, CompactionDecision, properties};
+use std::collections::VecDeque;
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -53,8 +54,8 @@ pub(super) struct Garbage {
     fresh: AtomicU64,
     /// Safe point of the last full compaction.
     compacted_at: AtomicU64,
-    /// The key at which an unfinished full compaction resumes.
-    compacted_to: Mutex<Option<Bytes>>,
+    /// The first key of each chunk that an unfinished full compaction has yet to compact.
+    chunks: Mutex<VecDeque<Bytes>>,
     /// Records that the last full compaction kept, but a later one may drop.
     young: Mutex<YoungRecords>,
     /// The same for its current chunk. A record passes one filter per level, so the largest count wins.
@@ -207,26 +208,31 @@ impl RocksEngine {
     fn compact(&self, safe_point: Timestamp, chunk_bytes: u64) -> Result<bool, StorageError> {
         let garbage = &self.garbage;
         let all = KeyRange::prefix(&[TXN_PREFIX]);
-        let under_way = lock(&garbage.compacted_to).take();
-        let start = match under_way {
+        let mut chunks = std::mem::take(&mut *lock(&garbage.chunks));
+        let start = match chunks.pop_front() {
             Some(start) => start,
             None if self.is_compaction_worth_it(safe_point)? => {
                 garbage.fresh.store(0, Ordering::Relaxed);
                 *lock(&garbage.young) = YoungRecords::default();
                 garbage.compacted_at.store(safe_point.get(), Ordering::Relaxed);
-                all.start
+                all.start.clone()
             }
             None => return Ok(false),
         };
-        let next = self.chunk_end(&start, chunk_bytes.min(self.free_bytes() / 4))?;
-        let end = next.as_ref().unwrap_or(&all.end);
-        if !self.has_space_to_compact(&start, end)? {
-            *lock(&garbage.compacted_to) = Some(start);
-            return Ok(false);
+        // While space is plentiful, one listing of the files serves the whole pass.
+        let is_tight = !self.has_plenty_of_space();
+        if is_tight || start == all.start {
+            chunks = self.chunks_after(&start, chunk_bytes.min(self.free_bytes() / 4))?;
         }
-        self.compact_records(&start, end);
-        let has_more = next.is_some();
-        *lock(&garbage.compacted_to) = next;
+        let end = chunks.front().unwrap_or(&all.end);
+        let fits = !is_tight || self.has_space_to_compact(&start, end)?;
+        if fits {
+            self.compact_records(&start, end);
+        } else {
+            chunks.push_front(start);
+        }
+        let has_more = fits && !chunks.is_empty();
+        *lock(&garbage.chunks) = chunks;
         Ok(has_more)
     }
 
@@ -248,7 +254,7 @@ impl RocksEngine {
     /// Returns whether there is enough free space to compact the records from `start` to `end`.
     /// A compaction temporarily needs as much space as the files it replaces.
     fn has_space_to_compact(&self, start: &[u8], end: &[u8]) -> Result<bool, StorageError> {
-        let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
+        let files = self.list_files()?.into_iter();
         let files = files.filter(|file| {
             file.column_family_name == Cf::Write.name()
                 && file.start_key.as_deref().is_some_and(|first| first < end)
@@ -257,21 +263,26 @@ impl RocksEngine {
         self.fits_compaction(files.map(|file| file.size as u64).sum())
     }
 
-    /// Returns the key about `chunk_bytes` after `start`, or `None` if less data remains.
-    fn chunk_end(&self, start: &[u8], chunk_bytes: u64) -> Result<Option<Bytes>, StorageError> {
-        let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
+    /// Returns the keys that divide the records after `start` into chunks of about `chunk_bytes`.
+    fn chunks_after(
+        &self,
+        start: &[u8],
+        chunk_bytes: u64,
+    ) -> Result<VecDeque<Bytes>, StorageError> {
+        let files = self.list_files()?.into_iter();
         let files = files.filter(|file| file.column_family_name == Cf::Write.name());
         let mut files: Vec<_> =
             files.filter_map(|file| Some((file.start_key?, file.size as u64))).collect();
         files.sort_unstable();
-        let mut bytes = 0;
+        let (mut chunks, mut bytes) = (VecDeque::new(), 0);
         for (first, size) in files.into_iter().filter(|(first, _)| first.as_slice() > start) {
             if bytes >= chunk_bytes {
-                return Ok(Some(first.into()));
+                chunks.push_back(first.into());
+                bytes = 0;
             }
             bytes += size;
         }
-        Ok(None)
+        Ok(chunks)
     }
 
     /// Compacts the records from `start` to `end`, including those in the memtable.

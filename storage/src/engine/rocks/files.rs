@@ -11,6 +11,7 @@ use std::fs::File;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use troupe_types::KeyRange;
+use troupe_types::key::key_just_below;
 
 /// Level 0 file count at which an installation pauses to compact. RocksDB throttles writes at 20.
 const MAX_LEVEL0_FILES: u64 = 8;
@@ -250,21 +251,32 @@ fn ingest(engine: &RocksEngine, cf: Cf, path: &Path) -> Result<(), StorageError>
     })
 }
 
-/// Deletes, one at a time, the files of `cfs` that lie entirely within `range`. The range tombstone
-/// covers the remaining rows.
+/// Deletes the files of `cfs` that lie entirely within `range`. The range tombstone covers the
+/// remaining rows.
 fn drop_whole_files(
     engine: &RocksEngine,
     cfs: &[Cf],
     range: &KeyRange,
 ) -> Result<(), StorageError> {
-    // List the files only once, because listing holds RocksDB's mutex.
-    for file in engine.db.live_files().map_err(StorageError::engine)? {
+    let drop_files = |cf: Cf, first: &[u8], last: &[u8]| {
+        engine.db.delete_file_in_range_cf(engine.cf(cf), first, last).map_err(StorageError::engine)
+    };
+    let bytes: u64 = cfs.iter().map(|cf| engine.file_bytes(*cf, &range.start, end_of(range))).sum();
+    // Only a large range is worth a listing, which lets its files be deleted one at a time.
+    if bytes <= engine.options.write_buffer_bytes / 2 {
+        let last = key_just_below(end_of(range));
+        for cf in cfs.iter().filter(|_| range.start <= last) {
+            drop_files(*cf, &range.start, &last)?;
+        }
+        std::thread::sleep(files::delay_after_freeing(bytes));
+        return Ok(());
+    }
+    for file in engine.list_files()? {
         let (Some(first), Some(last)) = (file.start_key, file.end_key) else { continue };
         let Some(cf) = cfs.iter().find(|cf| cf.name() == file.column_family_name) else { continue };
         // RocksDB never drops level 0 files this way.
         if file.level > 0 && range.contains(&first) && range.contains(&last) {
-            let dropped = engine.db.delete_file_in_range_cf(engine.cf(*cf), &first, &last);
-            dropped.map_err(StorageError::engine)?;
+            drop_files(*cf, &first, &last)?;
             std::thread::sleep(files::delay_after_freeing(file.size as u64));
         }
     }

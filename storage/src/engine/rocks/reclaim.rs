@@ -111,12 +111,12 @@ impl RocksEngine {
 
     fn has_tombstones(&self) -> Result<bool, StorageError> {
         let is_data = |name: &str| Cf::DATA.iter().any(|cf| cf.name() == name);
-        let files = self.db.live_files().map_err(StorageError::engine)?;
+        let files = self.list_files()?;
         Ok(files.iter().any(|file| file.num_deletions > 0 && is_data(&file.column_family_name)))
     }
 
     fn tables(&self, cf: Cf) -> Result<Vec<Table>, StorageError> {
-        let files = self.db.live_files().map_err(StorageError::engine)?.into_iter();
+        let files = self.list_files()?.into_iter();
         let tables = files.filter(|file| file.column_family_name == cf.name()).map(|file| Table {
             level: file.level,
             first: file.start_key.unwrap_or_default(),

@@ -74,16 +74,20 @@ impl RocksEngine {
         space_of(self.db.path()).map_or(u64::MAX, |(_, free)| free)
     }
 
+    /// Returns whether there is space for twice the usual maximum of level 0 plus the level below.
+    pub(super) fn has_plenty_of_space(&self) -> bool {
+        self.free_bytes() >= 2 * (36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES)
+    }
+
     /// Returns whether the next compaction lacks space, and how many bytes should be free.
     fn space_to_compact(&self) -> Result<(bool, u64), StorageError> {
-        // Fast path: there is space for twice the usual maximum of level 0 plus the level below.
-        if self.free_bytes() >= 2 * (36 * self.options.write_buffer_bytes + LEVEL_BASE_BYTES) {
+        if self.has_plenty_of_space() {
             return Ok((false, 0));
         }
         let mut passing = table_files(self.db.path());
         let free = self.free_bytes();
         let mut levels = Levels::new();
-        for file in self.db.live_files().map_err(StorageError::engine)? {
+        for file in self.list_files()? {
             passing.remove(file.name.trim_start_matches('/'));
             *levels.entry((file.column_family_name, file.level)).or_default() += file.size as u64;
         }

@@ -247,6 +247,21 @@ fn removing_a_range_frees_its_space_immediately() {
     assert!(bytes() < before / 4, "{before} bytes before, {} after", bytes());
 }
 
+/// Regression test: every removal listed all files, which blocks all reads meanwhile.
+#[test]
+fn a_small_range_is_freed_without_listing_all_files() {
+    let (engine, _dir) = open();
+    for key in ["a", "b"] {
+        buffered(&engine, vec![put(Cf::Default, key, "value")]);
+        engine.db.compact_range_cf(engine.cf(Cf::Default), Some(key), Some(key));
+    }
+    engine.remove_range(&range("a", "b"), Vec::new()).unwrap();
+    assert!(engine.listings.load(Ordering::Relaxed) == 0 || !engine.has_plenty_of_space());
+    let files = engine.list_files().unwrap().into_iter().filter(|file| file.level > 0);
+    assert_eq!(files.filter_map(|file| file.start_key).collect::<Vec<_>>(), [b"b"]);
+    assert!(engine.get(Cf::Default, b"b").unwrap().is_some(), "the end of a range is excluded");
+}
+
 /// Exports `rows` rows, starting at `k000000`, as a snapshot with many files.
 fn many_files(rows: u32, dir: &Path) -> Vec<ExportedFile> {
     let (from, _dir) = open();

@@ -7,6 +7,7 @@ use crate::client::kv_service::{CallOptions, ServiceError};
 use crate::runtime::trace;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+use troupe_types::key::key_just_below;
 use troupe_types::pd::{PdError, PdReply, PdRequest, RegionRoute};
 use troupe_types::{Key, KeyRange, Moment, Peer, Region, RegionEpoch, RegionId, StoreId};
 
@@ -213,18 +214,4 @@ impl RegionClient {
     pub(super) fn forget_route(&self, region: RegionId, epoch: RegionEpoch) {
         self.cache_mut().invalidate(region, epoch);
     }
-}
-
-/// Returns a key slightly below `end`.
-fn key_just_below(end: &Key) -> Key {
-    let mut key = end.to_vec();
-    match key.pop() {
-        // `k` + 0 is the immediate successor of `k`.
-        None | Some(0) => {}
-        Some(last) => {
-            key.push(last - 1);
-            key.extend_from_slice(&[u8::MAX; 16]);
-        }
-    }
-    key.into()
 }

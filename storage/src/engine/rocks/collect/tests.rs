@@ -99,6 +99,10 @@ fn records_are_compacted_in_chunks() {
         pieces += 1;
     }
     assert!(pieces > 1, "{pieces} pieces");
+    if engine.has_plenty_of_space() {
+        // Regression test: each chunk listed all files twice, which blocks all reads meanwhile.
+        assert_eq!(engine.listings.load(Ordering::Relaxed), 1);
+    }
     assert_eq!(records_left(&engine), 4000, "the puts are gone and the deletes await cleanup");
     while engine.clean(at(30)).unwrap() {}
     assert_eq!(records_left(&engine), 0);
