@@ -1,9 +1,10 @@
 //! Logging to stderr: human-readable on a terminal, otherwise one JSON object per line.
 use crate::error::CliError;
 use crate::output::stderr_in_colour;
+use lossy::Lossy;
 use std::fmt::Write as _;
 use std::io::IsTerminal;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::ParseError;
@@ -14,6 +15,8 @@ use troupe_actors::runtime::env::Clock;
 use troupe_actors::runtime::observe::log::{Level, LogRing};
 use troupe_actors::runtime::real_env::SystemClock;
 use troupe_config::{ConfigError, LogConfig, LogFormat};
+
+mod lossy;
 
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
@@ -33,7 +36,8 @@ pub fn init(config: &LogConfig) -> Result<(), CliError> {
         LogFormat::Human => true,
         LogFormat::Json => false,
     };
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(Mutex::new(Lossy::new(std::io::stderr())));
     let lines = match human {
         true => lines.with_ansi(stderr_in_colour()).with_target(false).boxed(),
         false => lines.json().flatten_event(true).with_current_span(false).boxed(),

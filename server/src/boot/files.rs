@@ -51,3 +51,6 @@ fn keep_saving(path: &Path, mut latest: watch::Receiver<Vec<u8>>) {
         has_failed = result.is_err();
     }
 }
+
+#[cfg(test)]
+mod tests;
