@@ -11,7 +11,7 @@ use troupe_actors::runtime::env::Power;
 use troupe_storage::StorageError;
 use troupe_storage::engine::memory::MemoryEngine;
 use troupe_storage::engine::{
-    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, WriteBatch,
+    Cf, Collected, Durability, ExportedFile, KvEngine, KvSnapshot, Visit, WriteBatch,
 };
 use troupe_storage::failure;
 use troupe_storage::raft_log::memory::MemoryRaftLog;
@@ -63,6 +63,9 @@ pub struct Disk {
     pub log: Arc<MemoryRaftLog>,
     /// Maximum latency added to each job, to simulate a slow disk.
     pub slow_ms: AtomicU64,
+    /// One in this many views finds nothing in the cache; 0 means that all do.
+    pub cold_views: AtomicU64,
+    views: AtomicU64,
     /// The Regions that the next purge of the log names as pinning old files.
     pub pinning: Mutex<Vec<(RegionId, LogIndex)>>,
     events: Arc<EventLog>,
@@ -91,6 +94,8 @@ impl Disk {
             engine: Arc::new(MemoryEngine::new()),
             log: Arc::new(MemoryRaftLog::new()),
             slow_ms: AtomicU64::new(0),
+            cold_views: AtomicU64::new(0),
+            views: AtomicU64::new(0),
             pinning: Mutex::default(),
             events,
             rows,
@@ -284,7 +289,12 @@ impl KvEngine for Mounted {
     }
 
     fn snapshot(&self) -> Arc<dyn KvSnapshot> {
-        self.disk.engine.snapshot()
+        let Disk { engine, views, cold_views, .. } = &*self.disk;
+        let number = views.fetch_add(1, Ordering::Relaxed);
+        match number.checked_rem(cold_views.load(Ordering::Relaxed)) {
+            Some(0) => Arc::new(ColdView(Some(engine.snapshot()))),
+            Some(_) | None => engine.snapshot(),
+        }
     }
 
     fn write(&self, batch: WriteBatch, durability: Durability) -> Result<(), StorageError> {
@@ -337,6 +347,29 @@ impl KvEngine for Mounted {
 
     fn health(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
         self.disk.engine.health()
+    }
+}
+
+/// A view with none of its rows in memory. Its part in memory is `ColdView(None)`.
+struct ColdView(Option<Arc<dyn KvSnapshot>>);
+
+impl KvSnapshot for ColdView {
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.0.as_ref().ok_or(StorageError::NotInMemory)?.get(cf, key)
+    }
+
+    fn scan(
+        &self,
+        cf: Cf,
+        range: &KeyRange,
+        reverse: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), StorageError> {
+        self.0.as_ref().ok_or(StorageError::NotInMemory)?.scan(cf, range, reverse, visit)
+    }
+
+    fn in_memory(&self) -> Option<Box<dyn KvSnapshot + '_>> {
+        Some(Box::new(Self(None)))
     }
 }
 

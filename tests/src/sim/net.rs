@@ -7,7 +7,7 @@
 use super::checkers::order::VoteWatch;
 use super::filters::{FilterId, Filters, Held, Parked, Seen, Verdict};
 use super::log::{EventLog, Place};
-use super::transport::{Endpoint, RaftLine};
+use super::transport::{Endpoint, RaftLine, info};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -110,7 +110,6 @@ struct State {
     rng: Box<dyn Rng>,
     weather: NetConditions,
     ends: BTreeMap<NodeId, Endpoint>,
-    homes: BTreeMap<StoreId, NodeId>,
     cuts: BTreeSet<Link>,
     queue: BTreeMap<(u64, u64), Packet>,
     next: u64,
@@ -137,15 +136,14 @@ struct Inner {
 }
 
 impl Net {
-    /// Creates a reliable network. `homes` maps Stores to nodes; `rng` drives all random choices.
+    /// Creates a reliable network. `rng` drives all random choices.
     #[must_use]
-    pub fn new(rng: Box<dyn Rng>, homes: BTreeMap<StoreId, NodeId>, log: Arc<EventLog>) -> Self {
+    pub fn new(rng: Box<dyn Rng>, log: Arc<EventLog>) -> Self {
         let state = State {
             calls: None,
             rng,
             weather: NetConditions::CALM,
             ends: BTreeMap::new(),
-            homes,
             cuts: BTreeSet::new(),
             queue: BTreeMap::new(),
             next: 0,
@@ -210,11 +208,6 @@ impl Net {
         self.0.wake.notify_one();
     }
 
-    /// Records that `node` hosts `store`.
-    pub fn settle(&self, store: StoreId, node: NodeId) {
-        self.state().homes.insert(store, node);
-    }
-
     /// Returns the fault counts so far.
     #[must_use]
     pub fn harm(&self) -> NetFaultCounts {
@@ -236,10 +229,6 @@ impl Net {
     #[must_use]
     pub fn double_votes(&self) -> Vec<String> {
         self.state().votes.wrong().to_vec()
-    }
-
-    pub(super) fn home(&self, store: StoreId) -> Option<NodeId> {
-        self.state().homes.get(&store).copied()
     }
 
     pub(super) fn end(&self, node: NodeId) -> Option<Endpoint> {
@@ -293,6 +282,10 @@ impl Net {
         match (packet.load, end) {
             (Load::Raft { store, envelope, trace_header }, Some(end)) => {
                 log.note((from, to), format_args!("{}", RaftLine(&envelope)));
+                // A real node introduces itself when it opens its stream of Raft messages.
+                if !end.directory.load().stores.contains_key(&envelope.from.store) {
+                    end.directory.introduce(info(from), vec![envelope.from.store]);
+                }
                 let arrival = trace_header.arrive(&end.env, "Raft", envelope.message.len());
                 let tags = trace::tags_of(arrival.as_ref());
                 end.gate.within(|| end.stores.deliver(store, vec![envelope], tags));

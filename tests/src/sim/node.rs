@@ -8,7 +8,7 @@ use super::net::{Net, millis};
 use super::planted::Planted;
 use super::rows::Rows;
 use super::space;
-use super::transport::{Endpoint, SimTransport, address};
+use super::transport::{Endpoint, SimTransport, address, info};
 
 pub use super::plan::Plan;
 use std::future::Future;
@@ -16,6 +16,7 @@ use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use troupe_actors::node::{PdCaller, SharedDirectory};
@@ -85,10 +86,12 @@ impl SimNode {
         (net, deaths, rows): (&Net, &UnboundedSender<Death>, &Arc<Rows>),
         folder: PathBuf,
     ) -> Self {
+        let disk = Disk::new(id, net.log().clone(), rows.clone());
+        disk.cold_views.store(plan.cold_views, Ordering::Relaxed);
         Self {
             id,
             store: StoreId(id.get()),
-            disk: Disk::new(id, net.log().clone(), rows.clone()),
+            disk,
             clock: Arc::new(SimClock::new(net.log().start())),
             planted: Arc::default(),
             holds: Arc::default(),
@@ -108,15 +111,6 @@ impl SimNode {
     fn disks(&self, engine: Arc<dyn KvEngine>, log: Arc<dyn RaftLog>) -> StoreDisks {
         // A nonexistent directory keeps the space reserve from using any real disk space.
         StoreDisks { folder: self.folder.join("no-such-folder"), engine, log }
-    }
-
-    fn info(&self) -> NodeInfo {
-        NodeInfo {
-            id: self.id,
-            grpc_address: address(self.id),
-            http_address: format!("node-{}:2", self.id),
-            version: "simulated".to_owned(),
-        }
     }
 
     fn identity(&self) -> u64 {
@@ -142,7 +136,7 @@ impl SimNode {
         let env = self.env(&self.gate());
         let client =
             first_start::joining_client(&env, self.transport(&env), self.seeds(), address(self.id));
-        let node = NodeInfo { id: NodeId(0), ..self.info() };
+        let node = NodeInfo { id: NodeId(0), ..info(self.id) };
         let request = PdRequest::Join { node, identities: vec![self.identity()] };
         let (expected, known) = ((self.id, vec![self.store]), self.directory.clone());
         async move {
@@ -182,6 +176,7 @@ impl SimNode {
             node: self.id,
             env: env.clone(),
             net: self.net.clone(),
+            directory: self.directory.clone(),
             snapshot_transfer: self.plan.snapshot_transfer,
         })
     }
@@ -228,11 +223,11 @@ impl SimNode {
     fn boot(&self, gate: &Arc<Gate>) -> Life {
         let env = self.env(gate);
         if self.directory.load().nodes.is_empty() {
-            self.directory.update(&[(self.info(), vec![self.store])]);
+            self.directory.update(&[(info(self.id), vec![self.store])]);
         }
         let parts = NodeParts {
             env: env.clone(),
-            info: self.info(),
+            info: info(self.id),
             data: vec![self.mount(&env.power)],
             transport: self.transport(&env),
             directory: self.directory.clone(),
@@ -245,6 +240,7 @@ impl SimNode {
             gate: gate.clone(),
             stores: node.stores.clone(),
             pd: Arc::new(node.pd.clone()),
+            directory: self.directory.clone(),
             disk: self.disk.clone(),
         };
         self.net.plug_in(self.id, end);

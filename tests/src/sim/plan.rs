@@ -79,6 +79,8 @@ pub struct Plan {
     pub log_keep_bytes: u64,
     /// One in this many disk jobs is slow; 0 disables slow jobs.
     pub slow_job: u64,
+    /// One in this many views of the engine misses the cache; 0 disables misses.
+    pub cold_views: u64,
     /// Number of restarts allowed before a replica is quarantined.
     pub restarts: u32,
     /// The node whose replicas may be permanently quarantined or halted, one at a time. If set, no
@@ -153,6 +155,7 @@ impl Plan {
             log_keep_entries: 20,
             log_keep_bytes: 1 << 20,
             slow_job: 200,
+            cold_views: 0,
             restarts: 3,
             ailing: None,
             restart_after: Policy::default().backoff_min,
@@ -227,6 +230,7 @@ impl Plan {
             outdated: (1..=one_of(rng, &[0, 0, 0, 0, 0, 1, 2, 3])).map(NodeId).collect(),
             apply_threads: one_of(rng, &[1, 3]),
             max_waking: one_of(rng, &[MAX_WAKING, 2]),
+            cold_views: one_of(rng, &[0, 7, 2]),
             ..plain
         }
     }

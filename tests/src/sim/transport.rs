@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use troupe_actors::node::{LocalPd, RaftInbox, RegionService};
+use troupe_actors::node::{LocalPd, RaftInbox, RegionService, SharedDirectory};
 use troupe_actors::replica::snapshot::core::RECEIVED;
 use troupe_actors::replica::snapshot::folders::Folder;
 use troupe_actors::replica::store::inbox::LocalStores;
@@ -23,7 +23,7 @@ use troupe_actors::runtime::env::Env;
 use troupe_actors::runtime::observe::{self, Query, Report};
 use troupe_actors::runtime::trace::{self, TraceHeader};
 use troupe_actors::transport::{OutgoingSnapshot, Transport, TransportError};
-use troupe_types::pd::{PdRequest, PdResult, snapshot_fits};
+use troupe_types::pd::{NodeInfo, PdRequest, PdResult, snapshot_fits};
 use troupe_types::raft_message::RaftEnvelope;
 use troupe_types::request::{RegionBody, RegionRequest, RegionResult};
 use troupe_types::support::{SupportAnswer, SupportRequest};
@@ -37,6 +37,7 @@ pub struct Endpoint {
     pub gate: Arc<Gate>,
     pub stores: LocalStores,
     pub pd: Arc<dyn LocalPd>,
+    pub directory: SharedDirectory,
     pub disk: Arc<Disk>,
 }
 
@@ -44,6 +45,16 @@ pub struct Endpoint {
 #[must_use]
 pub fn address(node: NodeId) -> String {
     format!("node-{node}:1")
+}
+
+/// Returns a node's entry in the cluster directory.
+pub(super) fn info(node: NodeId) -> NodeInfo {
+    NodeInfo {
+        id: node,
+        grpc_address: address(node),
+        http_address: format!("node-{node}:2"),
+        version: "simulated".to_owned(),
+    }
 }
 
 fn node_at(address: &str) -> Option<NodeId> {
@@ -57,6 +68,8 @@ pub struct SimTransport {
     pub node: NodeId,
     pub env: Env,
     pub net: Net,
+    /// Like a real node, this one can reach only the Stores that it knows.
+    pub directory: SharedDirectory,
     /// Maximum duration of a snapshot transfer.
     pub snapshot_transfer: Duration,
 }
@@ -81,6 +94,10 @@ fn broken(why: &str) -> TransportError {
 }
 
 impl SimTransport {
+    fn home(&self, store: StoreId) -> Option<NodeId> {
+        self.directory.load().stores.get(&store).copied()
+    }
+
     async fn wait(&self, (low, high): (u64, u64)) {
         let ms = self.net.between(low, high);
         tokio::time::sleep(millis(ms)).await;
@@ -157,7 +174,7 @@ impl SimTransport {
 
     /// Delivers a duplicate of `request` without the sender's knowledge.
     fn repeat(&self, request: &RegionRequest, (wait, patience): (Duration, Duration)) {
-        let Some(to) = self.net.home(request.store) else { return };
+        let Some(to) = self.home(request.store) else { return };
         let (transport, request) = (self.clone(), request.clone());
         let what = format!("copy of {}", request_line(&request));
         actix_rt::spawn(async move {
@@ -177,7 +194,7 @@ impl SimTransport {
 
 impl Transport for SimTransport {
     fn send_raft(&self, to: StoreId, messages: Vec<RaftEnvelope>, tags: TraceTags) {
-        let Some(home) = self.net.home(to) else { return };
+        let Some(home) = self.home(to) else { return };
         if !self.env.power.is_on() {
             return;
         }
@@ -194,7 +211,7 @@ impl Transport for SimTransport {
         deadline: Moment,
     ) -> BoxFuture<'static, Result<Option<SupportAnswer>, TransportError>> {
         let what = "request for support".to_owned();
-        self.call(self.net.home(to), what, self.patience(deadline), move |end| async move {
+        self.call(self.home(to), what, self.patience(deadline), move |end| async move {
             end.stores.answer_support(to, request).await.map_err(|_| broken("the Store is busy"))
         })
     }
@@ -209,7 +226,7 @@ impl Transport for SimTransport {
         let longest = u64::try_from(self.snapshot_transfer.as_millis()).unwrap();
         // Take at least half the maximum, so that premature log truncation is always exposed.
         let time = millis(self.net.between(longest / 2, longest + 1));
-        self.call(self.net.home(to), what, Duration::from_secs(60), move |end| async move {
+        self.call(self.home(to), what, Duration::from_secs(60), move |end| async move {
             receive(&end, to, &snapshot, time).await
         })
     }
@@ -245,7 +262,7 @@ impl Transport for SimTransport {
         }
         let there = TraceHeader::new(&self.env, self.node, trace::current().tags);
         let (answered, back) = oneshot::channel();
-        let (env, home) = (self.env.clone(), self.net.home(request.store));
+        let (env, home) = (self.env.clone(), self.home(request.store));
         let answer = self.call(home, what, patience, move |end| async move {
             let deadline = end.env.now().after(patience);
             let arrival = there.arrive(&end.env, "Request", 0);

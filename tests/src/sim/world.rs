@@ -66,7 +66,7 @@ impl World {
         let start = Instant::now();
         let log = Arc::new(EventLog::new(start, is_printing));
         let rngs = SeededRngs::new(plan.seed);
-        let net = Net::new(rngs.rng("network"), BTreeMap::new(), log.clone());
+        let net = Net::new(rngs.rng("network"), log.clone());
         let folder = tempfile::tempdir().expect("create temporary directory");
         let (tell, told) = unbounded_channel();
         let deaths = (tell, Mutex::new(Some(told)));
@@ -88,7 +88,6 @@ impl World {
         let path = self.folder.path().join(format!("node-{id}"));
         std::fs::create_dir_all(path.join("snap")).expect("create snapshot directory");
         let node = SimNode::new(id, &self.plan, (&self.net, &self.deaths.0, &self.rows), path);
-        self.net.settle(node.store, id);
         nodes.insert(id, node);
         id
     }

@@ -102,6 +102,28 @@ fn idle_regions_send_nothing_and_a_read_wakes_nobody() {
     });
 }
 
+/// Regression test: these rows were read on the actors' thread, where a hung disk stopped the node.
+#[test]
+fn rows_that_are_not_cached_are_read_on_the_pool() {
+    asleep(1, |cluster, region, leader| async move {
+        cluster.world.with_node(leader, |node| {
+            node.disk.cold_views.store(1, Ordering::Relaxed);
+            node.holds.hold("get");
+        });
+        // With its rows, the replica would answer at once that it has resolved no timestamp.
+        let keys = vec![World::key(KEY)];
+        let command = troupe_types::ReadCommand::RawGet { keys, max_bytes: 100 };
+        let consistency = Consistency::Stale { at: Timestamp(1), oldest: Timestamp(1) };
+        let stale =
+            cluster.serve(leader, (region, RegionBody::Read { command, consistency }), SECOND);
+        assert_eq!(stale.await, Err(RegionError::DeadlineExceeded));
+        let status = || cluster.serve(leader, (region, RegionBody::Status), SECOND);
+        assert_eq!(status().await, Err(RegionError::DeadlineExceeded), "it has not woken yet");
+        cluster.world.with_node(leader, |node| node.holds.release("get"));
+        assert!(status().await.is_ok());
+    });
+}
+
 #[test]
 fn a_write_wakes_only_its_region_and_needs_no_election() {
     asleep(2, |cluster, region, leader| async move {

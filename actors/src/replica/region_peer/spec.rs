@@ -12,11 +12,11 @@ use crate::replica::router::{PeerHandle, RegionView, Router};
 use crate::replica::snapshot::SnapshotMessage;
 use crate::replica::split_check::SplitCheckHandle;
 use crate::replica::store::space::DiskSpace;
-use crate::replica::store::{Store, StoreMessage, recovery};
+use crate::replica::store::{Store, StoreMessage, recovery, rows};
 use crate::replica::support::{SharedSupport, SupportMessage};
 use crate::replica::txn_scheduler::SchedulerMessage;
 use crate::runtime::cell::{Mailbox, Port, ReplyTo};
-use crate::runtime::env::Env;
+use crate::runtime::env::{Env, Worker};
 use crate::runtime::supervision::{ChildSpec, CrashRateMeter, Policy, StartFailure, Verdict};
 use crate::transport::Transport;
 use std::future::Future;
@@ -53,6 +53,8 @@ pub struct PeerParts {
     pub storm: Mutex<CrashRateMeter>,
     pub engine: Arc<dyn KvEngine>,
     pub log: Arc<dyn RaftLog>,
+    /// Runs point reads that may wait for the disk.
+    pub point_reads: Arc<dyn Worker>,
     /// The directory of received snapshots.
     pub snapshot_folder: PathBuf,
     /// The Store-wide memory budget for log entries.
@@ -231,6 +233,17 @@ impl ChildSpec for PeerSpec {
             let _ = apply.tell(ApplyMessage::InstallSnapshot { generation, installation });
             let _ = fence(apply, region).await;
         })
+    }
+
+    /// Caches the rows that `build` reads, so that it does not block the actors' thread.
+    fn prepare_to_wake(&mut self) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+        let view = self.parts.engine.snapshot();
+        if rows::cached(&*view, self.region).is_some() {
+            return None;
+        }
+        let fetched = rows::fetch(view, self.region, &*self.parts.point_reads, ());
+        // `build` reports a row that cannot be read.
+        Some(Box::pin(async { drop(fetched.await) }))
     }
 
     fn build(&mut self, generation: Generation) -> Result<RegionPeer, StartFailure> {

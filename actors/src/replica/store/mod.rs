@@ -33,6 +33,7 @@ pub mod inbox;
 mod messages;
 pub mod oracle_time;
 pub mod recovery;
+pub(crate) mod rows;
 pub mod safe_point;
 pub mod serve;
 pub mod slow_disk;

@@ -5,7 +5,7 @@
 //! replica (see `../router.rs`). Scans and checksums run on the read pool. Point reads that need the
 //! disk have their own pool, so they never wait for a scan. The caller's thread never blocks on disk.
 use super::inbox::LocalStores;
-use super::{StoreHandle, StoreMessage};
+use super::{StoreHandle, StoreMessage, chores, rows};
 use crate::node::RegionService;
 use crate::replica::ranges::Phase;
 use crate::replica::region_peer::{PeerMessage, Waiter};
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use troupe_storage::engine::KvSnapshot;
-use troupe_storage::region_state::{ReplicaState, apply_state_in, replica_state_in};
+use troupe_storage::region_state::ReplicaState;
 use troupe_storage::{StorageError, failure};
 use troupe_types::command::SMALL_READ;
 use troupe_types::error::{BusyReason, NotReadyReason, UnknownReason};
@@ -301,7 +301,7 @@ impl StoreHandle {
             Some(snapshot) => snapshot,
             None => {
                 self.read_index(&handle, deadline).await?;
-                self.consistent_view(target)?
+                self.consistent_view(target, deadline).await?.0
             }
         };
         let reply = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
@@ -355,8 +355,7 @@ impl StoreHandle {
         let handle = self.peer(target)?;
         let ts = command.view().map(|view| view.ts);
         self.wait_until_applied(&handle, index, deadline).await?;
-        let snapshot = self.consistent_view(target)?;
-        let applied = self.applied_in(&*snapshot, target.region)?;
+        let (snapshot, applied) = self.consistent_view(target, deadline).await?;
         let read = self.read_snapshot(&handle, target, command, (snapshot, deadline)).await?;
         match self.check_read(target, ts, read)? {
             RegionReply::Read(reply) => Ok(RegionReply::ReadAt { reply, applied }),
@@ -364,39 +363,47 @@ impl StoreHandle {
         }
     }
 
-    fn applied_in(
-        &self,
-        snapshot: &dyn KvSnapshot,
-        region: RegionId,
-    ) -> Result<LogIndex, RegionError> {
-        match apply_state_in(snapshot, region) {
-            Ok(Some(state)) => Ok(state.applied),
-            Ok(None) => Err(RegionError::RegionNotFound { region, store: self.id }),
-            Err(error) => failure::fatal(&error),
-        }
-    }
-
-    /// Returns an engine view with the Region's data as of a single applied index. During a
+    /// Returns an engine view with the Region's data, and the applied index that it shows. During a
     /// snapshot installation the engine mixes old and new rows, and after a split some keys belong
     /// to another Region. The replica's state row in the same view reveals both, whereas the replica
     /// itself may not know yet.
     ///
     /// A view taken under a lease needs no such check: a leader never installs a snapshot, and it has
     /// no lease while its range changes.
-    fn consistent_view(&self, target: RegionTarget) -> Result<Arc<dyn KvSnapshot>, RegionError> {
+    async fn consistent_view(
+        &self,
+        target: RegionTarget,
+        deadline: Moment,
+    ) -> Result<(Arc<dyn KvSnapshot>, LogIndex), RegionError> {
         let (view, region) = (self.engine.snapshot(), target.region);
-        match replica_state_in(&*view, region) {
-            Ok(Some(ReplicaState::Normal { region, .. })) => {
-                check_version(&region, target).map(|()| view)
+        let found = match rows::cached(&*view, region) {
+            Some(found) => found,
+            None => self.fetch_rows(view.clone(), region, deadline).await?,
+        };
+        match chores::or_fatal(found) {
+            (Some(ReplicaState::Normal { region, .. }), Some(apply)) => {
+                check_version(&region, target).map(|()| (view, apply.applied))
             }
-            Ok(Some(ReplicaState::Applying { .. } | ReplicaState::Quarantined { .. })) => {
+            (Some(ReplicaState::Applying { .. } | ReplicaState::Quarantined { .. }), _) => {
                 Err(RegionError::NotReady { region, why: NotReadyReason::Uninitialised })
             }
-            Ok(Some(ReplicaState::Tombstone { .. }) | None) => {
+            (Some(ReplicaState::Normal { .. } | ReplicaState::Tombstone { .. }) | None, _) => {
                 Err(RegionError::RegionNotFound { region, store: self.id })
             }
-            Err(error) => failure::fatal(&error),
         }
+    }
+
+    async fn fetch_rows(
+        &self,
+        view: Arc<dyn KvSnapshot>,
+        region: RegionId,
+        deadline: Moment,
+    ) -> Result<rows::Rows, RegionError> {
+        let room = self.point_read_budget.clone().try_acquire_many_owned(SMALL_READ as u32);
+        let room = room.map_err(|_| busy(BusyReason::ReadPool))?;
+        let found = rows::fetch(view, region, &*self.point_reads, room);
+        let found = self.within(deadline, found).await.ok_or(RegionError::DeadlineExceeded)?;
+        found.map_err(|_| Outcome::NoEffect.after_crash(region))
     }
 
     /// Reads from `snapshot`, provided the Region still has the epoch version the request was routed by.

@@ -65,6 +65,11 @@ pub trait ChildSpec: 'static {
         false
     }
 
+    /// Returns any work that must finish before a sleeping child is built again. Its messages wait.
+    fn prepare_to_wake(&mut self) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+        None
+    }
+
     /// Builds the next incarnation from durable state, or the current one again after it has slept.
     ///
     /// # Errors
@@ -223,6 +228,9 @@ impl<S: ChildSpec> Supervisor<S> {
     /// Builds the child and runs it. Returns `None` once it sleeps.
     async fn stay_awake(&mut self, queue: Option<AddressReceiver<Cell<S::Actor>>>) -> Option<End> {
         let woken = self.asleep.take();
+        if let Some(prepared) = woken.as_ref().and_then(|_| self.spec.prepare_to_wake()) {
+            prepared.await;
+        }
         let context = queue.map_or_else(Context::new, Context::with_receiver);
         let actor = match self.build() {
             Ok(actor) => actor,

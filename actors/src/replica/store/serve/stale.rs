@@ -16,8 +16,7 @@ impl StoreHandle {
         deadline: Moment,
     ) -> RegionResult {
         let (handle, region) = (self.peer(target)?, target.region);
-        let snapshot = self.consistent_view(target)?;
-        let applied = self.applied_in(&*snapshot, region)?;
+        let (snapshot, applied) = self.consistent_view(target, deadline).await?;
         let restarting = RegionError::NotReady { region, why: NotReadyReason::Restarting };
         let delegate = handle.view.delegate().ok_or(restarting)?;
         check_version(&delegate.region, target)?;
