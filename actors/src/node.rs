@@ -41,7 +41,10 @@ impl Directory {
     /// Converts the directory back to PD's node list.
     #[must_use]
     pub fn to_list(&self) -> Vec<(NodeInfo, Vec<StoreId>)> {
-        self.order.iter().filter_map(|id| self.entry(*id)).collect()
+        let mut stores: BTreeMap<NodeId, Vec<StoreId>> = BTreeMap::new();
+        self.stores.iter().for_each(|(store, node)| stores.entry(*node).or_default().push(*store));
+        let entry = |node: &NodeInfo| (node.clone(), stores.remove(&node.id).unwrap_or_default());
+        self.in_order().map(entry).collect()
     }
 
     /// Returns node `id` and its Stores.

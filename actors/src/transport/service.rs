@@ -63,6 +63,8 @@ type AnswerStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Interactive transaction steps may use the in-flight limit divided by this. They can block on
 /// locks, so the remainder is reserved for other requests.
 const SESSIONS_SHARE: usize = 2;
+/// A stream is closed once it has carried more requests for another cluster than this.
+const MAX_FOREIGN_CALLS: usize = 64;
 /// Suggested backoff for a rejected step.
 const BUSY_MS: u64 = 100;
 /// Maximum bytes of unread large responses per stream. Beyond this, requests that may produce a large
@@ -237,11 +239,17 @@ impl NodeService {
         let sessions = Arc::new(Semaphore::new(max_in_flight / SESSIONS_SHARE));
         let shared = Shared { lanes, sessions, reads: Reads::default() };
         let mut frames = frames.take_until(self.reached(Phase::Draining));
+        let mut foreign_calls = 0;
         while let Some(Ok(frame)) = frames.next().await {
             add(&self.parts.counters.calls_received, frame.calls.len());
             let is_ours = self.parts.identity.is_ours(frame.cluster);
             if !is_ours {
                 count(&self.parts.counters.wrong_cluster);
+                // Their rejections would stay in memory for as long as the sender does not read them.
+                foreign_calls += frame.calls.len();
+                if foreign_calls > MAX_FOREIGN_CALLS {
+                    return;
+                }
             }
             shared.reads.abandon(&frame.abandoned);
             for call in frame.calls {

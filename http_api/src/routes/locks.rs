@@ -118,9 +118,10 @@ async fn resolve(call: Call, body: Body) -> HandlerResult {
 pub(super) async fn deadlocks(call: Call) -> HandlerResult {
     let options = call.options();
     let known = call.service().deadlocks(&options).await?;
-    let waits = call.service().lock_waits(&options).await?;
-    let show = |(waits, (edges, recent)): (Vec<_>, (Vec<_>, Vec<_>))| DeadlocksOut {
+    let (waits, has_more_waits) = call.service().lock_waits(&options).await?;
+    let show = move |(waits, (edges, recent)): (Vec<_>, (Vec<_>, Vec<_>))| DeadlocksOut {
         waits: waits.iter().map(WaitOut::from).collect(),
+        has_more_waits,
         edges: edges.iter().map(EdgeOut::from).collect(),
         recent: recent.iter().map(DeadlockOut::from).collect(),
     };

@@ -240,6 +240,8 @@ fn flaw(
 
 #[actix_web::test]
 async fn interrupted_operations_report_accurate_outcomes() {
+    // On real time, a busy machine lets requests time out before they reach their fault.
+    tokio::time::pause();
     let operations = routes::all().into_iter().filter(|operation| operation.writes);
     let checked = operations.map(|operation| async move {
         let (name, mut flaws) = (operation.name, Vec::new());

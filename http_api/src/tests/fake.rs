@@ -10,10 +10,10 @@ use std::time::Duration;
 use troupe_actors::client::kv_service::{KvService, ServiceParts};
 use troupe_actors::client::txn_session::{self, SessionOptions, Sessions, SessionsParts};
 use troupe_actors::node::{PdCaller, RegionService, SessionService, SharedDirectory};
-use troupe_actors::runtime::env::CellOptions;
-use troupe_actors::runtime::real_env::real_env;
+use troupe_actors::runtime::env::{CellOptions, Clock};
+use troupe_actors::runtime::real_env::{SystemClock, real_env};
 use troupe_actors::runtime::registry::ActorId;
-use troupe_actors::testing::{FakeTransport, MemoryStore};
+use troupe_actors::testing::{FakeTransport, MemoryStore, PausedClock};
 use troupe_config::Config;
 use troupe_types::check::{CheckReply, CheckReport, Checksum, Finding};
 use troupe_types::command::ReadCommand;
@@ -192,7 +192,7 @@ impl Fake {
                 if let Some(gone) = self.gone(command) {
                     return Ok(RegionReply::ReadRefused(Box::new(gone)));
                 }
-                Ok(RegionReply::Read(self.store.read(command, real_now())))
+                Ok(RegionReply::Read(self.store.read(command, SystemClock.unix())))
             }
             RegionBody::Write(command) => {
                 let refusal = self.refuse_right.lock().unwrap().clone().filter(|_| right);
@@ -281,11 +281,6 @@ fn node() -> NodeInfo {
     }
 }
 
-fn real_now() -> UnixMillis {
-    use troupe_actors::runtime::env::Clock as _;
-    troupe_actors::runtime::real_env::SystemClock.unix()
-}
-
 struct Shared(Arc<Fake>);
 
 impl RegionService for Shared {
@@ -364,7 +359,9 @@ pub fn gateway_with_sessions(config: Config) -> (Arc<HttpState>, Arc<Fake>) {
 /// Creates a gateway's dependencies, backed by a new fake.
 pub fn parts(config: Config) -> (HttpParts, Arc<Fake>) {
     let fake = Arc::new(Fake::default());
-    let env = real_env(CellOptions::default(), 1024);
+    // This clock keeps real time unless the test pauses it.
+    let clock = Arc::new(PausedClock::starting_at(SystemClock.now(), SystemClock.unix()));
+    let env = real_env(CellOptions::default(), 1024).with(|it| it.clock = clock);
     let directory = SharedDirectory::default();
     directory.update(&[(node(), vec![STORE])]);
     let service = KvService::new(ServiceParts {

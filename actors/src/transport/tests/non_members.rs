@@ -41,3 +41,15 @@ async fn non_members_cannot_crowd_out_members() {
     first.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     first.read_to_end(&mut Vec::new()).expect("the oldest connection is closed");
 }
+
+/// Regression test: a few bytes from a non-member pinned megabytes of rejections on each stream.
+#[actix::test]
+async fn a_non_member_cannot_pile_up_rejections() {
+    let net = Net::with(CLUSTER, ClusterId(78), |_, _| {});
+    let mut lazy = Lazy::of(&net).await;
+    let calls = vec![proto::RegionCall::default(); 10_000];
+    let frame = proto::RegionCalls { cluster: CLUSTER.get(), calls, ..Default::default() };
+    lazy.calls.send(frame).unwrap();
+    let answers = lazy.answers.message().await.ok().flatten();
+    assert_eq!(answers.map(|frame| frame.answers.len()), None, "the stream is closed");
+}

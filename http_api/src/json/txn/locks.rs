@@ -161,6 +161,8 @@ impl From<&DeadlockRecord> for DeadlockOut {
 pub struct DeadlocksOut {
     /// Commands that are waiting for locks.
     pub waits: Vec<WaitOut>,
+    /// Whether the waits of some Stores were left out, because the list had reached 1 MiB.
+    pub has_more_waits: bool,
     /// Edges of the deadlock detector's wait-for graph.
     pub edges: Vec<EdgeOut>,
     /// Recent deadlocks, newest last.

@@ -9,11 +9,13 @@ use troupe_types::txn::deadlock::{DeadlockRecord, DetectReply, DetectRequest, Lo
 use troupe_types::txn::session::SessionReply;
 use troupe_types::txn::{LockInfo, MvccHistory};
 use troupe_types::{
-    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp,
+    Code, Key, KeyRange, ReadCommand, ReadReply, RegionEpoch, SYSTEM_REGION, Timestamp, codec,
 };
 
 /// Stores are asked concurrently, so that a silent one does not hide the others.
 const STORES_AT_ONCE: usize = 32;
+/// No further Stores are asked for their lock waits once the list has this size.
+const MAX_WAITS_BYTES: usize = 1 << 20;
 
 impl KvService {
     /// Returns up to `limit` locks in `range`, and the range left to list. If `max_ts` is given,
@@ -84,13 +86,17 @@ impl KvService {
         }
     }
 
-    /// Returns the commands that are waiting for locks on all reachable Stores.
+    /// Returns the commands that are waiting for locks on all reachable Stores, and whether the
+    /// list was cut short.
     ///
     /// # Errors
     /// Fails only if no Store replies.
-    pub async fn lock_waits(&self, options: &CallOptions) -> Result<Vec<LockWait>, ServiceError> {
+    pub async fn lock_waits(
+        &self,
+        options: &CallOptions,
+    ) -> Result<(Vec<LockWait>, bool), ServiceError> {
         let stores: Vec<_> = self.client.directory.load().stores.keys().copied().collect();
-        let (mut waits, mut answered) = (Vec::new(), false);
+        let (mut waits, mut bytes, mut answered) = (Vec::new(), 0, false);
         let ask = |store| {
             let target = RegionTarget { region: SYSTEM_REGION, epoch: RegionEpoch::default() };
             let request = RegionRequest { store, target, body: RegionBody::LockWaits };
@@ -101,12 +107,16 @@ impl KvService {
             // Skip an unresponsive Store: no request keeps waiting there for long.
             let Ok(RegionReply::Session(reply)) = reply else { continue };
             if let Ok(SessionReply::Waits(more)) = *reply {
+                if bytes >= MAX_WAITS_BYTES && !more.is_empty() {
+                    return Ok((waits, true));
+                }
                 answered = true;
+                bytes += codec::encoded_bytes(&more);
                 waits.extend(more);
             }
         }
         if answered {
-            return Ok(waits);
+            return Ok((waits, false));
         }
         Err(ServiceError::new(Code::RegionUnavailable, "no Store replied"))
     }

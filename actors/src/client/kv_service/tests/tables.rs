@@ -16,6 +16,22 @@ mod cache {
         }
     }
 
+    /// Regression test: the cache had no limit.
+    #[test]
+    fn a_full_cache_makes_room_for_new_routes() {
+        const MIB: usize = 1 << 20;
+        // The boundaries share one buffer, but each counts as a megabyte.
+        let keys = Key::from((0..=255).chain(std::iter::repeat_n(0, MIB)).collect::<Vec<u8>>());
+        let mut cache = RegionCache::default();
+        for i in 0..200 {
+            let range = KeyRange::new(keys.slice(i..i + MIB), keys.slice(i + 1..=i + MIB));
+            let start = range.start.clone();
+            cache.insert(Region { range, ..region(i as u64 + 2, "", "", 1) }, None);
+            assert!(cache.lookup(&start).is_some());
+        }
+        assert_eq!(cache.len(), 127);
+    }
+
     #[test]
     fn a_split_evicts_the_parent_and_rejects_its_old_descriptor() {
         let mut cache = RegionCache::default();

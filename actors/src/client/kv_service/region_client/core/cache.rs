@@ -5,6 +5,9 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use troupe_types::{Key, KeyRange, Peer, Region, RegionEpoch, RegionId, StoreId};
 
+/// Maximum size of the cache: about half a million routes with short boundaries.
+const MAX_BYTES: usize = 256 << 20;
+
 /// A Region and its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
@@ -17,6 +20,13 @@ pub struct Route {
 pub struct RegionCache {
     by_start: BTreeMap<Key, Arc<Route>>,
     starts: BTreeMap<RegionId, Key>,
+    bytes: usize,
+}
+
+/// Estimates the memory that the route of `region` takes.
+fn bytes_of(region: &Region) -> usize {
+    const OVERHEAD: usize = 400;
+    OVERHEAD + region.range.start.len() + region.range.end.len() + size_of_val(&region.peers[..])
 }
 
 impl RegionCache {
@@ -61,6 +71,8 @@ impl RegionCache {
         for other in others.iter().chain(known.iter()) {
             self.remove(other.region.id);
         }
+        self.bytes += bytes_of(&region);
+        self.make_room(&region.range.start);
         self.starts.insert(region.id, region.range.start.clone());
         let start = region.range.start.clone();
         self.by_start.insert(start, Arc::new(Route { region, leader }));
@@ -89,9 +101,20 @@ impl RegionCache {
         first.into_iter().chain(further).collect()
     }
 
+    /// Evicts the routes that follow `start` until the cache fits. PD sends routes in key order, so
+    /// this spares the one that the request is waiting for.
+    fn make_room(&mut self, start: &Key) {
+        while self.bytes > MAX_BYTES {
+            let mut around = self.by_start.range(start.clone()..).chain(&self.by_start);
+            let Some((_, next)) = around.next() else { return };
+            self.remove(next.region.id);
+        }
+    }
+
     fn remove(&mut self, id: RegionId) {
-        if let Some(start) = self.starts.remove(&id) {
-            self.by_start.remove(&start);
+        if let Some(route) = self.starts.remove(&id).and_then(|start| self.by_start.remove(&start))
+        {
+            self.bytes -= bytes_of(&route.region);
         }
     }
 

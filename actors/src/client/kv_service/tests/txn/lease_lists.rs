@@ -498,8 +498,27 @@ async fn expire(world: World, service: KvService) {
     let mut expirer = Expirer::new(&service);
     loop {
         service.env().spawner.sleep(Duration::from_secs(1)).await;
-        expirer.look().await;
+        expirer.look_at_both_clocks().await;
     }
+}
+
+/// Regression: a jump too small to look like an outage ended leases early.
+#[test]
+fn a_small_clock_jump_does_not_shorten_a_lease() {
+    run(move |env| async move {
+        let sleep = |ms| env.spawner.sleep(Duration::from_millis(ms));
+        let world = World::new();
+        let service = world.service_in(env.clone());
+        actix::spawn(expire(world.clone(), world.of_node(1).service_in(env.clone())));
+        sleep(3_500).await;
+        bind(&service, grant(&service).await, &["a"]).await.unwrap();
+        sleep(2_000).await;
+        world.pass(1_800);
+        sleep(TTL_MS - 2_100).await;
+        assert_eq!(values(&service, &["a"]).await, some(1));
+        sleep(6_000).await;
+        assert_eq!(values(&service, &["a"]).await, [None]);
+    });
 }
 
 /// Regression: a leader without a quorum accepts no keepalives but serves reads for a few seconds.

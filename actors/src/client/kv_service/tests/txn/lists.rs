@@ -64,3 +64,27 @@ async fn a_scan_over_deleted_rows_ends_in_time() {
     }
     assert!(pages >= 4, "{pages}");
 }
+
+/// Regression: the waits of all Stores were gathered in memory, however many there were.
+#[actix::test]
+async fn the_list_of_lock_waits_is_limited_in_bytes() {
+    use crate::client::kv_service::tests::fake::Fake;
+    use futures::FutureExt;
+    use troupe_types::pd::NodeInfo;
+    use troupe_types::txn::deadlock::{LockWait, WaitEdge};
+    use troupe_types::txn::session::SessionReply;
+    let key = Key::from(vec![b'k'; 4096]);
+    let edge = WaitEdge { waiter: Timestamp(2), holder: Timestamp(1), key };
+    let transport = crate::testing::FakeTransport::to_regions(move |request, _| {
+        let waits = vec![LockWait { store: request.store, edge: edge.clone(), waited_ms: 0 }; 100];
+        let reply = RegionReply::Session(Box::new(Ok(SessionReply::Waits(waits))));
+        std::future::ready(Ok(Ok(reply))).boxed()
+    });
+    let parts = ServiceParts { transport: Arc::new(transport), ..Fake::one_region().parts() };
+    let (grpc_address, http_address, version) = Default::default();
+    let node = NodeInfo { id: troupe_types::NodeId(2), grpc_address, http_address, version };
+    parts.directory.update(&[(node, (2..50).map(troupe_types::StoreId).collect())]);
+    let service = KvService::new(parts);
+    let (waits, has_more) = service.lock_waits(&options(&service, 5000)).await.unwrap();
+    assert_eq!((waits.len(), has_more), (300, true));
+}
