@@ -15,8 +15,6 @@ use std::fmt;
 /// A stored key, including its prefix. `config` limits user keys to 8 KiB by default.
 pub type Key = Bytes;
 
-/// First byte of PD's rows.
-pub const SYSTEM_PREFIX: u8 = b's';
 /// First byte of a raw key.
 pub const RAW_PREFIX: u8 = b'r';
 /// First byte of a transactional key.
@@ -251,29 +249,6 @@ pub fn raw_range(keyspace: u32, start: &[u8], end: &[u8]) -> KeyRange {
 #[must_use]
 pub fn user_key(key: &Key) -> Option<Key> {
     (key.len() >= PREFIX_LEN).then(|| key.slice(PREFIX_LEN..))
-}
-
-/// Splits the raw key space into `count` ranges (at least 1), dividing keyspace 0 evenly by the
-/// first two bytes of the user key. Together the ranges cover the entire raw key space.
-///
-/// UTF-8 text does not use bytes above 0xF4, so a deployment that knows its keys should supply its
-/// own split keys.
-#[must_use]
-pub fn even_raw_ranges(count: u32) -> Vec<KeyRange> {
-    assert!(count >= 1, "at least one range");
-    let bound = |i: u32| {
-        let cut = (u64::from(i) << 16) / u64::from(count);
-        let cut = u16::try_from(cut).expect("invariant: i < count");
-        raw_key(0, &cut.to_be_bytes())
-    };
-    let space = KeyRange::raw_space();
-    (0..count)
-        .map(|i| {
-            let start = if i == 0 { space.start.clone() } else { bound(i) };
-            let end = if i + 1 == count { space.end.clone() } else { bound(i + 1) };
-            KeyRange::new(start, end)
-        })
-        .collect()
 }
 
 /// Returns a key slightly below `end`, which must not be empty.

@@ -22,20 +22,6 @@ fn an_empty_end_is_unbounded() {
 }
 
 #[test]
-fn even_ranges_touch_and_cover_the_raw_space() {
-    for count in [1, 2, 3, 32, 1000] {
-        let ranges = even_raw_ranges(count);
-        assert_eq!(ranges.len(), count as usize);
-        assert_eq!(ranges[0].start, KeyRange::raw_space().start);
-        assert_eq!(ranges[ranges.len() - 1].end, KeyRange::raw_space().end);
-        for pair in ranges.windows(2) {
-            assert_eq!(pair[0].end, pair[1].start);
-            assert!(!pair[0].is_empty());
-        }
-    }
-}
-
-#[test]
 fn a_user_key_round_trips() {
     assert_eq!(user_key(&raw_key(7, b"hello")).as_deref(), Some(&b"hello"[..]));
     assert_eq!(raw_range(0, b"", b"").end, raw_key(1, b""));

@@ -20,9 +20,6 @@ use std::time::Duration;
 use troupe_types::txn::TxnError;
 use troupe_types::{Moment, Timestamp};
 
-/// How long a Store trusts a safe point from PD by default.
-pub const TRUST: Duration = Duration::from_secs(60);
-
 /// Why a timestamp is not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SafePointRefusal {
