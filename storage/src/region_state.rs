@@ -260,7 +260,7 @@ pub fn read_durable_apply_state(
     engine: &dyn KvEngine,
     region: RegionId,
 ) -> Result<Option<ApplyState>, StorageError> {
-    decode("apply state", engine.get_persisted(Cf::Raft, &apply_key(region))?)
+    decode("applied index", engine.get_persisted(Cf::Raft, &apply_key(region))?)
 }
 
 fn decode<T: DeserializeOwned>(

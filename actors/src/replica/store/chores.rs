@@ -1,10 +1,10 @@
 //! A Store's disk work, run on its worker thread. A full disk postpones most chores; any other disk
 //! failure aborts the process.
 use troupe_storage::StorageError;
-use troupe_storage::engine::{Cf, KvEngine};
+use troupe_storage::engine::KvEngine;
 use troupe_storage::failure;
-use troupe_storage::region_state::{ApplyState, apply_key};
-use troupe_types::{LogIndex, RegionId, codec};
+use troupe_storage::region_state::read_durable_apply_state;
+use troupe_types::{LogIndex, RegionId};
 
 /// Unwraps `result`, aborting the process on an error.
 pub fn or_fatal<T>(result: Result<T, StorageError>) -> T {
@@ -30,10 +30,8 @@ pub fn durable_indexes(
 ) -> Option<Vec<(RegionId, LogIndex)>> {
     unless_full(engine.make_durable())?;
     let durable = |region: &RegionId| {
-        let row = or_fatal(engine.get_persisted(Cf::Raft, &apply_key(*region)))?;
-        let state = codec::decode::<ApplyState>(&row);
-        let state = state.map_err(|source| StorageError::Corrupt { what: "applied index", source });
-        Some((*region, or_fatal(state).applied))
+        let state = or_fatal(read_durable_apply_state(engine, *region))?;
+        Some((*region, state.applied))
     };
     Some(regions.iter().filter_map(durable).collect())
 }
