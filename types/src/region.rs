@@ -84,6 +84,13 @@ impl Region {
         self.merge.handover().is_some()
     }
 
+    /// Returns whether `right` follows this Region in the same key space. The last raw Region ends
+    /// where the system Region starts, but the two are not neighbours.
+    #[must_use]
+    pub fn precedes(&self, right: &Self) -> bool {
+        self.range.end == right.range.start && self.range.start.first() == right.range.start.first()
+    }
+
     /// Returns the replica on `store`, if any.
     #[must_use]
     pub fn peer_on(&self, store: StoreId) -> Option<Peer> {

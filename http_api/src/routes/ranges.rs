@@ -161,9 +161,9 @@ async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
         Some(other) => pd::region(&call, RegionId(other)).await?.region,
         None => right_neighbour(&call, &region).await?,
     };
-    let (target, source) = if precedes(&region, &other) {
+    let (target, source) = if region.precedes(&other) {
         (id, other.id)
-    } else if precedes(&other, &region) {
+    } else if other.precedes(&region) {
         (other.id, id)
     } else {
         let other = other.id;
@@ -173,11 +173,6 @@ async fn merge(request: HttpRequest, call: Call, body: Body) -> HandlerResult {
     };
     let operator = pd::add_operator(&call, target, OperatorRequest::Merge { source }).await?;
     added(&call, operator, wait).await
-}
-
-/// The last raw Region ends where the system Region starts, but the two are not neighbours.
-fn precedes(left: &Region, right: &Region) -> bool {
-    left.range.end == right.range.start && left.range.start.first() == right.range.start.first()
 }
 
 async fn right_neighbour(call: &Call, region: &Region) -> Result<Region, Problem> {

@@ -322,14 +322,14 @@ impl Routes {
     #[must_use]
     pub fn left_of(&self, region: &Region) -> Option<&RegionRoute> {
         let (_, id) = self.by_start.range(..region.range.start.clone()).next_back()?;
-        self.get(*id).filter(|left| are_neighbours(&left.region, region))
+        self.get(*id).filter(|left| left.region.precedes(region))
     }
 
     /// Returns the Region that starts where `region` ends.
     #[must_use]
     pub fn right_of(&self, region: &Region) -> Option<&RegionRoute> {
         let id = self.by_start.get(&region.range.end)?;
-        self.get(*id).filter(|right| are_neighbours(region, &right.region))
+        self.get(*id).filter(|right| region.precedes(&right.region))
     }
 
     /// Returns the Regions that overlap `range`, in key order.
@@ -405,10 +405,4 @@ impl Routes {
         let spaces = [KeyRange::raw_space(), KeyRange::system(), KeyRange::txn_space()];
         self.index.coverage == spaces.iter().fold(0, |sum, space| sum ^ fingerprint(space))
     }
-}
-
-/// Returns whether `right` follows `left` in the same key space. The raw space ends where the
-/// system Region starts.
-fn are_neighbours(left: &Region, right: &Region) -> bool {
-    left.range.end == right.range.start && left.range.start.first() == right.range.start.first()
 }

@@ -56,10 +56,9 @@ fn split_refusal(parent: &Region, children: &[Child]) -> Option<&'static str> {
 /// Returns the reason why `target` cannot start to absorb `source`, or `None` if it can.
 #[must_use]
 pub fn merge_refusal(target: &Region, source: &Region) -> Option<&'static str> {
-    let is_same_space = target.range.start.first() == source.range.start.first();
     let is_aligned = target.peers.len() == source.peers.len()
         && target.peers.iter().all(|peer| source.peer_on(peer.store).is_some());
-    if !is_same_space || target.range.end != source.range.start {
+    if !target.precedes(source) {
         Some("the source is not the Region's right neighbour")
     } else if source.merge != Merge::None {
         Some("the source is already being merged")
