@@ -153,6 +153,26 @@ pub struct RegionReport {
     pub is_surveyed: bool,
 }
 
+impl RegionReport {
+    /// Creates the report of a healthy Region whose size and load have not been measured.
+    #[must_use]
+    pub fn new(region: Region, leader: Peer, term: Term) -> Self {
+        Self {
+            region,
+            leader,
+            term,
+            down: Vec::new(),
+            without_room: Vec::new(),
+            pending: Vec::new(),
+            lacks_room: false,
+            approximate_bytes: 0,
+            approximate_keys: 0,
+            load: RegionLoad::default(),
+            is_surveyed: false,
+        }
+    }
+}
+
 /// A Region's descriptor, leader and health, as last reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionRoute {

@@ -37,7 +37,6 @@ use troupe_types::pd::schedule::{ScheduleReply, ScheduleRequest, Scheduler};
 use troupe_types::pd::{
     NodeInfo, PdError, PdReply, PdRequest, PdResult, RegionReport, StoreInstructions, StoreStats,
 };
-use troupe_types::range_change::RegionLoad;
 use troupe_types::{
     ClusterId, Key, KeyRange, Merge, Moment, NodeId, Peer, PeerId, Region, RegionEpoch, RegionId,
     StoreId, Term, UnixMillis,
@@ -311,17 +310,6 @@ fn region(id: u64, range: KeyRange, stores: &[u64]) -> Region {
 }
 
 fn report(region: &Region, leader: u64) -> RegionReport {
-    RegionReport {
-        region: region.clone(),
-        leader: region.peer_on(StoreId(leader)).expect("the leader has a replica"),
-        term: Term(6),
-        down: Vec::new(),
-        without_room: Vec::new(),
-        pending: Vec::new(),
-        lacks_room: false,
-        approximate_bytes: 0,
-        approximate_keys: 0,
-        load: RegionLoad::default(),
-        is_surveyed: true,
-    }
+    let leader = region.peer_on(StoreId(leader)).expect("the leader has a replica");
+    RegionReport { is_surveyed: true, ..RegionReport::new(region.clone(), leader, Term(6)) }
 }

@@ -23,7 +23,6 @@ use troupe_tests::sim::clients::Clients;
 use troupe_tests::sim::filters::isolates;
 use troupe_tests::sim::node::Plan;
 use troupe_types::pd::{OperatorRequest, PdRequest, RegionReport};
-use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, Consistency, PeerChange, RegionBody, RegionReply};
 use troupe_types::{
     LogIndex, NodeId, Peer, PeerId, PeerRole, Region, RegionEpoch, RegionError, RegionId,
@@ -237,19 +236,8 @@ fn a_replica_that_pd_has_not_heard_of_stays() {
         let alone = cluster.world.net.add_filter(isolates(new));
         let service = cluster.service(pd);
         for _ in 0..200 {
-            let report = RegionReport {
-                region: before.clone(),
-                leader: cluster.peer(leader, region),
-                term,
-                down: Vec::new(),
-                without_room: Vec::new(),
-                pending: Vec::new(),
-                lacks_room: false,
-                approximate_bytes: 0,
-                approximate_keys: 0,
-                load: RegionLoad::default(),
-                is_surveyed: true,
-            };
+            let plain = RegionReport::new(before.clone(), cluster.peer(leader, region), term);
+            let report = RegionReport { is_surveyed: true, ..plain };
             let request = PdRequest::RegionHeartbeat { reports: vec![report] };
             service.pd(request, service.env().now().after(SECOND)).await.unwrap();
             sleep(millis(100)).await;
@@ -425,19 +413,8 @@ fn all_reports() -> Vec<RegionReport> {
         for down in 0_u64..1 << (voters + learners) {
             let is_down = |peer: &&Peer| down >> (peer.store.get() - 1) & 1 == 1;
             let down = shape.peers.iter().filter(is_down).map(|peer| peer.id).collect();
-            reports.push(RegionReport {
-                region: shape.clone(),
-                leader: voter(1),
-                term: Term(6),
-                down,
-                without_room: Vec::new(),
-                pending: Vec::new(),
-                lacks_room: false,
-                approximate_bytes: 0,
-                approximate_keys: 0,
-                load: RegionLoad::default(),
-                is_surveyed: true,
-            });
+            let plain = RegionReport::new(shape.clone(), voter(1), Term(6));
+            reports.push(RegionReport { down, is_surveyed: true, ..plain });
         }
     }
     reports

@@ -2,6 +2,7 @@
 use super::*;
 use troupe_types::pd::schedule::MAX_OPERATOR_HISTORY;
 use troupe_types::pd::{OperatorRequest, OperatorState, OperatorView, RegionInstruction};
+use troupe_types::range_change::RegionLoad;
 use troupe_types::request::{AdminCommand, PeerChange};
 use troupe_types::{PeerRole, key::raw_key};
 

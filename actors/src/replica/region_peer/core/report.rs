@@ -2,29 +2,11 @@
 use super::{Output, RegionCore};
 use raft::ProgressState;
 use troupe_types::pd::RegionReport;
-use troupe_types::range_change::RegionLoad;
 use troupe_types::request::PeerStatus;
-use troupe_types::{LogIndex, Peer, PeerId, PeerRole, Region, Term};
+use troupe_types::{LogIndex, Peer, PeerId, PeerRole};
 
 /// A replica that lacks more entries than this is reported as behind.
 const BEHIND_ENTRIES: u64 = 512;
-
-/// Returns the report of a Region without trouble. The Store fills in the size and load.
-pub(super) fn plain(region: Region, leader: Peer, term: Term) -> RegionReport {
-    RegionReport {
-        region,
-        leader,
-        term,
-        down: Vec::new(),
-        without_room: Vec::new(),
-        pending: Vec::new(),
-        lacks_room: false,
-        approximate_bytes: 0,
-        approximate_keys: 0,
-        load: RegionLoad::default(),
-        is_surveyed: false,
-    }
-}
 
 impl<W> RegionCore<W> {
     /// Returns the reply to a status query.
@@ -71,7 +53,7 @@ impl<W> RegionCore<W> {
         self.reported_trouble = trouble;
         // `self.me` has the role that the replica started with, which may be learner.
         let leader = self.region().peer(self.me.id).unwrap_or(self.me);
-        let plain = plain(self.region().clone(), leader, self.term());
+        let plain = RegionReport::new(self.region().clone(), leader, self.term());
         out.push(Output::Report(RegionReport { down, without_room, pending, lacks_room, ..plain }));
     }
 

@@ -157,7 +157,7 @@ impl Slot {
         let without_room = ids(followers, |it| it.is_down && it.waits_for_room());
         let (region, term) = (Region::clone(&delegate.region), delegate.term);
         let leader = region.peer_on(me)?;
-        let plain = super::report::plain(region, leader, term);
+        let plain = RegionReport::new(region, leader, term);
         Some(RegionReport { down, without_room, pending, ..plain })
     }
 }
